@@ -11,8 +11,7 @@ import { printsToJournal } from "#agent/telemetry/log/journald.ts";
 import { createLog, type RootLog } from "#agent/telemetry/log/logger.ts";
 import { Notifier, NOTIFY_VARIABLES, notifySettings, notifyFailure } from "#agent/host/systemd/notify.ts";
 
-/** Graceful shutdown timeout, after which the process exits immediately. */
-const STOP_MS_MAX = 5000;
+const SHUTDOWN_TIMEOUT_MS = 5000;
 /** Exit code for invalid configuration (sysexits(3)). The systemd unit does not restart on it. */
 const EX_CONFIG = 78;
 /** Signals this close together count as one, since the terminal and npm both deliver a Ctrl-C. */
@@ -120,9 +119,9 @@ function untilSignal(log: RootLog): Promise<void> {
           first = now;
           log.info({ signal }, "stopping");
           setTimeout(() => {
-            log.fatal({ limit_ms: STOP_MS_MAX }, "graceful shutdown timed out, exiting");
+            log.fatal({ limit_ms: SHUTDOWN_TIMEOUT_MS }, "graceful shutdown timed out, exiting");
             process.exit(1);
-          }, STOP_MS_MAX).unref();
+          }, SHUTDOWN_TIMEOUT_MS).unref();
           resolve();
         } else if (now - first > DUPLICATE_SIGNAL_MS) {
           log.fatal({ signal }, "received a second signal, exiting immediately");

@@ -5,7 +5,6 @@ import { constants } from "node:os";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 
-/** Returns an error message if this Node version (without the `v`) is unsupported, otherwise null. */
 export function nodeComplaint(version) {
   const numbers = version.split(".").map(Number);
   const enough = numbers[0] > 24 || (numbers[0] === 24 && numbers[1] >= 12);
@@ -17,19 +16,17 @@ export function nodeComplaint(version) {
   );
 }
 
-/** Searches upwards for the Node 24 that npm installed with muster. Returns its path or null. */
 export function nodeBesideMuster() {
-  let folder = dirname(fileURLToPath(import.meta.url));
+  let directory = dirname(fileURLToPath(import.meta.url));
   for (;;) {
-    const node = join(folder, "node_modules", "node-linux-" + process.arch, "bin", "node");
+    const node = join(directory, "node_modules", "node-linux-" + process.arch, "bin", "node");
     if (existsSync(node)) return node;
-    const above = dirname(folder);
-    if (above === folder) return null;
-    folder = above;
+    const parent = dirname(directory);
+    if (parent === directory) return null;
+    directory = parent;
   }
 }
 
-/** Reruns the current command with another Node binary and exits with its status. */
 export function runBy(node) {
   const child = spawn(node, process.argv.slice(1), { stdio: "inherit" });
   const passOn = function (signal) {

@@ -62,12 +62,12 @@ const SECTIONS: readonly Section[] = [
 ];
 
 export function App() {
-  const now = useStore(appStage);
+  const stage = useStore(appStage);
   useEffect(() => void detectAppStage(), []);
-  if (now === "asking") return null;
-  if (now === "unreachable") return <Unreachable />;
-  if (now === "first-run") return <FirstRun />;
-  return now === "login" ? <Login /> : <Dashboard />;
+  if (stage === "asking") return null;
+  if (stage === "unreachable") return <Unreachable />;
+  if (stage === "first-run") return <FirstRun />;
+  return stage === "login" ? <Login /> : <Dashboard />;
 }
 
 function Unreachable() {
@@ -81,7 +81,7 @@ function Unreachable() {
 }
 
 function Dashboard() {
-  const now = useStore(liveSnapshot);
+  const snapshot = useStore(liveSnapshot);
   const lost = useStore(disconnectedSince);
   const segments = useStore(currentRoute);
   const main = useRef<HTMLElement>(null);
@@ -92,11 +92,11 @@ function Dashboard() {
     document.querySelector("[aria-current=page]")?.scrollIntoView({ block: "nearest", inline: "center" });
     scrollTo(0, 0);
   }, [segments]);
-  if (now === null) return lost === null ? null : <Unreachable />;
+  if (snapshot === null) return lost === null ? null : <Unreachable />;
   const [first = "", second = ""] = segments;
   const section = SECTIONS.find(({ pages }) => Object.hasOwn(pages, first));
-  const issueCount = now.issues.length + now.more;
-  const verdict = summarizeHealth(now);
+  const issueCount = snapshot.issues.length + snapshot.more;
+  const health = summarizeHealth(snapshot);
   return (
     <div class="shell">
       <button type="button" class="skip" onClick={() => main.current?.focus()}>
@@ -106,8 +106,8 @@ function Dashboard() {
         <a class="brand" href={linkTo()}>
           <img src={logo} alt="" />
           <span>
-            <b>{now.cluster}</b>
-            <span class="muted small">through {now.host}</span>
+            <b>{snapshot.cluster}</b>
+            <span class="muted small">through {snapshot.host}</span>
           </span>
         </a>
         <nav aria-label="Pages">
@@ -120,7 +120,7 @@ function Dashboard() {
               <Icon name={one.icon} />
               {one.name}
               {one === SECTIONS[0] && issueCount > 0 && (
-                <span class={`tally ${verdict.tone}`}>
+                <span class={`tally ${health.tone}`}>
                   {issueCount}
                   <span class="unseen"> to look at</span>
                 </span>
@@ -130,22 +130,22 @@ function Dashboard() {
         </nav>
         <div class="who">
           <span class="grow">
-            <b>{now.user.name}</b>
-            <span class="muted small">{capitalize(now.user.role)}</span>
+            <b>{snapshot.user.name}</b>
+            <span class="muted small">{capitalize(snapshot.user.role)}</span>
           </span>
           <button type="button" class="plain" onClick={() => void logOut()}>
             Log out
           </button>
         </div>
         <span class="unseen" role="status">
-          {verdict.title}
+          {health.title}
         </span>
       </header>
       <main ref={main} tabIndex={-1} aria-labelledby="title" class={lost === null ? "" : "stale"}>
         {lost !== null && (
           <p class="note bad" role="alert">
-            {now.host} has not answered since {new Date(lost).toLocaleTimeString()}, so this page is out of
-            date. It keeps trying. Reload it if the host has a new certificate; every other host serves the
+            {snapshot.host} has not answered since {new Date(lost).toLocaleTimeString()}, so this page is out
+            of date. It keeps trying. Reload it if the host has a new certificate; every other host serves the
             dashboard, too.
           </p>
         )}

@@ -6,7 +6,6 @@ import { Prng } from "#shared/lib/prng.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { forecast, type Forecast, type Intent } from "#shared/planner/loss-forecast.ts";
 
-/** Maximum wait for the cluster's latest state. */
 const BARRIER_MS_MAX = 10_000;
 
 type Deps = Pick<ApiDeps, "commands" | "queries" | "registry" | "clock">;
@@ -53,8 +52,8 @@ async function forecastWithReports({ queries, registry, clock }: Deps, intent: I
   const nodes = new Set<string>();
   const first = run((node) => void nodes.add(node));
   if (nodes.size === 0) return first;
-  const places = nodeLocationsOf(registry.state);
-  const peers = [...nodes].flatMap((node) => places.get(node)?.peer ?? []);
+  const locations = nodeLocationsOf(registry.state);
+  const peers = [...nodes].flatMap((node) => locations.get(node)?.peer ?? []);
   const statuses = [...((await queries.engines?.of(peers))?.values() ?? [])].flat();
   return run((node) => statuses.find(({ uuid }) => uuid === node));
 }

@@ -22,7 +22,6 @@ type Register = (
   options: DialectOptions,
 ) => unknown;
 
-/** Registers the routes of each API's server. */
 export const DIALECT_SERVERS = {
   native: (app, deps) => app.register(nativeApi, deps),
   redis: (app, deps) => app.register(redisDialect, deps),

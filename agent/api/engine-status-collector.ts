@@ -39,12 +39,12 @@ export class EngineStatusCollector {
   async validateOptions(
     cfgs: ReadonlyMap<MemberId, readonly EngineCfg[]>,
   ): Promise<readonly EngineOptionsError[]> {
-    const faults: EngineOptionsError[] = [];
+    const errors: EngineOptionsError[] = [];
     const { reports } = this.#deps;
     await this.#settleWithTimeout(
-      [...cfgs].map(async ([peer, own]) => faults.push(...(await reports.validate(peer, own)))),
+      [...cfgs].map(async ([peer, own]) => errors.push(...(await reports.validate(peer, own)))),
     );
-    return [...faults];
+    return [...errors];
   }
 
   async #settleWithTimeout(pending: readonly Promise<unknown>[]): Promise<void> {

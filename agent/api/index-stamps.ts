@@ -2,8 +2,7 @@ import type { Queries } from "#agent/api/ports.ts";
 import type { Expectation } from "#shared/registry/envelope.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 
-/** Length of the cluster id prefix in a stamp. */
-const ID_CHARS = 8;
+const CLUSTER_ID_CHARS = 8;
 
 /**
  * Qualifies log indexes for ETags and event ids as `CLUSTER-INCARNATION-INDEX`, the same on all agents. A bare index is
@@ -44,6 +43,6 @@ export class IndexStamps {
     const { cluster } = this.#queries.registry;
     const incarnation = this.#incarnation();
     if (cluster === null || incarnation === null) return null;
-    return `${encodeURIComponent(cluster.id.slice(0, ID_CHARS))}-${incarnation}`;
+    return `${encodeURIComponent(cluster.id.slice(0, CLUSTER_ID_CHARS))}-${incarnation}`;
   }
 }

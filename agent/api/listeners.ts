@@ -44,7 +44,7 @@ const HEADERS_MS_MAX = 10_000;
 const CHECK_MS = 10_000;
 const KEEP_ALIVE_MS = 75_000;
 const PLAINTEXT_WARNING =
-  "plain HTTP beyond this host: passwords can be read on the way; listen with https:// or on a loopback address";
+  "api serves plain HTTP beyond this host, exposing passwords in transit; listen with https:// or on a loopback address";
 /** Socket inactivity timeout; longer than any blocking read. */
 const IDLE_MS_MAX = 15 * 60_000;
 /** How long held requests wait for the agent to restart. */
@@ -85,10 +85,10 @@ export class Listeners {
    * Opens all listeners or none, or takes them over from a previous run with the same options. Throws an error naming
    * the listener that failed.
    */
-  async start(former: Listeners | null = null): Promise<void> {
+  async start(previous: Listeners | null = null): Promise<void> {
     await this.#deps.app.ready();
-    if (former !== null) {
-      this.#takeOver(former);
+    if (previous !== null) {
+      this.#takeOver(previous);
       return;
     }
     for (const listen of this.#options.listen) {
@@ -124,7 +124,6 @@ export class Listeners {
     });
   }
 
-  /** Paths of the unix sockets. */
   get sockets(): readonly string[] {
     return this.#servers.flatMap(({ listen }) => (listen.type === "unix" ? [listen.path] : []));
   }
@@ -176,15 +175,15 @@ export class Listeners {
       if (server instanceof TlsServer) server.setSecureContext(tlsOptions(tls));
   }
 
-  #takeOver(former: Listeners): void {
-    this.#servers.push(...former.#servers.splice(0));
+  #takeOver(previous: Listeners): void {
+    this.#servers.push(...previous.#servers.splice(0));
     if (this.#options.tls !== null) this.setCertificate(this.#options.tls);
-    this.#files.push(...former.#files.splice(0));
+    this.#files.push(...previous.#files.splice(0));
     for (const { server } of this.#servers) {
-      server.off("request", former.#onRequest);
+      server.off("request", previous.#onRequest);
       server.on("request", this.#onRequest);
     }
-    former.#next?.resolve(this);
+    previous.#next?.resolve(this);
   }
 
   /**
@@ -196,10 +195,9 @@ export class Listeners {
     await nextTurn();
   }
 
-  /** Waits for `ended`, calling `cut` if the deadline passes first. */
-  async #waitOrAbort(deadlineMs: number, ended: Promise<unknown>, cut: () => void): Promise<void> {
+  async #waitOrAbort(deadlineMs: number, ended: Promise<unknown>, abort: () => void): Promise<void> {
     const finished = new AbortController();
-    const late = this.#deps.clock.sleep(deadlineMs, finished.signal).then(cut, () => undefined);
+    const late = this.#deps.clock.sleep(deadlineMs, finished.signal).then(abort, () => undefined);
     await ended;
     finished.abort();
     await late;
@@ -310,7 +308,6 @@ function stop(server: Server): Promise<void> {
   });
 }
 
-/** Returns whether the listener serves plain HTTP beyond loopback. */
 function isExposedPlaintext(listen: ApiListener): boolean {
   return listen.type === "tcp" && listen.scheme === "http" && !isLoopback(listen.address);
 }

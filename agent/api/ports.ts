@@ -28,7 +28,7 @@ export interface Principal {
   readonly name: string;
   readonly role: "admin" | "operator" | "viewer";
   /** Restricts a user to basic reads, excluding routes with `auth: "ask"`. */
-  readonly looksOnly?: true;
+  readonly basicReadsOnly?: true;
   /** The user comes from a file on this host, not from the registry. */
   readonly hostOnly?: true;
   /** Absent for callers that need no credentials. */
@@ -39,7 +39,6 @@ export interface Principal {
   readonly session?: string;
 }
 
-/** A validated login token and its owner. */
 export interface ValidToken {
   readonly token: LoginToken;
   readonly principal: Principal;
@@ -62,7 +61,6 @@ export interface WriteContext {
   readonly review?: "dry_run" | "guard";
 }
 
-/** The log index and result of a successful command. */
 interface Committed<C extends Command = Command> {
   readonly index: number;
   readonly result: { readonly ok: true; readonly value: ResponseOf<C["type"]> };
@@ -103,13 +101,12 @@ export interface Commands {
   lead(to: MemberId | null): Promise<MemberId>;
   /** Removes this host from its cluster; see `Departure.leave`. */
   leave(context: WriteContext & { readonly force: boolean }): Promise<void>;
-  /** Ends a split brain by removing all hosts of this cluster incarnation; see `Departure.giveWay`. */
-  giveWay(): Promise<YieldResult>;
+  /** Ends a split brain by removing all hosts of this cluster incarnation; see `Departure.yieldIncarnation`. */
+  yieldIncarnation(): Promise<YieldResult>;
   /** Removes a member permanently; see `Departure.remove`. */
   removeMember(peer: MemberId, context: WriteContext & { readonly force: boolean }): Promise<void>;
 }
 
-/** This agent's identity and addresses, as exposed by the API. */
 export interface AgentInfo {
   readonly peer: MemberId;
   readonly uuid: string;

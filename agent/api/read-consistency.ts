@@ -14,8 +14,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { INDEX_WAITERS_MAX } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 
-/** Timeout of a linearizable read's barrier. */
-const BARRIER_MS = 5000;
+const READ_BARRIER_TIMEOUT_MS = 5000;
 /** Random fraction added to blocking read timeouts, to avoid a thundering herd. */
 const JITTER = 1 / 16;
 
@@ -23,7 +22,6 @@ declare module "fastify" {
   interface FastifyRequest {
     /** The minimum registry index that the response reflects; null before authorization and for writes. */
     readIndex: number | null;
-    /** The response's ETag, if it has one. */
     etag: string | null;
     /** The client asked the request to block, so it does not count as slow. */
     waited: boolean;
@@ -58,19 +56,19 @@ export function registerReads(
   app.addHook("preValidation", (request, _reply, done) => {
     if (!isRead(request) || request.is404) return done();
     request.readIndex = registry.state.index;
-    const subject = readScopeOf(request);
+    const scope = readScopeOf(request);
     const readOptions = takeReadOptions(request.query as Record<string, unknown>, {
-      blocks: subject !== null,
+      blocks: scope !== null,
     });
     if (readOptions === null) return done();
-    return reads.waitUntilReadable(readOptions, subject, request);
+    return reads.waitUntilReadable(readOptions, scope, request);
   });
 
   app.addHook("preHandler", (request, reply, done) => {
     if (!isRead(request) || request.is404) return done();
     request.readIndex = registry.state.index;
-    const subject = readScopeOf(request);
-    const version = subject === null ? null : etagVersionOf(registry.state, subject);
+    const scope = readScopeOf(request);
+    const version = scope === null ? null : etagVersionOf(registry.state, scope);
     const tag = entityTag(app.history, version);
     request.etag = tag;
     if (tag === null) return done();
@@ -125,7 +123,7 @@ export class ReadCoordinator implements Disposable {
   /** Rejects with `quorum_lost`, `index_not_reached`, `overloaded`, `not_in_cluster`, or on client disconnect. */
   async waitUntilReadable(
     readOptions: ReadOptions,
-    subject: ReadScope | null,
+    scope: ReadScope | null,
     request: FastifyRequest,
   ): Promise<void> {
     const { registry, waiters, clock } = this.#deps;
@@ -133,25 +131,25 @@ export class ReadCoordinator implements Disposable {
     const startMs = clock.monotonicMs();
     if (readOptions.linearizable) {
       using _ = acquireSlot(request, this.#barrierSlots);
-      await registry.readBarrier({ timeoutMs: BARRIER_MS, signal });
+      await registry.readBarrier({ timeoutMs: READ_BARRIER_TIMEOUT_MS, signal });
     }
     const { minIndex, changedAfter } = readOptions;
     if (minIndex !== null && minIndex.index > registry.state.index) {
       const options = { timeoutMs: minIndex.waitMs, signal };
       await this.#asWaiter(request, () => registry.waitForIndex(minIndex.index, options));
     }
-    if (changedAfter !== null && subject !== null && this.#unchanged(subject, changedAfter.index)) {
+    if (changedAfter !== null && scope !== null && this.#unchanged(scope, changedAfter.index)) {
       const waitMs = changedAfter.waitMs * (1 + Math.random() * JITTER);
       const timeoutMs = waitMs - (clock.monotonicMs() - startMs);
       const options = { timeoutMs, signal };
-      await this.#asWaiter(request, () => waiters.wait(subject, changedAfter.index, options));
+      await this.#asWaiter(request, () => waiters.wait(scope, changedAfter.index, options));
     }
     request.server.accessControl.reauthorize(request);
     request.readIndex = registry.state.index;
   }
 
-  #unchanged(subject: ReadScope, after: number): boolean {
-    return lastChange(this.#deps.registry.state, subject) <= after;
+  #unchanged(scope: ReadScope, after: number): boolean {
+    return lastChange(this.#deps.registry.state, scope) <= after;
   }
 
   async #asWaiter(request: FastifyRequest, wait: () => Promise<unknown>): Promise<void> {
@@ -161,7 +159,6 @@ export class ReadCoordinator implements Disposable {
   }
 }
 
-/** Throws `overloaded` if no slot is free. */
 function acquireSlot(request: FastifyRequest, slots: FairShareLimiter): Disposable {
   const release = slots.take(quotaKeyOf(request));
   if (release === null) throw new AppError("overloaded", { what: "the number of reads that wait" });

@@ -37,8 +37,7 @@ declare module "fastify" {
 export interface RestApiDeps extends NativeDeps {
   readonly passwords: Passwords;
   readonly tokens: Pick<TokenSecrets, "matches">;
-  /** Throttles failed logins on the REST API. */
-  readonly guesses: LoginThrottle;
+  readonly loginThrottle: LoginThrottle;
   /** Ganeti API users from this host's configuration, if any. */
   readonly ganetiUsers?: FileUsers;
   /** Called with each server before its routes are registered. */
@@ -141,14 +140,14 @@ export class RestApi {
 }
 
 function createAccessControl(deps: RestApiDeps, options: RestApiOptions): AccessControl {
-  const { queries, registry, clock, passwords, guesses } = deps;
+  const { queries, registry, clock, passwords, loginThrottle } = deps;
   const catchUp = async (): Promise<void> => {
     await registry.readBarrier({ timeoutMs: CATCH_UP_MS_MAX }).catch(() => undefined);
   };
   const verifier = new PasswordVerifier({
     clock,
     passwords,
-    guesses,
+    loginThrottle,
     users: () => registry.state.users,
     catchUp,
   });
@@ -157,7 +156,15 @@ function createAccessControl(deps: RestApiDeps, options: RestApiOptions): Access
     return (leader === null ? null : queries.membership.view(leader).clockOffsetMs) ?? 0;
   };
   const secrets = deps.tokens;
-  const tokens = new LoginTokens({ clock, secrets, guesses, verifier, registry, catchUp, leaderAheadMs });
+  const tokens = new LoginTokens({
+    clock,
+    secrets,
+    loginThrottle,
+    verifier,
+    registry,
+    catchUp,
+    leaderAheadMs,
+  });
   const fileUsers = deps.ganetiUsers === undefined ? {} : { ganeti: deps.ganetiUsers };
   const sessions = new Sessions({ clock, verifier }, { agent: queries.agent.peer });
   return new AccessControl({ queries, registry, verifier, tokens, sessions, fileUsers }, options);

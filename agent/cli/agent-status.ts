@@ -14,7 +14,6 @@ export function readStatus(target: Target): Promise<AgentStatus> {
   return callAndParse(target, "GET", PATH, (body) => validOrNull(AgentStatus, body));
 }
 
-/** Returns the agent's status and the replica sets whose backups are overdue. */
 export async function readStatusWithOverdueBackups(
   target: Target,
 ): Promise<{ readonly status: AgentStatus; readonly late: readonly OverdueBackupSet[] }> {
@@ -95,8 +94,8 @@ export function statusTable(status: AgentStatus, late: readonly OverdueBackupSet
   );
   if (clocks.length > 0)
     rows.push(["CLOCKS", `${clocks.join(", ")}; run chrony or another NTP client there`]);
-  const unsaved = backups?.failure ?? null;
-  if (unsaved !== null) rows.push(["BACKUPS", unsaved]);
+  const backupFailure = backups?.failure ?? null;
+  if (backupFailure !== null) rows.push(["BACKUPS", backupFailure]);
   const [first] = late;
   if (first !== undefined) {
     const others = late.length === 1 ? "" : ` (${late.length - 1} more: muster databases backups)`;

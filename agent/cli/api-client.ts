@@ -39,10 +39,7 @@ export interface ApiResponse {
   readonly location?: string;
 }
 
-/**
- * An expected CLI failure, such as an unreachable agent or an invalid response. The message is one sentence for the
- * operator.
- */
+/** An expected CLI failure, such as an unreachable agent. The message is one sentence for the operator. */
 export class CliError extends Error {
   override readonly name = "CliError";
 }
@@ -154,10 +151,7 @@ function request(
   });
 }
 
-/**
- * Calls the API and requires a 2xx response whose body `read` accepts. Otherwise rejects with `CliError` carrying the
- * agent's message.
- */
+/** Calls the API. Rejects with `CliError` unless the response is 2xx and `read` accepts its body. */
 export async function callAndParse<T>(
   target: Target,
   method: Method,
@@ -170,10 +164,7 @@ export async function callAndParse<T>(
   return found;
 }
 
-/**
- * Calls the API and returns the body of a 2xx response, or null if it is empty. Otherwise rejects with `CliError`
- * carrying the agent's message.
- */
+/** Returns the body of a 2xx response (null if empty), or rejects with the agent's message as a `CliError`. */
 export async function callOrThrow(
   target: Target,
   method: Method,
@@ -185,7 +176,6 @@ export async function callOrThrow(
   throw responseError(target, method, path, response);
 }
 
-/** Converts an error response into an error with a one-sentence message. */
 export function responseError(
   { url, credentials }: Target,
   method: Method,
@@ -255,7 +245,6 @@ function connectionError(
       );
 }
 
-/** Suggests a fix for a failed connection to the local agent's Unix socket. */
 function connectionHint(url: string, error: unknown): string {
   if (!url.startsWith("unix:")) return "";
   switch (errorCode(error) ?? "") {

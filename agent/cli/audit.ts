@@ -15,7 +15,6 @@ interface Options extends ConnectionOptions {
   readonly limit?: number;
 }
 
-/** Registers `muster audit`. */
 export function auditCommand(program: Command): void {
   withConnection(program.command("audit").description("show who changed what, through which agent and API"))
     .argument("[text]", "only changes with this text in their request, action or objects")

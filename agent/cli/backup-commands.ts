@@ -5,7 +5,6 @@ import { saveBackup } from "./backup-save.ts";
 import { CliError } from "./api-client.ts";
 import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
 
-/** Registers `muster backup save` and `muster backup inspect`. */
 export function backupCommands(program: Command): void {
   const backup = program
     .command("backup")

@@ -7,7 +7,6 @@ export function sha256(text: string, body: Uint8Array): string {
   return createHash("sha256").update(text).update(body).digest("hex");
 }
 
-/** Returns an error's code, such as `ENOENT`, for use in a file error message. */
 export function codeOf(error: unknown): string {
   return errorCode(error) ?? String(error);
 }

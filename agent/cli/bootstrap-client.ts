@@ -24,10 +24,7 @@ type Action = "create_cluster" | "join_cluster" | "recover_cluster";
 /** The bootstrap status, or null if the host requires credentials, as it does once it is in a cluster. */
 export type BootstrapProgress = BootstrapResponse | null;
 
-/**
- * Starts a bootstrap and polls until it finishes, calling `onStep` when each step starts and ends. Rejects with
- * `CliError` if a request is refused or fails.
- */
+/** Starts a bootstrap and polls until it finishes, calling `onStep` when each step starts and ends. */
 export async function runBootstrap(
   target: Target,
   action: Action,
@@ -38,16 +35,16 @@ export async function runBootstrap(
   if (!isSuccess(posted)) throw toError(posted);
   const reported = new Set<string>();
   for (let known = "initiated"; ;) {
-    const now = await waitForStateChange(target, known);
-    if (now === null) return null;
-    const { state, steps = [] } = now.bootstrap_status;
+    const progress = await waitForStateChange(target, known);
+    if (progress === null) return null;
+    const { state, steps = [] } = progress.bootstrap_status;
     for (const [at, step] of steps.entries()) {
       const stepKey = `${at} ${step.name} ${step.state}`;
       if (reported.has(stepKey)) continue;
       reported.add(stepKey);
       onStep(step);
     }
-    if (state === "completed" || state === "error" || state === "idle") return now;
+    if (state === "completed" || state === "error" || state === "idle") return progress;
     known = state;
   }
 }
@@ -57,10 +54,10 @@ export async function runBootstrap(
  * a second, authenticated request fetches the steps and uid. If that fails, the state alone is enough.
  */
 async function waitForStateChange(target: Target, known: string): Promise<BootstrapProgress> {
-  const now = await readBootstrap(target, known);
-  const status = now?.bootstrap_status;
+  const progress = await readBootstrap(target, known);
+  const status = progress?.bootstrap_status;
   const bare = status?.state === "completed" && status.steps === undefined;
-  return bare ? ((await readBootstrap(target).catch(() => null)) ?? now) : now;
+  return bare ? ((await readBootstrap(target).catch(() => null)) ?? progress) : progress;
 }
 
 /** Returns the bootstrap status. With `knownState`, waits briefly for the state to change first. */
@@ -105,7 +102,6 @@ export function outcomeText(progress: BootstrapProgress): string {
   return status.reason === undefined ? where : escapeControls(`${where}; ${status.reason}`);
 }
 
-/** Formats the bootstrap state and a table of its steps. */
 export function formatBootstrapProgress(progress: BootstrapProgress): string {
   if (progress === null)
     return "this host is in a cluster and tells more to its users: give --user and --password-file";
@@ -130,7 +126,6 @@ export function stepText({ name, state }: BootstrapStep): string {
   return state === "running" ? `${name} …` : `${name} ${state}`;
 }
 
-/** Formats which registry copy a recovery would start from and what data may be lost. */
 export function formatRecoveryPreview(outline: RecoveryOutline): string {
   const { candidates, chosen, incarnation, uid, rejoin, unreachable, losses } = outline;
   const rows = candidates.map((copy) =>

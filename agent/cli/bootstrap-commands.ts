@@ -32,7 +32,6 @@ export interface AdminOptions {
   readonly adminPasswordFile?: string;
 }
 
-/** Administrator credentials or a join token that authorize a bootstrap request. */
 type BootstrapAuth = { readonly username: string; readonly password: string } | { readonly token: string };
 
 interface IdentityOptions {
@@ -43,7 +42,6 @@ interface IdentityOptions {
 
 const UID_MAX = 2 ** 31 - 1;
 
-/** Registers `create`, `join` and `recover`, and `bootstrap`, which shows their progress. */
 export function bootstrapCommands(program: Command): void {
   withAdminOptions(withConnection(program.command("create").description("make a new cluster of this host")))
     .argument("<name>", "the cluster's name, such as my.cluster")
@@ -133,7 +131,6 @@ async function tokenOf(args: readonly string[], file: string | undefined): Promi
   return tokens[0] ?? null;
 }
 
-/** Adds the flags for the administrator credentials that are sent in the request body. */
 export function withAdminOptions(command: Command): Command {
   return command
     .option("--admin <name>", "an administrator of the cluster")
@@ -175,7 +172,6 @@ async function run(
   if (failure !== null) throw new CliError(failure);
 }
 
-/** Starts a bootstrap and prints its steps until it finishes. */
 export async function runBootstrapWithProgress(
   options: ConnectionOptions,
   action: Parameters<typeof runBootstrap>[1],

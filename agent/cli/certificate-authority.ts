@@ -15,7 +15,6 @@ const CA_WAIT_MS_MAX = 10_000;
 const POLL_INTERVAL_MS = 100;
 const REPLACED_MESSAGE = "the cluster has another authority; give all clients what muster authority prints";
 
-/** Registers `muster authority` and its subcommands. */
 export function authorityCommands(program: Command): void {
   const authority = program.command("authority").description("who issues the certificates of the agents");
   const change = async (

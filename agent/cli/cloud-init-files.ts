@@ -13,10 +13,7 @@ const USER_DATA =
 
 type Warn = (text: string) => void;
 
-/**
- * Reads and validates the `--ssh-key` file. Messages never quote its contents, which may be secret. Rejects with
- * `CliError`.
- */
+/** Reads and validates the `--ssh-key` file. Errors never quote its contents, which may be secret. */
 export async function readPublicKeys(file: string, warn: Warn): Promise<string> {
   // Concatenated files from Windows have a byte-order mark before each key.
   const text = (await readText(file, FILE_BYTES_MAX)).replaceAll("\uFEFF", "");
@@ -34,10 +31,7 @@ export async function readPublicKeys(file: string, warn: Warn): Promise<string> 
   return text.trim();
 }
 
-/**
- * Reads the `--user-data` file. An unknown format only causes a warning, because the guest may not use cloud-init.
- * Rejects with `CliError`.
- */
+/** Reads the `--user-data` file. An unknown format is only a warning: the guest may not use cloud-init. */
 export async function readUserData(file: string, warn: Warn): Promise<string> {
   const text = await readText(file, FILE_BYTES_MAX);
   if (!USER_DATA.test(text))

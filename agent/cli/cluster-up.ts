@@ -71,8 +71,8 @@ export function upCommand(program: Command): void {
 async function requireClusterName(target: Target, name: string): Promise<void> {
   const { cluster } = await readStatus(target);
   if (cluster === null || areEquivalentNames(cluster.name, name)) return;
-  const ways = "muster up without a name tells how others join it, muster leave takes this host out";
-  throw new CliError(`this host is in the cluster ${cluster.name} already; ${ways}`);
+  const hint = "muster up without a name tells how others join it, muster leave takes this host out";
+  throw new CliError(`this host is in the cluster ${cluster.name} already; ${hint}`);
 }
 
 function upText(generated: Credentials | null, tokens: readonly string[]): string {
@@ -89,7 +89,6 @@ function upText(generated: Credentials | null, tokens: readonly string[]): strin
   return [...lines, ...tokens.map((token) => `sudo muster join ${token}`)].join("\n");
 }
 
-/** Returns the hostname if it is a valid cluster name, otherwise `muster.local`. */
 function defaultClusterName(): string {
   const name = hostname().toLowerCase();
   return /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*$/.test(name) &&

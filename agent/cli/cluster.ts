@@ -5,12 +5,10 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { Cluster, Leader, Left, YieldedCluster, type ClusterPatch } from "#shared/contract/native.ts";
 
-/** Returns the cluster and its settings from the target agent's copy of the registry. */
 export function readCluster(target: Target): Promise<Cluster> {
   return callAndParse(target, "GET", "/muster/v1/cluster", (body) => validOrNull(Cluster, body));
 }
 
-/** Changes cluster settings and returns the updated cluster. */
 export function changeCluster(
   target: Target,
   settings: NonNullable<ClusterPatch["settings"]>,
@@ -31,16 +29,13 @@ export function transferLeadership(target: Target, to: string | undefined): Prom
   );
 }
 
-/** Removes the target agent's host from its cluster. */
 export function leaveCluster(target: Target, force: boolean): Promise<Left> {
   return callAndParse(target, "POST", `/muster/v1/leave${force ? "?force=true" : ""}`, (body) =>
     validOrNull(Left, body),
   );
 }
 
-/**
- * Resolves a split cluster: all hosts of the target agent's incarnation abandon it in favour of the other incarnation.
- */
+/** Resolves a split cluster: all hosts of the target agent's incarnation abandon it for the other one. */
 export function yieldCluster(target: Target): Promise<YieldedCluster> {
   return callAndParse(target, "POST", "/muster/v1/cluster/yield", (body) =>
     validOrNull(YieldedCluster, body),

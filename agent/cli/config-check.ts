@@ -75,10 +75,7 @@ interface Settings {
   };
 }
 
-/**
- * Registers `muster config check`, which validates the agent's settings and checks that its systemd unit grants the
- * permissions they need.
- */
+/** Registers `muster config check`, which validates the agent's settings and its systemd unit's permissions. */
 export function configCommands(program: Command): void {
   const config = program.command("config").description("check the settings of this host's agent");
   config
@@ -144,7 +141,6 @@ function unisolatedEngines({ engines = [], data_dir }: Settings): readonly strin
     .map(({ name = "" }) => name);
 }
 
-/** Returns the owner's uid, or null if the path is missing or inaccessible. */
 function ownerOf(path: string): number | null {
   try {
     return statSync(path).uid;
@@ -153,7 +149,6 @@ function ownerOf(path: string): number | null {
   }
 }
 
-/** Lists what the operator must do before the service can run with these settings. */
 function adviceFor(requirements: UnitRequirements, permissions: UnitPermissions): readonly string[] {
   const advice: string[] = [];
   if (missingDropInLines(requirements, permissions).length > 0) {
@@ -191,11 +186,11 @@ export async function loadEffectiveSettings(file: string | undefined): Promise<S
 function unitRequirementsOf(settings: Settings): UnitRequirements {
   const paths = [...DIRECTORY_SETTINGS.map((key) => settings[key]), settings.database?.backup_path];
   const engines = settings.engines ?? [];
-  const started = engines.filter(({ managed }) => managed !== false);
+  const managedEngines = engines.filter(({ managed }) => managed !== false);
   const listening = [
     ...(settings.api_listen ?? []),
     ...(settings.mesh_listen ?? []),
-    ...started.map(({ listen }) => listen ?? ""),
+    ...managedEngines.map(({ listen }) => listen ?? ""),
   ];
   const files = [
     settings.ganeti?.users,
@@ -204,7 +199,7 @@ function unitRequirementsOf(settings: Settings): UnitRequirements {
     ...engines.flatMap((engine) => REDIS_FILES.map((key) => engine[key])),
     ...API_FILES.map((name) => symlinkTarget(String(settings["data_dir"]), name)),
   ];
-  const balances = settings.balancer_listen !== undefined;
+  const hasBalancer = settings.balancer_listen !== undefined;
   return {
     directories: [...paths, ...engines.map(({ work_dir }) => work_dir)]
       .filter((path) => typeof path === "string")
@@ -214,16 +209,15 @@ function unitRequirementsOf(settings: Settings): UnitRequirements {
         const port = /:(\d+)\/?$/.exec(address)?.[1];
         return port === undefined ? [] : [Number(port)];
       }),
-      ...(balances ? [DEFAULT_BALANCER_PORT] : []),
+      ...(hasBalancer ? [DEFAULT_BALANCER_PORT] : []),
     ],
     credentials: files
       .filter((file) => typeof file === "string")
       .flatMap((file) => (dirname(file) === CREDENTIALS_DIR ? [basename(file)] : [])),
-    startsPrograms: balances || started.length + (settings.systems ?? []).length > 0,
+    startsPrograms: hasBalancer || managedEngines.length + (settings.systems ?? []).length > 0,
   };
 }
 
-/** Returns a symlink's target, or null if the path is not a symlink or is inaccessible. */
 function symlinkTarget(directory: string, name: string): string | null {
   try {
     return readlinkSync(join(directory, name));

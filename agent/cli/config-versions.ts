@@ -33,10 +33,7 @@ interface Scope {
   readonly force?: true;
 }
 
-/**
- * Registers `muster version diff`, `show`, `apply`, `rollback` and `clean`, which manage versions of the database
- * configuration, not of the software.
- */
+/** Registers `muster version`, which manages versions of the database configuration, not of the software. */
 export function versionCommands(program: Command): void {
   const version = program
     .command("version")
@@ -101,15 +98,15 @@ export function versionCommands(program: Command): void {
     .action(async (options: ConnectionOptions & Scope & { nodes?: true }) => {
       const target = await targetOf(options);
       const path = `${options.nodes === true ? "clean/all" : "clean/cfg"}${queryOf(options)}`;
-      const spared = await callOrchestrator(target, "POST", path, (data) =>
+      const unchanged = await callOrchestrator(target, "POST", path, (data) =>
         validOrNull(UnchangedDatabases, data),
       );
       const { version: applied } = await readDiff(target);
       const back = applied === 0 ? "" : `; muster version rollback ${applied} --force brings it back`;
       print(
         options,
-        { version: applied, ...spared },
-        () => `the staged configuration is clean; ${APPLY_HINT}${back}${unchangedDatabasesText(spared)}`,
+        { version: applied, ...unchanged },
+        () => `the staged configuration is clean; ${APPLY_HINT}${back}${unchangedDatabasesText(unchanged)}`,
       );
     });
 }

@@ -72,7 +72,6 @@ export async function reviewLosses(
   throw new CliError("canceled; nothing was changed");
 }
 
-/** Adds `force=true` to the path's query if the user accepted the loss. */
 export function forcedIf(isAccepted: boolean, path: string): string {
   return isAccepted ? `${path}${path.includes("?") ? "&" : "?"}force=true` : path;
 }

@@ -49,7 +49,6 @@ const flags = (): readonly Option[] => [
   new Option("--json", "print JSON"),
 ];
 
-/** Adds the connection, authentication and output flags to a command. */
 export function withConnection(command: Command): Command {
   for (const flag of flags()) {
     const variable = FLAG_ENV_VARS[flag.attributeName()];
@@ -60,7 +59,6 @@ export function withConnection(command: Command): Command {
   return command;
 }
 
-/** Adds `--wait` and `--no-wait` to a command that submits one job. */
 export function addWaitFlags(command: Command): void {
   command.option("--wait", "until it is done, as without this flag");
   command.option("--no-wait", "end as soon as it is ordered");
@@ -89,7 +87,6 @@ export function allowLeadingConnectionFlags(program: Command): void {
   });
 }
 
-/** Builds the agent endpoint and credentials from the flags. Rejects with `CliError` if they are invalid. */
 export async function targetOf(options: ConnectionOptions): Promise<Target> {
   const { url, user, passwordFile, loginTokenFile, ca, insecure, timeout, wait } = options;
   const host = /^https?:\/\/([^/:?#]+)/i.exec(url)?.[1] ?? "";
@@ -148,7 +145,6 @@ export async function readSecret(file: string): Promise<string> {
   return secret;
 }
 
-/** Prints `value` as JSON if `--json` is set, otherwise as human-readable text. */
 export function print(
   { json }: Pick<ConnectionOptions, "json">,
   value: unknown,
@@ -170,7 +166,6 @@ export function splitList(text: string): readonly string[] {
   return text.split(",").flatMap((one) => one.trim() || []);
 }
 
-/** Returns a parser for an integer option within the inclusive bounds. */
 export function wholeNumber(low: number, high: number): (text: string) => number {
   return (given) => {
     const value = Number(given);

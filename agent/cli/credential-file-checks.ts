@@ -26,13 +26,12 @@ export async function checkEngineFiles(
     }),
   );
   const found = named.map(async ({ engine, key, path }) => {
-    const broken = await checkFile(path, (bytes) => parseRedisFile(key, bytes));
-    return broken.map((text) => `${engine.name}: \`${key}\`: ${text}`);
+    const errors = await checkFile(path, (bytes) => parseRedisFile(key, bytes));
+    return errors.map((text) => `${engine.name}: \`${key}\`: ${text}`);
   });
   return (await Promise.all(found)).flat();
 }
 
-/** Returns errors in the key file for the object store that receives backups. */
 export async function checkBucketKeyFile(
   path: string | undefined,
   credentialsDir: string,
@@ -41,7 +40,6 @@ export async function checkBucketKeyFile(
   return (await checkFile(path, parseS3Credentials)).map((text) => `database.backup_s3_key_file: ${text}`);
 }
 
-/** Returns the problems that would prevent backup encryption. */
 export async function checkBackupEncryption(
   path: string | undefined,
   credentialsDir: string,

@@ -15,8 +15,7 @@ import { runJob } from "./jobs.ts";
 import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
 
 const PATH = "/muster/v1/databases";
-/** Maximum number of polls while waiting for replication to settle after a change. */
-const POLLS_MAX = 20;
+const SETTLE_POLLS_MAX = 20;
 const POLL_INTERVAL_MS = 300;
 
 interface CreateOptions {
@@ -221,7 +220,6 @@ export function databaseLifecycleCommands(databases: Command): void {
     });
 }
 
-/** Builds the PATCH body from only the flags that were given. Throws `CliError` on invalid input. */
 function buildChangeRequest({
   name,
   memory,
@@ -252,7 +250,6 @@ function collectOption(text: string, before: readonly string[] = []): readonly s
   return [...before, text];
 }
 
-/** Formats the database's status, preceded by notes from the job log. */
 function withNotes(notes: readonly string[], access: DatabaseAccess): string {
   const text = formatDatabase(access, Date.now());
   return notes.length === 0 ? text : [...notes.map(escapeControls), "", text].join("\n");
@@ -263,7 +260,7 @@ async function waitUntilSettled(target: Target, name: string): Promise<DatabaseA
   for (let attempt = 1; ; attempt += 1) {
     const access = await fetchDatabaseAccess(target, name);
     const isSettled = access.nodes.every(({ state, error }) => state !== "waits" && error === null);
-    if (isSettled || attempt >= POLLS_MAX) return access;
+    if (isSettled || attempt >= SETTLE_POLLS_MAX) return access;
     await sleep(POLL_INTERVAL_MS);
   }
 }
@@ -273,7 +270,6 @@ export function fetchDatabaseAccess(target: Target, name: string): Promise<Datab
   return callAndParse(target, "GET", path, (json) => validOrNull(DatabaseAccess, json));
 }
 
-/** Parses a size into MiB. Throws `CliError` if it is invalid. */
 function mebibytes(text: string): number {
   const size = parseSizeMib(text) ?? 0;
   if (size < 1) throw new CliError(`'${text}' is no size such as 512M or 2G`);

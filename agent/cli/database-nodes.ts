@@ -34,7 +34,6 @@ interface Registration {
 
 export const NODE_HELP = "its name, HOSTNAME:NAME or uuid";
 
-/** Registers `muster nodes` and its subcommands. */
 export function nodeCommands(program: Command): void {
   const nodes = program.command("nodes").description("list, register and change the database nodes");
 
@@ -137,7 +136,6 @@ async function registrationFields(
   };
 }
 
-/** Lists registered nodes, then detected ones, each in API order. */
 export async function listNodes(target: Target): Promise<readonly Node[]> {
   const [zones, detected, registered] = [
     await listZones(target),
@@ -185,7 +183,6 @@ export function findNode(nodes: readonly Node[], text: string): Node {
   throw new CliError(`no node is called ${text}; muster nodes lists them`);
 }
 
-/** Like `findNode`, but also throws if the node is not registered. */
 export function findRegistered(nodes: readonly Node[], text: string): Node {
   const node = findNode(nodes, text);
   if (node.state === "registered") return node;
@@ -195,7 +192,6 @@ export function findRegistered(nodes: readonly Node[], text: string): Node {
   );
 }
 
-/** Reads `LOGIN:PASSWORD` from a file. Returns undefined, meaning no login, if no file is given. */
 async function readLogin(file: string | undefined): Promise<string | undefined> {
   if (file === undefined) return undefined;
   const login = await readSecret(file);

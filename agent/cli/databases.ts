@@ -17,7 +17,6 @@ import { findRegistered, listNodes, NODE_HELP } from "./database-nodes.ts";
 const PATH = "/muster/v1/databases";
 const DATABASE_OR_NODE_HELP = `what applications call it, or for one of its copies ${NODE_HELP}`;
 
-/** Registers `muster databases` and its subcommands. Commands that make changes wait for completion. */
 export function databaseCommands(program: Command): void {
   const databases = program
     .command("databases")
@@ -137,7 +136,6 @@ export function databaseCommands(program: Command): void {
   databaseLifecycleCommands(databases);
 }
 
-/** Resolves a name to a whole database or to one of its nodes. Rejects with `CliError` if neither exists. */
 async function resolveDatabaseOrNode(
   target: Target,
   text: string,
@@ -160,7 +158,6 @@ function listBackups(target: Target): Promise<BackupList> {
   return callAndParse(target, "GET", `${PATH}/backups`, (json) => validOrNull(BackupList, json));
 }
 
-/** Describes a replica set's overdue backup and how to retry it. */
 export function formatOverdueBackup({
   replicaset,
   name,
@@ -199,9 +196,6 @@ function databasesTable({ databases, late }: DatabaseList): string {
   return [table(head, rows), ...notes, ...missing].join("\n");
 }
 
-/**
- * Returns the backup with this id, or the replica set's newest if no id is given. Throws `CliError` if there is none.
- */
 function selectBackup(
   listed: BackupList,
   id: string | undefined,
@@ -223,7 +217,6 @@ function selectBackup(
   );
 }
 
-/** Returns a warning if the backup list may be incomplete because hosts were unreachable. */
 function unreachableHostWarnings({ not_reached: hosts = [] }: BackupList): string[] {
   return hosts.length === 0
     ? []

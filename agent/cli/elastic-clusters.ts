@@ -196,7 +196,6 @@ async function fetchCluster(target: Target, text: string) {
     .cluster;
 }
 
-/** Polls the Senlin action in the response's `Location` header. Rejects with `CliError` if the action fails. */
 async function waitForAction(target: Target, { location }: ApiResponse): Promise<void> {
   const id = location?.split("/").at(-1) ?? "";
   if (target.waitsForJobs === false)

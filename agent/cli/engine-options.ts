@@ -10,13 +10,11 @@ type Cfg = Readonly<Record<string, unknown>>;
 
 const FILE_BYTES_MAX = 1024 * 1024;
 
-/** Command-line flags for changing a database engine's options. */
 export interface CfgFlags {
   readonly unset?: readonly string[];
   readonly file?: string;
 }
 
-/** Adds the arguments and flags that `parseCfgChange` reads. */
 export function withCfgOptions(command: Command): Command {
   return command
     .argument("[options...]", "NAME=VALUE each; they are only shown when nothing is to change")
@@ -24,10 +22,7 @@ export function withCfgOptions(command: Command): Command {
     .option("--file <file>", "a JSON object that takes the place of all options; - reads it from the input");
 }
 
-/**
- * Returns a function that applies the requested changes to the current engine options, or null if none were requested.
- * Rejects with `CliError` on invalid input.
- */
+/** Returns a function that applies the requested changes to engine options, or null if there are none. */
 export async function parseCfgChange(
   texts: readonly string[],
   { unset = [], file }: CfgFlags,
@@ -41,7 +36,6 @@ export async function parseCfgChange(
   };
 }
 
-/** Formats engine options as name/value table rows. */
 export function cfgRows(cfg: Cfg): readonly (readonly [string, string])[] {
   return Object.entries(cfg).map(([name, value]) => [
     name,
@@ -49,14 +43,12 @@ export function cfgRows(cfg: Cfg): readonly (readonly [string, string])[] {
   ]);
 }
 
-/** Parses `NAME=VALUE`. Throws `CliError`, including `hint`, if it is malformed. */
 export function readSetting(text: string, hint: string): readonly [string, unknown] {
   const at = text.indexOf("=");
   if (at < 1) throw new CliError(`${text} is not of the form NAME=VALUE; ${hint}`);
   return [text.slice(0, at), parseValue(text.slice(at + 1))];
 }
 
-/** Parses an option value as JSON if possible, otherwise treats it as a string. */
 function parseValue(text: string): unknown {
   const value = tryParseJson(text);
   // A number that does not round-trip to the same text stays a string.

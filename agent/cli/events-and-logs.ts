@@ -22,7 +22,6 @@ interface FollowOptions extends ConnectionOptions {
   readonly follow?: true;
 }
 
-/** Registers `muster events` and `muster logs`, which show and optionally follow the latest entries. */
 export function eventAndLogCommands(program: Command): void {
   withFollowOptions(
     program.command("events").description("list the newest changes in the cluster"),

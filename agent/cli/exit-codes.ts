@@ -1,4 +1,3 @@
-/** Non-zero exit codes of the `muster` command. */
 export const EXIT = { failed: 1, unhealthy: 2, timedOut: 3 } as const;
 
 export const EXIT_CODES_HELP = `

@@ -4,12 +4,11 @@ import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { cfgRows } from "./engine-options.ts";
 import { table } from "./format-table.ts";
 
-/** Formats a configuration version as a table of nodes and their roles. */
-export function configVersionTable(frozen: ConfigurationVersion): string {
-  const { version, created_at_ms: atMs, restores, bucket_count: buckets } = frozen;
+export function configVersionTable(config: ConfigurationVersion): string {
+  const { version, created_at_ms: atMs, restores, bucket_count: buckets } = config;
   const again = restores === undefined ? "" : `, which is version ${restores} again`;
   const sharding = buckets === null ? [] : [`data is spread over ${buckets} buckets`];
-  const rows = rowsOf(frozen);
+  const rows = rowsOf(config);
   const nodes =
     rows.length === 0
       ? "no node is registered"

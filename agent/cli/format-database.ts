@@ -14,16 +14,15 @@ const STATES: Readonly<Record<DatabaseNode["state"], string>> = {
   silent: "does not answer",
 };
 
-/** Formats a database's status, its nodes and its connection details, in that order. */
 export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
   const { name, engine, promise, nodes, port, closed, user, password, urls, sentinels } = access;
   const { read_port: reads } = access;
-  const writer = nodes.find((node) => node.takes_writes);
+  const primary = nodes.find((node) => node.takes_writes);
   const count = nodes.length === 1 ? "one copy" : `${nodes.length} copies`;
   const head: (readonly [string, string])[] = [
     ["database", `${name}: ${engine ?? "on no host"}, ${count}, ${promise}`],
-    ["writes", writer === undefined ? "NOBODY TAKES THEM NOW" : `go to ${writer.host}`],
-    ["at risk", riskOf(access, writer)],
+    ["writes", primary === undefined ? "NOBODY TAKES THEM NOW" : `go to ${primary.host}`],
+    ["at risk", riskOf(access, primary)],
     ["last backup", backupText(access, nowMs)],
   ];
   const connectionRows: (readonly [string, string])[] = [
@@ -79,7 +78,7 @@ function nodesTable({ nodes, unit }: DatabaseAccess): string {
 /** Describes the data that would be lost if the primary's host failed. */
 function riskOf(
   { at_risk: risk, unit, promise, nodes, engine, port }: DatabaseAccess,
-  writer: DatabaseNode | undefined,
+  primary: DatabaseNode | undefined,
 ): string {
   // Redis itself acknowledges writes before replicating them, so only writes through the proxy port are safe.
   if (risk === 0 && promise === "safe" && engine === "redis")
@@ -89,7 +88,7 @@ function riskOf(
   if (risk !== null)
     return `${unit === "bytes" ? bytes(risk) : `${risk} ${unit}`} that no other copy has yet`;
   if (nodes.length === 1) return "all since the last backup: there is no other copy";
-  return writer === undefined ? "nobody can tell" : "all since the last backup: no other copy follows";
+  return primary === undefined ? "nobody can tell" : "all since the last backup: no other copy follows";
 }
 
 function backupText({ backup }: DatabaseAccess, nowMs: number): string {

@@ -12,7 +12,6 @@ import { reviewLosses } from "./confirm-data-loss.ts";
 export const INSTANCES_PATH = "/2/instances";
 export const INSTANCE_HELP = "its name, the first part of it, or its uuid";
 
-/** Submits a job and waits for it to finish. Rejects with `CliError` giving the reason if it fails. */
 export async function runGanetiJob(
   target: Target,
   method: Method,
@@ -25,7 +24,6 @@ export async function runGanetiJob(
   );
 }
 
-/** Runs a job after `reviewLosses` has handled `--dry-run` and the confirmation prompt. */
 export async function runRiskyGanetiJob(
   target: Target,
   options: ConnectionOptions,

@@ -15,7 +15,6 @@ interface GroupOptions {
   readonly allocPolicy?: Group["alloc_policy"];
 }
 
-/** Registers `muster groups` and its subcommands. */
 export function groupCommands(program: Command): void {
   const groups = program.command("groups").description("list and change groups of hosts");
 

@@ -21,7 +21,6 @@ import { readStatus } from "./agent-status.ts";
 const HOST_HELP = "its name, peer id, uuid or uid";
 const ROLES = { candidate: "master-candidate", regular: "regular", offline: "offline" } as const;
 
-/** Registers `muster host`, `drain`, `undrain` and `role`. */
 export function hostCommands(program: Command): void {
   withConnection(
     program.command("host").description("show a host: what it is, what it runs, and what is wrong with it"),

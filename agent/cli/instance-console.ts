@@ -15,7 +15,6 @@ import { printError } from "./terminal-output.ts";
 /** Ctrl-] detaches from the console, as in telnet and virsh. */
 const ESCAPE_BYTE = 0x1d;
 
-/** Registers `muster instances console`. */
 export function consoleCommand(instances: Command): void {
   withConnection(
     instances

@@ -21,7 +21,6 @@ interface ReplaceOptions {
   readonly anew?: true;
 }
 
-/** Registers `muster instances allow` and `replica`, which manage disk templates and disk replicas. */
 export function diskCommands(instances: Command): void {
   withConnection(instances.command("allow").description("let new instances have a disk template"))
     .addArgument(new Argument("<template>").choices(DISK_TEMPLATE_NAMES))
@@ -64,7 +63,6 @@ export function diskCommands(instances: Command): void {
     });
 }
 
-/** Rejects, naming the command that fixes it, if the cluster does not allow the disk template. */
 export async function requireAllowedTemplate(target: Target, template: string): Promise<void> {
   if (!(await allowedTemplates(target)).includes(template))
     throw new CliError(

@@ -11,7 +11,6 @@ import {
 } from "./connection-options.ts";
 import { runGanetiJob, runRiskyGanetiJob, INSTANCE_HELP, instancePath } from "./ganeti-client.ts";
 
-/** Registers `muster instances restart`, `grow` and `export`. */
 export function instanceMaintenanceCommands(instances: Command): void {
   withConnection(
     instances.command("restart").alias("reboot").description("end an instance, and start it anew at once"),

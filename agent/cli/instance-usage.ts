@@ -25,7 +25,6 @@ export function usageCells(usage: Usage | null): readonly string[] {
   return [bytes(usage?.memory_bytes ?? null), percent(usage?.cpus ?? null) ?? "-"];
 }
 
-/** Formats an instance's resource usage as table rows, omitting unknown values. */
 export function usageRows(report: UsageOfInstance | null): readonly (readonly [string, string])[] {
   if (report === null) return [];
   const { usage, reason } = report;

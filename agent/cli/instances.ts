@@ -58,7 +58,6 @@ interface CreateOptions {
   readonly stopped?: true;
 }
 
-/** Registers `muster instances` and its subcommands. Commands that make changes wait for completion. */
 export function instanceCommands(program: Command): void {
   const instances = program
     .command("instances")
@@ -112,7 +111,7 @@ export function instanceCommands(program: Command): void {
         target,
         "POST",
         INSTANCES_PATH,
-        toBody(name, { ...options, param: await paramsOf(options) }),
+        toBody(name, { ...options, param: await readOsParams(options) }),
       );
       const exitNote = await earlyExitNote(target, name);
       print(
@@ -231,8 +230,7 @@ const MOVES = [
   ["migrate", "migrate", "move a virtual machine to another host while it runs"],
 ] as const;
 
-/** Returns the OS parameters, including the contents of the `--ssh-key` and `--user-data` files. */
-async function paramsOf({ param, sshKey, userData }: CreateOptions): Promise<Record<string, string>> {
+async function readOsParams({ param, sshKey, userData }: CreateOptions): Promise<Record<string, string>> {
   const warn = (text: string): void => printError(`warning: ${text}`);
   return {
     ...param,
@@ -286,7 +284,6 @@ function readParam(text: string, before: Readonly<Record<string, string>> = {}):
   return { ...before, [text.slice(0, at)]: text.slice(at + 1) };
 }
 
-/** Returns a note if a just-started instance has already exited, otherwise an empty string. */
 async function earlyExitNote(target: Target, instance: string): Promise<string> {
   const { status, last_end: end } = await callGaneti(target, "GET", instancePath(instance), asInstance);
   if (status === "running" || end === undefined) return "";
@@ -345,7 +342,6 @@ function instanceTable(one: GanetiInstance, usageReport: UsageOfInstance | null)
   return table(["", ""], rows).split("\n").slice(1).join("\n");
 }
 
-/** Formats the instance's last unexpected exit and its final output as table rows. */
 function lastExitRows({ last_end: end }: GanetiInstance): readonly (readonly [string, string])[] {
   if (end === undefined) return [];
   const at = new Date(end.time * 1000).toISOString();

@@ -44,7 +44,6 @@ export class NoWaitExit extends Error {
   }
 }
 
-/** Registers `muster jobs` and its subcommands. */
 export function jobCommands(program: Command): void {
   const jobs = program
     .command("jobs")
@@ -91,7 +90,6 @@ export function jobCommands(program: Command): void {
     });
 }
 
-/** Waits for a job to succeed and returns it. Otherwise rejects with `CliError` giving the reason. */
 export async function waitForJobSuccess(target: Target, id: number): Promise<Job> {
   if (target.waitsForJobs === false)
     throw new NoWaitExit({ job: id }, `job ${id} is ordered; muster jobs wait ${id} waits for it`);
@@ -101,7 +99,6 @@ export async function waitForJobSuccess(target: Target, id: number): Promise<Job
   throw new CliError(`${reasons.join("; ") || `it was ${job.status}`} (muster jobs show ${id})`);
 }
 
-/** Sends a request that starts a job and returns the job once it succeeds. Rejects with `CliError` if it fails. */
 export async function runJob(
   target: Target,
   method: "POST" | "PATCH" | "DELETE",
@@ -164,7 +161,6 @@ function jobTable(job: Job): string {
   return parts.filter((part) => part !== "").join("\n\n");
 }
 
-/** Formats how long each step of a job waited and ran. */
 function timesTable({ received_at_ms }: Job, times: NonNullable<Job["times"]>): string {
   return table(
     ["AFTER", "WAITED", "RAN", "HOST", "STEP"],

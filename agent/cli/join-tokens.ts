@@ -10,7 +10,6 @@ import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
 const PATH = "/muster/v1/tokens";
 
-/** Registers `muster token create`, `list` and `revoke`. */
 export function tokenCommands(program: Command): void {
   const token = program.command("token").description("make, list and revoke the tokens that let hosts join");
 
@@ -69,7 +68,6 @@ function tokensTable(tokens: readonly JoinToken[]): string {
   );
 }
 
-/** Parses a duration such as `90s`, `30m`, `12h` or `7d` into seconds. */
 export function parseTtlSeconds(text: string): number {
   const value = (durationMs(text) ?? 0) / 1000;
   if (value >= 1 && Number.isInteger(value) && value <= TOKEN_TTL_S_MAX) return value;

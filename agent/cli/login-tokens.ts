@@ -11,7 +11,6 @@ import { table } from "./format-table.ts";
 
 const PATH = "/muster/v1/login-tokens";
 
-/** Registers `muster users tokens` and its subcommands. */
 export function loginTokenCommands(users: Command): void {
   const tokens = users
     .command("tokens")

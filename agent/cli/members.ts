@@ -5,7 +5,6 @@ import { MemberList, type Member } from "#shared/contract/native.ts";
 
 const PATH = "/muster/v1/members";
 
-/** Returns the target agent's view of all cluster members. */
 export async function listMembers(target: Target): Promise<readonly Member[]> {
   return (await callAndParse(target, "GET", PATH, (body) => validOrNull(MemberList, body))).members;
 }

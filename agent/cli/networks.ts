@@ -23,7 +23,6 @@ interface Link {
   readonly vlan?: number;
 }
 
-/** Registers `muster networks` and its subcommands. */
 export function networkCommands(program: Command): void {
   const networks = program
     .command("networks")

@@ -19,13 +19,9 @@ const ERROR_HINTS: Readonly<Record<string, string>> = {
 /** Hint printed after a staged change, which takes effect only when a version is applied. */
 export const APPLY_HINT = "muster version apply applies it";
 
-/** Maximum attempts of an update that conflicts with concurrent writes. */
-const TRIES_MAX = 5;
+const CONFLICT_ATTEMPTS_MAX = 5;
 
-/**
- * Calls the orchestrator API under /api/v1 and returns the response's `data`, parsed by `read`. Rejects with `CliError`
- * carrying the agent's message and a suggested next step.
- */
+/** Calls the orchestrator API and returns its parsed `data`. Rejects with a `CliError` that suggests a fix. */
 export async function callOrchestrator<T>(
   target: Target,
   method: Method,
@@ -42,7 +38,6 @@ export async function callOrchestrator<T>(
   );
 }
 
-/** Sends a write to the orchestrator API and ignores the response data. */
 export async function writeOrchestrator(
   target: Target,
   method: Method,
@@ -78,7 +73,7 @@ export async function readModifyWrite<T>(
       body,
       found.etag === null ? {} : { ifMatch: found.etag },
     );
-    if (response.status === 412 && tries < TRIES_MAX) continue;
+    if (response.status === 412 && tries < CONFLICT_ATTEMPTS_MAX) continue;
     dataOf(target, method, path, () => true, response);
     return;
   }

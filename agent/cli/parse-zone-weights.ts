@@ -58,10 +58,6 @@ function unwrapped(json: unknown): unknown {
   return "data" in json && "status" in json ? json.data : json;
 }
 
-/**
- * Parses a table. The separator (tab, semicolon or comma) is detected from the first line that has one, and defaults to
- * two or more spaces.
- */
 function cellsOfTable(text: string): readonly Cell[] {
   const [, named, body = text] = /^sep=([\t;,])\n([^]*)$/i.exec(text) ?? []; // Spreadsheet separator hint.
   const [line = ""] = /^.*[\t;,].*$/m.exec(body.replaceAll(/"[^"]*"/g, "")) ?? [];

@@ -10,7 +10,6 @@ import { CliError } from "./api-client.ts";
 /** Entered passwords by user name, because one command may need the same credentials several times. */
 const passwordCache = new Map<string, Promise<string>>();
 
-/** Prompts for a password without echo. Rejects with `CliError` if none is entered. */
 export function promptPassword(user: string): Promise<string> {
   const response = passwordCache.get(user) ?? promptHidden(`password of ${escapeControls(user)}: `);
   passwordCache.set(user, response);

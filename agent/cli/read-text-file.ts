@@ -5,9 +5,7 @@ import { TextEncodingError, decodeTextFile } from "#shared/lib/decode-text.ts";
 
 import { CliError } from "./api-client.ts";
 
-/**
- * Reads a whole text file or pipe, or stdin for `-`. Rejects with `CliError` if it is unreadable or exceeds `bytesMax`.
- */
+/** Reads a text file or pipe, or stdin for `-`. Rejects with `CliError` if it is unreadable or too large. */
 export async function readText(file: string, bytesMax: number): Promise<string> {
   const name = file === "-" ? "the input" : file;
   if (file === "-" && process.stdin.readableEnded)

@@ -160,13 +160,13 @@ interface CreateOptions {
 async function createSet(
   target: Target,
   texts: readonly string[],
-  { master: leader, name }: CreateOptions,
+  { master: primaryName, name }: CreateOptions,
 ): Promise<{ readonly uuid: string; readonly master: string }> {
   const known = await listNodes(target);
   const nodes = texts.map((text) => findRegistered(known, text));
-  const primary = leader === undefined ? nodes[0] : findNode(known, leader);
+  const primary = primaryName === undefined ? nodes[0] : findNode(known, primaryName);
   if (primary === undefined || !nodes.includes(primary)) {
-    throw new CliError(`the master ${leader} must be one of the nodes`);
+    throw new CliError(`the master ${primaryName} must be one of the nodes`);
   }
   const replicaset = nodes.map((node) => ({ uuid: node.uuid, master: node === primary }));
   const read = (data: unknown) => validOrNull(NewReplicaSet, data);
@@ -183,7 +183,6 @@ async function loadTopology(options: ConnectionOptions): Promise<Topology> {
   return { target, sets, nodes: await listNodes(target) };
 }
 
-/** Finds a node and its replica set. Rejects with `CliError` if it belongs to none. */
 async function memberOf(
   options: ConnectionOptions,
   text: string,
@@ -197,7 +196,7 @@ async function memberOf(
   );
 }
 
-/** Finds a replica set by its uuid or by one of its nodes. Throws `CliError` if there is none. */
+/** Finds a replica set by its uuid or by one of its nodes. */
 function findSet({ sets, nodes }: Topology, text: string): string {
   if (Object.hasOwn(sets, text)) return text;
   const lower = text.toLowerCase();

@@ -18,7 +18,6 @@ import { callOrchestrator } from "./orchestrator-client.ts";
 import { bytes, table } from "./format-table.ts";
 import { replicaSetChangeCommands } from "./replica-set-changes.ts";
 
-/** A replica set member and its status. */
 interface Replica {
   readonly replicaset: string;
   readonly uuid: string;
@@ -38,15 +37,12 @@ interface Replica {
   readonly copies: NonNullable<NodeStatus["copies"]>;
   /** The replica set's durability mode. Null on replicas and while the primary is unresponsive. */
   readonly promise: DurabilityStatus | null;
-  /**
-   * The name that applications use for the replica set. Set only on the primary, where null means they use the uuid.
-   */
+  /** The replica set's name for applications. Set only on the primary, where null means they use the uuid. */
   readonly replicaset_name: string | null;
   /** The replica set's backup status. Set only on the primary, and null if backups are disabled. */
   readonly backup: SetBackup | null;
 }
 
-/** Registers `muster replicasets` and its subcommands. */
 export function replicaSetCommands(program: Command): void {
   const sets = program
     .command("replicasets")

@@ -71,7 +71,6 @@ const JOB_COMMANDS = {
   elastic: ["create", "resize", "recover", "delete"],
 };
 
-/** Builds the `muster` command with all its subcommands. */
 export function musterCommand(): Command {
   const program = new Command("muster")
     .description("Turns a set of Linux hosts into one cluster.")

@@ -12,7 +12,6 @@ import { table } from "./format-table.ts";
 
 type Router = Node & { readonly status: string | null; readonly total_rps: number | null };
 
-/** Registers `muster routers` and its subcommands. */
 export function routerCommands(program: Command): void {
   const routers = program.command("routers").description("list, add or remove the nodes that route");
 

@@ -15,7 +15,6 @@ interface ClusterSelector extends ConnectionOptions {
   readonly binary?: string;
 }
 
-/** Registers `muster services`, including the subcommands that disable and enable a service cluster. */
 export function serviceCommands(program: Command): void {
   const services = program
     .command("services")

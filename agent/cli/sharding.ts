@@ -23,7 +23,6 @@ interface ShowOptions {
   readonly node?: string;
 }
 
-/** Registers `muster sharding show` and `muster sharding set`. */
 export function shardingCommands(program: Command): void {
   const sharding = program
     .command("sharding")

@@ -47,10 +47,7 @@ _muster "$@"
 `;
 }
 
-/**
- * Lists each command's subcommands and flags, in a syntax valid in bash and zsh:
- * `["muster zones"]="list create --json"`.
- */
+/** Lists subcommands and flags as bash and zsh array entries: `["muster zones"]="list create --json"`. */
 function wordsOf(muster: Command): string {
   const lines: string[] = [];
   const visit = (command: Command, path: readonly string[]): void => {

@@ -19,7 +19,6 @@ const PATH = "/muster/v1/overview";
 const WATCH_INTERVAL_MS = 2000;
 const CLEAR = "\u001b[H\u001b[2J";
 
-/** Registers `muster status` and `muster watch`. */
 export function statusCommands(program: Command): void {
   withConnection(
     program.command("status").description("tell whether the cluster is well, and if not, what to do"),
@@ -89,16 +88,16 @@ async function watch(target: Target, asJson: boolean): Promise<void> {
     Date.now() < deadlineMs;
     await sleep(Math.min(WATCH_INTERVAL_MS, Math.max(0, deadlineMs - Date.now())))
   ) {
-    const now: Frame = await frameOf(withoutDeadline).catch((error: unknown) => {
+    const frame: Frame = await frameOf(withoutDeadline).catch((error: unknown) => {
       if (before === null || !(error instanceof CliError)) throw error;
       const { message } = error;
       return { changeKey: message, value: { error: message }, text: escapeControls(message) };
     });
-    if (!redraws && now.changeKey === before) continue;
-    before = now.changeKey;
-    const text = `${isoSeconds(epochMs(Date.now()))}\n${now.text}`;
+    if (!redraws && frame.changeKey === before) continue;
+    before = frame.changeKey;
+    const text = `${isoSeconds(epochMs(Date.now()))}\n${frame.text}`;
     if (redraws) process.stdout.write(CLEAR);
-    printLine(asJson ? JSON.stringify(now.value) : redraws ? truncateToTerminal(text) : `${text}\n`);
+    printLine(asJson ? JSON.stringify(frame.value) : redraws ? truncateToTerminal(text) : `${text}\n`);
   }
 }
 

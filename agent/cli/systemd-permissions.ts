@@ -40,7 +40,6 @@ export async function readUnitPermissions(unit: string): Promise<UnitPermissions
   };
 }
 
-/** Runs `systemctl` and returns its stdout, or null on failure. */
 async function systemctl(...argv: readonly string[]): Promise<string | null> {
   const response = await promisify(execFile)("systemctl", [...argv], { timeout: RESPONSE_MS_MAX }).catch(
     () => null,

@@ -11,7 +11,6 @@ export interface UnitRequirements {
   readonly startsPrograms: boolean;
 }
 
-/** The permissions that the systemd unit currently grants. */
 export interface UnitPermissions {
   readonly readWritePaths: readonly string[];
   readonly stateDirectories: readonly string[];
@@ -24,7 +23,6 @@ export interface UnitPermissions {
 const HOMES = ["/home", "/root", "/run/user"];
 const BIND = "cap_net_bind_service";
 
-/** Returns the lines to add to a systemd drop-in; empty if the unit already meets all requirements. */
 export function missingDropInLines(
   requirements: UnitRequirements,
   permissions: UnitPermissions,

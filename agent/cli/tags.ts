@@ -18,7 +18,6 @@ const FLAGS = Object.keys(COLLECTION_BY_FLAG) as (keyof typeof COLLECTION_BY_FLA
 
 type Options = ConnectionOptions & Readonly<Partial<Record<keyof typeof COLLECTION_BY_FLAG, string>>>;
 
-/** Registers `muster tags` and its subcommands. */
 export function tagCommands(program: Command): void {
   const tags = program
     .command("tags")

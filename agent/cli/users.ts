@@ -19,7 +19,6 @@ import { revokeCommand } from "./revoke-user.ts";
 const PATH = "/v1/users";
 const ROLES = ["admin", "operator", "viewer"] as const;
 
-/** Registers `muster users` and its subcommands. */
 export function userCommands(program: Command): void {
   const users = program.command("users").description("list and change who may log in");
 

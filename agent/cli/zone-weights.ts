@@ -14,7 +14,6 @@ import { findZone, listZones } from "./zones.ts";
 const PATH = "zones/weights";
 const FILE_BYTES_MAX = 1024 * 1024;
 
-/** Registers `muster zones weights` and its subcommands. */
 export function weightCommands(zones: Command): void {
   const weights = zones.command("weights").description("show or set how far zones are from each other");
 

@@ -9,7 +9,6 @@ import { withConnection, print, targetOf, type ConnectionOptions } from "./conne
 import { callOrchestrator, writeOrchestrator } from "./orchestrator-client.ts";
 import { table } from "./format-table.ts";
 
-/** Registers `muster zones` and its subcommands, and returns the command. */
 export function zoneCommands(program: Command): Command {
   const zones = program.command("zones").description("list and change the zones that database nodes are in");
 
@@ -55,7 +54,6 @@ export function listZones(target: Target): Promise<readonly Zone[]> {
   return callOrchestrator(target, "GET", "zone", (data) => validOrNull(ZoneList, data));
 }
 
-/** Finds a zone by id, then by exact name, then by case-insensitive name if that is unambiguous. */
 export function matchZone(zones: readonly Zone[], text: string): Zone | undefined {
   const caseInsensitive = zones.filter(({ name }) => name.toLowerCase() === text.toLowerCase());
   return (
@@ -65,7 +63,6 @@ export function matchZone(zones: readonly Zone[], text: string): Zone | undefine
   );
 }
 
-/** Fetches the zone with this id or name. Rejects with `CliError` if there is none. */
 export async function findZone(target: Target, text: string): Promise<Zone> {
   const found = matchZone(await listZones(target), text);
   if (found !== undefined) return found;

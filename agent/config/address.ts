@@ -4,17 +4,13 @@ import type { ApiListener, SocketAddress } from "#agent/ports/listen-address.ts"
 import { isMistypedAddress } from "#shared/lib/mistyped-ip-address.ts";
 import { UNIX_PATH_BYTES_MAX } from "#shared/lib/limits.ts";
 
-/** A network: all addresses whose first `prefixLength` bits are those of `address`. */
 export interface Network {
   readonly family: "ipv4" | "ipv6";
   readonly address: string;
   readonly prefixLength: number;
 }
 
-/**
- * Parses `10.0.0.1:9444` or `[fe80::1]:9444`; null if invalid. Host names are rejected because their addresses may
- * change.
- */
+/** Parses `10.0.0.1:9444` or `[fe80::1]:9444`. Host names are invalid, because their addresses may change. */
 export function parseSocketAddress(text: string): SocketAddress | null {
   const found = /^(?:\[([^\]]+)\]|([^:[\]]+)):(\d{1,5})$/.exec(text);
   if (found === null) return null;

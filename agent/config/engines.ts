@@ -13,7 +13,6 @@ const NAME = "^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$";
 const Path = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "is not an absolute path" };
 const UUID = "^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$";
 
-/** Validation rules for the fields of an `engines` entry. */
 const FIELDS: Fields = {
   engine: { schema: EngineKind, rule: `is none of ${Object.keys(ENGINES).join(", ")}` },
   name: {
@@ -104,7 +103,6 @@ function isFixedSocketAddress(value: unknown): boolean {
   return port !== undefined && port > 0;
 }
 
-/** Yields an error for each name, UUID or working directory that two databases of a host share. */
 export function* findEngineConflicts(engines: readonly EngineSetting[]): Generator<string> {
   const of = {
     name: (engine: EngineSetting) => engine.name,

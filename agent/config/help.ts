@@ -35,14 +35,12 @@ function describe(key: SettingKey): string {
   );
 }
 
-/** Describes a setting's default value. */
 export function defaultOf(key: SettingKey): string {
   const { fallback, defaultText = "none" } = SETTINGS[key];
   const formatted = typeof fallback === "object" ? fallback.join(" ") : String(fallback ?? "");
   return formatted === "" ? defaultText : formatted;
 }
 
-/** Describes a setting's range or choices; an empty string if it has neither. */
 export function describeAllowedValues(key: SettingKey): string {
   const { schema } = SETTINGS[key];
   const {

@@ -10,7 +10,6 @@ const FILE = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "i
 const DEFINITION_TIMEOUT_MS = 3_600_000;
 const DEFINITION_TIMEOUT_MS_MAX = 6 * 3_600_000;
 
-/** Validation rules for the fields that specify how a guest boots. */
 const BOOT_FIELDS: Fields = {
   image: {
     schema: Type.String({ pattern: "^(?:/|[Hh][Tt][Tt][Pp][Ss]?://[^/@\\s]+/)", maxLength: 4096 }),
@@ -36,7 +35,6 @@ const BOOT_FIELDS: Fields = {
   },
 };
 
-/** Validation rules for the fields of a `systems` entry. */
 const FIELDS: Fields = {
   name: {
     schema: Type.String({ pattern: "^[A-Za-z0-9]([A-Za-z0-9._+-]*[A-Za-z0-9])?$", maxLength: 64 }),
@@ -54,7 +52,6 @@ const FIELDS: Fields = {
   ...BOOT_FIELDS,
 };
 
-/** Required and forbidden fields per instance kind. */
 const KINDS: Readonly<
   Record<
     InstanceKind,
@@ -135,7 +132,6 @@ function bootOf({ image, checksum, kernel, initrd, kernel_args: args = "" }: Sys
   };
 }
 
-/** Yields an error for each duplicate name in the `systems` setting. */
 export function* findSystemConflicts(systems: readonly SystemSetting[]): Generator<string> {
   const seen = new Set<string>();
   for (const { name } of systems) {

@@ -15,14 +15,10 @@ import { flagOf, SETTING_KEYS, SETTINGS, variableOf, type SettingKey } from "./s
 
 export type { Config } from "./resolve-config.ts";
 
-/** Default config file, read if it exists and `--config` is not given. */
-const CONFIG_FILE = "/etc/muster/muster.json";
+const DEFAULT_CONFIG_FILE = "/etc/muster/muster.json";
 const CONFIG_FILE_BYTES_MAX = 1024 * 1024;
 
-/**
- * The action that the command line selects. `problems` are error messages for the operator, each naming the invalid key
- * and its source.
- */
+/** The action that the command line selects. Each of `problems` names an invalid key and its source. */
 export type Outcome =
   | { readonly type: "run"; readonly config: Config }
   | { readonly type: "print"; readonly text: string }
@@ -42,7 +38,7 @@ export function readConfig(
 
   const variables = readVariables(env);
   const named = flags.configFile ?? variables.configFile;
-  const file = readFile(named ?? CONFIG_FILE, named === null);
+  const file = readFile(named ?? DEFAULT_CONFIG_FILE, named === null);
   const problems = [...file.problems, ...variables.problems, ...flags.problems];
   if (problems.length > 0) return { type: "refused", problems };
 
@@ -209,10 +205,7 @@ function fromJson(text: string): unknown {
   }
 }
 
-/**
- * Flattens `{"log": {"level": "info"}}` to `log.level`. Only known sections are flattened; any other object is an
- * invalid value.
- */
+/** Flattens `{"log": {"level": …}}` to `log.level`. An object that is not a known section is left as a value. */
 function* flatten(file: Record<string, unknown>): Generator<readonly [string, unknown]> {
   const sections = new Set(SETTING_KEYS.filter((key) => key.includes(".")).map((key) => key.split(".")[0]));
   for (const [key, value] of Object.entries(file)) {
@@ -222,9 +215,9 @@ function* flatten(file: Record<string, unknown>): Generator<readonly [string, un
 }
 
 /** Nests dotted keys into sections and formats them as JSON for `--print-config`. */
-function unflatten(settled: EffectiveSettings): string {
+function unflatten(effective: EffectiveSettings): string {
   const file: Record<string, unknown> = {};
-  for (const [key, value] of Object.entries(settled)) {
+  for (const [key, value] of Object.entries(effective)) {
     const [section = key, inner] = key.split(".");
     if (inner === undefined) file[key] = value;
     else file[section] = { ...(file[section] as object | undefined), [inner]: value };

@@ -60,7 +60,6 @@ export interface Config {
     readonly homeMb: number;
     /** Directory for instance disks on shared storage; null if there is none. */
     readonly shared: string | null;
-    /** LVM volume group; null if there is none. */
     readonly volumeGroup: string | null;
   };
   /** Listen address of the load balancer for elastic clusters; null disables it. */
@@ -140,7 +139,6 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
   const text = (key: SettingKey): string => values[key] as string;
   const integer = (key: SettingKey): number => values[key] as number;
   const list = (key: SettingKey): readonly string[] => values[key] as string[];
-  /** Parses each item of a list setting and records an error for each invalid item. */
   const parseList = <T>(key: SettingKey, parse: (item: string) => T | string): T[] =>
     list(key).flatMap((item) => {
       const parsed = parse(item);
@@ -148,7 +146,6 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
       addProblem(key, parsed);
       return [];
     });
-  /** Parses each entry of a setting that is a list of objects and records its validation errors. */
   const parseObjectList = <T extends object>(
     key: SettingKey,
     parse: (item: unknown, number: number) => T | readonly string[],
@@ -275,7 +272,7 @@ function withDefaultListeners(config: Config, given: EffectiveSettings): Config 
   const all = [...api.listen, ...mesh.listen, ...chosen, ...engines.map(({ listen }) => listen)];
   const onIpv4 = all.flatMap((at) => ("address" in at && isIPv4(at.address) ? [at.port] : []));
   const taken = new Set(onIpv4);
-  const placed = {
+  const expanded = {
     ...config,
     api: { ...api, listen: expandDualStack(api.listen, taken) },
     mesh: { ...mesh, listen: expandDualStack(mesh.listen, taken) },
@@ -286,16 +283,18 @@ function withDefaultListeners(config: Config, given: EffectiveSettings): Config 
     ports: readonly number[],
   ): readonly SocketAddress[] =>
     given[key] === undefined
-      ? listenersOnApiAddresses(placed, chosen, ports)
+      ? listenersOnApiAddresses(expanded, chosen, ports)
       : expandDualStack(listen, taken);
   return {
-    ...placed,
+    ...expanded,
     sentinel: { ...sentinel, listen: forClients("sentinel.listen", sentinel.listen, SENTINEL_PORTS) },
     database: {
       ...database,
       healthListen: forClients("database.health_listen", database.healthListen, [HEALTH_PORT]),
       portListen:
-        given["database.port_listen"] === undefined ? defaultProxyAddresses(placed.api) : database.portListen,
+        given["database.port_listen"] === undefined
+          ? defaultProxyAddresses(expanded.api)
+          : database.portListen,
     },
   };
 }
@@ -327,7 +326,6 @@ function listenersOnApiAddresses(
     .filter((at) => !taken.some((other) => listenersCollide(other, at)));
 }
 
-/** Describes the first schema violation of a value; null if it is valid. */
 function firstSchemaError(schema: TSchema, value: unknown): string | null {
   const first = Value.Errors(schema, value)[0];
   if (first === undefined) return null;
@@ -429,7 +427,6 @@ function* findConflicts(config: Config): Generator<readonly [SettingKey, string]
   if (!Number.isInteger(Math.log2(password.scryptN))) yield ["password.scrypt_n", "must be a power of two"];
 }
 
-/** Returns the S3 backup bucket, or null if none is configured. Records an error per missing setting. */
 function parseBucket(
   values: EffectiveSettings,
   addProblem: (key: SettingKey, rule: string) => void,

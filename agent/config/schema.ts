@@ -5,10 +5,8 @@ import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instances.ts";
 import { SERVICES_PER_HOST_MAX } from "#shared/model/services.ts";
 import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 
-/** Maximum number of entries in a list setting. */
 const LIST_ITEMS_MAX = 32;
 
-/** Definition of a setting: its type, bounds, description and default. */
 interface Setting {
   readonly kind: "text" | "list" | "integer" | "choice" | "json";
   readonly schema: TSchema;

@@ -20,7 +20,6 @@ import type { RegistryState } from "#shared/registry/state.ts";
 const IDLE_INTERVAL_MS = 1000;
 /** Operations that complete within this window are handled in one batch. */
 const DEBOUNCE_MS = 20;
-/** Maximum number of node recoveries started at once. */
 const RECOVERIES_MAX = 32;
 
 interface Deps {

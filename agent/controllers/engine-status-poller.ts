@@ -2,7 +2,6 @@ import type { EngineReports } from "#agent/ports/database-engines.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 
-/** Default minimum interval between queries to one host. */
 const POLL_INTERVAL_MS = 1000;
 const CONCURRENT_QUERIES_MAX = 32;
 

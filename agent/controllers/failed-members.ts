@@ -30,7 +30,7 @@ interface Deps {
 export class FailedMemberController implements Controller {
   readonly #deps: Deps;
   readonly #absentMs = new Map<MemberId, number>();
-  readonly #backMs = new Map<MemberId, number>();
+  readonly #recoveredMs = new Map<MemberId, number>();
   readonly #marking = new Set<MemberId>();
   #lastRunMs: number | null = null;
 
@@ -43,15 +43,15 @@ export class FailedMemberController implements Controller {
     this.#lastRunMs = nowMs;
     if (!canDetectFailures(this.#deps)) return;
     const { failedAfterMs } = state.cluster?.settings ?? SETTINGS_DEFAULT;
-    for (const counts of [this.#absentMs, this.#backMs]) {
-      for (const peer of counts.keys()) if (!state.members.has(peer)) counts.delete(peer);
+    for (const durations of [this.#absentMs, this.#recoveredMs]) {
+      for (const peer of durations.keys()) if (!state.members.has(peer)) durations.delete(peer);
     }
     for (const member of state.members.values()) {
       if (member.status !== "active") continue;
       const isAlive = alive.has(member.peer);
       const absent = accumulateDuration(this.#absentMs, member.peer, !isAlive, elapsedMs);
       const back = accumulateDuration(
-        this.#backMs,
+        this.#recoveredMs,
         member.peer,
         isAlive && member.failedAt !== null,
         elapsedMs,
@@ -63,7 +63,7 @@ export class FailedMemberController implements Controller {
 
   reset(): void {
     this.#absentMs.clear();
-    this.#backMs.clear();
+    this.#recoveredMs.clear();
     this.#lastRunMs = null;
   }
 
@@ -86,17 +86,17 @@ export class FailedMemberController implements Controller {
 
 /** Returns how long the condition has held for the peer without interruption, adding `elapsedMs`. */
 function accumulateDuration(
-  counts: Map<MemberId, number>,
+  durations: Map<MemberId, number>,
   peer: MemberId,
   holds: boolean,
   elapsedMs: number,
 ): number {
   if (!holds) {
-    counts.delete(peer);
+    durations.delete(peer);
     return 0;
   }
-  const before = counts.get(peer);
+  const before = durations.get(peer);
   const held = before === undefined ? 0 : before + elapsedMs;
-  counts.set(peer, held);
+  durations.set(peer, held);
   return before === undefined ? 0 : held;
 }

@@ -17,7 +17,6 @@ export class FailoverTracker {
   /** When the primary was named or last known to accept writes. */
   provenMs: number;
   isChanging = false;
-  /** When to retry a failed commit. */
   retryAtMs = 0;
   nextElectionAtMs = 0;
   #mark: number;

@@ -14,7 +14,6 @@ import { FailoverTracker } from "./failover-tracker.ts";
 
 /** Limit on concurrent instance reassignments, since a whole site can go down at once. */
 const CHANGES_MAX = 64;
-/** Retry delay when a commit fails or no host is found. */
 const RETRY_MS = 2000;
 /** How long after its last lease request a host may still use the lease, allowing for clock drift. */
 export const INSTANCE_RELEASE_MS_MAX = INSTANCE_LEASE_MS + 300;
@@ -35,9 +34,9 @@ interface Deps {
  */
 export class InstanceFailoverController implements Controller {
   readonly #deps: Deps;
-  readonly #placing: PlacementLock;
+  readonly #placementLock: PlacementLock;
   /** Instances with no host or a lost host. */
-  readonly #watched = new Map<string, FailoverTracker>();
+  readonly #trackers = new Map<string, FailoverTracker>();
   /** Instances for which the lack of a suitable host has been logged. */
   readonly #warned = new Set<string>();
   /** Instances whose migration is being aborted. */
@@ -46,25 +45,25 @@ export class InstanceFailoverController implements Controller {
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    this.#placing = deps.placing ?? new PlacementLock();
+    this.#placementLock = deps.placing ?? new PlacementLock();
   }
 
   run(view: ControllerView): void {
     const { state, alive, nowMs } = view;
-    for (const uuid of this.#watched.keys()) if (!state.instances.has(uuid)) this.#watched.delete(uuid);
+    for (const uuid of this.#trackers.keys()) if (!state.instances.has(uuid)) this.#trackers.delete(uuid);
     const trustsLiveness = canDetectFailures(this.#deps);
     const unplaced: Instance[] = [];
     for (const instance of state.instances.values()) {
       const { uuid, host, term } = instance;
       this.#abortStalledMigration(instance, view);
       if (host !== null && alive.has(host) && state.members.has(host)) {
-        if (this.#watched.delete(uuid)) this.#warned.delete(uuid);
+        if (this.#trackers.delete(uuid)) this.#warned.delete(uuid);
         continue;
       }
-      const watched = this.#watched.get(uuid) ?? new FailoverTracker(term, nowMs);
-      this.#watched.set(uuid, watched);
-      watched.observe(term, nowMs);
-      if (watched.isChanging || nowMs < watched.retryAtMs || this.#changes + unplaced.length >= CHANGES_MAX)
+      const tracker = this.#trackers.get(uuid) ?? new FailoverTracker(term, nowMs);
+      this.#trackers.set(uuid, tracker);
+      tracker.observe(term, nowMs);
+      if (tracker.isChanging || nowMs < tracker.retryAtMs || this.#changes + unplaced.length >= CHANGES_MAX)
         continue;
       const step = nextFailoverStep(instance, {
         registry: state,
@@ -72,15 +71,15 @@ export class InstanceFailoverController implements Controller {
         // A host counts as lost only once its lease has expired. A restarting agent returns sooner.
         isLost: (peer) =>
           trustsLiveness && !alive.has(peer) && view.lastBarrierMs(peer) + INSTANCE_RELEASE_MS_MAX <= nowMs,
-        hasLeaseExpired: freeFromMs(instance, watched, view) <= nowMs,
+        hasLeaseExpired: freeFromMs(instance, tracker, view) <= nowMs,
       });
       if (step !== null) unplaced.push(instance);
     }
-    if (unplaced.length > 0 && this.#placing.isFree(this)) this.#place(unplaced, view);
+    if (unplaced.length > 0 && this.#placementLock.isFree(this)) this.#place(unplaced, view);
   }
 
   reset(): void {
-    this.#watched.clear();
+    this.#trackers.clear();
     this.#warned.clear();
   }
 
@@ -101,12 +100,12 @@ export class InstanceFailoverController implements Controller {
     const found = allocate({ registry: state, membership }, unplaced, { ignorePolicy: true });
     for (const [i, { uuid, name, host, next, source, term }] of unplaced.entries()) {
       const place = found[i];
-      const watched = this.#watched.get(uuid) as FailoverTracker;
+      const tracker = this.#trackers.get(uuid) as FailoverTracker;
       // Prefer the host that still has the disks, then an already chosen target.
       const known = source ?? (next !== null && alive.has(next) ? next : null);
       const chosen: MemberId | null = known ?? place?.host?.peer ?? null;
       if (chosen === null || !alive.has(chosen)) {
-        watched.retryAtMs = nowMs + RETRY_MS;
+        tracker.retryAtMs = nowMs + RETRY_MS;
         const reasons = place?.host === null ? place.reasons : [];
         if (!this.#warned.has(uuid)) log.warn({ name, reasons }, "no host can take an instance");
         this.#warned.add(uuid);
@@ -116,22 +115,22 @@ export class InstanceFailoverController implements Controller {
         host === null
           ? { type: "instance.place", uuid, term, host: chosen }
           : { type: "instance.release", uuid, term, next: chosen };
-      this.#change(command, watched, view);
+      this.#change(command, tracker, view);
     }
   }
 
-  #change(command: HostCommand, watched: FailoverTracker, { nowMs, term, runAgain }: ControllerView): void {
-    watched.isChanging = true;
-    watched.retryAtMs = nowMs + RETRY_MS;
+  #change(command: HostCommand, tracker: FailoverTracker, { nowMs, term, runAgain }: ControllerView): void {
+    tracker.isChanging = true;
+    tracker.retryAtMs = nowMs + RETRY_MS;
     this.#changes += 1;
-    this.#placing.acquire(this);
+    this.#placementLock.acquire(this);
     void this.#commit(command, (index) => {
-      watched.retryAtMs = 0;
-      if (command.type === "instance.release") watched.recordRelease(index, term);
+      tracker.retryAtMs = 0;
+      if (command.type === "instance.release") tracker.recordRelease(index, term);
     }).finally(() => {
-      watched.isChanging = false;
+      tracker.isChanging = false;
       this.#changes -= 1;
-      this.#placing.release();
+      this.#placementLock.release();
       runAgain(0);
     });
   }
@@ -145,8 +144,8 @@ export class InstanceFailoverController implements Controller {
       if (!result.ok) return;
       const text =
         command.type === "instance.place"
-          ? "an instance gets another host"
-          : "an instance leaves a lost host";
+          ? "assigned an instance to a new host"
+          : "released an instance from a lost host";
       log.info({ ...command }, text);
       done(index);
     } catch (error) {
@@ -156,7 +155,7 @@ export class InstanceFailoverController implements Controller {
 }
 
 /** Returns the time from which an unassigned instance cannot be running on any host. */
-function freeFromMs({ host, former }: Instance, watched: FailoverTracker, view: ControllerView): number {
+function freeFromMs({ host, former }: Instance, tracker: FailoverTracker, view: ControllerView): number {
   if (host !== null || former === null) return Infinity;
-  return watched.freeFromMs(view, { host: former, leaseMs: INSTANCE_RELEASE_MS_MAX });
+  return tracker.freeFromMs(view, { host: former, leaseMs: INSTANCE_RELEASE_MS_MAX });
 }

@@ -37,7 +37,7 @@ interface Deps {
  */
 export class Planner implements Controller {
   readonly #deps: Deps;
-  readonly #placing: PlacementLock;
+  readonly #placementLock: PlacementLock;
   #isChanging = false;
   #conflicts = 0;
   /** Null while this agent is not the leader. */
@@ -45,7 +45,7 @@ export class Planner implements Controller {
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    this.#placing = deps.placing ?? new PlacementLock();
+    this.#placementLock = deps.placing ?? new PlacementLock();
     deps.registry.onChange((changes) => {
       const isRelevant = changes.some(({ topic }) => topic === "jobs" || topic === "elasticClusters");
       if (isRelevant && this.#runAgain !== null && hasOrders(deps.registry.state)) this.#runAgain(0);
@@ -54,17 +54,17 @@ export class Planner implements Controller {
 
   run({ state, runAgain }: Pick<ControllerView, "state" | "runAgain">): void {
     this.#runAgain = runAgain;
-    if (this.#isChanging || !this.#placing.isFree(this) || !hasOrders(state)) return;
+    if (this.#isChanging || !this.#placementLock.isFree(this) || !hasOrders(state)) return;
     const { membership, clock } = this.#deps;
     const clusterView = { registry: state, membership };
     const found = plansFor({ clusterView, at: clock.now(), random: new Prng(randomInt(2 ** 32)) });
     if (found === null) return;
     const expect = this.#conflicts < CONFLICTS_MAX ? found.expect : [];
     this.#isChanging = true;
-    this.#placing.acquire(this);
+    this.#placementLock.acquire(this);
     void this.#plan({ plans: found.plans, expect }, state.level >= BATCH_PLANNING_LEVEL).finally(() => {
       this.#isChanging = false;
-      this.#placing.release();
+      this.#placementLock.release();
       this.#runAgain?.(0);
     });
   }

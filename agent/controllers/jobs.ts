@@ -49,7 +49,7 @@ export class JobController implements Controller {
   run({ state, nowMs, alive }: ClusterView): void {
     const live = liveJobs(state);
     for (const id of this.#seen.keys()) if (!live.some((job) => job.id === id)) this.#seen.delete(id);
-    let late: { readonly command: Expiry; readonly isExpected: boolean } | null = null;
+    let overdue: { readonly command: Expiry; readonly isExpected: boolean } | null = null;
     for (const job of live) {
       const { id, turn } = job;
       const timeoutMs = timeoutOf(job);
@@ -65,11 +65,11 @@ export class JobController implements Controller {
       const silenceMs =
         step?.do === "hosts" && FAIL_FAST_TASKS.includes(step.work) ? FAIL_FAST_GRACE_MS : timeoutMs;
       if (nowMs - known.sinceMs >= limitMs || nowMs - known.lastAliveMs >= silenceMs)
-        late ??= { command: expiryOf(state, job), isExpected: endsByTime(step) };
+        overdue ??= { command: expiryOf(state, job), isExpected: endsByTime(step) };
     }
     if (this.#isChanging) return;
-    if (late?.isExpected === false) this.#deps.log.warn({ job: late.command.id }, "job step timed out");
-    if (late !== null) this.#submit(late.command);
+    if (overdue?.isExpected === false) this.#deps.log.warn({ job: overdue.command.id }, "job step timed out");
+    if (overdue !== null) this.#submit(overdue.command);
     else if (nextJobTransition(state) !== null) this.#submit({ type: "job.advance" });
   }
 

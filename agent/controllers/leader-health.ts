@@ -11,10 +11,7 @@ interface Deps {
   readonly membership: Pick<Membership, "self">;
 }
 
-/**
- * Returns whether this leader's liveness view is reliable. A stalled or partitioned leader mistakes live hosts for
- * dead.
- */
+/** Whether this leader can trust its liveness view. If stalled or partitioned, it sees live hosts as dead. */
 export function canDetectFailures({ membership, registry }: Deps): boolean {
   const { score, loopDelayMs } = membership.self();
   return score <= SCORE_MAX && loopDelayMs <= LOOP_DELAY_MS_MAX && registry.status().quorum;

@@ -10,9 +10,7 @@ import type { RegisteredNode } from "#shared/registry/records/node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 
-/** Limit on the characters of encrypted logins in one command. */
 const COMMAND_CHARS_MAX = 128 * 1024;
-/** Delay after the first failure. Doubles up to `BACKOFF_MS_MAX`. */
 const BACKOFF_INITIAL_MS = 500;
 const BACKOFF_MS_MAX = 30_000;
 /** Host removals within this interval share one key rotation, since each rotation rewrites all logins. */

@@ -3,7 +3,6 @@ export class PlacementLock {
   #owner: object | null = null;
   #holdCount = 0;
 
-  /** Returns whether no other owner holds the lock. */
   isFree(owner: object): boolean {
     return this.#owner === null || this.#owner === owner;
   }

@@ -29,7 +29,6 @@ const REPORT_TTL_MS = 15_000;
 const ELECTION_POLL_INTERVAL_MS = 250;
 /** Interval between checks that each primary accepts writes. */
 const PRIMARY_POLL_INTERVAL_MS = 10_000;
-/** Retry delay after a failed commit. */
 const RETRY_MS = 1000;
 
 interface Deps {
@@ -57,7 +56,7 @@ interface AppliedSets {
 export class PrimaryController implements Controller {
   readonly #deps: Deps;
   readonly #poller: EngineStatusPoller;
-  readonly #watched = new Map<string, FailoverTracker>();
+  readonly #trackers = new Map<string, FailoverTracker>();
   readonly #seenAlive = new Set<MemberId>();
   #sets: AppliedSets | null = null;
   #leadsSinceMs: number | null = null;
@@ -74,14 +73,14 @@ export class PrimaryController implements Controller {
     for (const peer of alive) this.#seenAlive.add(peer);
     const sets = this.#setsOf(state);
     if (sets === null) return;
-    for (const replicaset of this.#watched.keys())
-      if (!sets.setMembers.has(replicaset)) this.#watched.delete(replicaset);
+    for (const replicaset of this.#trackers.keys())
+      if (!sets.setMembers.has(replicaset)) this.#trackers.delete(replicaset);
     const trustsLiveness = canDetectFailures(this.#deps);
     for (const set of sets.applied.replicaSets) this.#reconcileSet(set, sets, view, trustsLiveness);
   }
 
   reset(): void {
-    this.#watched.clear();
+    this.#trackers.clear();
     this.#seenAlive.clear();
     this.#poller.reset();
     this.#sets = null;
@@ -99,10 +98,10 @@ export class PrimaryController implements Controller {
     const master = state.masters.get(set.uuid) ?? null;
     if (own.length === 0 && master === null) return;
     const mark = master?.term ?? -applied.version;
-    const watched = this.#watched.get(set.uuid) ?? new FailoverTracker(mark, nowMs);
-    this.#watched.set(set.uuid, watched);
-    watched.observe(mark, nowMs);
-    if (watched.isChanging || this.#changes >= CHANGES_MAX) return;
+    const tracker = this.#trackers.get(set.uuid) ?? new FailoverTracker(mark, nowMs);
+    this.#trackers.set(set.uuid, tracker);
+    tracker.observe(mark, nowMs);
+    if (tracker.isChanging || this.#changes >= CHANGES_MAX) return;
 
     const peers = new Map(own.map(({ node, peer }) => [node, peer]));
     const isVacant = master === null || master.node === null;
@@ -110,16 +109,16 @@ export class PrimaryController implements Controller {
     const host = master?.host ?? null;
     const leaseMs = releaseMsOf(master);
     const isOver = hasNoPossibleWriter(set, master, used);
-    const leaseEndsMs = watched.freeFromMs(view, { host, leaseMs });
-    const freeFromMs = isOver ? Math.min(watched.sinceMs, leaseEndsMs) : leaseEndsMs;
+    const leaseEndsMs = tracker.freeFromMs(view, { host, leaseMs });
+    const freeFromMs = isOver ? Math.min(tracker.sinceMs, leaseEndsMs) : leaseEndsMs;
     const lapsesMs =
-      isVacant || host === null ? Infinity : Math.max(view.lastBarrierMs(host), watched.sinceMs) + leaseMs;
+      isVacant || host === null ? Infinity : Math.max(view.lastBarrierMs(host), tracker.sinceMs) + leaseMs;
     const isLapsed = lapsesMs <= nowMs;
     const nextMs = isVacant ? freeFromMs : lapsesMs;
     if (nextMs > nowMs && nextMs < Infinity) view.runAgain(nextMs - nowMs);
 
     // Reports from before the current primary was named are stale.
-    const reportsValidFromMs = isVacant ? freeFromMs : Math.max(watched.sinceMs, nowMs - REPORT_TTL_MS);
+    const reportsValidFromMs = isVacant ? freeFromMs : Math.max(tracker.sinceMs, nowMs - REPORT_TTL_MS);
     const reportOf = (node: string): EngineReport | null => {
       const peer = peers.get(node) ?? null;
       return peer === null
@@ -136,7 +135,7 @@ export class PrimaryController implements Controller {
       }
     };
     if (!isVacant) {
-      if (reportOf(master.node)?.takesWrites === true) watched.provenMs = nowMs;
+      if (reportOf(master.node)?.takesWrites === true) tracker.provenMs = nowMs;
       if (host !== null && alive.has(host)) this.#poller.poll(host, nowMs, PRIMARY_POLL_INTERVAL_MS);
     }
 
@@ -147,8 +146,8 @@ export class PrimaryController implements Controller {
       setMembers: own,
       master,
       vacantMs: nowMs - freeFromMs,
-      idleMs: trustsLiveness ? nowMs - watched.provenMs : 0,
-      recordAgeMs: nowMs - watched.sinceMs,
+      idleMs: trustsLiveness ? nowMs - tracker.provenMs : 0,
+      recordAgeMs: nowMs - tracker.sinceMs,
       isLeaseExpired: trustsLiveness && isLapsed,
       isUp: (peer) => alive.has(peer),
       isDown: (peer) => trustsLiveness && !alive.has(peer) && this.#isLivenessKnown(peer, nowMs),
@@ -160,32 +159,32 @@ export class PrimaryController implements Controller {
     if (step === null) return;
     if (step.type === "ask") return pollNodes(step.nodes);
     if (step.type === "rivals") return pollNodes(peers.keys());
-    if (step.type === "master.grant" && nowMs < watched.nextElectionAtMs)
-      return view.runAgain(watched.nextElectionAtMs - nowMs);
+    if (step.type === "master.grant" && nowMs < tracker.nextElectionAtMs)
+      return view.runAgain(tracker.nextElectionAtMs - nowMs);
     // Poll the nodes early: their reports are needed as soon as the change commits.
     if (isLapsed) pollNodes(peers.keys());
     // The absence of a writer is established only up to the current configuration version.
     const version = state.topicVersions.configVersions;
     const options = master === null ? { expect: { topic: "configVersions", id: "", version } as const } : {};
-    this.#change(step, options, watched, view);
+    this.#change(step, options, tracker, view);
   }
 
   #change(
     command: PrimaryCommand,
     options: Pick<SubmitOptions, "expect">,
-    watched: FailoverTracker,
+    tracker: FailoverTracker,
     { nowMs, term, runAgain }: ControllerView,
   ): void {
-    if (nowMs < watched.retryAtMs) return;
-    watched.retryAtMs = nowMs + RETRY_MS;
-    watched.isChanging = true;
+    if (nowMs < tracker.retryAtMs) return;
+    tracker.retryAtMs = nowMs + RETRY_MS;
+    tracker.isChanging = true;
     this.#changes += 1;
     void this.#commit(command, options, (index) => {
-      watched.retryAtMs = 0;
-      if (command.type === "master.grant") watched.recordElection(nowMs);
-      else watched.recordRelease(index, term);
+      tracker.retryAtMs = 0;
+      if (command.type === "master.grant") tracker.recordElection(nowMs);
+      else tracker.recordRelease(index, term);
     }).finally(() => {
-      watched.isChanging = false;
+      tracker.isChanging = false;
       this.#changes -= 1;
       runAgain(0);
     });
@@ -203,7 +202,10 @@ export class PrimaryController implements Controller {
       const { index, result } = await registry.submit(command, { ...options, by: "agent" });
       // Rejected because the record changed. The next run sees the new state.
       if (!result.ok) return;
-      const text = type === "master.grant" ? "a replica set gets a master" : "a master is to end its writes";
+      const text =
+        type === "master.grant"
+          ? "assigned a primary to a replica set"
+          : "requested that a primary stop accepting writes";
       log.info({ ...command }, text);
       done(index);
     } catch (error) {

@@ -11,7 +11,6 @@ import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 
-/** Retry delay when no host can take a replica or the replacement fails. */
 const RETRY_MS = 60_000;
 
 interface Deps {

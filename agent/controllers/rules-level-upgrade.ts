@@ -35,6 +35,5 @@ export class RulesLevelController implements Controller {
       });
   }
 
-  /** This controller has no observations to reset. */
   reset(): void {}
 }

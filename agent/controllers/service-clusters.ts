@@ -4,11 +4,8 @@ import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { changedServiceClusters } from "#shared/services/cluster-changes.ts";
 
-/** Rules level that introduced service clusters. */
-const LEVEL = 2;
-/** Minimum interval between comparisons of all hosts' services with the registry. */
+const SERVICE_CLUSTERS_LEVEL = 2;
 const COMPARE_INTERVAL_MS = 1000;
-/** Retry delays after a report fails to commit or is refused, respectively. */
 const RETRY_MS = 5000;
 const REFUSED_RETRY_MS = 60_000;
 
@@ -26,8 +23,7 @@ export class ServiceClusterController implements Controller {
   readonly #deps: Deps;
   /** Whether anything may have changed since the last comparison. */
   #isDue = true;
-  /** Registry topic versions at the last comparison. */
-  #compared = "";
+  #comparedVersions = "";
   #isReporting = false;
   #waitsUntilMs = 0;
 
@@ -39,13 +35,18 @@ export class ServiceClusterController implements Controller {
   }
 
   run({ state, nowMs }: ClusterView): void {
-    if (state.level < LEVEL || state.cluster === null || this.#isReporting || nowMs < this.#waitsUntilMs)
+    if (
+      state.level < SERVICE_CLUSTERS_LEVEL ||
+      state.cluster === null ||
+      this.#isReporting ||
+      nowMs < this.#waitsUntilMs
+    )
       return;
     const { members, serviceClusters } = state.topicVersions;
     const compared = `${members} ${serviceClusters}`;
-    if (!this.#isDue && compared === this.#compared) return;
+    if (!this.#isDue && compared === this.#comparedVersions) return;
     this.#isDue = false;
-    this.#compared = compared;
+    this.#comparedVersions = compared;
     this.#waitsUntilMs = nowMs + COMPARE_INTERVAL_MS;
     const clusters = changedServiceClusters(state, this.#deps.membership);
     if (clusters.length > 0) void this.#report(clusters, nowMs);

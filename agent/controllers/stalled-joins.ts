@@ -5,7 +5,6 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { ownsMemberSlot } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-/** Default limit on how long a member may stay `joining`. */
 const JOIN_TIMEOUT_MS = 600_000;
 
 interface Deps {

@@ -17,7 +17,6 @@ import { canonicalJson } from "#shared/lib/canonical-order.ts";
 const LABEL = "muster join by certificate, 1";
 /** Maximum length of a certificate chain, including the leaf. */
 const CHAIN_MAX = 5;
-/** Maximum number of trusted CAs per cluster. */
 const AUTHORITIES_MAX = 64;
 /** Shorter RSA keys are rejected (NIST SP 800-131A). */
 const RSA_BITS_MIN = 2048;

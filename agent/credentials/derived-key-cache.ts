@@ -29,7 +29,6 @@ export class DerivedKeyCache {
     }
   }
 
-  /** Removes and returns the cached stored key; undefined on a miss. */
   take(password: string, params: ScryptParams): Uint8Array | undefined {
     const key = this.#keyOf(password, params);
     const storedKey = this.#storedKeys.get(key);

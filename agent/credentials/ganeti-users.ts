@@ -11,7 +11,6 @@ import { decodeTextFile } from "#shared/lib/decode-text.ts";
 const REALM = "Ganeti Remote API";
 
 interface UserEntry extends FileUser {
-  /** How `secret` is derived from the password; `plain` means cleartext. */
   readonly scheme: "plain" | "ha1";
   readonly secret: string;
 }

@@ -20,9 +20,7 @@ export interface ScryptCost {
  * concurrent hashes raised a synced put from 0.3 ms to 426 ms, so password guessing could depose a leader.
  */
 export class ScryptQueue {
-  /** Cache of recently derived keys. */
   readonly recent = new DerivedKeyCache();
-  /** Limits the number of running and queued hashes. */
   readonly #slots: FairShareLimiter;
   #last: Promise<unknown> = Promise.resolve();
 

@@ -155,9 +155,7 @@ export class LoginEncryption implements Logins {
     }
   }
 
-  /**
-   * Finds the stored result of an idempotent request first submitted with its logins in cleartext or under another key.
-   */
+  /** Finds the result of an idempotent request first submitted with cleartext logins or under another key. */
   #findEarlierResult<C extends Command>(command: C, { by, key, expect }: SubmitOptions): Submitted<C> | null {
     const { registry, files } = this.#deps;
     const cached = key === undefined ? undefined : registry.state.keys.get(scopedKey(by, key));

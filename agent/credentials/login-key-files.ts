@@ -15,10 +15,7 @@ const FILE_BYTES_MAX = 1024;
 /** Maximum keys per host. The key rotates whenever a host leaves; old keys decrypt old backups. */
 const KEYS_MAX = 256;
 
-/**
- * Stores this host's login encryption keys, one file each, so that another host's key files can be copied in without
- * overwriting any.
- */
+/** Stores login encryption keys, one file each, so that copying in another host's keys overwrites none. */
 export class LoginKeyFiles {
   readonly #dir: string;
   readonly #log: Log;
@@ -33,21 +30,16 @@ export class LoginKeyFiles {
     this.#log = deps.log;
   }
 
-  /** The keys on disk, by ID. */
   get keys(): ReadonlyMap<string, LoginKey> {
     return this.#keys;
   }
 
-  /** Called after a key has been added. */
   onAdded(listener: () => void): Disposable {
     this.#listeners.add(listener);
     return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
   }
 
-  /**
-   * Stores a key durably; concurrent calls for the same key are safe. At the limit, evicts the oldest key that is not
-   * `needed`.
-   */
+  /** Stores a key durably; safe to call concurrently. At the limit, evicts the oldest key that is not `needed`. */
   add(key: LoginKey, { needed }: { readonly needed: () => ReadonlySet<string> }): Promise<void> {
     const inFlight = this.#adding.get(key.id);
     if (inFlight !== undefined) return inFlight;
@@ -127,10 +119,7 @@ async function readKey(path: string): Promise<LoginKey> {
   return new LoginKey(secret);
 }
 
-/**
- * Deletes the login keys of a host that has left its cluster, so that it cannot decrypt logins in remaining registry
- * data, such as backups.
- */
+/** Deletes the keys after the host leaves its cluster, so that it cannot decrypt logins in leftover backups. */
 export async function deleteLoginKeys(dir: string, { log }: { readonly log: Log }): Promise<void> {
   try {
     await rm(dir, { recursive: true, force: true });

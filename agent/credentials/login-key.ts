@@ -15,10 +15,8 @@ const CIPHER = "aes-256-gcm";
 const SECRET_BYTES = 32;
 const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
-/** Length of a key ID in base64url characters. */
 const ID_CHARS = 16;
 
-/** The node and field in which a database login is stored. */
 export interface LoginLocation {
   readonly node: string;
   readonly field: LoginField;
@@ -28,12 +26,10 @@ export interface LoginLocation {
 export class LoginKey {
   /** Derived from the secret, so that no other key can pass under this ID. */
   readonly id: string;
-  /** 32 random bytes. */
   readonly secret: Buffer;
   readonly #cipherKey: Buffer;
   readonly #nonceKey: Buffer;
 
-  /** Throws if the secret has the wrong length. */
   constructor(secret: Uint8Array) {
     if (secret.length !== SECRET_BYTES) throw new Error(`a key has ${SECRET_BYTES} bytes`);
     this.secret = Buffer.from(secret);
@@ -85,7 +81,6 @@ export class LoginKey {
   }
 }
 
-/** Returns the ID of the key that a login was encrypted with. */
 export function keyIdOf(encrypted: string): string {
   return encrypted.split(".", 2)[1] ?? "";
 }

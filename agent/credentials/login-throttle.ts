@@ -13,11 +13,9 @@ import { FAILED_LOGIN_SOURCES_MAX, QUEUED_LOGINS_MAX } from "#shared/lib/limits.
 
 /** Default time for which a throttled caller's failed attempt blocks all throttled callers. */
 const DEFAULT_PENALTY_MS = 2000;
-/** Maximum time a login attempt waits in the queue. */
-const WAIT_MS_MAX = 30_000;
+const QUEUE_WAIT_MS_MAX = 30_000;
 
 interface Waiter {
-  /** Identifies the caller. */
   readonly name: string;
   /** Whether any of the names that this attempt counts against has too many failed attempts. */
   readonly throttled: boolean;
@@ -99,7 +97,7 @@ export class QueuedLoginThrottle implements LoginThrottle {
         },
       };
       this.#queue = [...this.#queue, waiter];
-      void this.#clock.sleep(WAIT_MS_MAX, abort.signal).then(waiter.refuse, () => undefined);
+      void this.#clock.sleep(QUEUE_WAIT_MS_MAX, abort.signal).then(waiter.refuse, () => undefined);
       if (this.#queue.length > QUEUED_LOGINS_MAX)
         this.#queue[indexToEvict(this.#countsOf(this.#queue))]?.refuse();
       this.#admitNext();

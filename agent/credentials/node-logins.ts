@@ -54,7 +54,6 @@ export function reencryptLogins(node: RegisteredNode, keys: Keys, id: string): R
   return found;
 }
 
-/** Returns the command with its logins encrypted, or unchanged if it has none. */
 export function encryptCommandLogins<C extends Command>(command: C, key: LoginKey): C {
   if (command.type === "replicaset.transact")
     return { ...command, commands: command.commands.map((inner) => encryptCommandLogins(inner, key)) };
@@ -75,7 +74,6 @@ export function hasLogins(command: Command): boolean {
   return command.user !== undefined || command.repl_user !== undefined;
 }
 
-/** Returns the IDs of the active key and of the keys used by registered nodes and the applied configuration. */
 export function requiredKeyIds(state: Readonly<RegistryState>): Set<string> {
   const needed = new Set<string>();
   const inUse = loginKeyOf(state);
@@ -86,7 +84,6 @@ export function requiredKeyIds(state: Readonly<RegistryState>): Set<string> {
   return needed;
 }
 
-/** Returns the IDs of the keys that this node's logins are encrypted with. */
 export function keyIdsOf(node: RegisteredNode): string[] {
   return LOGIN_FIELDS.flatMap((field) => {
     const login = node[field];

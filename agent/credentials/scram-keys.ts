@@ -8,7 +8,6 @@ export function hmac(key: Uint8Array, text: string): Buffer {
   return createHmac("sha256", key).update(text).digest();
 }
 
-/** Derives the SCRAM ClientKey, which requires the password. */
 export function clientKeyOf(salted: Uint8Array): Buffer {
   return hmac(salted, "Client Key");
 }
@@ -43,7 +42,6 @@ export function xor(a: Uint8Array, b: Uint8Array): Buffer {
 
 const NONCE_BYTES = 24;
 
-/** 192 random bits, base64. */
 export function newNonce(): string {
   return toBase64(randomBytes(NONCE_BYTES));
 }

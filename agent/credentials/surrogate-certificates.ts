@@ -55,22 +55,18 @@ function resignCertificate(certificate: Buffer, publicKey: KeyObject, issuerKey:
   return element(SEQUENCE, [signed, ECDSA_SHA256, signature]);
 }
 
-/**
- * Returns the children of a DER element (X.690, section 8.1), each with its tag and length. OpenSSL has already parsed
- * the input.
- */
+/** Returns a DER element's children with tag and length (X.690, section 8.1). OpenSSL has validated the input. */
 function elementsOf(outer: Buffer): Buffer[] {
   const elements: Buffer[] = [];
-  for (let at = headerOf(outer, 0).begin; at < outer.length;) {
-    const { end } = headerOf(outer, at);
+  for (let at = contentRangeOf(outer, 0).begin; at < outer.length;) {
+    const { end } = contentRangeOf(outer, at);
     elements.push(outer.subarray(at, end));
     at = end;
   }
   return elements;
 }
 
-/** Returns the content range of the DER element at offset `at`. */
-function headerOf(der: Buffer, at: number): { readonly begin: number; readonly end: number } {
+function contentRangeOf(der: Buffer, at: number): { readonly begin: number; readonly end: number } {
   const length = der.readUInt8(at + 1);
   if (length < 0x80) return { begin: at + 2, end: at + 2 + length };
   const bytes = length - 0x80;

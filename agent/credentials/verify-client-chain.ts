@@ -13,7 +13,6 @@ const FORGEABLE = /md\d|sha-?1$|sha1with/i;
 
 /** Rejection reason: the certificate does not chain to a trusted CA. */
 export const NO_AUTHORITY = "NO_AUTHORITY";
-/** The issuer signed a digest that can be forged. */
 export const FORGEABLE_DIGEST = "FORGEABLE_DIGEST";
 
 /**

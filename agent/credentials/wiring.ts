@@ -13,10 +13,7 @@ import { ScryptPasswords } from "./passwords.ts";
 import { clampScryptN, SCRYPT_N_MIN, ScramSha256 } from "./scram.ts";
 import { LoginEncryption } from "./login-encryption.ts";
 
-/**
- * Delay after a failed join proof from a throttled host. Short, because a joining host waits at most 15 s and many may
- * join at once.
- */
+/** Delay after a throttled host's failed join proof. Short: many may join at once, and each waits only 15 s. */
 const FAILED_PROOF_DELAY_MS = 500;
 
 interface Deps {
@@ -33,11 +30,10 @@ export interface Credentials {
   readonly proofThrottle: LoginThrottle;
   /** Throttles failed password logins at the REST API. */
   readonly loginThrottle: LoginThrottle;
-  /** Absent if this host has no Ganeti users file. */
   readonly ganetiUsers?: GanetiUsers;
 }
 
-/** @param options `scryptN`: password hashing cost; `ganetiUsers`: path of the users file, or null. */
+/** Creates the authentication services. `ganetiUsers` is the path of the users file, if any. */
 export function createCredentials(
   { clock, log }: Deps,
   { scryptN, ganetiUsers: path }: { readonly scryptN: number; readonly ganetiUsers: string | null },
@@ -61,13 +57,10 @@ export function createCredentials(
 }
 
 interface LoginKeys {
-  /** Fetches missing login encryption keys from other hosts. */
   readonly exchange: LoginKeyExchange;
-  /** Returns an accessor for the encrypted database logins in a registry. */
   readonly loginsIn: (registry: Registry) => LoginEncryption;
 }
 
-/** @param directory Where this host stores the keys that encrypt database logins. */
 export async function openLoginKeys(
   deps: Deps & { readonly transport: Transport },
   directory: string,

@@ -17,7 +17,6 @@ const LIST_MS_MAX = 4000;
 
 interface Deps {
   readonly registry: Registry;
-  /** This host's member id. */
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
@@ -34,7 +33,6 @@ export class BackupManager implements Disposable {
   /** Null if backups are disabled. */
   readonly #setting: Setting | null;
   #scheduler: BackupScheduler | null = null;
-  /** The backup store, opened on first use. */
   #store: Promise<BackupStore> | null = null;
   readonly #stack = new DisposableStack();
 
@@ -81,7 +79,6 @@ export class BackupManager implements Disposable {
     return scheduler;
   }
 
-  /** Backs up a database immediately, for a job task. */
   async take({ uuid }: Database, { job, signal }: HostTask): Promise<unknown> {
     const what = "back it up";
     try {
@@ -101,7 +98,6 @@ export class BackupManager implements Disposable {
     return this.#setting?.encryptionKeyFile;
   }
 
-  /** Returns a reader for the backups that `peer` can access. Throws `not_found`. */
   sourceAt(peer: MemberId): BackupSource {
     const { backups } = this.#deps;
     if (backups === undefined) throw new AppError("not_found", { what: "a place for backups on this host" });

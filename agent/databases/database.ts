@@ -36,14 +36,11 @@ import { Sharder } from "#agent/databases/tasks/apply-sharding.ts";
 import { timedCalls } from "#agent/host/supervision/timed-calls.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 
-/** How long a status request waits for the engine's report. */
 const REPORT_MS_MAX = 2000;
-/** Messages from engines are truncated to this length. */
 const TEXT_CHARS_MAX = 500;
 
 interface Deps {
   readonly registry: Registry;
-  /** This host's member id. */
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
@@ -52,7 +49,6 @@ interface Deps {
   readonly failsafeLeases: FailsafeLeaseRpc;
   readonly localState: LocalStateStore;
   readonly openLogins: DecryptLogins;
-  /** Records the duration of driver calls, if present. */
   readonly timings?: Timings;
   /** Whether the stopping agent is about to start again. See `PrimaryRoleReconciler`. */
   readonly willRestart: () => Promise<boolean>;
@@ -61,7 +57,6 @@ interface Deps {
   readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
   /** Returns the version of an engine installed on this host, or null if unknown. */
   readonly installedVersion: (kind: EngineKind) => Promise<string | null>;
-  /** Returns a node's full status from its host's agent. */
   readonly statusOf: (uuid: string) => Promise<EngineStatus | null>;
   /** Describes which two databases in the node's replica set have diverged; null if none have. */
   readonly describeDivergence: (uuid: string) => Promise<string | null>;
@@ -296,7 +291,6 @@ export class Database implements AsyncDisposable {
     return true;
   }
 
-  /** Runs a job's task to reinitialize this database. See `runReinitializeTask`. */
   reinitialize(task: HostTask): Promise<unknown> {
     const [clock, localState, configurator, reinitializer] = [
       this.#clock,
@@ -313,7 +307,6 @@ export class Database implements AsyncDisposable {
     });
   }
 
-  /** Runs a job's task to restore a backup from `source`. See `runRestoreTask`. */
   restore(task: HostTask, source: BackupSource, encryptionKeyFile: string | undefined): Promise<unknown> {
     const [clock, registry, configurator, reinitializer] = [
       this.#clock,
@@ -333,7 +326,6 @@ export class Database implements AsyncDisposable {
     });
   }
 
-  /** The components that job task handlers need. */
   get parts(): TaskParts {
     return {
       clock: this.#clock,

@@ -39,7 +39,6 @@ export class ExitReason {
     this.#reason = null;
   }
 
-  /** Returns the exit reason with the last logged errors, or null if the process has not exited. */
   async describe(): Promise<string | null> {
     if (this.#reason === null) return null;
     const errors = extractLogErrors(await readOutputTail(this.#directory));

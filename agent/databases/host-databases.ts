@@ -49,7 +49,6 @@ import { OrphanCleaner } from "#agent/databases/data/orphan-cleanup.ts";
 interface Deps {
   readonly registry: Registry;
   readonly leaseManager: LeaseManager;
-  /** This host's member id. */
   readonly self: MemberId;
   readonly reports: MeshEngineReports;
   readonly failsafeLeases: FailsafeLeaseRpc;
@@ -63,7 +62,6 @@ interface Deps {
   readonly privileged?: Privileged | null;
   /** Decrypts node logins. If absent, logins are treated as plain text. */
   readonly openLogins?: DecryptLogins;
-  /** Records the duration of driver calls, if present. */
   readonly timings?: Timings;
 }
 
@@ -81,7 +79,6 @@ interface Options {
 /** Default of the setting `database.patience_s`. */
 const DEFAULT_BUSY_TIMEOUT_MS = 30_000;
 
-/** Timing for stopping a database's process permanently. */
 const STOP_OPTIONS = { timeoutMs: 60_000, sigtermIntervalMs: 1000 };
 
 /** A local database, whether declared in the settings or provisioned by the cluster. */
@@ -115,16 +112,19 @@ export class Databases implements AsyncDisposable {
 
   private constructor(
     deps: Deps,
-    { known, ordered }: { readonly known: DatabaseEntry[]; readonly ordered: ProvisionedDatabases },
+    {
+      entries,
+      provisioned,
+    }: { readonly entries: DatabaseEntry[]; readonly provisioned: ProvisionedDatabases },
     { dataDir, busyTimeoutMs = DEFAULT_BUSY_TIMEOUT_MS, endWithAgent = false, backups }: Options,
   ) {
     this.#deps = deps;
-    this.#entries = known;
-    this.#provisioned = ordered;
+    this.#entries = entries;
+    this.#provisioned = provisioned;
     this.installed = this.#stack.use(new InstalledEngines(deps));
     this.#dataDir = dataDir;
     this.#forbiddenPaths = [
-      ...known.map(({ setting }) => setting.workDir),
+      ...entries.map(({ setting }) => setting.workDir),
       backups?.place,
       backups?.bucket?.keyFile,
       backups?.encryptionKeyFile,
@@ -139,18 +139,18 @@ export class Databases implements AsyncDisposable {
   /** Loads each database's identity, without starting or modifying any database. */
   static async open(deps: Deps, options: Options): Promise<Databases> {
     const { dataDir } = options;
-    const ordered = new ProvisionedDatabases(dataDir);
-    const engines = [...options.engines, ...(await ordered.settings())];
+    const provisioned = new ProvisionedDatabases(dataDir);
+    const engines = [...options.engines, ...(await provisioned.settings())];
     // Loading a driver can block for a second, so do it before other hosts depend on this one.
     for (const { engine } of engines) await DRIVERS[engine].load();
-    const known: DatabaseEntry[] = [];
+    const entries: DatabaseEntry[] = [];
     for (const setting of engines) {
       const directory = join(dataDir, "engines", setting.name);
       await mkdir(directory, { recursive: true, mode: 0o700 });
       const { uuid, engine, workDir } = setting;
       const given = uuid ?? (await DRIVERS[engine].uuidOf(workDir));
       const localState = await openLocalState(join(directory, "instance.json"), given);
-      const duplicate = known.find((one) => one.localState.current.uuid === localState.current.uuid);
+      const duplicate = entries.find((one) => one.localState.current.uuid === localState.current.uuid);
       if (duplicate !== undefined) {
         const names = `${duplicate.setting.name} and ${setting.name}`;
         throw new AppError("config_error", {
@@ -158,9 +158,9 @@ export class Databases implements AsyncDisposable {
           rule: `${names} have the same uuid: ${DUPLICATE_UUID_HINT}`,
         });
       }
-      known.push({ setting, localState, directory });
+      entries.push({ setting, localState, directory });
     }
-    const databases = new Databases(deps, { known, ordered }, options);
+    const databases = new Databases(deps, { entries, provisioned }, options);
     await databases.installed.refresh();
     return databases;
   }
@@ -212,12 +212,12 @@ export class Databases implements AsyncDisposable {
   }
 
   /** Invokes the callback once, as soon as this host has a database. */
-  onFirstDatabase(first: () => Promise<void>): Disposable {
+  onFirstDatabase(callback: () => Promise<void>): Disposable {
     const stack = new DisposableStack();
     const check = (): void => {
       if (this.#entries.length === 0 || stack.disposed) return;
       stack.dispose();
-      void first();
+      void callback();
     };
     stack.use(this.installed.onChange(check));
     check();
@@ -307,12 +307,12 @@ export class Databases implements AsyncDisposable {
       const directory = join(this.#dataDir, "engines", desired.name);
       await mkdir(directory, { recursive: true, mode: 0o700 });
       const localState = await openLocalState(join(directory, "instance.json"), desired.uuid);
-      const known: DatabaseEntry = { setting, localState, directory };
-      this.#entries.push(known);
-      await this.#startDatabase(known);
+      const entry: DatabaseEntry = { setting, localState, directory };
+      this.#entries.push(entry);
+      await this.#startDatabase(entry);
       await this.#serve();
     }
-    await this.#waitUntilPublished(desired.uuid, { isHere: true, signal });
+    await this.#waitUntilPublished(desired.uuid, { isListed: true, signal });
     return null;
   }
 
@@ -322,26 +322,24 @@ export class Databases implements AsyncDisposable {
     if (!(await this.#provisioned.has(uuid))) return null;
     const retainedPath = await this.#drop(uuid, { keeps: params["keeps"] === true });
     if (retainedPath !== null) appendLog(`The replica's files are kept in ${retainedPath}.`);
-    return this.#waitUntilPublished(uuid, { isHere: false, signal });
+    return this.#waitUntilPublished(uuid, { isListed: false, signal });
   }
 
-  /** Permanently stops a database's process and its lease watchdog. */
   async #stopProcesses({ setting, directory }: DatabaseEntry): Promise<void> {
     const supervisor = await this.#ensureSupervisor();
     if (setting.managed) await supervisor.end(setting.workDir, STOP_OPTIONS);
     await supervisor.end(join(directory, "guard"), STOP_OPTIONS);
   }
 
-  /** Waits until this host's member record lists the database or, if `isHere` is false, omits it. */
   async #waitUntilPublished(
     uuid: string,
-    { isHere, signal }: { readonly isHere: boolean; readonly signal: AbortSignal },
+    { isListed, signal }: { readonly isListed: boolean; readonly signal: AbortSignal },
   ): Promise<null> {
     const { registry, self } = this.#deps;
     this.installed.notifyChanged();
     await waitForRegistry(registry, { topics: ["members"], signal }, () => {
       const { engines = [] } = registry.state.members.get(self) ?? {};
-      return engines.some((one) => one.uuid === uuid) === isHere;
+      return engines.some((one) => one.uuid === uuid) === isListed;
     });
     return null;
   }
@@ -349,9 +347,9 @@ export class Databases implements AsyncDisposable {
   async #listProvisioned(): Promise<
     readonly { readonly name: string; readonly localState: AdoptableStateStore }[]
   > {
-    const ordered = new Set((await this.#provisioned.settings()).map(({ uuid }) => uuid));
+    const provisioned = new Set((await this.#provisioned.settings()).map(({ uuid }) => uuid));
     return this.#entries.flatMap(({ setting: { name, uuid }, localState }) =>
-      ordered.has(uuid) ? [{ name, localState }] : [],
+      provisioned.has(uuid) ? [{ name, localState }] : [],
     );
   }
 
@@ -360,8 +358,8 @@ export class Databases implements AsyncDisposable {
     const at = this.#running.findIndex((one) => one.uuid === uuid);
     const [database] = at === -1 ? [] : this.#running.splice(at, 1);
     await database?.[Symbol.asyncDispose]();
-    const known = this.#entries.findIndex(({ localState }) => localState.current.uuid === uuid);
-    const [former] = known === -1 ? [] : this.#entries.splice(known, 1);
+    const entryIndex = this.#entries.findIndex(({ localState }) => localState.current.uuid === uuid);
+    const [former] = entryIndex === -1 ? [] : this.#entries.splice(entryIndex, 1);
     if (former !== undefined) {
       await this.#stopProcesses(former);
       await rm(former.directory, { recursive: true, force: true });
@@ -376,10 +374,7 @@ export class Databases implements AsyncDisposable {
     return this.#stack.disposeAsync();
   }
 
-  /**
-   * Returns the uuid that this host's member record has for a database of the same name. Null if there is none or the
-   * local uuid takes precedence.
-   */
+  /** Returns the member record's uuid for a database of this name; null if none, or if the local uuid wins. */
   #inheritedUuid({ setting: { name, engine }, localState }: DatabaseEntry): string | null {
     const { registry, self } = this.#deps;
     const { drawn = false, uuid, applied, follows } = localState.current;
@@ -438,7 +433,6 @@ export class Databases implements AsyncDisposable {
     );
   }
 
-  /** Returns the running database with this uuid, or throws `not_found`. */
   #requireDatabase(uuid: string): Database {
     const database = this.#running.find((one) => one.uuid === uuid);
     if (database === undefined)

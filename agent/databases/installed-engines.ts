@@ -11,13 +11,11 @@ import { DRIVERS } from "./engines/supported-engines.ts";
 import { takenPorts } from "./occupied-ports.ts";
 
 const REFRESH_INTERVAL_MS = 30_000;
-/** Timeout for running an engine with `--version`. */
 const VERSION_MS_MAX = 5000;
 
 interface Deps {
   readonly clock: Clock;
   readonly registry: Pick<Registry, "state" | "watch">;
-  /** This host's member id. */
   readonly self: MemberId;
 }
 
@@ -45,7 +43,6 @@ export class InstalledEngines implements Disposable {
     );
   }
 
-  /** Returns the installed version of an engine, or null if unknown. */
   async versionOf(kind: EngineKind): Promise<string | null> {
     const found = await firstProgram(ENGINES[kind].programs);
     if (found === null) return null;
@@ -77,7 +74,6 @@ export class InstalledEngines implements Disposable {
     this.notifyChanged();
   }
 
-  /** Notifies listeners that this host's engines, ports or databases have changed. */
   notifyChanged(): void {
     for (const listener of this.#listeners) listener();
   }

@@ -7,10 +7,8 @@ import { TAKEN_PORTS_MAX } from "#shared/lib/limits.ts";
 const RANGES = [SET_PORTS, NODE_PORTS];
 
 /**
- * Returns the ports next in line for allocation that other programs use on this host, such as Webmin's 10000 and
- * Usermin's 20000.
- *
- * @param suspectPort An already allocated port to check too.
+ * Returns the next ports to allocate that other programs use, such as Webmin's 10000 and Usermin's 20000. Also checks
+ * the already allocated `suspectPort`.
  */
 export async function takenPorts(
   { registry: { state }, self }: { readonly registry: Pick<Registry, "state">; readonly self: MemberId },

@@ -24,10 +24,7 @@ const Provisioned = Type.Object({ ...HostedDatabase.properties, address: Type.St
 type Provisioned = Readonly<Static<typeof Provisioned>>;
 const File = Type.Object({ databases: Type.Array(Provisioned, { maxItems: ENGINES_PER_HOST_MAX }) });
 
-/**
- * The databases that the cluster has provisioned on this host, as opposed to those declared in its settings. Each has a
- * directory under the agent's.
- */
+/** The databases that the cluster provisioned under the agent's directory, not those declared in settings. */
 export class ProvisionedDatabases {
   readonly #file: StateFile<typeof File>;
   readonly #directory: string;

@@ -35,7 +35,6 @@ const validateResponseChecker = lazyValidator(
   }),
 );
 
-/** Status and validation handlers for this host's databases. */
 interface LocalHandlers {
   readonly reports: () => Promise<readonly EngineStatus[]>;
   readonly validate: (cfgs: readonly EngineCfg[]) => Promise<readonly EngineOptionsError[]>;
@@ -58,7 +57,6 @@ export class MeshEngineReports implements EngineReports, EngineOptionsValidator 
     });
   }
 
-  /** Serves requests about this host's databases until the result is disposed. */
   serve(reports: LocalHandlers["reports"], validate: LocalHandlers["validate"] = NONE.validate): Disposable {
     this.#local = { reports, validate };
     return { [Symbol.dispose]: () => void (this.#local = NONE) };

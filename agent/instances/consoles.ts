@@ -13,7 +13,6 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { parseOrBadRequest, PlainUuid } from "./input-validation.ts";
 
 const METHOD = "instances.console";
-/** How long a read request waits for console output. */
 const LONG_POLL_MS = 15_000;
 const REQUEST_TIMEOUT_MS = LONG_POLL_MS + 10_000;
 /** A console session that receives no request for this long is closed. */
@@ -34,7 +33,6 @@ const ConsoleRequest = Type.Union([
 ]);
 type ConsoleRequest = Static<typeof ConsoleRequest>;
 
-/** A connection to a console of an instance on this host. */
 class ConsoleConnection {
   /** Identifies the console by instance UUID and console kind. */
   readonly of: string;
@@ -102,10 +100,7 @@ interface Deps {
   readonly connect: (uuid: string, kind: ConsoleKind) => Promise<Duplex>;
 }
 
-/**
- * Provides access to instance consoles on any host over the mesh. Consoles listen on no port, so the API authorizes all
- * access.
- */
+/** Relays instance consoles over the mesh. Consoles listen on no port, so the API authorizes all access. */
 export class MeshConsoles implements Consoles, Disposable {
   readonly #deps: Deps;
   readonly #connections = new Map<string, ConsoleConnection>();

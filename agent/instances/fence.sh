@@ -12,7 +12,7 @@ cd "$1" || exit 1
 exec 3<> <(:) # An empty pipe: a timed read from it acts as a sleep.
 declare -A over=()
 
-sweep() { # ends all processes of the instances in `over`; false when there were none
+sweep() { # Kills all processes of the instances in `over`. Fails if there were none.
 	local found=1 entry pid uuid group
 	while IFS= read -r -d '' entry; do
 		uuid=${entry#*="$root"/}
@@ -31,7 +31,7 @@ sweep() { # ends all processes of the instances in `over`; false when there were
 	return $found
 }
 
-end() { # the same, until there are none
+end() { # Repeats `sweep` until no process is left.
 	local tries
 	for tries in {1..100}; do
 		sweep || return 0

@@ -32,7 +32,6 @@ const KILL_TIMEOUT_MS = 10_000;
 interface Deps {
   readonly clock: Clock;
   readonly log: Log;
-  /** If omitted, driver calls are not timed. */
   readonly timings?: Timings;
   readonly onEnd: (uuid: string) => void;
 }
@@ -47,7 +46,6 @@ interface Options {
   readonly homeMb: number;
 }
 
-/** This host's instance drivers and the systems they can run. */
 export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, Disposable {
   readonly drivers: Drivers & { readonly vm: QemuDriver; readonly process: Runner };
   /** Options for `OsInstaller`. */
@@ -107,7 +105,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     definitions: { variants, isService },
     systems: systems.flatMap(({ name, kind }) => {
       if (kind === "container" && runtime instanceof Error) return [];
-      if (!INSTANCE_KINDS[kind].isMachine) return { name, kind };
+      if (!INSTANCE_KINDS[kind].isVm) return { name, kind };
       if (typeof hypervisor === "string" || variants.get(name)?.isRunnable === false) return [];
       return {
         name,
@@ -127,8 +125,7 @@ async function hypervisorFor(
   isIsolated: boolean,
   log: Log,
 ): Promise<Hypervisor | string> {
-  if (!systems.some(({ kind }) => INSTANCE_KINDS[kind].isMachine))
-    return "this host offers no virtual machines";
+  if (!systems.some(({ kind }) => INSTANCE_KINDS[kind].isVm)) return "this host offers no virtual machines";
   try {
     const found = { ...(await findQemu()), whyEmulated: await whyEmulated(isIsolated) };
     if (found.whyEmulated !== null)

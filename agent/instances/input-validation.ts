@@ -17,7 +17,6 @@ export function isPlainUuid(text: string): boolean {
   return PLAIN_UUID.test(text);
 }
 
-/** Validates input from a job or another member against a schema. Throws `bad_request`. */
 export function parseOrBadRequest<S extends TSchema>(schema: S, input: unknown): Static<S> {
   if (Value.Check(schema, input)) return input;
   const [firstError] = Value.Errors(schema, input);
@@ -25,7 +24,6 @@ export function parseOrBadRequest<S extends TSchema>(schema: S, input: unknown):
   throw new AppError("bad_request", { field: field === "" ? "body" : field, rule: "is malformed" });
 }
 
-/** Validates a UUID before it is used in a path. */
 export function requirePlainUuid(uuid: string): string {
   if (!isPlainUuid(uuid)) throw new AppError("bad_request", { field: "uuid", rule: "is malformed" });
   return uuid;

@@ -43,7 +43,7 @@ import { OsInstaller } from "./definitions/os-installer.ts";
 import { openVolumes, type LvmVolumes } from "./storage/disks/lvm-volumes.ts";
 import { DiskSpaceMonitor, onePathPerDevice } from "#agent/instances/storage/disk-space-monitor.ts";
 import { openDrivers, type HostDrivers } from "./host-drivers.ts";
-import { Exports } from "#agent/instances/storage/archives/exports.ts";
+import { Exports } from "#agent/instances/transfer/exports.ts";
 import { InstanceReconciler } from "./instance-reconciler.ts";
 import { FENCE_DIRECTORY, InstanceLeases } from "./leases.ts";
 import { MeshUsage } from "./usage-queries.ts";
@@ -83,7 +83,6 @@ interface Deps {
   readonly clock: Clock;
   readonly log: Log;
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
-  /** If omitted, driver calls are not timed. */
   readonly timings?: Timings;
 }
 
@@ -98,7 +97,6 @@ interface Options {
   readonly exports: string;
   /** Directory for disks shared between hosts, if any. */
   readonly shared: string | null;
-  /** LVM volume group for instance disks, if any. */
   readonly volumeGroup?: string | null;
   /** File with the secret shared by clusters that transfer instances to each other, if any. */
   readonly secretPath: string | null;
@@ -116,7 +114,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   readonly #deps: Deps;
   readonly #migrations: Migrations;
   readonly #drivers: HostDrivers["drivers"];
-  readonly #definitions: OsInstaller;
+  readonly #osInstaller: OsInstaller;
   readonly #startSlots = new StartSlots();
   readonly #leases: InstanceLeases;
   readonly #storage: InstanceStorage;
@@ -140,7 +138,12 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   #leftovers: readonly string[] = [];
   #hasRemovedOrphanedOutput = false;
 
-  private constructor(deps: Deps, options: Options, capabilities: HostCapabilities, found: HostDrivers) {
+  private constructor(
+    deps: Deps,
+    options: Options,
+    capabilities: HostCapabilities,
+    hostDrivers: HostDrivers,
+  ) {
     const { registry, clock, log } = deps;
     const { dataDir, systems, directory: local, shared } = options;
     const directory = join(dataDir, "instances");
@@ -178,9 +181,9 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.#sender = new RemoteSender({ ...deps, ...disks }, options);
     this.#receiver = this.#stack.use(new RemoteReceiver(receiverDeps, options));
     const supervisor = this.#stack.use(new Supervisor({ clock, log }));
-    this.#drivers = this.#stack.use(found).drivers;
-    this.#definitions = new OsInstaller({ registry, clock, self }, found.definitions);
-    const { vm: driver } = found.drivers;
+    this.#drivers = this.#stack.use(hostDrivers).drivers;
+    this.#osInstaller = new OsInstaller({ registry, clock, self }, hostDrivers.definitions);
+    const { vm: driver } = hostDrivers.drivers;
     const reconcilerOf = (uuid: string): InstanceReconciler => this.#ensureReconciler(uuid);
     this.#migrations = new Migrations({ ...deps, uptimeMs, driver, storage: this.#storage, reconcilerOf });
     const runExclusive = <T>(uuid: string, work: () => Promise<T>): Promise<T> =>
@@ -188,7 +191,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     new ReplicationSecondary({ ...deps, driver, storage: this.#storage, runExclusive }).serve();
     const connect = async (uuid: string, kind: ConsoleKind) =>
       kind === "output"
-        ? outputConsole({ runner: found.drivers.process, clock }, uuid)
+        ? outputConsole({ runner: hostDrivers.drivers.process, clock }, uuid)
         : driver.console(uuid, kind);
     this.consoles = this.#stack.use(new MeshConsoles({ ...deps, connect }));
     this.usages = new MeshUsage({ ...deps, own: () => this.#usage });
@@ -206,7 +209,10 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       if (opened !== null) opened.#reconcilers.get(uuid)?.wake();
     };
     const { self } = deps.transport;
-    const found = await openDrivers({ ...deps, onEnd }, { self, dataDir, systems, local: directory, homeMb });
+    const hostDrivers = await openDrivers(
+      { ...deps, onEnd },
+      { self, dataDir, systems, local: directory, homeMb },
+    );
     const name =
       shared === null
         ? null
@@ -218,12 +224,12 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
             return null;
           });
     const capabilities = {
-      systems: found.systems,
+      systems: hostDrivers.systems,
       shared: name,
-      limits: found.limits,
+      limits: hostDrivers.limits,
       ...(balancer === undefined ? {} : { balancer }),
     };
-    opened = new InstanceManager(deps, options, capabilities, found);
+    opened = new InstanceManager(deps, options, capabilities, hostDrivers);
     return opened;
   }
 
@@ -268,7 +274,6 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     };
   }
 
-  /** The most recently measured usage. */
   get usage(): readonly NamedUsage[] {
     return this.#usage;
   }
@@ -278,15 +283,14 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
   }
 
-  /** Handlers for the instance tasks that jobs assign to this host. */
-  get works(): readonly TaskHandler[] {
+  get taskHandlers(): readonly TaskHandler[] {
     return [
       {
         name: SETTLE_TASK,
         execute: async ({ params, signal, appendLog }) => {
           const { uuid } = parseOrBadRequest(InstanceTaskParams, params);
           const reconciler = this.#ensureReconciler(uuid);
-          using _followed = this.#definitions.follow(uuid, { signal, appendLog });
+          using _followed = this.#osInstaller.follow(uuid, { signal, appendLog });
           const former = reconciler.startTimes;
           const state = await reconciler.settled(signal);
           const slow = reconciler.startTimes === former ? null : reconciler.startTimes?.slowStartMessage;
@@ -305,7 +309,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
             task,
           ),
       },
-      { name: VERIFY_OS_TASK, execute: (task) => this.#definitions.verify(task) },
+      { name: VERIFY_OS_TASK, execute: (task) => this.#osInstaller.verify(task) },
       { name: MIGRATE_TASK, execute: (task) => this.#migrations.send(task) },
       { name: RECREATE_DISKS_TASK, execute: (task) => this.#recreateDisks(task) },
       {
@@ -359,9 +363,9 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       [...this.#reconcilers].flatMap(([uuid, { report }]) => (report?.state === "up" ? [uuid] : []));
     const deps = { ...this.#deps, drivers: this.#drivers, storage: this.#storage, running };
     for (const directory of await onePathPerDevice([this.#outputDirectory, this.#storage.local])) {
-      const watch = this.#stack.use(new DiskSpaceMonitor(deps, directory));
-      watch.start();
-      this.#stack.use(this.onChange(() => watch.wake()));
+      const monitor = this.#stack.use(new DiskSpaceMonitor(deps, directory));
+      monitor.start();
+      this.#stack.use(this.onChange(() => monitor.wake()));
     }
   }
 
@@ -389,7 +393,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         self: this.#deps.transport.self,
         transfers: this.#transfers,
         drivers: this.#drivers,
-        definitions: this.#definitions,
+        definitions: this.#osInstaller,
         leases: this.#leases,
         startSlots: this.#startSlots,
         storage: this.#storage,
@@ -432,7 +436,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const awaited = JSON.stringify(liveJobs(state).map(awaitedStep));
     const isExpected = (uuid: string): boolean =>
       awaited.includes(uuid) || (state.instances.get(uuid)?.source ?? null) !== null;
-    for (const uuid of this.#leftovers) if (!isExpected(uuid)) await this.#storage.discard(uuid);
+    for (const uuid of this.#leftovers) if (!isExpected(uuid)) await this.#storage.discardArriving(uuid);
     this.#leftovers = this.#leftovers.filter(isExpected);
   }
 

@@ -61,7 +61,6 @@ interface Deps {
     InstanceStorage,
     "ensure" | "ensureWhileRunning" | "retire" | "removeRetired" | "remove" | "directoryOf"
   >;
-  /** Manages the instance's disk replica, if it has one. */
   readonly primary: Pick<ReplicationPrimary, keyof ReplicationPrimary>;
   readonly transfers: Pick<DiskTransfers, "fetch">;
   /** Omitted if this host has no OS definitions. */
@@ -93,7 +92,7 @@ export class InstanceReconciler implements AsyncDisposable {
   /** Number of consecutive unexpected exits, used for the restart backoff. */
   #crashCount = 0;
   #startedMs = 0;
-  #times: StartTimings | null = null;
+  #startTimings: StartTimings | null = null;
   #retryMs: number | null = null;
   /** The instance's most recent exit that was not requested. */
   #lastExit: InstanceExit | null = null;
@@ -112,14 +111,13 @@ export class InstanceReconciler implements AsyncDisposable {
 
   /** Timings of the instance's last start on this host. Each start creates a new object. */
   get startTimes(): StartTimings | null {
-    return this.#times;
+    return this.#startTimings;
   }
 
   get primary(): Deps["primary"] {
     return this.#deps.primary;
   }
 
-  /** Null while there is nothing to report. */
   get report(): InstanceReport | null {
     return this.#report;
   }
@@ -282,10 +280,7 @@ export class InstanceReconciler implements AsyncDisposable {
     return null;
   }
 
-  /**
-   * Ignores replication errors so that they cannot block a stop. `#reconcileRunning` reports them for a running
-   * instance.
-   */
+  /** Ignores replication errors so they cannot block a stop. `#reconcileRunning` reports them otherwise. */
   async #tryProtectReplica(instance: Instance): Promise<void> {
     await this.primary.detachIfNeeded(instance).catch(() => undefined);
   }
@@ -294,7 +289,7 @@ export class InstanceReconciler implements AsyncDisposable {
   async #reconcileMigration(): Promise<ReconcileOutcome | null> {
     const { registry, self, leases } = this.#deps;
     const known = this.#instance;
-    if (known === undefined || !INSTANCE_KINDS[known.kind].isMachine) return null;
+    if (known === undefined || !INSTANCE_KINDS[known.kind].isVm) return null;
     const driver = this.#driverOf(known);
     const status = await driver.inspect(this.#uuid);
     const instance = this.#instance ?? known;
@@ -307,18 +302,18 @@ export class InstanceReconciler implements AsyncDisposable {
       return RECONCILE_AGAIN;
     }
     if (status.state === "up" && status.migration !== undefined) {
-      const fate = migrationOutcomeOf(status.migration, this.#instance, {
+      const outcome = migrationOutcomeOf(status.migration, this.#instance, {
         self,
         applied: registry.state.index,
       });
-      if (fate === "open") return AWAITING_MIGRATION;
-      if (fate === "runs" && !isPinned(instance) && !leases.has(this.#uuid)) await leases.acquire(this.#uuid);
-      await (fate === "runs" ? driver.finishMigration?.(this.#uuid) : driver.kill(this.#uuid));
+      if (outcome === "open") return AWAITING_MIGRATION;
+      if (outcome === "runs" && !isPinned(instance) && !leases.has(this.#uuid))
+        await leases.acquire(this.#uuid);
+      await (outcome === "runs" ? driver.finishMigration?.(this.#uuid) : driver.kill(this.#uuid));
     }
     return this.#instance?.migration?.to === self ? AWAITING_MIGRATION : null;
   }
 
-  /** Fetches the instance's disks from its previous host. */
   async #fetchDisks(instance: Instance, signal: AbortSignal): Promise<ReconcileOutcome> {
     this.#updateReport({ state: "making", settled: false, waitMs: 0 });
     await this.#deps.transfers.fetch(instance, signal);
@@ -358,16 +353,16 @@ export class InstanceReconciler implements AsyncDisposable {
 
   async #start(instance: Instance, driver: Driver, signal: AbortSignal): Promise<ReconcileOutcome> {
     const { registry, clock, log, leases, storage, self } = this.#deps;
-    const times = new StartTimings(clock);
+    const timings = new StartTimings(clock);
     await driver.kill(this.#uuid);
     await this.primary.release();
     const paths = await this.#ensureDisks(instance, signal);
-    times.endPhase("disks");
+    timings.endPhase("disks");
     using _slot = await this.#deps.startSlots?.acquire(signal);
     let untilMs: number | null = null;
     if (isPinned(instance)) await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
     else untilMs = await leases.acquire(this.#uuid);
-    times.endPhase("lease");
+    timings.endPhase("lease");
     const current = this.#instance;
     if (
       current?.host !== this.#deps.self ||
@@ -386,13 +381,13 @@ export class InstanceReconciler implements AsyncDisposable {
       ...paths,
       untilMs,
     });
-    times.endPhase("program");
-    this.#times = times;
+    timings.endPhase("program");
+    this.#startTimings = timings;
     this.#startedMs = clock.monotonicMs();
     this.#retryMs = null;
     // An earlier stop request applied to the previous process, not to the new one.
     this.#stoppingSinceMs = null;
-    log.info({ name, system, ms: times.phasesMs }, "started an instance");
+    log.info({ name, system, ms: timings.phasesMs }, "started an instance");
     return DISK_TEMPLATES[diskTemplate].isMirrored
       ? this.#reconcileRunning(current, driver, up)
       : runningOutcome(up);
@@ -433,7 +428,6 @@ export class InstanceReconciler implements AsyncDisposable {
     }
   }
 
-  /** Brings a stopped instance's disks up to date, then its disk replica. */
   async #ensureDisksAndReplica(instance: Instance, signal: AbortSignal): Promise<void> {
     await this.#ensureDisks(instance, signal);
     this.primary.resyncIfBehind(instance);

@@ -20,16 +20,13 @@ export const FENCE_FILE = fileURLToPath(new URL("./fence.sh", import.meta.url));
 export const FENCE_DIRECTORY = "fence";
 
 const RENEW_EVERY_MS = 4000;
-/** Delay before a failed lease renewal is retried. */
 const RETRY_MS = 500;
 /** A graceful stop is requested this long before the lease expires and the fence kills the instance. */
 const GRACEFUL_STOP_MS = 4000;
-/** Time limit for the fence script to start. */
-const FENCE_START_MS = 5000;
+const FENCE_START_TIMEOUT_MS = 5000;
 const FENCE_CHECK_MS = 20;
 /** Expiry times are padded so that a renewal does not change the length of the lease file. */
 const EXPIRY_WIDTH = 15;
-/** Loop interval while there are no leases. */
 const IDLE_MS = 60_000;
 
 interface Deps {
@@ -104,7 +101,6 @@ export class InstanceLeases implements AsyncDisposable {
     return untilMs;
   }
 
-  /** Releases the lease of a stopped instance. */
   release(uuid: string): void {
     this.#renewed.delete(uuid);
     if (!this.#untilMs.delete(uuid)) return;
@@ -118,10 +114,9 @@ export class InstanceLeases implements AsyncDisposable {
     if (this.#untilMs.size > 0) await this.#renew().catch(() => undefined);
   }
 
-  /** Rejects if the fence script does not start in time. */
   async #waitForFence(): Promise<void> {
     const { clock, supervisor } = this.#deps;
-    const deadlineMs = clock.monotonicMs() + FENCE_START_MS;
+    const deadlineMs = clock.monotonicMs() + FENCE_START_TIMEOUT_MS;
     while (supervisor.pidOf(this.#fenceDirectory) === null) {
       if (clock.monotonicMs() >= deadlineMs)
         throw new Error(`${FENCE_FILE} does not run; see ${this.#fenceDirectory}/output.log`);

@@ -24,13 +24,11 @@ const PREPARE_METHOD = "instances.await";
 const COMMIT_METHOD = "instances.sent";
 /** Limit on outgoing migrations per host. More would share the same link and each take longer. */
 const CONCURRENT_MIGRATIONS_MAX = 2;
-/** Time limit for the target host to start the VM that receives a migration. */
 const PREPARE_TIMEOUT_MS = 60_000;
 /** Extra preparation time allowed per MiB of LVM volumes, which are zeroed first. */
 const ZEROING_MS_PER_MIB = 50;
 const QUORUM_TIMEOUT_MS = 5000;
 const RETRY_MS = 200;
-/** Interval between progress lines in the job log. */
 const PROGRESS_INTERVAL_MS = 5000;
 
 const MigrateParams = Type.Object({ uuid: PlainUuid, mode: Type.Enum(["live", "non-live"]) });
@@ -59,10 +57,7 @@ interface Deps {
   ) => Pick<InstanceReconciler, "settled" | "wake" | "runExclusive" | "primary">;
 }
 
-/**
- * Sends and receives migrations of running VMs. The registry decides which host resumes the VM, and that host's
- * reconciler resumes it.
- */
+/** Migrates running VMs between hosts. The registry decides which host's reconciler resumes the VM. */
 export class Migrations {
   readonly #deps: Deps;
   #sending = 0;

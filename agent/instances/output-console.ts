@@ -11,9 +11,7 @@ interface Deps {
   readonly clock: Pick<Clock, "sleep">;
 }
 
-/**
- * Returns a console that streams a program's or container's recent and new output until it exits. Input is discarded.
- */
+/** Streams a program's or container's recent and new output as a console until it exits. Discards input. */
 export function outputConsole({ runner, clock }: Deps, uuid: string): Duplex {
   const closed = new AbortController();
   const stream = new Duplex({ read: () => undefined, write: (_bytes, _encoding, done) => done() });

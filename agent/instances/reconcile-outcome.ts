@@ -10,7 +10,6 @@ import type { Limits, RunningStatus } from "./drivers/driver.ts";
 /** Interval between liveness checks of a running instance. Most exits are also signaled immediately. */
 const LIVENESS_POLL_MS = 5000;
 const STOP_POLL_MS = 100;
-/** Delay before a failed reconcile iteration is retried. */
 export const RETRY_MS = 1000;
 /** Reconcile interval when there is nothing to do until something changes. */
 export const IDLE_MS = 600_000;
@@ -30,7 +29,6 @@ export interface ReconcileOutcome {
   readonly limits?: Limits;
   /** True if the start succeeded and the program then exited, so the failure is the program's own. */
   readonly hasRun?: boolean;
-  /** The port assigned to the running instance. */
   readonly port?: number;
   /** Set if this host holds the disk replica: there is nothing to report, but the reconciler must stay. */
   readonly isStandby?: true;

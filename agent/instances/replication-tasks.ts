@@ -7,7 +7,6 @@ import { AppError } from "#shared/errors/app-error.ts";
 // Host tasks that jobs run for an instance's disk replica.
 
 const QUORUM_TIMEOUT_MS = 5000;
-/** Interval between progress lines in the job log. */
 const PROGRESS_INTERVAL_MS = 10_000;
 
 interface Deps {

@@ -15,7 +15,6 @@ export class StartTimings {
     this.#sinceMs = clock.monotonicMs();
   }
 
-  /** Records the duration of a phase and starts timing the next. */
   endPhase(phase: string): void {
     const nowMs = this.#clock.monotonicMs();
     this.#phases.set(phase, Math.round(nowMs - this.#sinceMs));

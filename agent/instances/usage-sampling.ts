@@ -48,7 +48,7 @@ export async function usageOnHost(
       };
       // Omit the QEMU process's I/O until the VM's own is known, or the counters would later decrease.
       const isQemuProcessSample =
-        instance && INSTANCE_KINDS[instance.kind].isMachine && driver.kind !== instance.kind;
+        instance && INSTANCE_KINDS[instance.kind].isVm && driver.kind !== instance.kind;
       const filtered = isQemuProcessSample && !all.has(uuid) ? withoutTraffic(sample) : sample;
       all.set(uuid, { ...filtered, ...known, ...when, ...busyOf(sample, when.atMs, before.get(uuid)) });
     }

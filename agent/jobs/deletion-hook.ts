@@ -9,10 +9,8 @@ import { DELETION_HOOK_TASK, type DeletionHookParams } from "#shared/elastic/pla
 import type { PendingNodeRemoval } from "#shared/registry/records/pending-node-removal.ts";
 import { postJson } from "./http-post.ts";
 
-/** Concurrency limit and timeout for webhook calls. */
-const CALLS_MAX = 8;
-const CALL_MS_MAX = 10_000;
-/** Retry delay for one node's webhook call. Doubles up to `BACKOFF_MS_MAX`. */
+const CONCURRENT_CALLS_MAX = 8;
+const CALL_TIMEOUT_MS = 10_000;
 const BACKOFF_INITIAL_MS = 500;
 const BACKOFF_MS_MAX = 8000;
 
@@ -30,7 +28,7 @@ export function deletionHookHandler(
   { registry, clock, log }: Deps,
   { allowed }: { readonly allowed: readonly Network[] },
 ): TaskHandler {
-  const isOpen = outboundAddressFilter(allowed);
+  const isAllowed = outboundAddressFilter(allowed);
 
   /** Retries until the webhook acknowledges the node or the node no longer waits. */
   const notify = async (
@@ -41,9 +39,9 @@ export function deletionHookHandler(
     const body = { lifecycle_action_token: id, node_id: node, lifecycle_transition_type: "termination" };
     for (let waitMs = BACKOFF_INITIAL_MS; ; waitMs = Math.min(waitMs * 2, BACKOFF_MS_MAX)) {
       if (registry.state.departures.get(id)?.waits !== true) return true;
-      const call = AbortSignal.any([signal, AbortSignal.timeout(CALL_MS_MAX)]);
+      const call = AbortSignal.any([signal, AbortSignal.timeout(CALL_TIMEOUT_MS)]);
       try {
-        const status = await postJson(url, body, { isOpen, signal: call });
+        const status = await postJson(url, body, { isAllowed, signal: call });
         if (status >= 200 && status < 300) return true;
         log.warn({ job, status }, "webhook rejected the notification");
       } catch (error) {
@@ -66,11 +64,11 @@ export function deletionHookHandler(
       const waiting = [...registry.state.departures.values()].filter(
         (one) => one.waits && one.action === action,
       );
-      const work = waiting.values();
+      const queue = waiting.values();
       const worker = async (): Promise<void> => {
-        for (const departure of work) await notify(url, departure, task);
+        for (const removal of queue) await notify(url, removal, task);
       };
-      const calls = await Promise.allSettled(Array.from({ length: CALLS_MAX }, worker));
+      const calls = await Promise.allSettled(Array.from({ length: CONCURRENT_CALLS_MAX }, worker));
       const failure: unknown = calls.find(({ status }) => status === "rejected");
       task.signal.throwIfAborted();
       task.appendLog(

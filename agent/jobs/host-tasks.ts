@@ -29,10 +29,10 @@ export class HostTasks implements AsyncDisposable {
   readonly #waiting = new Set<number>();
   #subscriptions: readonly Disposable[] = [];
 
-  constructor(deps: Deps, options: { readonly self: MemberId; readonly works: readonly TaskHandler[] }) {
+  constructor(deps: Deps, options: { readonly self: MemberId; readonly handlers: readonly TaskHandler[] }) {
     this.#deps = deps;
     this.#self = options.self;
-    this.#handlers = new Map(options.works.map((work) => [work.name, work]));
+    this.#handlers = new Map(options.handlers.map((handler) => [handler.name, handler]));
   }
 
   start(): void {
@@ -72,22 +72,21 @@ export class HostTasks implements AsyncDisposable {
       } else if (job?.status === "canceling") run.cancel();
     }
     this.#waiting.delete(id);
-    for (const [key, place] of desired) {
+    for (const [key, ref] of desired) {
       if (this.#runs.has(key)) continue;
       if (this.#runs.size >= TASKS_MAX) this.#waiting.add(id);
-      else this.#begin(key, place, job?.status === "canceling");
+      else this.#begin(key, ref, job?.status === "canceling");
     }
   }
 
-  #begin(key: string, place: TaskRef, isCanceled: boolean): void {
-    const run = new TaskRun(this.#deps, place, this.#handlers.get(place.work) ?? null);
+  #begin(key: string, ref: TaskRef, isCanceled: boolean): void {
+    const run = new TaskRun(this.#deps, ref, this.#handlers.get(ref.work) ?? null);
     this.#runs.set(key, run);
     if (isCanceled) run.cancel();
     run.start();
     void this.#releaseWhenDone(key, run);
   }
 
-  /** Frees the task's slot when it finishes and starts the next queued task. */
   async #releaseWhenDone(key: string, run: TaskRun): Promise<void> {
     await run.finished;
     if (this.#runs.get(key) === run) this.#runs.delete(key);

@@ -6,7 +6,7 @@ import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
 interface Options {
   /** Whether the agent may connect to an address. See `outboundAddressFilter`. */
-  readonly isOpen: (address: string) => boolean;
+  readonly isAllowed: (address: string) => boolean;
   readonly signal: AbortSignal;
 }
 
@@ -14,8 +14,8 @@ interface Options {
  * POSTs a JSON body and returns the status, without reading the response or following redirects. Rejects with
  * `BlockedAddressError` or the request error.
  */
-export async function postJson(url: URL, body: object, { isOpen, signal }: Options): Promise<number> {
-  const lookup = guardedLookup(url, isOpen);
+export async function postJson(url: URL, body: object, { isAllowed, signal }: Options): Promise<number> {
+  const lookup = guardedLookup(url, isAllowed);
   const payload = JSON.stringify(body);
   const headers = {
     "user-agent": `muster/${SOFTWARE_VERSION}`,

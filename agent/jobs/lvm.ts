@@ -7,8 +7,7 @@ import { runTool } from "#agent/host/programs/run-tool.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { JOB_RESPONSE_CHARS_MAX } from "#shared/registry/limits.ts";
 
-/** Timeout for one LVM command. */
-const PROGRAM_MS_MAX = 60_000;
+const COMMAND_TIMEOUT_MS = 60_000;
 const MIB = 1024 * 1024;
 
 /** Search path for the LVM tools, independent of the agent's own PATH. */
@@ -31,13 +30,12 @@ interface ListParams {
 }
 
 interface Options {
-  /** Search path for the LVM tools. */
   readonly paths?: readonly string[];
   /** Runs LVM commands through the root helper. If null, the agent runs them itself and must be root. */
-  readonly privileged?: ((order: LvmRequest) => Promise<PrivilegedResponse>) | null;
+  readonly privileged?: ((request: LvmRequest) => Promise<PrivilegedResponse>) | null;
 }
 
-/** Sizes in MiB. */
+/** One row of an LVM storage listing. Sizes are in MiB. */
 type Unit = Readonly<Record<string, Column>>;
 
 /**
@@ -72,7 +70,7 @@ export function lvmTaskHandlers({ paths = PATHS, privileged = null }: Options = 
         const rows = (await latest.units).map((unit) =>
           fields.map((field) => ({ ...unit, node })[field] ?? null),
         );
-        return { units: partsOf(rows)[part] ?? [] };
+        return { units: paginate(rows)[part] ?? [] };
       },
     },
     {
@@ -120,7 +118,7 @@ async function unitsOf(
 }
 
 /** Splits rows into pages that each fit in one task result. */
-function partsOf(rows: readonly unknown[]): readonly (readonly unknown[])[] {
+function paginate(rows: readonly unknown[]): readonly (readonly unknown[])[] {
   const parts: unknown[][] = [[]];
   for (const row of rows) {
     const part = parts.at(-1) ?? [];
@@ -145,5 +143,5 @@ async function runProgram(
   { signal, path }: { readonly signal: AbortSignal; readonly path: string },
 ): Promise<string> {
   const env = { PATH: path, LVM_SUPPRESS_FD_WARNINGS: "1" };
-  return (await runTool([program, ...args], { signal, timeout: PROGRAM_MS_MAX, env })).stdout;
+  return (await runTool([program, ...args], { signal, timeout: COMMAND_TIMEOUT_MS, env })).stdout;
 }

@@ -4,8 +4,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { scrubRecords } from "#shared/registry/state-hash.ts";
 
 const CATCH_UP_MS_MAX = 30_000;
-/** Records verified between yields to the event loop. */
-const RECORDS_AT_ONCE = 256;
+const RECORDS_PER_YIELD = 256;
 
 /**
  * Handles `registry.check`: catches up with all committed entries, then verifies the integrity of every local record.
@@ -17,13 +16,13 @@ export function registryCheckHandler({ registry }: { readonly registry: Registry
     execute: async ({ signal }) => {
       const index = await registry.readBarrier({ timeoutMs: CATCH_UP_MS_MAX, signal });
       let checked = 0;
-      for (const differs of scrubRecords(registry.state)) {
-        if (differs !== null) {
-          const reason = `its record ${differs} is not what was written; it is fetched from the others`;
+      for (const corrupt of scrubRecords(registry.state)) {
+        if (corrupt !== null) {
+          const reason = `its record ${corrupt} is not what was written; it is fetched from the others`;
           throw new AppError("peer_refused", { peer: "this copy of the registry", reason });
         }
         checked += 1;
-        if (checked % RECORDS_AT_ONCE > 0) continue;
+        if (checked % RECORDS_PER_YIELD > 0) continue;
         await new Promise((resolve) => setImmediate(resolve));
         signal.throwIfAborted();
       }

@@ -16,8 +16,7 @@ import type { TaskOutcome } from "#shared/registry/records/job.ts";
 
 /** First rules level at which jobs record how long their host tasks ran. */
 const TASK_TIMING_LEVEL = 3;
-/** Retry delay for reporting a task's outcome to the registry. */
-const RETRY_MS = 1000;
+const REPORT_RETRY_MS = 1000;
 
 interface Deps {
   readonly registry: Pick<Registry, "submit" | "state">;
@@ -25,7 +24,6 @@ interface Deps {
   readonly log: Log;
 }
 
-/** Identifies a task in the registry, and holds its type and parameters. */
 export interface TaskRef {
   readonly id: number;
   readonly turn: number;
@@ -144,16 +142,14 @@ export class TaskRun {
         if (signal.aborted) return;
         this.#lines.unshift(...lines);
         log.warn({ job: id, err: error }, "failed to report task progress");
-        await clock.sleep(RETRY_MS, signal).catch(() => undefined);
+        await clock.sleep(REPORT_RETRY_MS, signal).catch(() => undefined);
       }
     }
   }
 }
 
-/** Outcome of an aborted task, which carries no error. */
 const STOPPED: TaskOutcome = { ok: false, error: null };
 
-/** Returns the outcome, or null if it exceeds the registry's size limit. */
 function withinSizeLimit(outcome: TaskOutcome): TaskOutcome | null {
   return JSON.stringify(outcome).length > JOB_RESPONSE_CHARS_MAX ? null : outcome;
 }

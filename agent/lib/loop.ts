@@ -6,7 +6,7 @@ export class Loop implements AsyncDisposable {
   readonly #iteration: (signal: AbortSignal) => Promise<number>;
   readonly #stop = new AbortController();
   #woken = Promise.withResolvers<void>();
-  #work: Promise<void> | null = null;
+  #running: Promise<void> | null = null;
 
   /** @param iteration Resolves with the delay until the next iteration, in milliseconds. Must not reject. */
   constructor(deps: { readonly clock: Clock }, iteration: (signal: AbortSignal) => Promise<number>) {
@@ -15,7 +15,7 @@ export class Loop implements AsyncDisposable {
   }
 
   start(): void {
-    this.#work ??= this.#run(this.#stop.signal);
+    this.#running ??= this.#run(this.#stop.signal);
   }
 
   /** Starts the next iteration now, or as soon as the current one finishes. */
@@ -26,17 +26,17 @@ export class Loop implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stop.abort();
     this.wake();
-    await this.#work;
+    await this.#running;
   }
 
   async #run(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       this.#woken = Promise.withResolvers();
       const waitMs = await this.#iteration(signal);
-      const over = new AbortController();
-      const rest = this.#clock.sleep(waitMs, over.signal).catch(() => undefined);
-      await Promise.race([this.#woken.promise, rest]);
-      over.abort();
+      const cancelSleep = new AbortController();
+      const delay = this.#clock.sleep(waitMs, cancelSleep.signal).catch(() => undefined);
+      await Promise.race([this.#woken.promise, delay]);
+      cancelSleep.abort();
     }
   }
 }

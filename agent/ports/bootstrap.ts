@@ -37,7 +37,6 @@ export interface Bootstrap {
   onChange(listener: (state: BootstrapState) => void): Disposable;
 }
 
-/** Result of dissolving a cluster incarnation in favour of another. */
 export interface YieldResult {
   /** The surviving incarnation. */
   readonly to: number;

@@ -19,6 +19,5 @@ export interface IntervalTimer extends Disposable {
    * `slackMs` early if the process is awake anyway.
    */
   pause(ms: number, slackMs?: number): void;
-  /** Ends a pause and returns to the regular schedule. */
   resume(): void;
 }

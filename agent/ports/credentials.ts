@@ -18,7 +18,6 @@ export interface FileUser {
 
 /** Users from an operator-managed file, in addition to the registry's. Edits take effect immediately. */
 export interface FileUsers {
-  /** Returns the user with these credentials, or null. */
   find(credentials: Credentials): Promise<FileUser | null>;
 }
 
@@ -145,9 +144,7 @@ export interface CertificateHolder {
 
 /** Proof by X.509 certificates (RFC 5280) with RSA, EC or Ed25519 keys. */
 export interface Certificates {
-  /**
-   * Throws `config_error` if `credentials.client_cert` or `credentials.client_key` is unreadable or they do not match.
-   */
+  /** Throws `config_error` if `credentials.client_cert` or `client_key` is unreadable, or they do not match. */
   holder(pem: { readonly certificate: string; readonly key: string }): CertificateHolder;
   /** Throws `config_error` for `credentials.trusted_ca` if the PEM holds no certificate. */
   requireAuthorities(pem: string): void;
@@ -178,7 +175,6 @@ export interface ServedCertificate {
   readonly notAfter: EpochMs | null;
 }
 
-/** Certificate authorities for the cluster. */
 export interface Authorities {
   /**
    * Returns the CA in the encrypted form that the registry stores, generating one if `given` is null. Rejects with

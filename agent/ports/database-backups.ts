@@ -7,7 +7,6 @@ export interface BucketSetting {
   readonly endpoint: URL;
   readonly region: string;
   readonly bucket: string;
-  /** Prefix of all object keys. */
   readonly prefix: string;
   /** Whether to use virtual-hosted-style instead of path-style URLs. */
   readonly inHostName: boolean;
@@ -15,7 +14,6 @@ export interface BucketSetting {
   readonly keyFile: string;
 }
 
-/** Where backups of databases are kept, and how often they are made. */
 export interface DatabaseBackupSetting {
   /** Backup directory, which may be a mount. */
   readonly place: string;
@@ -33,7 +31,6 @@ export interface FoundBackup extends Omit<DatabaseBackup, "files"> {
   readonly peer: MemberId;
 }
 
-/** A replica set's backup status, as reported by a host. */
 export type SetBackupStatus = NonNullable<EngineStatus["backup"]>;
 
 /** Queries hosts for the database backups that they can access. */

@@ -16,7 +16,6 @@ export interface EngineCfg {
   readonly cfg: Readonly<Record<string, unknown>>;
 }
 
-/** A database that would reject its options, and the reason. */
 export interface EngineOptionsError {
   readonly uuid: string;
   readonly reason: string;

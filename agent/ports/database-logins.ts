@@ -3,7 +3,6 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { DecryptLogins } from "#shared/registry/queries/logins.ts";
 import type { LoginField, RegisteredNode, EncryptedLogin } from "#shared/registry/records/node.ts";
 
-/** Whether this agent can decrypt node logins. */
 export interface LoginsStatus {
   /** Whether logins are stored encrypted. False while any agent is too old to support that. */
   readonly encrypted: boolean;
@@ -49,9 +48,7 @@ export interface LoginKeys {
   readonly held: Pick<ReadonlySet<string>, "has" | "size">;
   /** Returns whether all non-failed members were queried for the key and none has it. */
   isLost(id: string): boolean;
-  /**
-   * Stores a never-used key on this host and on `peers`, and returns who holds it. Rejects if the local write fails.
-   */
+  /** Stores an unused key on this host and `peers`, and returns its holders. Rejects if the local write fails. */
   distribute(
     peers: Iterable<MemberId>,
   ): Promise<{ readonly id: string; readonly holders: ReadonlySet<MemberId> }>;

@@ -20,7 +20,6 @@ export interface Boot {
 /** One of Ganeti's OS definitions. */
 export interface DefinitionSetting {
   readonly directory: string;
-  /** Timeout for the definition's scripts, per instance. */
   readonly timeoutMs: number;
 }
 

@@ -27,7 +27,7 @@ export type WorkloadLogQuery = {
 
 /** Reads any agent's recent log. Both methods reject with `AppError`. */
 export interface AgentLogs {
-  read(host: MemberId, part: LogRange): Promise<LogText>;
+  read(host: MemberId, range: LogRange): Promise<LogText>;
   /** Resolves when the host has logged past `cursor`, after some seconds, or on abort. */
   waitForMore(host: MemberId, cursor: string, signal: AbortSignal): Promise<void>;
 }

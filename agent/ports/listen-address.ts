@@ -4,7 +4,6 @@ export interface SocketAddress {
   readonly port: number;
 }
 
-/** An endpoint on which the REST API listens. */
 export type ApiListener =
   | (SocketAddress & { readonly type: "tcp"; readonly scheme: "https" | "http" })
   | { readonly type: "unix"; readonly path: string };

@@ -50,10 +50,7 @@ export type PeerEvent =
 /** The mesh among members. */
 export interface Transport {
   readonly self: MemberId;
-  /**
-   * Sends a one-way message. Returns false if it was dropped (no connection or a full buffer); protocols do their own
-   * retries.
-   */
+  /** Sends a one-way message. False if dropped (no connection or a full buffer); protocols retry on their own. */
   send(to: MemberId, stream: StreamClass, topic: string, body: Wire): boolean;
   /** One handler per topic; registering twice is a defect. Handlers do not throw for bad input; they drop and log it. */
   onMessage(topic: string, handler: (from: MemberId, body: Wire) => void): void;

@@ -1,4 +1,3 @@
-/** Measurements of one completed HTTP request. */
 export interface CompletedRequest {
   /** API dialect, such as `redis`, `orchestrator` or `native`. `none` if no route matched. */
   readonly dialect: string;
@@ -16,17 +15,15 @@ export interface Timings {
   recordControllerRun(controller: string, seconds: number): void;
   /** Records how long the registry took to respond to a controller's command. */
   recordControllerChange(controller: string, seconds: number): void;
-  /** Records a successful or failed call to a database or instance driver. */
   recordDriverCall(
     driver: string,
     call: string,
-    how: { readonly seconds: number; readonly ok: boolean },
+    result: { readonly seconds: number; readonly ok: boolean },
   ): void;
 }
 
 /** The agent's metrics, for a monitoring system to scrape. */
 export interface Metrics {
-  /** Media type of the output of `render`. */
   readonly contentType: string;
   /** Returns all current metrics in the Prometheus text format. */
   render(): Promise<string>;

@@ -26,7 +26,6 @@ export interface ContainerNic extends BridgePort {
   readonly gateway: string | null;
 }
 
-/** The container in which a program runs. */
 export interface Container {
   readonly runtime: "runc" | "crun";
   readonly hostname: string;
@@ -50,9 +49,7 @@ export interface StartUnitRequest {
   readonly unit: string;
   readonly command: readonly string[];
   readonly workDir: string;
-  /**
-   * All writable directories, including `workDir`. The rest of the host is read-only, and the agent's files are hidden.
-   */
+  /** Writable directories, including `workDir`. All else is read-only, and the agent's files are hidden. */
   readonly folders: readonly SharedDirectory[];
   readonly variables: Readonly<Record<string, string>>;
   /** If omitted, only the limits from an operator's systemd drop-in apply. */
@@ -108,7 +105,6 @@ interface DiskUsageRequest {
   readonly folders: readonly SharedDirectory[];
 }
 
-/** Changes the resource limits of a running unit. */
 interface SetLimitsRequest {
   readonly do: "limit";
   readonly unit: string;
@@ -190,7 +186,6 @@ export type PrivilegedRequest =
   | LvmRequest;
 
 export interface PrivilegedResponse {
-  /** Why the request failed. */
   readonly error?: string;
   /** Id of the process that was started or is still running. */
   readonly pid?: number;

@@ -3,13 +3,11 @@ import type { BackupHeader } from "#shared/contract/backup.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** A registry backup on this host's disk. */
 export interface BackupFile {
   readonly path: string;
   readonly head: BackupHeader;
 }
 
-/** Status of this agent's registry backups. */
 export interface BackupHealth {
   /** When a valid backup was last known to match this agent's state. Null if there is none. */
   readonly lastSuccessAt: EpochMs | null;

@@ -100,7 +100,6 @@ export interface Voting {
   revokeVote(peer: MemberId): Promise<void>;
 }
 
-/** A host's local copy of the cluster identity and registry. */
 export interface LocalRegistryCopy {
   readonly identity: ClusterIdentity;
   /** State after all log entries, even those not known to be committed, as a quorum may have acknowledged them. */

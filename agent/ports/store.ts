@@ -136,10 +136,7 @@ export interface StoreDisk {
   reopen(): Promise<void>;
 }
 
-/**
- * A store write failed and the disk contents are unknown. All later writes reject with the same error until the stores
- * are reopened.
- */
+/** A write failed, leaving the disk contents unknown. Later writes reject with it until the stores reopen. */
 export class WriteFailed extends Error {
   override readonly name = "WriteFailed";
   /** True if the disk or the user's quota is full (ENOSPC, EDQUOT). */

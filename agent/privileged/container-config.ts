@@ -10,9 +10,7 @@ const LAUNCHER = fileURLToPath(new URL("./container.sh", import.meta.url));
 export const RUNTIMES = ["runc", "crun"] as const;
 /** Host path of the containers' init process, which forwards signals and reaps orphans. */
 export const CONTAINER_INIT = "/usr/bin/catatonit";
-/**
- * Root must create this file to allow containers, because the kernel mounts disks that the agent's user has written.
- */
+/** Root must create this file to allow containers, as the kernel mounts disks written by the agent's user. */
 export const CONTAINERS_OPT_IN_FILE = "/etc/muster/allow-containers";
 /** The ids that a container's users have on its disks, its root first. The same on all hosts, as disks move. container.sh maps them to a range of its own. */
 export const CONTAINER_IDS = { first: 0x6f_ff_00_00, count: 0x1_00_00 } as const;
@@ -28,7 +26,6 @@ const BLOCKED_SYSCALLS =
 const [EPERM, ENOSYS] = [1, 38];
 const CLONE_NEWUSER = 0x10_00_00_00;
 
-/** Returns a disk's mount point inside the container. */
 export const mountPointOf = (index: number): string => (index === 0 ? "/" : `/mnt/disk${index}`);
 
 type Run = Pick<StartUnitRequest, "command" | "variables">;

@@ -12,15 +12,15 @@ if [ $$ != 1 ]; then
 	trap asked=yes HUP INT TERM
 	# Re-run this script as PID 1 of new namespaces, so that any exit removes its processes, mounts and loop devices.
 	setsid unshare --mount --pid --fork --kill-child --mount-proc "$BASH" "$0" "$@" &
-	apart=$!
-	[ -n "$asked" ] || wait $apart
+	isolated=$!
+	[ -n "$asked" ] || wait $isolated
 	code=$?
 	[ -n "$asked" ] || exit $code
 	trap '' HUP INT TERM
 	# Send one SIGTERM to the container's program. If it has not started yet, killing it is safe.
-	init=$(childOf "$(childOf "$(childOf $apart)")")
-	if grep -qszx /dev/init "/proc/$init/cmdline" && [ -n "$(childOf "$init")" ]; then kill -TERM "$init"; else kill -KILL $apart; fi
-	wait $apart
+	init=$(childOf "$(childOf "$(childOf $isolated)")")
+	if grep -qszx /dev/init "/proc/$init/cmdline" && [ -n "$(childOf "$init")" ]; then kill -TERM "$init"; else kill -KILL $isolated; fi
+	wait $isolated
 	exit
 fi
 

@@ -64,10 +64,10 @@ watch)
 	;;
 script)
 	mount --bind "$scratch/tmp" /tmp && cd "$1" || exit
-	told='OS_.*|OSP_.*|DEBUG_LEVEL|PATH' arguments=(parameters) others=(-u _)
-	[ "$2" = verify ] || told+='|INSTANCE_.*|DISK_.*|NIC_.*|HYPERVISOR' arguments=()
+	exported='OS_.*|OSP_.*|DEBUG_LEVEL|PATH' arguments=(parameters) others=(-u _)
+	[ "$2" = verify ] || exported+='|INSTANCE_.*|DISK_.*|NIC_.*|HYPERVISOR' arguments=()
 	# Filter variables by name only: arguments are visible to all users, and values may be secret.
-	for name in $(compgen -e | grep -vxE "$told"); do others+=(-u "$name"); done
+	for name in $(compgen -e | grep -vxE "$exported"); do others+=(-u "$name"); done
 	exec env "${others[@]}" "$1/$2" "${arguments[@]}"
 	;;
 copy)
@@ -77,7 +77,7 @@ esac
 
 echo begun >&2
 exec 2>&1
-limit=$1 folder=$2 scripts=$3 uid=$4 gid=$5
+limit=$1 directory=$2 scripts=$3 uid=$4 gid=$5
 shift 5
 disks=("$@")
 asked=
@@ -106,7 +106,7 @@ step() {
 mkdir -m 700 "$scratch" || exit
 mkdir -m 1777 "$scratch/tmp"
 for ((n = 0; n < $# / 2; n++)); do truncate --size="${disks[2 * n]}M" "$scratch/disk$n" || end error "disk $n cannot be made"; done
-for script in ${scripts//,/ }; do step "$script" script "$folder" "$script"; done
+for script in ${scripts//,/ }; do step "$script" script "$directory" "$script"; done
 releaseAll || end error "a disk is still in use"
 for ((n = 0; n < $# / 2; n++)); do
 	made=$scratch/disk$n

@@ -12,7 +12,6 @@ const GROUP = /^[\w+][\w+.-]{0,63}$/;
 const UUID = /^[\w-]{1,64}$/;
 const FILE = /^\/\P{Cc}*$/u;
 
-/** Throws unless the volume group is on root's allowlist. */
 export function requireAllowedGroup(group: string, list = VOLUME_GROUP_ALLOWLIST): void {
   requireListed("volume group", group, list);
 }
@@ -25,7 +24,6 @@ export function isVolumeOf(unit: string, path: string): boolean {
   return path.startsWith(`${VOLUME_DEVICE_ROOT}/`) && isPlain && unit === `instance-${instance}`;
 }
 
-/** The users involved in a host's volume operations. */
 export interface VolumeUsers {
   /** The agent's user, which owns the files copied to and from volumes. */
   readonly agent: { readonly uid: number; readonly gid: number };

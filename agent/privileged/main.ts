@@ -204,10 +204,7 @@ async function install(request: InstallOsRequest): Promise<void> {
   throw new Error(errorOutput.trim() || "its scripts were not started");
 }
 
-/**
- * Sets the user's disk quota on the file systems of its directories and temporary files. Call before the program
- * starts.
- */
+/** Sets the user's quota on the file systems of its directories and temporary files, before its unit starts. */
 async function applyQuota(
   { folders: directories }: StartUnitRequest,
   user: number,

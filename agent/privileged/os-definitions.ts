@@ -21,7 +21,6 @@ const DISKS_MAX = 64;
 /** Matches values that a shell does not split or expand, and that are neither an option nor a path. */
 const WORD = /^(?:\w[\w.:+-]*)?$/;
 const WORDS = /^(?!.*\.\.)(?:[\w/][\w.:,=+/-]*(?: (?!$)|$))*$/;
-/** The script variables that the agent may set, as name and value patterns. */
 const ALLOWED_VARIABLES: readonly (readonly [name: RegExp, value: RegExp])[] = [
   [/^INSTANCE_(?:NAME|OS|UUID|CTIME|MTIME|PRIMARY_NODE|SECONDARY_NODES)$/, WORD],
   [/^(?:INSTANCE_HV_(?:kernel_args|root_path)|NIC_\d+_NETWORK_(?:SUBNET6?|TAGS))$/, WORDS],
@@ -37,7 +36,6 @@ export interface Definition {
   readonly parameters: readonly string[] | null;
 }
 
-/** Throws if the directory is not a valid OS definition. */
 export function readDefinition(directory: string): Definition {
   const listed = (name: string): readonly string[] => linesOf(join(directory, name));
   const requireFile = (name: string): void => {
@@ -63,7 +61,6 @@ export function linesOf(path: string): readonly string[] {
   return lines.map((line) => line.trim()).filter((line) => line !== "" && !line.startsWith("#"));
 }
 
-/** Throws unless the directory is on root's allowlist. */
 export function requireAllowedDefinition(directory: string, list = ALLOWLIST): void {
   if (!linesOf(list).some((line) => line.replace(/\/+$/, "") === directory))
     throw new Error(`root has to allow that OS definition on this host: echo ${directory} >>${list}`);
@@ -108,11 +105,7 @@ export interface Installation {
   readonly variables: Readonly<Record<string, string>>;
 }
 
-/**
- * Validates an untrusted install request and returns the command that root runs for it.
- *
- * @param owner The user that writes the disks.
- */
+/** Validates an untrusted install request and returns the command for root. `owner` writes the disks. */
 export function installationOf(
   request: InstallOsRequest,
   owner: { readonly uid: number; readonly gid: number },

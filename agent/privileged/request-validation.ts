@@ -34,10 +34,7 @@ const UNIT = /^(?:database|instance|balancer|sandbox)-[A-Za-z0-9][A-Za-z0-9._-]{
 const VARIABLE = /^(?:PATH|LANG|LC_ALL|TZ|HOME|PORT|MUSTER_INSTANCE|(?:INSTANCE|DISK|NIC|OSP)_[A-Z0-9_]*)$/;
 /** An absolute path without `.` or `..` segments. */
 const ANY_PATH = /^(?:\/(?!\.\.?(?:\/|$))[^/\0]+)+$/;
-/**
- * A path that is safe in unit settings, which systemd stores unquoted. A segment may contain spaces, but not end in
- * one.
- */
+/** A path safe in unit settings, which systemd stores unquoted. A segment may not end in a space. */
 const PATH = /^(?:\/(?!\.\.?(?:\/|$))[^/:"'\\%\p{Cc}]+(?<! ))+$/u;
 
 /** The allowed LVM commands, with arguments joined by spaces. Arguments cannot contain whitespace. */

@@ -14,9 +14,7 @@ export const isSandbox = (unit: string): boolean => unit.startsWith("sandbox-");
 
 export const serviceOf = (unit: string): string => `muster-${unit}.service`;
 
-/**
- * Derives a unit's UID and GID, in the otherwise unassigned range 0x70000000 to 0x7fffffff (systemd: docs/UIDS-GIDS).
- */
+/** Derives a unit's UID and GID in the unassigned range 0x70000000-0x7fffffff (systemd: docs/UIDS-GIDS). */
 export function userOf(unit: string): number {
   const hash = createHash("sha256").update(unit).digest().readUInt32BE();
   return 0x70_00_00_00 + (hash & 0x0f_ff_ff_ff);
@@ -73,7 +71,6 @@ const SANDBOX_PROPERTIES = [
 /** Devices that a VM may open, besides harmless ones such as /dev/null. */
 const MACHINE_DEVICES = ["DevicePolicy=closed", "DeviceAllow=/dev/kvm rw", "DeviceAllow=/dev/net/tun rw"];
 
-/** Host details needed to configure a VM's unit. */
 export interface MachineHost {
   /** ID of the group that may open /dev/kvm. */
   readonly kvmGroup: number | null;

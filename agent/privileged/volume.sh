@@ -92,8 +92,8 @@ case $verb in
 room)
 	[ "$(lvm lvmconfig --typeconfig full devices/scan_lvs)" = scan_lvs=0 ] ||
 		fail "LVM would take what guests write for volumes of this host: set scan_lvs = 0 in /etc/lvm/lvm.conf"
-	said=$(lvm vgs --noheadings --units b --nosuffix -o vg_free,vg_extent_size -- "$group")
-	read -r room extent <<<"$said"
+	output=$(lvm vgs --noheadings --units b --nosuffix -o vg_free,vg_extent_size -- "$group")
+	read -r room extent <<<"$output"
 	(((4 << 20) % extent == 0)) || fail "the extents of $group have to be of 4 MiB: vgchange --physicalextentsize 4m $group"
 	[[ $(lvm version 2>/dev/null) == *"Driver version"* ]] || fail "this host's kernel has no device-mapper, which volumes need"
 	lines=$(all)

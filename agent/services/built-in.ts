@@ -9,8 +9,7 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
 import type { MonitoredService } from "./service-monitor.ts";
 
-/** The agent's own service name. */
-const AGENT = "muster-agent";
+const AGENT_SERVICE = "muster-agent";
 
 const CHECK_DEFAULTS = { disabled: false, intervalMs: 10_000, timeoutMs: null, fall: 2, rise: 2 };
 
@@ -26,17 +25,14 @@ export interface BuiltInService {
   readonly check: Check;
 }
 
-/**
- * Returns the implicit services: the agent, grouped under the cluster's name, and each database, grouped by replica
- * set.
- */
+/** Returns the implicit services: the agent (grouped by cluster name) and each database (by replica set). */
 export function builtInServices(deps: Deps, engines: readonly DeclaredEngine[]): BuiltInService[] {
   const { registry } = deps;
   const agent: BuiltInService = {
     subject: {
       ...CHECK_DEFAULTS,
-      name: AGENT,
-      binary: AGENT,
+      name: AGENT_SERVICE,
+      binary: AGENT_SERVICE,
       cluster: () => registry.state.cluster?.name ?? null,
     },
     check: async ({ begin }) => {

@@ -8,7 +8,6 @@ import type { ServiceSetting } from "#shared/services/service-config.ts";
 import type { ServiceLocalState } from "./local-state.ts";
 
 const HOOK_MS_MAX = 60_000;
-/** Retry delay after a hook fails. Doubles up to `BACKOFF_MS_MAX`. */
 const BACKOFF_INITIAL_MS = 10_000;
 const BACKOFF_MS_MAX = 600_000;
 
@@ -86,10 +85,10 @@ export class ServiceHooks implements AsyncDisposable {
     const command = disabled ? hooks.onDisable : hooks.onEnable;
     if (command === null) return;
     const done = new AbortController();
-    const late = new AbortController();
+    const timeout = new AbortController();
     const begin = (): void => {
       clock.sleep(HOOK_MS_MAX, done.signal).then(
-        () => late.abort(new Error(`it took longer than ${HOOK_MS_MAX / 1000} s`)),
+        () => timeout.abort(new Error(`it took longer than ${HOOK_MS_MAX / 1000} s`)),
         () => undefined, // The hook finished before the timeout.
       );
     };
@@ -100,7 +99,7 @@ export class ServiceHooks implements AsyncDisposable {
       MUSTER_REASON: escapeControls(reason),
     };
     try {
-      const signal = AbortSignal.any([late.signal, this.#stopped.signal]);
+      const signal = AbortSignal.any([timeout.signal, this.#stopped.signal]);
       const end = await commands.run(command, { signal, begin }, { user, env, keepsChildren: true });
       if (end.code !== 0)
         throw new Error(`${end.signal ?? `exit code ${end.code}`}: ${escapeControls(end.output)}`);

@@ -35,8 +35,7 @@ export class ServiceLocalState {
   readonly #path: string;
   readonly #stored: Stored;
   #written: string;
-  /** Serializes writes. */
-  #last: Promise<void> = Promise.resolve();
+  #writeQueue: Promise<void> = Promise.resolve();
 
   private constructor(path: string, stored: Stored) {
     this.#path = path;
@@ -81,7 +80,6 @@ export class ServiceLocalState {
     return { ...known, since: at(known.since), wellAt: at(known.wellAt), pendingChange: null };
   }
 
-  /** Replaces the stored health of all services. */
   setHealth(services: Iterable<readonly [name: string, health: Health]>): void {
     this.#stored.known = Object.fromEntries(
       [...services].map(([name, { state, output, since, wellAt }]) => [
@@ -101,7 +99,6 @@ export class ServiceLocalState {
     this.#stored.disabled[name] = disabled;
   }
 
-  /** Writes the state to disk if it has changed. */
   save(): Promise<void> {
     const write = async (): Promise<void> => {
       const text = JSON.stringify(this.#stored);
@@ -109,7 +106,7 @@ export class ServiceLocalState {
       await writeFileAtomic(this.#path, text, 0o600);
       this.#written = text;
     };
-    this.#last = this.#last.then(write, write);
-    return this.#last;
+    this.#writeQueue = this.#writeQueue.then(write, write);
+    return this.#writeQueue;
   }
 }

@@ -22,7 +22,6 @@ import { builtInServices } from "./built-in.ts";
 import { registrationOf } from "./registration.ts";
 import { ServiceMonitor } from "./service-monitor.ts";
 
-/** Interval at which the scheduler starts due checks. */
 const TICK_MS = 1000;
 /** Changes within this window are published together. */
 const DEBOUNCE_MS = 200;
@@ -47,7 +46,6 @@ interface Options {
 
 interface Entry {
   readonly monitor: ServiceMonitor;
-  /** Set only for services with a heartbeat check. */
   readonly heartbeat: Heartbeat | null;
   /** How long a locally registered service may fail before it is removed. Null for other services. */
   readonly forgetAfterMs: number | null;
@@ -230,9 +228,9 @@ export class Services implements LocalServices, AsyncDisposable {
   /** Pauses the timer until the next check is due, to avoid waking an idle agent. */
   #pauseUntilDue(): void {
     const due = Math.min(...[...this.#entries.values()].map(({ monitor }) => monitor.dueMs));
-    const restMs = due - this.#deps.clock.monotonicMs() - TICK_MS / 2;
+    const idleMs = due - this.#deps.clock.monotonicMs() - TICK_MS / 2;
     if (due === Infinity) return;
-    if (restMs > TICK_MS) this.#timer?.pause(restMs);
+    if (idleMs > TICK_MS) this.#timer?.pause(idleMs);
     else this.#timer?.resume();
   }
 

@@ -5,12 +5,10 @@ import type { ServiceReport } from "#shared/model/services.ts";
 import { applyVerdict, type Health, type Verdict } from "#shared/services/health.ts";
 import type { ServiceSetting } from "#shared/services/service-config.ts";
 
-/** Default check timeout. */
-const TIMEOUT_MS = 5000;
+const DEFAULT_TIMEOUT_MS = 5000;
 /** Delay before rechecking when a result differs from the published state. */
 const RECHECK_MS = 1000;
 
-/** The settings needed to monitor a service. */
 export interface MonitoredService extends Pick<
   ServiceSetting,
   "name" | "binary" | "disabled" | "intervalMs" | "timeoutMs" | "fall" | "rise"
@@ -70,8 +68,8 @@ export class ServiceMonitor {
     if (this.#ended.signal.aborted) return;
     // Discard the result if a newer heartbeat arrived during the check.
     if (this.#verdictCount === before) this.recordVerdict(verdict);
-    const isSure = this.#health.pendingChange === null;
-    this.#dueMs = isSure ? startMs + this.subject.intervalMs : this.#clock.monotonicMs() + RECHECK_MS;
+    const isSettled = this.#health.pendingChange === null;
+    this.#dueMs = isSettled ? startMs + this.subject.intervalMs : this.#clock.monotonicMs() + RECHECK_MS;
   }
 
   recordVerdict(verdict: Verdict): void {
@@ -83,16 +81,16 @@ export class ServiceMonitor {
   }
 
   async #runCheck(): Promise<Verdict> {
-    const timeoutMs = this.subject.timeoutMs ?? TIMEOUT_MS;
-    const late = Promise.withResolvers<Verdict>();
+    const timeoutMs = this.subject.timeoutMs ?? DEFAULT_TIMEOUT_MS;
+    const timedOut = Promise.withResolvers<Verdict>();
     const done = new AbortController();
-    const tooLong = new AbortController();
-    const signal = AbortSignal.any([tooLong.signal, this.#ended.signal]);
+    const timeout = new AbortController();
+    const signal = AbortSignal.any([timeout.signal, this.#ended.signal]);
     const giveUp = (): void => {
       this.#hangs = true;
       const verdict = fail(`no answer within ${timeoutMs / 1000} s`);
-      tooLong.abort(new Error(verdict.output));
-      late.resolve(verdict);
+      timeout.abort(new Error(verdict.output));
+      timedOut.resolve(verdict);
     };
     const begin = (): void => {
       // The timeout is canceled when the check finishes.
@@ -104,7 +102,7 @@ export class ServiceMonitor {
         done.abort();
         this.#hangs = false;
       });
-    return Promise.race([response, late.promise]);
+    return Promise.race([response, timedOut.promise]);
   }
 
   get report(): ServiceReport {
@@ -123,7 +121,6 @@ export class ServiceMonitor {
     };
   }
 
-  /** Stops monitoring the service. */
   end(): void {
     this.#ended.abort(new Error("the service is not watched any more"));
   }

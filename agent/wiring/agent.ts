@@ -42,12 +42,9 @@ import type { MemberId } from "#shared/lib/ids.ts";
 // - Child processes read slow facts and create certificates, because a thread's or module's memory is never released.
 // - Full garbage collection runs only under low load, because a busy agent would lose compiled code.
 
-/** Maximum time that shutdown waits for a leadership transfer. */
 const LEADER_TRANSFER_TIMEOUT_MS = 1500;
-/** Maximum time that shutdown waits for in-flight requests. */
 const DRAIN_TIMEOUT_MS = 2000;
 
-/** Builds the handlers that run job tasks on this host. */
 export type BuildTaskHandlers = (deps: {
   readonly registry: Registry;
   readonly clock: Clock;
@@ -66,7 +63,6 @@ export interface RunningAgent {
   reload(): Promise<void>;
   /** Health check for the watchdog. Returns false if the agent should be restarted. */
   healthy(): boolean;
-  /** Returns a one-line status summary. */
   summary(): string;
   /** Transfers leadership, drains requests, leaves the mesh, then closes the store. Call once. */
   stop(): Promise<void>;
@@ -82,52 +78,49 @@ interface StartOptions {
   /** Recent log lines, served to operators on other hosts. */
   readonly logBuffer?: RecentLog;
   readonly previousListeners?: Listeners | null;
-  readonly works?: BuildTaskHandlers;
+  readonly taskHandlers?: BuildTaskHandlers;
 }
 
 /**
  * Composition root: builds and starts all components of the agent. They are stopped in reverse order on shutdown or if
- * a later step fails.
- *
- * `previousListeners` are taken over from the previous run. `works` builds this host's job task handlers. Rejects with
- * `AppError` or `StoreDamaged` for errors that an operator can fix.
+ * a later step fails. Rejects with `AppError` or `StoreDamaged` for errors that an operator can fix.
  */
 export async function startAgent(config: Config, options: StartOptions): Promise<RunningAgent> {
-  const { log, logBuffer = null, previousListeners = null, works = () => [] } = options;
+  const { log, logBuffer = null, previousListeners = null, taskHandlers = () => [] } = options;
   await using stack = new AsyncDisposableStack();
   const part: WiringContext["part"] = (name) => log.child({ part: name });
-  const base = { config, clock: new SystemClock(), stack, part, logBuffer, work: new TimingMetrics() };
+  const base = { config, clock: new SystemClock(), stack, part, logBuffer, timings: new TimingMetrics() };
 
   const host = await openHost(base);
   const certificate = beginCertificate(base, host);
-  const group = await startClusterComponents(base, host);
+  const cluster = await startClusterComponents(base, host);
   let isRestartingInProcess = false;
-  const databases = await openDatabases(base, group, async () => isRestartingInProcess || isRestarting());
-  const services = await openServices(base, host, group, databases);
-  const balancers = await openBalancers(base, group);
-  const instances = await openInstances(base, group, balancers);
-  const forwarder = openProxy(base, group);
-  const api = await buildApi(base, host, group, { services, certificate, instances, databases });
+  const databases = await openDatabases(base, cluster, async () => isRestartingInProcess || isRestarting());
+  const services = await openServices(base, host, cluster, databases);
+  const balancers = await openBalancers(base, cluster);
+  const instances = await openInstances(base, cluster, balancers);
+  const proxy = openProxy(base, cluster);
+  const api = await buildApi(base, host, cluster, { services, certificate, instances, databases });
 
   // Resume what the previous run committed to before accepting any request.
-  await resumeAfterRestart(host, group, api.bootstrap);
+  await resumeAfterRestart(host, cluster, api.bootstrap);
   // Start the mesh only once the cluster identity is known. Members that connect earlier are rejected and retry.
-  await group.mesh.start();
+  await cluster.mesh.start();
   const { self, listeners } = api;
   await listeners.start(previousListeners);
   stack.defer(() =>
     isRestartingInProcess ? listeners.handOver(DRAIN_TIMEOUT_MS) : listeners.close(DRAIN_TIMEOUT_MS),
   );
 
-  startBackupScheduler(base, group, api);
-  const sentinel = openSentinel(base, group, api);
+  startBackupScheduler(base, cluster, api);
+  const sentinel = openSentinel(base, cluster, api);
   services.start();
-  startHostReporting(base, group, api, { host, databases, services, instances, sentinel, forwarder });
-  stack.defer(() => group.replica.transferLeadership(LEADER_TRANSFER_TIMEOUT_MS));
-  await startWorkloads(base, group, { databases, instances, balancers, works });
+  startHostReporting(base, cluster, api, { host, databases, services, instances, sentinel, proxy });
+  stack.defer(() => cluster.replica.transferLeadership(LEADER_TRANSFER_TIMEOUT_MS));
+  await startWorkloads(base, cluster, { databases, instances, balancers, taskHandlers });
   await stack.use(sentinel).start();
-  serveHealth(base, group, api, databases);
-  stack.use(forwarder).start();
+  serveHealth(base, cluster, api, databases);
+  stack.use(proxy).start();
 
   const running = stack.move();
   const restartRequired = Promise.race([untilRetired(api.bootstrap, self.peer), databases.hasInherited]);
@@ -135,9 +128,9 @@ export async function startAgent(config: Config, options: StartOptions): Promise
     urls: self.apiUrls,
     restartRequired: restartRequired.then(() => listeners.hold()),
     reload: api.reload,
-    healthy: () => !running.disposed && group.replica.healthy(),
+    healthy: () => !running.disposed && cluster.replica.healthy(),
     summary: () =>
-      systemdStatusLine(self.apiUrls, group.replica.state.cluster?.name ?? null, group.replica.status()),
+      systemdStatusLine(self.apiUrls, cluster.replica.state.cluster?.name ?? null, cluster.replica.status()),
     stop: () => running.disposeAsync(),
     restart: async () => {
       isRestartingInProcess = true;
@@ -152,10 +145,9 @@ export async function startAgent(config: Config, options: StartOptions): Promise
   };
 }
 
-/** Starts publishing this host's facts and workloads to the cluster. */
 function startHostReporting(
   { config, stack }: WiringContext,
-  group: ClusterComponents,
+  cluster: ClusterComponents,
   { self, departure, bootstrap, hostIssues }: ApiComponents,
   {
     host,
@@ -167,11 +159,11 @@ function startHostReporting(
     readonly services: Services;
     readonly instances: InstanceManager;
     readonly sentinel: Sentinel;
-    readonly forwarder: ProxyManager;
+    readonly proxy: ProxyManager;
   },
 ): void {
   const known = {
-    ...group.deps,
+    ...cluster.deps,
     ...socketsOf(config),
     inventory: host.inventory,
     self,
@@ -180,11 +172,10 @@ function startHostReporting(
   };
   const declared = (): readonly DeclaredEngine[] => databases.declared;
   stack.use(
-    publishHostState({ ...known, declared, installed: databases.installed, ...parts }, group, bootstrap),
+    publishHostState({ ...known, declared, installed: databases.installed, ...parts }, cluster, bootstrap),
   );
 }
 
-/** Starts this host's workloads and its job task runner. */
 async function startWorkloads(
   { config, clock, stack, part }: WiringContext,
   { replica, mesh, logins, engines }: ClusterComponents,
@@ -192,12 +183,12 @@ async function startWorkloads(
     databases,
     instances,
     balancers,
-    works,
+    taskHandlers,
   }: {
     readonly databases: Databases;
     readonly instances: InstanceManager;
     readonly balancers: Balancers | null;
-    readonly works: BuildTaskHandlers;
+    readonly taskHandlers: BuildTaskHandlers;
   },
 ): Promise<void> {
   stack.use(databases);
@@ -212,25 +203,17 @@ async function startWorkloads(
     registryCheckHandler(parts),
     ...databases.taskHandlers,
     ...databaseCreator.taskHandlers,
-    ...instances.works,
+    ...instances.taskHandlers,
     ...lvm,
     deletionHook,
   ];
-  stack.use(new HostTasks(parts, { self: mesh.self, works: [...own, ...works(parts)] })).start();
+  stack.use(new HostTasks(parts, { self: mesh.self, handlers: [...own, ...taskHandlers(parts)] })).start();
 }
 
 /** Opens this host's database subsystem without starting or touching any database. */
 function openDatabases(
-  { config, clock, part, work: timings }: WiringContext,
-  {
-    office: leaseManager,
-    consents: failsafeLeases,
-    databaseBackups,
-    engines,
-    logins,
-    replica,
-    mesh,
-  }: ClusterComponents,
+  { config, clock, part, timings }: WiringContext,
+  { leaseManager, failsafeLeases, databaseBackups, engines, logins, replica, mesh }: ClusterComponents,
   willRestart: () => Promise<boolean>,
 ): Promise<Databases> {
   const deps = {
@@ -273,8 +256,8 @@ function openBalancers(
 
 /** Opens this host's instance subsystem without starting or touching any instance. */
 async function openInstances(
-  { config, clock, part, work: timings }: WiringContext,
-  { replica, office: leaseManager, mesh }: ClusterComponents,
+  { config, clock, part, timings }: WiringContext,
+  { replica, leaseManager, mesh }: ClusterComponents,
   balancers: Balancers | null,
 ): Promise<InstanceManager> {
   const deps = { registry: replica, leaseManager, clock, log: part("instances"), transport: mesh, timings };
@@ -326,16 +309,16 @@ function serveHealth(
 
 /** Creates the proxy for replica set ports on this host. Opens no port yet. */
 function openProxy(
-  { config, clock, part, work }: WiringContext,
+  { config, clock, part, timings }: WiringContext,
   { replica, membership, mesh, logins }: ClusterComponents,
 ): ProxyManager {
   const { portListen: listen, endWithAgent } = config.database;
   const directory = join(config.dataDir, "forwarder");
   const seen = { registry: replica, membership, self: mesh.self };
   const deps = { ...seen, clock, log: part("forwarder"), openLogins: logins.open };
-  const forwarder = new ProxyManager(deps, { directory, listen, endWithAgent });
-  work.add(proxyMetrics(forwarder));
-  return forwarder;
+  const proxy = new ProxyManager(deps, { directory, listen, endWithAgent });
+  timings.add(proxyMetrics(proxy));
+  return proxy;
 }
 
 function startBackupScheduler(

@@ -8,7 +8,6 @@ import type { Registry, SubmitOptions, Voting } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Agent components that execute the REST API's write operations. */
 export interface ApiCommandsDeps {
   readonly registry: Registry;
   readonly logins: Pick<Logins, "submit">;
@@ -57,12 +56,11 @@ export function apiCommands(deps: ApiCommandsDeps): Commands {
     },
     lead: (to) => voting.lead(to),
     leave: ({ force, ...context }) => departure.leave({ force, ...optionsOf(context) }),
-    giveWay: () => departure.yieldIncarnation(),
+    yieldIncarnation: () => departure.yieldIncarnation(),
     removeMember: (peer, { force, ...context }) => departure.remove(peer, { force, ...optionsOf(context) }),
   };
 }
 
-/** Converts a write context to submit options. The registry identifies users by name. */
 function optionsOf({ by, ...options }: WriteContext): SubmitOptions {
   return { ...options, by: by.name, ...(by.login === undefined ? {} : { login: by.login }) };
 }

@@ -39,7 +39,6 @@ export interface ApiComponents {
   readonly reload: () => Promise<void>;
 }
 
-/** The certificate of the API. */
 export interface OwnCertificate {
   readonly renewer: CertificateRenewer;
   /** The initial certificate, or null if the API does not use TLS. */
@@ -62,7 +61,7 @@ export function beginCertificate(
   const renewer = stack.use(
     new CertificateRenewer(
       { log: part("api"), clock, serve },
-      { directory, hostname, calledBy: configuredApiNames(api), addresses },
+      { directory, hostname, apiNames: configuredApiNames(api), addresses },
     ),
   );
   const needsTls = api.listen.some((listen) => listen.type === "tcp" && listen.scheme === "https");
@@ -80,14 +79,14 @@ function addressesOf(inventory: Host["inventory"]): string[] {
 export async function buildApi(
   base: WiringContext,
   host: Host,
-  group: ClusterComponents,
+  components: ClusterComponents,
   {
     certificate,
     ...parts
   }: Pick<ServerDeps, "services" | "instances"> & LocalWorkloads & { readonly certificate: OwnCertificate },
 ): Promise<ApiComponents> {
   const { config, clock, part } = base;
-  const { mesh } = group;
+  const { mesh } = components;
   const { inventory, uuid } = host;
   const self: AgentInfo = {
     peer: mesh.self,
@@ -101,24 +100,24 @@ export async function buildApi(
       return mesh.listenAddrs();
     },
   };
-  const entry = buildBootstrapComponents(base, host, group, self);
+  const entry = buildBootstrapComponents(base, host, components, self);
   const { renewer } = certificate;
   const authority = base.stack.use(
     new ClusterCa({
-      registry: group.replica,
-      secrets: group.logins.secrets,
+      registry: components.replica,
+      secrets: components.logins.secrets,
       renewer,
       clock,
       log: part("api"),
     }),
   );
-  const telemetry = openIssues(base, host, group, {
+  const telemetry = openIssues(base, host, components, {
     ...parts,
     backups: entry.backups,
     certificate: renewer,
     authority,
   });
-  const app = buildServer(base, group, {
+  const app = buildServer(base, components, {
     ...entry,
     ...parts,
     ...telemetry,
@@ -142,7 +141,7 @@ export async function buildApi(
     certificate.listeners.push(listener);
     if (tls !== null) listener(tls);
   };
-  return { ...entry, self, listeners, hostIssues: telemetry.troubles, onCertificate, reload };
+  return { ...entry, self, listeners, hostIssues: telemetry.hostIssues, onCertificate, reload };
 }
 
 interface BootstrapComponents {
@@ -156,7 +155,7 @@ interface BootstrapComponents {
 function buildBootstrapComponents(
   { config, clock, stack, part }: WiringContext,
   host: Host,
-  group: ClusterComponents,
+  components: ClusterComponents,
   self: AgentInfo,
 ): BootstrapComponents {
   const { inventory } = host;
@@ -170,17 +169,25 @@ function buildBootstrapComponents(
     { host: config.name, softwareVersion: SOFTWARE_VERSION },
   );
   const { dataDir } = config;
-  const deps = { ...group.deps, ...socketsOf(config), ...credentials, dataDir, inventory, backups, self };
+  const deps = {
+    ...components.deps,
+    ...socketsOf(config),
+    ...credentials,
+    dataDir,
+    inventory,
+    backups,
+    self,
+  };
   const refusedJoins = stack.use(
-    new RefusedLogins({ registry: group.replica, clock, log: part("audit") }, { api: "mesh" }),
+    new RefusedLogins({ registry: components.replica, clock, log: part("audit") }, { api: "mesh" }),
   );
   const onDenied = (source: string): void => refusedJoins.add(source);
   const bootstrap = stack.use(
-    buildBootstrap({ ...deps, onDenied, guesses: credentials.proofThrottle }, group, {
+    buildBootstrap({ ...deps, onDenied, guesses: credentials.proofThrottle }, components, {
       clockLimitMs: config.bootstrap.clockLimitMs,
     }),
   );
-  const departure = buildDeparture({ ...group.deps, backups }, group, bootstrap);
+  const departure = buildDeparture({ ...components.deps, backups }, components, bootstrap);
   return { credentials, bootstrap, departure, backups };
 }
 
@@ -188,9 +195,9 @@ interface ServerDeps extends BootstrapComponents {
   readonly self: AgentInfo;
   readonly services: Services;
   readonly issues: Issues;
-  readonly inquiries: Diagnostics;
+  readonly diagnostics: Diagnostics;
   readonly agentLogs: AgentLogs;
-  readonly lastDay: RecentHistory;
+  readonly metricHistory: RecentHistory;
   readonly instances: { readonly consoles: Consoles; readonly usages: Usages };
   readonly inventory: Host["inventory"];
   readonly certificate: CertificateRenewer;
@@ -198,35 +205,35 @@ interface ServerDeps extends BootstrapComponents {
 }
 
 function buildServer(
-  { config, clock, part, work }: WiringContext,
-  group: ClusterComponents,
+  { config, clock, part, timings }: WiringContext,
+  components: ClusterComponents,
   served: ServerDeps,
 ): RestApi {
-  const { mesh, replica, cluster, logins } = group;
+  const { mesh, replica, cluster, logins } = components;
   const { credentials, bootstrap, departure, backups, services, instances } = served;
-  const own = new EngineStatusCollector({ reports: group.engines, clock });
+  const own = new EngineStatusCollector({ reports: components.engines, clock });
   const databases = async () => (await own.of([mesh.self])).get(mesh.self) ?? [];
-  work.add(workloadMetrics({ ...group, registry: replica, clock, services, databases }));
-  const { passwords, proofs, loginThrottle: guesses, ganetiUsers } = credentials;
+  timings.add(workloadMetrics({ ...components, registry: replica, clock, services, databases }));
+  const { passwords, proofs, loginThrottle, ganetiUsers } = credentials;
   const { tokens } = proofs;
-  const acting = { registry: replica, logins, voting: replica, bootstrap, departure, passwords, tokens };
+  const commandDeps = { registry: replica, logins, voting: replica, bootstrap, departure, passwords, tokens };
   return new RestApi(
     {
-      commands: apiCommands({ ...acting, self: mesh.self }),
-      queries: queriesOf(group, served, clock),
+      commands: apiCommands({ ...commandDeps, self: mesh.self }),
+      queries: queriesOf(components, served, clock),
       registry: replica,
       bootstrap,
       passwords,
       tokens,
-      guesses,
+      loginThrottle,
       ...(ganetiUsers === undefined ? {} : { ganetiUsers }),
       clock,
       log: part("api"),
       services,
       issues: served.issues,
-      inquiries: served.inquiries,
+      diagnostics: served.diagnostics,
       agentLogs: served.agentLogs,
-      lastDay: served.lastDay,
+      metricHistory: served.metricHistory,
       consoles: instances.consoles,
       usages: instances.usages,
       authorities: served.authority,
@@ -236,7 +243,7 @@ function buildServer(
         return backups.pack(replica.state, cluster.identity);
       },
       metrics: new AgentMetrics(
-        { ...group, ...served, registry: replica, transport: mesh, others: work.all },
+        { ...components, ...served, registry: replica, transport: mesh, others: timings.all },
         { version: SOFTWARE_VERSION },
       ),
     },

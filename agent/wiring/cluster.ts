@@ -12,7 +12,7 @@ import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
 /** Builds the mesh, membership and registry. Does not listen or enter a cluster yet. */
 export async function startClusterComponents(
-  { config, clock, stack, part, work }: WiringContext,
+  { config, clock, stack, part, timings }: WiringContext,
   { key, stores, starts }: Host,
 ) {
   const mesh = new Mesh(
@@ -33,29 +33,29 @@ export async function startClusterComponents(
     transport: mesh,
     engines,
     loginKeys: keys.exchange,
-    stores: { ...stores, log: work.timedLog(stores.log, clock) },
+    stores: { ...stores, log: timings.timedLog(stores.log, clock) },
     clock,
     random: () => Math.random(),
     createCore: (options, start) => new RaftCore(options, start),
     part,
-    timings: work,
+    timings,
   };
-  const group = buildMemberComponents(deps, { starts, raft: config.raft });
-  stack.use(group.cluster);
+  const member = buildMemberComponents(deps, { starts, raft: config.raft });
+  stack.use(member.cluster);
   stack.defer(() => mesh.close());
-  group.membership.start();
-  stack.defer(() => group.membership.stop());
-  stack.defer(() => group.replica.stop());
-  stack.use(work.watchJobs(group.replica));
-  stack.use(group.replica.watchDisk(stores.disk, config.disk));
-  stack.use(keys.exchange).start(group.replica);
-  const leaseManager = new LeaseManager({ registry: group.replica, uptimeMs });
-  const logins = keys.loginsIn(group.replica);
+  member.membership.start();
+  stack.defer(() => member.membership.stop());
+  stack.defer(() => member.replica.stop());
+  stack.use(timings.watchJobs(member.replica));
+  stack.use(member.replica.watchDisk(stores.disk, config.disk));
+  stack.use(keys.exchange).start(member.replica);
+  const leaseManager = new LeaseManager({ registry: member.replica, uptimeMs });
+  const logins = keys.loginsIn(member.replica);
   return {
-    ...group,
+    ...member,
     mesh,
-    office: leaseManager,
-    consents: failsafeLeases,
+    leaseManager,
+    failsafeLeases,
     databaseBackups,
     engines,
     logins,

@@ -6,7 +6,6 @@ import vm from "node:vm";
  * its peers.
  */
 const CHECK_INTERVAL_MS = 30_000;
-/** Event loop utilization up to which the agent counts as idle. */
 const IDLE_UTILIZATION_MAX = 0.05;
 /** Heap growth since the last forced collection that justifies another one. */
 const GROWN_BYTES_MIN = 8 * 1024 * 1024;
@@ -53,7 +52,6 @@ function collector(): (options: { type: "major"; flavor: "last-resort" }) => voi
   return collect;
 }
 
-/** Returns the heap's physical memory size. */
 function heapBytes(): number {
   return v8.getHeapStatistics().total_physical_size;
 }

@@ -37,7 +37,7 @@ export interface WiringContext {
   readonly part: (name: string) => Log;
   /** Null if log lines are not retained in memory. */
   readonly logBuffer: RecentLog | null;
-  readonly work: TimingMetrics;
+  readonly timings: TimingMetrics;
 }
 
 /** Opens the host's local resources: directories, stores, identity and inventory. */
@@ -82,10 +82,10 @@ export function loginKeysIn({ dataDir }: Config): string {
 }
 
 /** The agent does not create a missing storage directory, since that would hide an unmounted disk. */
-const MISSING_STORAGE = "a storage folder is missing; mount its disk, or make the folder";
+const MISSING_STORAGE = "a storage directory is missing; mount its disk or create the directory";
 
 const UNWRITABLE_STORAGE =
-  "a storage folder cannot be written; muster config check tells what the service has to be allowed";
+  "a storage directory is not writable; muster config check lists the permissions that the service needs";
 
 /** Fails early if another user owns the agent's files. Later errors would not mention the owner. */
 async function requireOwnership(dataDir: string): Promise<void> {

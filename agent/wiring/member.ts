@@ -46,7 +46,7 @@ import { isMember, isAttemptInProgress } from "#shared/cluster/bootstrap/state-m
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
 
 /** Dependencies of a cluster member. Interfaces only, so simulations build the same member as the agent. */
-export interface MemberDeps extends Pick<RegistryNodeDeps, "createCore" | "packing"> {
+export interface MemberDeps extends Pick<RegistryNodeDeps, "createCore" | "compression"> {
   readonly transport: Transport & JoinTransport;
   readonly stores: Stores;
   readonly clock: Clock;
@@ -92,9 +92,9 @@ export function buildMemberComponents(
   const membership = new MembershipDriver({ ...shared, log: part("membership") }, { starts });
   const log = part("registry");
   const placementLock = new PlacementLock();
-  const controllers = (whole: Registry): readonly Controller[] => {
+  const controllers = (untimed: Registry): readonly Controller[] => {
     const controller = (name: string, make: (registry: Registry) => Controller): Controller =>
-      timedController({ ...deps, registry: whole, log }, name, make);
+      timedController({ ...deps, registry: untimed, log }, name, make);
     return [
       controller(
         "broken_joins",
@@ -191,7 +191,7 @@ export function buildBootstrap(
   { replica, cluster, membership, split }: MemberComponents,
   options: { readonly resolvePeer?: ResolvePeer; readonly clockLimitMs?: number } = {},
 ): BootstrapDriver {
-  const { stores, transport, scram, proofs, guesses, clock, packing, part, self } = deps;
+  const { stores, transport, scram, proofs, guesses, clock, compression, part, self } = deps;
   const bootstrap = new BootstrapDriver(
     {
       ...deps,
@@ -209,12 +209,12 @@ export function buildBootstrap(
     runtime: cluster,
     identity: stores.identity,
     scram,
-    guesses,
+    loginThrottle: guesses,
     clock,
     log: part("sponsor"),
     isMember: () => isMember(bootstrap.state),
     isRecovering: () => isAttemptInProgress(bootstrap.state),
-    ...(packing === undefined ? {} : { packing }),
+    ...(compression === undefined ? {} : { compression }),
   });
   const nonMemberServer = new NonMemberServer(
     {
@@ -224,7 +224,7 @@ export function buildBootstrap(
       identity: stores.identity,
       scram,
       proofs,
-      guesses,
+      loginThrottle: guesses,
       clock,
       log: part("sponsor"),
       isMember: () => bootstrap.state.name === "completed",
@@ -279,12 +279,11 @@ export function publishHostState(
     readonly inventory: Inventory;
     readonly self: MemberSelf;
     readonly departure: Departure;
-    /** The databases on this host. */
     readonly declared?: () => readonly DeclaredEngine[];
     readonly services?: Pick<LocalServices, "reports" | "onChange">;
     readonly instances?: LocalInstances;
     readonly sentinel?: LocalSentinel;
-    readonly forwarder?: LocalPorts;
+    readonly proxy?: LocalPorts;
     readonly hostIssues?: LocalHostIssues;
     /** Database engines installed on this host. `onChange` also fires when its databases change. */
     readonly installed?: {
@@ -293,7 +292,7 @@ export function publishHostState(
       onChange(listener: () => void): Disposable;
     };
   } & Pick<BootstrapDeps, "socketDirectory">,
-  group: MemberComponents,
+  components: MemberComponents,
   bootstrap: BootstrapDriver,
 ): AsyncDisposable {
   const {
@@ -306,15 +305,15 @@ export function publishHostState(
     services,
     instances,
     sentinel,
-    forwarder,
+    proxy,
     installed,
     hostIssues,
   } = deps;
-  const { membership, replica } = group;
+  const { membership, replica } = components;
   const log = part("bootstrap");
   const sockets = deps.socketDirectory === undefined ? {} : { socketDirectory: deps.socketDirectory };
   const stack = new AsyncDisposableStack();
-  const announcer = stack.use(
+  const updater = stack.use(
     new MemberRecordUpdater({
       registry: replica,
       clock,
@@ -325,7 +324,7 @@ export function publishHostState(
           : null,
     }),
   );
-  announcer.start();
+  updater.start();
   const publish = (): void => {
     const { peer, name, apiUrls, meshAddrs } = self;
     const optionalFields = {
@@ -336,7 +335,7 @@ export function publishHostState(
       ...(installed === undefined || installed.takenPorts.length === 0
         ? {}
         : { takenPorts: installed.takenPorts }),
-      ...(forwarder === undefined || forwarder.closed.length === 0 ? {} : { closedPorts: forwarder.closed }),
+      ...(proxy === undefined || proxy.closed.length === 0 ? {} : { closedPorts: proxy.closed }),
       ...(hostIssues === undefined ? {} : { troubles: hostIssues.current }),
     };
     membership.publish({ peer, name, facts: inventory.current(), apiUrls, meshAddrs, ...optionalFields });
@@ -345,22 +344,22 @@ export function publishHostState(
   if (services !== undefined) stack.use(services.onChange(publish));
   if (instances !== undefined) stack.use(instances.onChange(publish));
   if (sentinel !== undefined) stack.use(sentinel.onChange(publish));
-  if (forwarder !== undefined) stack.use(forwarder.onChange(publish));
+  if (proxy !== undefined) stack.use(proxy.onChange(publish));
   if (hostIssues !== undefined) stack.use(hostIssues.onChange(publish));
   if (installed !== undefined)
     stack.use(
       installed.onChange(() => {
         publish();
-        announcer.check();
+        updater.check();
       }),
     );
   stack.use(
     inventory.onChange(() => {
       publish();
-      announcer.check();
+      updater.check();
     }),
   );
-  stack.use(bootstrap.onChange(() => announcer.check()));
+  stack.use(bootstrap.onChange(() => updater.check()));
   stack.use(departure).start();
   return stack;
 }

@@ -193,7 +193,6 @@ export class Cluster implements ClusterRuntime, Disposable {
     this.#deps.transport.setMembers([...this.#knownPeers.values(), ...this.#lingering.values()]);
   }
 
-  /** Returns the mesh addresses in the peer's latest received report. */
   #reportedAddresses(peer: MemberId): readonly string[] {
     return this.#deps.membership.view(peer).report?.meshAddrs ?? [];
   }

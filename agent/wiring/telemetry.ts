@@ -23,7 +23,7 @@ export interface LocalWorkloads {
 
 /** Builds issue detection and diagnostics for operators. Nothing is checked until this host is running. */
 export function openIssues(
-  { config, clock, stack, part, logBuffer, work }: WiringContext,
+  { config, clock, stack, part, logBuffer, timings }: WiringContext,
   { inventory }: Host,
   { mesh, replica: registry, membership, split, engines, databaseBackups, logins }: ClusterComponents,
   parts: LocalWorkloads & {
@@ -37,7 +37,7 @@ export function openIssues(
   const certificate = () => {
     const { notAfter, maker, forbidden } = parts.certificate;
     if (notAfter === null || maker === null) return null;
-    return { path, notAfter, maker, forbidden, lacksKey: parts.authority.isUnreadable };
+    return { path, notAfter, origin: maker, forbidden, lacksKey: parts.authority.isUnreadable };
   };
   const known = { self: mesh.self, registry, membership, inventory, clock, certificate };
   const own = { engines, databaseBackups, instances, logins, backups, log: part("issues") };
@@ -45,7 +45,7 @@ export function openIssues(
   const hostIssues = stack.use(new HostIssueMonitor({ ...known, ...own }, { backsUp }));
   hostIssues.start();
   const issues = new IssueList({ ...known, split: () => split.current, refresh: () => hostIssues.refresh() });
-  work.add(issueMetrics(issues));
+  timings.add(issueMetrics(issues));
 
   const programOf = ({ kind, uuid }: WorkloadLogQuery) => {
     if (kind === "database") {
@@ -58,11 +58,11 @@ export function openIssues(
     const isHere = output !== undefined && here.some((one) => one.uuid === uuid);
     return isHere ? { directory: join(output, uuid), unit: `instance-${uuid}` } : null;
   };
-  const inquiries = new MeshDiagnostics({ ...known, transport: mesh, programOf }, config);
-  inquiries.start();
+  const diagnostics = new MeshDiagnostics({ ...known, transport: mesh, programOf }, config);
+  diagnostics.start();
   const agentLogs = new MeshAgentLogs({ ...known, transport: mesh, logBuffer });
   agentLogs.start();
-  const lastDay = stack.use(new HistoryRecorder({ ...known, transport: mesh }));
-  lastDay.start();
-  return { troubles: hostIssues, issues, inquiries, agentLogs, lastDay };
+  const metricHistory = stack.use(new HistoryRecorder({ ...known, transport: mesh }));
+  metricHistory.start();
+  return { hostIssues, issues, diagnostics, agentLogs, metricHistory };
 }

@@ -10,7 +10,6 @@ import type { RegistryState } from "#shared/registry/state.ts";
 // A registry backup is a text file: a one-line JSON header (see it with `head -n 1`), then the registry state as JSON
 // in snapshot format. It contains password verifiers and must be kept secret.
 
-/** First line of a backup. */
 export const BackupHeader = Type.Object({
   /** Backup format version. */
   muster_backup: Type.Literal(1),
@@ -22,7 +21,6 @@ export const BackupHeader = Type.Object({
   index: Type.Integer({ minimum: 0 }),
   /** Epoch time by the clock of the host that took the backup. */
   taken_at_ms: Type.Integer({ minimum: 0, maximum: 8_640_000_000_000_000 }),
-  /** Name of the host that took the backup. */
   host: Type.String({ maxLength: 253 }),
   software_version: Type.String({ maxLength: 64 }),
   /** Size of the backup excluding the header line. */
@@ -59,10 +57,7 @@ export function checksummedHeader(head: Omit<BackupHeader, "sha256">): string {
   return `${canonicalJson({ ...head, sha256: undefined })}\n`;
 }
 
-/**
- * A parsed backup. `problem` is a sentence fragment explaining why it is unusable; `head` is still set if the header
- * was readable.
- */
+/** A parsed backup. `problem` says why it is unusable; `head` is still set if the header was readable. */
 export type OpenedBackup =
   | { readonly head: BackupHeader; readonly body: Uint8Array; readonly problem: null }
   | { readonly head: BackupHeader | null; readonly problem: string };
@@ -99,7 +94,7 @@ export function parseBackupHeader(
     return { problem: `has form ${value.muster_backup}, this version of muster reads 1; upgrade muster` };
   }
   const head = validOrNull(BackupHeader, value);
-  // Unknown fields are part of the header too.
+  // Validation allows unknown fields, so the canonical form of the header must include them.
   if (head === null || canonicalJson(value) !== line)
     return { problem: "is damaged: its first line was changed" };
   return { head };
@@ -113,10 +108,7 @@ function tryParseJson(text: string): unknown {
   }
 }
 
-/**
- * Decodes the registry state in a backup. If it is unusable, throws an error whose message is meant to follow the file
- * name.
- */
+/** Decodes the registry state in a backup. Messages of thrown errors are meant to follow the file name. */
 export function decodeBackupState({ head, body }: Extract<OpenedBackup, { problem: null }>): RegistryState {
   let state: RegistryState;
   try {

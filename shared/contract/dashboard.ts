@@ -10,7 +10,6 @@ import { HostRow, IssueList } from "./issues.ts";
 const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 const Samples = Type.Array(Nullable(Type.Number()));
 
-/** Body of POST session. */
 export const SessionRequest = Type.Object({
   username: Type.String({ minLength: 1, maxLength: USER_NAME_CHARS_MAX }),
   password: Type.String({ maxLength: PASSWORD_CHARS_MAX }),

@@ -11,7 +11,6 @@ const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type
 const OverdueBackupSets = Type.Array(
   Type.Object({
     replicaset: Type.String(),
-    /** The replica set's name, if it has one. */
     name: Type.Optional(Type.String()),
     /** Names of the replica set's nodes. Older agents omit this field. */
     nodes: Type.Optional(Type.Array(Type.String())),
@@ -77,7 +76,6 @@ export type BackupList = Type.Static<typeof BackupList>;
 
 /** POST databases: creates a replica set, for which the cluster chooses the hosts. */
 export const NewDatabase = Type.Object({
-  /** The name by which applications refer to the database. */
   name: Type.String({ pattern: SET_NAME }),
   engine: Type.Optional(Type.String({ minLength: 1, maxLength: 64 })),
   /** Number of set members, one per host. Defaults to 3, or the number of hosts if smaller. */
@@ -118,7 +116,6 @@ export const UpgradeRequest = Type.Union([
 
 /** PATCH databases/sets/{name}: omitted fields are unchanged. */
 export const DatabaseChange = Type.Object({
-  /** New name of the database. */
   name: Type.Optional(Type.String({ pattern: SET_NAME })),
   promise: Type.Optional(Type.Enum(["fast", "safe"])),
   copies: Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX })),
@@ -192,7 +189,6 @@ export type DatabaseAccess = Type.Static<typeof DatabaseAccess>;
 export const ReinitializeRequest = Type.Union([
   Type.Null(),
   Type.Object({
-    /** Whether to retain a copy of the node's current data. */
     keep_copy: Type.Optional(Type.Boolean()),
   }),
 ]);

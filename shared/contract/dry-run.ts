@@ -2,10 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { Loss } from "#shared/model/loss-warning.ts";
 
-/**
- * Path prefix that turns any write, in any dialect, into a dry run. Safer than a header, which older agents would
- * ignore.
- */
+/** Prefix that makes any write, in any dialect, a dry run. Not a header, which older agents would ignore. */
 export const DRY_RUN_PATH = "/muster/v1/dry-run";
 
 /** The response to a dry run. */

@@ -8,7 +8,7 @@ export const DISK_TEMPLATE_NAMES: readonly string[] = DiskTemplate.enum;
 
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
-/** Sizes in MiB. */
+/** An instance as Ganeti's API reports it. Sizes are in MiB. */
 export const GanetiInstance = Type.Object({
   name: Type.String(),
   status: Type.String(),
@@ -78,7 +78,6 @@ export const UsageList = Type.Object({ instances: Type.Array(UsageOfInstance) })
 
 // Consoles of instances, in the native API (docs/api/native.md).
 
-/** Maximum console input per request. */
 export const CONSOLE_INPUT_BYTES_MAX = 48 * 1024;
 
 export const ConsoleKindName = Type.Enum(["serial", "vnc"]);
@@ -88,7 +87,6 @@ export const ConsoleRequest = Type.Union([
 ]);
 export const OpenedConsole = Type.Object({
   session: Type.String(),
-  /** Whether console input is discarded. */
   read_only: Type.Optional(Type.Boolean()),
 });
 /** Console input, base64-encoded. */

@@ -9,7 +9,6 @@ const SummaryFields = {
   status: JobStatus,
   /** Names of the job's operations. */
   summary: Type.Array(Type.String()),
-  /** The user who submitted the job. */
   by: Type.String(),
   received_at_ms: Type.Integer(),
   started_at_ms: Nullable(Type.Integer()),
@@ -38,7 +37,6 @@ const JobOperation = Type.Object({
   error: Nullable(JobError),
 });
 
-/** One phase of a job's timeline. */
 const JobPhase = Type.Object({
   /**
    * For waits before the job started: `jobs`, `lock`, `place` or `filter`. Afterwards the step's kind, or `node` for a
@@ -47,7 +45,6 @@ const JobPhase = Type.Object({
   kind: Type.String(),
   /** Zero-based index of the operation. */
   operation: Type.Integer(),
-  /** Human-readable description. */
   text: Type.String(),
   began_at_ms: Type.Integer(),
   /** Null while the phase is in progress. */
@@ -67,7 +64,6 @@ export const Job = Type.Object({
   operations: Type.Array(JobOperation),
   /** Priority from -20 (most urgent) to 19. */
   priority: Type.Integer(),
-  /** Whether the job only runs its checks. */
   dry_run: Type.Boolean(),
   /** Jobs that must finish first with one of `statuses`; an empty list accepts any outcome. */
   depends: Type.Array(Type.Object({ job: Type.Integer(), statuses: Type.Array(JobEnd) })),

@@ -49,18 +49,18 @@ export function patched(before: unknown, patch: Patch): unknown {
 }
 
 function diffArrays(before: readonly unknown[], after: readonly unknown[]): Patch | null {
-  const without = (from: number) => {
+  const patchDropping = (from: number) => {
     const overlap = after.slice(0, before.length - from);
     const at = changesAt([...overlap.keys()], (index) => patchOf(before[from + index], overlap[index]));
     return { from, to: from + overlap.length, at, add: after.slice(overlap.length) };
   };
-  const cost = ({ at, add }: ReturnType<typeof without>): number => at.length + add.length;
-  let best = without(0);
+  const cost = ({ at, add }: ReturnType<typeof patchDropping>): number => at.length + add.length;
+  let best = patchDropping(0);
   if (cost(best) === 0 && before.length === after.length) return null;
   const isTimeSeries = before.every((value) => value === null || typeof value === "number");
   const droppedMax = isTimeSeries ? Math.min(DROPPED_POINTS_MAX, before.length) : 0;
   for (let from = 1; from <= droppedMax; from += 1) {
-    const other = without(from);
+    const other = patchDropping(from);
     if (cost(other) < cost(best)) best = other;
   }
   return best;

@@ -93,7 +93,6 @@ const GroupFields = {
   tags: Type.Optional(Type.Array(Type.String({ minLength: 1, maxLength: 128 }), { maxItems: 4096 })),
 };
 
-/** Body of POST groups. */
 export const NewGroup = Type.Object(GroupFields, { additionalProperties: false });
 /** Body of PATCH groups/{name}. `tags` replaces the whole list. */
 export const GroupPatch = Type.Partial(NewGroup, { additionalProperties: false });
@@ -104,7 +103,6 @@ export const Group = Type.Object({
   uuid: Type.String(),
   alloc_policy: AllocPolicy,
   tags: Texts,
-  /** Names of the hosts in the group. */
   members: Texts,
   created_at_ms: Type.Integer(),
   changed_at_ms: Type.Integer(),
@@ -142,7 +140,6 @@ export const Cluster = Type.Object({
 });
 export type Cluster = Static<typeof Cluster>;
 
-/** Body of PATCH cluster. */
 export const ClusterPatch = Type.Object(
   {
     settings: Type.Optional(
@@ -171,7 +168,6 @@ export const LeaderRequest = Type.Union([
   Type.Null(),
 ]);
 
-/** Response to POST leader: the current leader. */
 export const Leader = Type.Object({ leader: Type.String(), leader_peer: Type.String() });
 export type Leader = Static<typeof Leader>;
 
@@ -196,7 +192,6 @@ export const YieldedCluster = Type.Object({
       /** Changes on this host that the surviving incarnation lacks; null if unknown. */
       only_here: Nullable(
         Type.Object({
-          /** Number of log entries. */
           entries: Type.Integer(),
           /** Records changed by the diverging entries, such as `zones/hall 3`; `more` counts those omitted. */
           records: Texts,
@@ -250,14 +245,9 @@ export const AgentStatus = Type.Object({
       level: Type.Optional(Type.Integer()),
       /** The next rules level that this agent supports, and the hosts to upgrade first; null if there is none. */
       next_level: Type.Optional(Nullable(Type.Object({ level: Type.Integer(), held_back_by: Texts }))),
-      /**
-       * Another live incarnation of this cluster (split brain) and one of its hosts, or null. 0.1.0 omits this field.
-       */
+      /** Another live incarnation of this cluster (split brain) and one of its hosts, or null. Absent in 0.1.0. */
       split: Type.Optional(Nullable(Type.Object({ incarnation: Type.Integer(), host: Type.String() }))),
-      /**
-       * Hosts with clock skew as measured by this agent, possibly including itself; positive means ahead. 0.2.0 omits
-       * this field.
-       */
+      /** Hosts with clock skew as this agent measures it, itself included; positive is ahead. Absent in 0.2.0. */
       clocks: Type.Optional(Type.Array(Type.Object({ host: Type.String(), offset_ms: Type.Number() }))),
       /** Encryption status of database logins. 0.1.0 omits this field. */
       logins: Type.Optional(
@@ -320,11 +310,9 @@ export const HostSummary = Type.Object({
 });
 export type HostSummary = Static<typeof HostSummary>;
 
-/** GET hosts. */
 export const HostList = Type.Object({ hosts: Type.Array(HostSummary) });
 export type HostList = Static<typeof HostList>;
 
-/** GET hosts/{name}: all details of one host. */
 export const Host = Type.Object({
   name: Type.String(),
   peer: Type.String(),
@@ -385,7 +373,6 @@ export const NewJoinToken = Type.Object({
 });
 export type NewJoinToken = Static<typeof NewJoinToken>;
 
-/** Status of a join token. */
 export const JoinToken = Type.Object({
   id: Type.String(),
   note: Type.String(),

@@ -1,7 +1,6 @@
 import { Type, type Static } from "typebox";
 
-// The parts of orchestrator API responses (docs/api/orchestrator.md) that the CLI reads: their `data`, without database
-// logins.
+// What the CLI reads of orchestrator API responses (docs/api/orchestrator.md): `data`, without logins.
 
 /** Response envelope. `message` is the error name, or `ok`. */
 export const Envelope = Type.Object({
@@ -9,11 +8,9 @@ export const Envelope = Type.Object({
   data: Type.Unknown(),
 });
 
-/** GET zone. */
 export const ZoneList = Type.Array(Type.Object({ id: Type.Integer(), name: Type.String() }));
 export type Zone = Static<typeof ZoneList>[number];
 
-/** POST zone. */
 export const NewZone = Type.Object({ id: Type.Integer(), name: Type.String() });
 
 /** GET registry/nodes/new. */
@@ -42,7 +39,6 @@ export type ZoneWeights = Static<typeof ZoneWeights>;
 /** POST zones/weights. */
 export const WarningsResponse = Type.Object({ warnings: Type.Optional(Type.Array(Type.String())) });
 
-/** POST replicaset. */
 export const NewReplicaSet = Type.Object({ replicaset_uuid: Type.String() });
 
 /** GET replicaset: keyed by replica set UUID, then by node UUID. */
@@ -152,7 +148,6 @@ export const UnchangedDatabases = Type.Object({
 });
 export type UnchangedDatabases = Static<typeof UnchangedDatabases>;
 
-/** POST version/{n}/rollback. */
 export const RollbackResponse = Type.Object({
   ...VersionNumber.properties,
   ...UnchangedDatabases.properties,

@@ -8,10 +8,7 @@ const Since = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const Nullable = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
 const UserArtifact = Type.Object({
-  /**
-   * `password`: an existing account to which this user gave a password or the admin role. `token`: an unused join
-   * token.
-   */
+  /** `password`: an existing account that this user gave a password or admin role. `token`: unused join token. */
   kind: Type.Enum(["user", "password", "receiver", "token", "job", "member"]),
   /** The object's ID in other API endpoints. */
   id: Type.String(),

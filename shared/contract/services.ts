@@ -44,7 +44,6 @@ export const ServiceCluster = Type.Object({
   replication_status: OrNull(Type.String()),
   frozen: Type.Boolean(),
   active_backend_id: OrNull(Type.String()),
-  /** ETag for If-Match on updates. */
   etag: OrNull(Type.String()),
 });
 export type ServiceCluster = Static<typeof ServiceCluster>;
@@ -52,10 +51,7 @@ export type ServiceCluster = Static<typeof ServiceCluster>;
 /** GET service-clusters, in creation order. */
 export const ServiceClusterList = Type.Object({ clusters: Type.Array(ServiceCluster) });
 
-/**
- * Body of PATCH service-clusters/{id}: replaces the given fields. `disabled` is changed on its own, optionally with a
- * reason.
- */
+/** Replaces the given fields of a service cluster. `disabled` is changed alone, optionally with a reason. */
 export const ServiceClusterPatch = Type.Object(
   {
     disabled: Type.Optional(Type.Boolean()),

@@ -42,7 +42,6 @@ function stemOf({ at, host, node }: Origin): string {
   return `${isoSeconds(epochMs(at)).replaceAll(":", "")}-${host}-${node}`.replaceAll(/[^\w.-]/g, "_");
 }
 
-/** Returns the cluster's backup tag, a prefix of its random id. */
 function tagOf({ cluster }: State): string {
   return (cluster?.id ?? "")
     .replaceAll(/[^a-z\d]/g, "")

@@ -5,12 +5,10 @@ import type { EngineStatus } from "#shared/model/engine-status.ts";
 
 /** How long a node has to make a due backup before the next node takes over. */
 const TAKEOVER_DELAY_MS = 15 * 60_000;
-/** A replica set's backup is overdue after this many intervals. */
 const OVERDUE_INTERVALS = 2;
 /** Deadline for a replica set's first backup, which starts immediately. */
 const FIRST_BACKUP_MS_MAX = 3 * 3_600_000;
 
-/** A replicating set member, as reported by its host. */
 export interface BackupCandidate {
   readonly node: string;
   readonly isMaster: boolean;
@@ -20,19 +18,16 @@ export interface BackupCandidate {
   readonly isSpare: boolean;
 }
 
-/**
- * Returns how long a node waits for others to make a due backup. Spare replicas go first, then other replicas, then the
- * primary.
- */
-export function backupDelayMs(setMembers: readonly BackupCandidate[], node: string): number {
-  const rankOf = (setMember: BackupCandidate): string =>
-    [!setMember.isHealthy, setMember.isMaster, !setMember.isSpare].map(Number).join("") + setMember.node;
-  const ranked = setMembers.toSorted((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1));
-  const place = ranked.findIndex((setMember) => setMember.node === node);
-  if (place === -1) return Infinity;
+/** Returns how long a node leaves a due backup to others. Spare replicas go first, the primary last. */
+export function backupDelayMs(candidates: readonly BackupCandidate[], node: string): number {
+  const rankOf = (candidate: BackupCandidate): string =>
+    [!candidate.isHealthy, candidate.isMaster, !candidate.isSpare].map(Number).join("") + candidate.node;
+  const ranked = candidates.toSorted((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1));
+  const position = ranked.findIndex((candidate) => candidate.node === node);
+  if (position === -1) return Infinity;
   // The primary always waits, since an unresponsive replica may return soon.
-  const isLastResort = setMembers.length > 1 && ranked[place]?.isMaster === true;
-  return Math.max(place, Number(isLastResort)) * TAKEOVER_DELAY_MS;
+  const isLastResort = candidates.length > 1 && ranked[position]?.isMaster === true;
+  return Math.max(position, Number(isLastResort)) * TAKEOVER_DELAY_MS;
 }
 
 /** @param sinceMs when the set was first seen with data */
@@ -50,9 +45,7 @@ export function isBackupLate(
   return intervalMs > 0 && isLate;
 }
 
-/** Combined backup status of one replica set. */
 export interface SetBackups {
-  /** Time of the newest backup, or null if there is none. */
   readonly newestMs: number | null;
   /** Time and cause of the last backup failure. Null if none occurred since the newest backup. */
   readonly failedMs: number | null;
@@ -100,7 +93,6 @@ interface RestoreTarget {
   readonly cfg: Readonly<Record<string, unknown>>;
 }
 
-/** Returns why a backup cannot be restored into a database, or null if no obstacle is known. */
 export function whyNotRestorable(
   { engine, engineVersion, memoryBytes }: Pick<DatabaseBackup, "engine" | "engineVersion" | "memoryBytes">,
   target: RestoreTarget,
@@ -124,21 +116,18 @@ export function parseMemorySize(value: unknown): number | null {
   return number === undefined || factor === undefined ? null : Number(number) * factor;
 }
 
-/**
- * Selects a set's backups to delete: those before `beforeMs`, plus the oldest while disk space is short. The newest is
- * always retained.
- */
+/** Selects backups to delete: those before `beforeMs`, and the oldest while space is short. Never the newest. */
 export function backupsToRemove(
   backups: readonly Pick<DatabaseBackup, "id" | "at" | "bytes">[],
   { beforeMs, lacksBytes }: { readonly beforeMs: number; readonly lacksBytes: number },
 ): readonly string[] {
-  let lacks = lacksBytes;
+  let missingBytes = lacksBytes;
   return backups
     .toSorted((a, b) => a.at - b.at)
     .slice(0, -1)
     .filter(({ at, bytes }) => {
-      const isRemoved = at < beforeMs || lacks > 0;
-      if (isRemoved) lacks -= bytes;
+      const isRemoved = at < beforeMs || missingBytes > 0;
+      if (isRemoved) missingBytes -= bytes;
       return isRemoved;
     })
     .map(({ id }) => id);

@@ -35,17 +35,16 @@ export function taskLosses(
   steps: readonly Extract<StepSpec, { do: "hosts" }>[],
 ): Loss[] {
   const hasBackup = steps.some(({ work }) => work === BACKUP_TASK);
-  const byWork: Readonly<Record<string, (params: Params) => Loss[]>> = {
+  const byTask: Readonly<Record<string, (params: Params) => Loss[]>> = {
     [JOIN_TASK]: (params) => membershipLosses(facts, params as JoinTaskParams, hasBackup),
     [CHANGE_TASK]: (params) => changeLosses(facts, params as SetChange),
     [UPGRADE_TASK]: (params) => upgradeLosses(facts, params as ReplicaUpgradeParams),
     [RESTORE_TASK]: (params) => restoreLosses(facts, params),
     [REINITIALIZE_TASK]: (params) => rebuildLosses(facts, params),
   };
-  return steps.flatMap(({ work, tasks }) => tasks.flatMap(({ params }) => byWork[work]?.(params) ?? []));
+  return steps.flatMap(({ work, tasks }) => tasks.flatMap(({ params }) => byTask[work]?.(params) ?? []));
 }
 
-/** Returns the losses that applying a configuration version would cause. */
 export function versionLosses(facts: DatabaseFacts, next: ConfigVersion): Loss[] {
   const { replicaSets = [], buckets = next.buckets } = appliedConfiguration(facts.registry) ?? {};
   const resharding = `The bucket count changes from ${buckets} to ${next.buckets}: the sharded data is given up on all storages.`;
@@ -63,8 +62,7 @@ export function promotionLosses(facts: DatabaseFacts, set: ReplicaSet): Loss[] {
   return [requestedLoss("data", text)];
 }
 
-/** What the databases on a host lose when the host leaves the cluster. */
-export function departureLosses(facts: DatabaseFacts, peer: string): Loss[] {
+export function hostRemovalLosses(facts: DatabaseFacts, peer: string): Loss[] {
   return (appliedConfiguration(facts.registry)?.replicaSets ?? []).flatMap((set) => {
     const here = set.nodes.filter(({ uuid }) => facts.places.get(uuid)?.peer === peer);
     if (here.length === 0) return [];
@@ -160,8 +158,8 @@ function changeLosses(facts: DatabaseFacts, change: SetChange): Loss[] {
   const set = registry.replicaSets.get(change.replicaset);
   if (set === undefined) return [];
   const nodes = set.nodes.flatMap(({ uuid }) => {
-    const [node, place] = [registry.nodes.get(uuid), places.get(uuid)];
-    return node && place ? { ...node, cfg: cfgAfter(node.cfg, change, place.engine) } : [];
+    const [node, location] = [registry.nodes.get(uuid), places.get(uuid)];
+    return node && location ? { ...node, cfg: cfgAfter(node.cfg, change, location.engine) } : [];
   });
   const outdated = [
     ...(["name", "port"] as const).filter(

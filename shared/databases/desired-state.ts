@@ -1,6 +1,5 @@
 import type { Position } from "#shared/model/engine-status.ts";
 
-/** A parsed `login:password` pair. */
 export interface Login {
   readonly name: string;
   readonly password: string;
@@ -17,7 +16,6 @@ export interface Peer {
 export interface DesiredEngineState {
   /** What the application logs in as; null for none. */
   readonly user: Login | null;
-  /** The replication login, or null for none. */
   readonly replUser: Login | null;
   /** The engine's own options, as the operator wrote them. */
   readonly cfg: Readonly<Record<string, unknown>>;

@@ -5,13 +5,10 @@ import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 export interface LocalDatabaseStatus {
   readonly uuid: string;
   readonly engine: EngineKind;
-  /** The replica set's uuid and name. */
   readonly replicaset: string;
   readonly setName: string;
   readonly isOff: boolean;
-  /**
-   * Whether the set's proxy port waits for replicas. An engine with its own quorum reports its durability mode instead.
-   */
+  /** Whether the proxy port waits for replicas. An engine with its own quorum reports its durability mode. */
   readonly confirmsAtPort: boolean;
   /** Whether the host is neither drained nor offline. */
   readonly inService: boolean;
@@ -47,11 +44,7 @@ const CHECKS: Readonly<Record<string, (database: LocalDatabaseStatus, params: Ch
   readiness: isRunning,
 };
 
-/**
- * Handles `/CHECK` and `/SET/CHECK`. The set defaults to the host's only database, the check to `primary`.
- *
- * @param query The URL's query parameters.
- */
+/** Handles `/CHECK` and `/SET/CHECK`. The set defaults to the host's only database, the check to `primary`. */
 export function checkHealth(
   path: readonly string[],
   query: Iterable<readonly [string, string]>,

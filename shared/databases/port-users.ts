@@ -6,10 +6,7 @@ import type { Login } from "./desired-state.ts";
 // A server cannot see which port a client came through, but it can see the client's user. So the proxy logs the application in as a variant of its
 // user, with the same password and other permissions. This prevents mistakes; it does not restrain a client that names a variant on purpose.
 
-/**
- * The rules level from which all agents support port users, and every member of a `safe` Redis keeps an append-only
- * file.
- */
+/** From this rules level, agents support port users and every `safe` Redis member keeps an append-only file. */
 export const PORT_USERS_LEVEL = 4;
 
 /** `safe` may write where the application's own user may not. `read` may never write. */
@@ -18,7 +15,7 @@ export type PortRole = "safe" | "read";
 /** Redis's own user for clients that name none. */
 export const DEFAULT_USER = "default";
 
-/** No login has a colon in its name, so the result is never taken. */
+/** Login names cannot contain a colon, so a port user's name never collides with one. */
 export function portUser(name: string, role: PortRole): string {
   return `${name}:${role}`;
 }

@@ -240,7 +240,6 @@ export type ElasticOrder = {
   readonly [W in OrderKindName]: { readonly what: W } & Static<(typeof KINDS)[W]["body"]>;
 }[OrderKindName];
 
-/** The schema of each elastic order, by kind. */
 export const ELASTIC_ORDERS: Readonly<Record<OrderKindName, TObject>> = Object.fromEntries(
   Object.entries(KINDS).map(([what, { body }]) => [what, body]),
 ) as never;
@@ -252,7 +251,6 @@ function kindOf({ what }: ElasticOrder): AnyKind {
   return KINDS[what] as unknown as AnyKind;
 }
 
-/** An action's ID and cause, and the inputs shown to API clients. */
 export interface ActionRequest {
   /** A newly generated action ID. */
   readonly action: string;
@@ -265,7 +263,6 @@ export interface ActionSubject {
   /** ID of the cluster or node. `of` is its current name. */
   readonly target: string;
   readonly of: string;
-  /** ID of the affected cluster, if any. */
   readonly cluster: string | null;
   readonly timeoutS: number;
 }

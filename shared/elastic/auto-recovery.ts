@@ -2,10 +2,8 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { effectivePolicies, type HealthPolicy } from "./effective-policies.ts";
 
-/** Minimum time between two attempts to recover a node. */
 const RECOVERY_INTERVAL_S_MIN = 5;
 
-/** A node that must be recovered under its cluster's health policy. */
 export interface RecoveryCandidate {
   readonly node: ElasticNode;
   readonly recovery: HealthPolicy["recovery"];

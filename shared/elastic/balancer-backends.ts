@@ -9,13 +9,11 @@ import { effectivePolicies } from "./effective-policies.ts";
 import { parseBalancerSettings, type BalancerSettings } from "./load-balancing.ts";
 import { policyType, propertiesOf } from "./spec-validation.ts";
 
-/** The address at which a node serves requests. */
 export interface Backend {
   readonly address: string;
   readonly port: number;
 }
 
-/** Returns whether the load balancer may route to a node, according to the registry. */
 export function acceptsRequests(
   { action }: Pick<ElasticCluster, "action">,
   { status, port, leaving }: ElasticNode,
@@ -25,15 +23,15 @@ export function acceptsRequests(
 
 /** Returns the load balancer that a host must run for an elastic cluster, or null if none. */
 export function balancerSpecFor(
-  clusterView: ClusterView,
+  view: ClusterView,
   self: MemberId,
   cluster: ElasticCluster | undefined,
 ): { readonly balancing: BalancerSettings; readonly backends: readonly Backend[] } | null {
   if (cluster === undefined || cluster.policies.length === 0) return null;
-  const { balancing } = effectivePolicies(clusterView.registry, cluster);
-  return balancing === null || !isInZone(clusterView, self, balancing.zone)
+  const { balancing } = effectivePolicies(view.registry, cluster);
+  return balancing === null || !isInZone(view, self, balancing.zone)
     ? null
-    : { balancing, backends: backendsOf(clusterView, cluster) };
+    : { balancing, backends: backendsOf(view, cluster) };
 }
 
 function isInZone({ registry }: ClusterView, peer: MemberId, zone: string | null): boolean {
@@ -41,25 +39,22 @@ function isInZone({ registry }: ClusterView, peer: MemberId, zone: string | null
 }
 
 /** Returns the addresses of the routable nodes, except those that their hosts report as not running. */
-function backendsOf(clusterView: ClusterView, cluster: ElasticCluster): readonly Backend[] {
-  const { registry } = clusterView;
+function backendsOf(view: ClusterView, cluster: ElasticCluster): readonly Backend[] {
+  const { registry } = view;
   return nodesOfCluster(registry, cluster.id).flatMap((node) => {
     const { host = null } = registry.instances.get(node.instance) ?? {};
     const member = host === null ? undefined : registry.members.get(host);
     if (member === undefined || node.port === null || !acceptsRequests(cluster, node)) return [];
-    const reports = liveReportOf(clusterView, member.peer)?.instances?.instances;
+    const reports = liveReportOf(view, member.peer)?.instances?.instances;
     const report = reports?.find(({ uuid }) => uuid === node.instance);
     if (report !== undefined && report.state !== "up") return [];
     return [{ address: member.addr, port: node.port }];
   });
 }
 
-/**
- * Returns the client-facing address that a load-balancing policy would give a cluster, or an error message. Returns
- * null for other policies.
- */
+/** Returns a load-balancing policy's client-facing address or an error message; null for other policies. */
 export function resolveVipAddress(
-  clusterView: ClusterView,
+  view: ClusterView,
   cluster: Pick<ElasticCluster, "id">,
   { type, spec }: Policy,
 ): { readonly address: string } | string | null {
@@ -67,15 +62,15 @@ export function resolveVipAddress(
   const balancing =
     known?.name === "senlin.policy.loadbalance" ? parseBalancerSettings(propertiesOf(known, spec)) : null;
   if (balancing === null) return null;
-  const { registry } = clusterView;
+  const { registry } = view;
   for (const other of registry.elasticClusters.values()) {
     if (other.id === cluster.id || other.policies.length === 0) continue;
     if (effectivePolicies(registry, other).balancing?.port === balancing.port)
       return `The port ${balancing.port} is that of the cluster ${other.name} already; choose another 'protocol_port' for 'vip'.`;
   }
   const addresses = [...registry.members.values()].flatMap(({ peer, addr }) => {
-    const listenAddress = liveReportOf(clusterView, peer)?.instances?.balancer;
-    if (listenAddress === undefined || !isInZone(clusterView, peer, balancing.zone)) return [];
+    const listenAddress = liveReportOf(view, peer)?.instances?.balancer;
+    if (listenAddress === undefined || !isInZone(view, peer, balancing.zone)) return [];
     return [listenAddress === "0.0.0.0" || listenAddress === "::" ? addr : listenAddress];
   });
   const [address] = addresses;

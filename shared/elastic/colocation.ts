@@ -46,7 +46,6 @@ export function colocationNodes(
   return target.what === "node" && node !== undefined ? [node] : nodesOfCluster(state, id);
 }
 
-/** Returns the IDs of the profiles that name this node or cluster as their host. */
 export function profilesColocatedWith(
   state: State,
   what: ColocationTarget["what"],

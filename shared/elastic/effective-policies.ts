@@ -95,14 +95,14 @@ export function effectivePolicies(
     const type = binding.enabled && policy !== undefined ? policyType(policy.type) : undefined;
     if (policy === undefined || type === undefined) return [];
     return [
-      { kind: type.name.replace("senlin.policy.", ""), binding, said: propertiesOf(type, policy.spec) },
+      { kind: type.name.replace("senlin.policy.", ""), binding, properties: propertiesOf(type, policy.spec) },
     ];
   });
-  const of = (kind: string): Values | null => bound.find((one) => one.kind === kind)?.said ?? null;
+  const of = (kind: string): Values | null => bound.find((one) => one.kind === kind)?.properties ?? null;
   const affinity = of("affinity");
   const zone = affinity?.["availability_zone"] ?? null;
   return {
-    scaling: bound.flatMap(({ kind, binding, said: properties }) =>
+    scaling: bound.flatMap(({ kind, binding, properties }) =>
       kind === "scaling" ? [scalingOf(binding, properties)] : [],
     ),
     deletion: mapNullable(of("deletion"), (properties) => ({

@@ -9,13 +9,11 @@ import type { BalancerSettings } from "./load-balancing.ts";
 /** HAProxy may run as another user. The open mode is safe because only it and the agent can enter the directory. */
 const SOCKET_MODE = "mode 666";
 
-/** Name of the admin socket in HAProxy's working directory. */
 export const ADMIN_SOCKET = "admin";
 /** Default connection limit. The service may open 65,536 files, and each connection takes two. */
 const CONNECTIONS_MAX = 8000;
 
-/** Inactivity timeout for tunneled connections such as WebSockets. */
-const TUNNEL_MS = 3_600_000;
+const TUNNEL_IDLE_TIMEOUT_MS = 3_600_000;
 
 /** @param key Must be equal on all hosts, so that their persistence cookies match. */
 export function haproxyConfig(
@@ -39,7 +37,7 @@ export function haproxyConfig(
       "timeout connect 3s",
       `timeout client ${clientMs}ms`,
       `timeout server ${nodeMs}ms`,
-      `timeout tunnel ${Math.max(TUNNEL_MS, nodeMs)}ms`,
+      `timeout tunnel ${Math.max(TUNNEL_IDLE_TIMEOUT_MS, nodeMs)}ms`,
       // Retry on another node if one does not respond.
       "retries 3",
       "option redispatch 1",

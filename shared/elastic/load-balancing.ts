@@ -101,7 +101,6 @@ const NUMBER_RANGES = [
   ["health_monitor", "max_retries", 1, 100],
 ] as const;
 
-/** Returns an error message if a load-balancing policy's properties are invalid or unsupported, otherwise null. */
 export function validateBalancerSettings(properties: Values): string | null {
   const { pool, vip, monitor } = partsOf(properties);
   for (const [part, name, min, max] of NUMBER_RANGES) {

@@ -29,25 +29,22 @@ interface Options {
   readonly colocateWith: readonly ElasticNode[] | null;
 }
 
-/**
- * Chooses hosts for `count` new nodes under the cluster's policies. Returns an error message if these cannot be
- * satisfied.
- */
+/** Chooses hosts for `count` new nodes, or returns an error message if the policies cannot be satisfied. */
 export function placeNodes(
-  clusterView: ClusterView,
+  view: ClusterView,
   template: NodeTemplate,
   count: number,
   { nodes, policies, spot, colocateWith }: Options,
 ): readonly PlacedNodes[] | string {
   const { affinity } = policies;
-  const plan = splitByRegionAndZone(clusterView, count, { nodes, policies });
+  const plan = splitByRegionAndZone(view, count, { nodes, policies });
   if (plan === null) return "There is no feasible plan to handle all nodes.";
-  const taken = hostsOf(clusterView, nodes);
+  const taken = hostsOf(view, nodes);
   const all = new Map<string, PlacedNodes>();
   for (const { region, zone, count: groupSize } of plan) {
     const desired = { region: region ?? spot.region, zone: zone ?? affinity?.zone ?? spot.zone };
-    const among = hostConstraints(clusterView, desired, colocateWith);
-    for (const place of allocateHosts(clusterView, template, groupSize, { affinity, among, taken })) {
+    const among = hostConstraints(view, desired, colocateWith);
+    for (const place of allocateHosts(view, template, groupSize, { affinity, among, taken })) {
       const key = canonicalJson({ region, zone, place });
       all.set(key, { region, zone, place, count: (all.get(key)?.count ?? 0) + 1 });
     }
@@ -81,7 +78,7 @@ function splitByRegionAndZone(
 }
 
 function allocateHosts(
-  clusterView: ClusterView,
+  view: ClusterView,
   template: NodeTemplate,
   count: number,
   {
@@ -93,49 +90,48 @@ function allocateHosts(
     readonly taken: MemberId[];
   },
 ): readonly NodePlacement[] {
-  const guests = Array.from({ length: count }, (_, i) => guestOf(template, i));
+  const guests = Array.from({ length: count }, (_, i) => allocationRequestOf(template, i));
   if (affinity?.rule === "anti-affinity") {
     return guests.map((guest) => {
-      const [found] = allocate(clusterView, [guest], { ...among, without: new Set(taken) });
+      const [found] = allocate(view, [guest], { ...among, without: new Set(taken) });
       if (found?.host) taken.push(found.host.peer);
-      return toPlace(found);
+      return toPlacement(found);
     });
   }
   if (affinity?.rule === "affinity" || affinity?.rule === "soft-affinity") {
-    const first = taken[0] ?? allocate(clusterView, guests.slice(0, 1), among)[0]?.host?.peer;
+    const first = taken[0] ?? allocate(view, guests.slice(0, 1), among)[0]?.host?.peer;
     const together = allocate(
-      clusterView,
+      view,
       guests,
       first === undefined ? among : { ...among, among: new Set([first]) },
     );
     if (affinity.rule === "affinity" || together.every(({ host }) => host !== null))
-      return together.map(toPlace);
+      return together.map(toPlacement);
   }
-  return allocate(clusterView, guests, { ...among, spreadFrom: taken }).map((found) => {
+  return allocate(view, guests, { ...among, spreadFrom: taken }).map((found) => {
     if (found.host !== null) taken.push(found.host.peer);
-    return toPlace(found);
+    return toPlacement(found);
   });
 }
 
-function toPlace(found: ReturnType<typeof allocate>[number] | undefined): NodePlacement {
+function toPlacement(found: ReturnType<typeof allocate>[number] | undefined): NodePlacement {
   if (found === undefined) return { host: null, failure: "No valid host was found." };
   if (found.host === null)
     return { host: null, failure: `No valid host was found. ${found.reasons.join("; ")}`.slice(0, 1024) };
   return { host: found.host.peer, memory_room: found.memoryCapacity };
 }
 
-/** Restricts allocation to hosts in the region and zone and, if given, to the hosts of the colocation nodes. */
 function hostConstraints(
-  clusterView: ClusterView,
+  view: ClusterView,
   spot: RegionAndZone,
   colocateWith: Options["colocateWith"],
 ): PlacementConstraints {
-  const { registry } = clusterView;
+  const { registry } = view;
   // The instance policy is meant for Ganeti-style instances with disks and NICs, so it is ignored.
   const any = { ignorePolicy: true };
   if (spot.region === null && spot.zone === null && colocateWith === null) return any;
   const inside = [...registry.members.values()].filter((member) => isMemberLocatedIn(registry, member, spot));
-  const own = colocateWith === null ? null : new Set(hostsOf(clusterView, colocateWith));
+  const own = colocateWith === null ? null : new Set(hostsOf(view, colocateWith));
   const peers = inside.map(({ peer }) => peer).filter((peer) => own === null || own.has(peer));
   return { ...any, among: new Set(peers) };
 }
@@ -147,7 +143,7 @@ function hostsOf({ registry }: ClusterView, nodes: readonly ElasticNode[]): Memb
   });
 }
 
-function guestOf(
+function allocationRequestOf(
   { disk_template, disks, params: _params, ...own }: NodeTemplate,
   i: number,
 ): AllocationRequest {

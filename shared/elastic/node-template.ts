@@ -24,14 +24,13 @@ const FLAVORS: Readonly<Record<string, readonly [vcpus: number, memory: number, 
   "m1.nano": [1, 64, 1],
   "m1.micro": [1, 128, 1],
 };
-/** Root disk size in MiB for a guest whose profile specifies none. */
-const ROOT_DISK = 10 * 1024;
+const DEFAULT_ROOT_DISK_MIB = 10 * 1024;
 
 /** Parses a flavor name, an ID, or vCPUs and MiB as in `2x4096`. Returns null if unknown. */
 function flavorOf(text: string): Pick<ProfileSettings, "vcpus" | "memory" | "rootDisk"> | null {
   const [, cpus, mib] = /^([1-9]\d{0,3})x([1-9]\d{0,8})$/.exec(text) ?? [];
   if (cpus !== undefined && mib !== undefined)
-    return { vcpus: Number(cpus), memory: Number(mib), rootDisk: ROOT_DISK };
+    return { vcpus: Number(cpus), memory: Number(mib), rootDisk: DEFAULT_ROOT_DISK_MIB };
   const name = /^[1-5]$/.test(text) ? Object.keys(FLAVORS)[Number(text) - 1] : text;
   const known = name !== undefined && Object.hasOwn(FLAVORS, name) ? FLAVORS[name] : undefined;
   return known === undefined ? null : { vcpus: known[0], memory: known[1], rootDisk: known[2] * 1024 };
@@ -41,7 +40,7 @@ type Values = Readonly<Record<string, unknown>>;
 
 /** Returns a profile's instance template, given the systems that hosts now offer, or an error message. */
 export function templateOf(
-  clusterView: ClusterView,
+  view: ClusterView,
   { type, spec }: Pick<Profile, "type" | "spec">,
 ): NodeTemplate | string {
   const known = profileType(type);
@@ -50,9 +49,9 @@ export function templateOf(
   const settings = parse(propertiesOf(known, spec));
   if (typeof settings === "string") return settings;
   const [long] = Object.keys(longParamsOf(settings.params));
-  if (long !== undefined && clusterView.registry.level < LONG_PARAMS_SINCE)
+  if (long !== undefined && view.registry.level < LONG_PARAMS_SINCE)
     return `The '${long}' may have ${INSTANCE_PARAM_CHARS_MAX} characters until all hosts have been upgraded.`;
-  const kind = kindOf(clusterView, settings.system);
+  const kind = kindOf(view, settings.system);
   return kind === null
     ? `No host offers the system '${settings.system}'.`
     : buildTemplate({ kind, ...settings });
@@ -122,9 +121,8 @@ interface ProfileSettings extends Pick<NodeTemplate, "system" | "vcpus" | "param
 }
 
 /** Resources for instances whose profile type cannot specify any. */
-const DEFAULT_RESOURCES = { memory: 128, vcpus: 1, disks: [], rootDisk: ROOT_DISK } as const;
+const DEFAULT_RESOURCES = { memory: 128, vcpus: 1, disks: [], rootDisk: DEFAULT_ROOT_DISK_MIB } as const;
 
-/** Per profile type, a function that turns its properties into instance settings or an error message. */
 const PROFILE_PARSERS = new Map<string, (properties: Values) => ProfileSettings | string>([
   [
     "muster.instance",
@@ -182,10 +180,9 @@ function stringifyValues(values: Values | null): Record<string, string> {
   return Object.fromEntries(Object.entries(values ?? {}).map(([name, value]) => [name, textOf(value)]));
 }
 
-/** Returns a system's instance kind, according to the first host that offers it. */
-function kindOf(clusterView: ClusterView, system: string): InstanceKind | null {
-  for (const peer of clusterView.registry.members.keys()) {
-    const offered = liveReportOf(clusterView, peer)?.instances?.systems.find(({ name }) => name === system);
+function kindOf(view: ClusterView, system: string): InstanceKind | null {
+  for (const peer of view.registry.members.keys()) {
+    const offered = liveReportOf(view, peer)?.instances?.systems.find(({ name }) => name === system);
     if (offered !== undefined) return offered.kind;
   }
   return null;

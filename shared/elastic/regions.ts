@@ -32,7 +32,6 @@ export function isMemberLocatedIn(
   return (zone === null || group.name === zone) && (region === null || regionOf(group) === region);
 }
 
-/** Returns the names of the node groups in a region. */
 export function zonesIn(registry: RegistryState, region: string | null): ReadonlySet<string> {
   const groups = allGroups(registry).filter((group) => region === null || regionOf(group) === region);
   return new Set(groups.map(({ name }) => name));

@@ -23,7 +23,6 @@ export interface ResizeRequest {
 
 type Sizes = Pick<ElasticCluster, "minSize" | "maxSize" | "desired">;
 
-/** Returns the target node count, before limits are applied. */
 function applyAdjustment({ type, number, minStep }: Adjustment, current: number): number {
   if (type === "EXACT_CAPACITY") return Math.trunc(number);
   if (type === "CHANGE_IN_CAPACITY") return current + Math.trunc(number);

@@ -32,7 +32,6 @@ export function resolveSpecValues(fields: Fields, given: Values): Record<string,
   );
 }
 
-/** Returns the default values of an omitted map, or null if it has required properties. */
 function defaultsOf(schema: Fields): Values | null {
   return Object.values(schema).some(({ required }) => required === true)
     ? null
@@ -49,7 +48,6 @@ function valueOf(field: Field, value: unknown): unknown {
   return coerced;
 }
 
-/** Converts a JSON value to a string. Null and undefined become the empty string. */
 export function textOf(value: unknown): string {
   if (value === null || value === undefined) return "";
   return typeof value === "string" ? value : JSON.stringify(value);

@@ -26,12 +26,10 @@ export class AppError<K extends ErrorKind = ErrorKind> extends Error {
   }
 }
 
-/** Whether an error is an AppError of this kind. */
 export function isKind<K extends ErrorKind>(error: unknown, kind: K): error is AppError<K> {
   return error instanceof AppError && error.kind === kind;
 }
 
-/** Whether a string read from the network or disk is a known error kind. */
 export function isErrorKind(text: string): text is ErrorKind {
   return Object.hasOwn(MESSAGES, text);
 }

@@ -103,13 +103,11 @@ export interface ErrorFacts {
   /** The staged configuration cannot be applied. */
   cfg_error: { readonly where: string; readonly reason: string };
 
-  // Node groups.
   /** `uuid` identifies the existing group. */
   group_exists: { readonly name: string; readonly uuid?: string };
   group_not_found: { readonly group: string };
   group_in_use: { readonly group: string; readonly members: readonly string[] };
 
-  // Instances.
   instance_exists: { readonly instance: string };
   instance_not_found: { readonly instance: string };
   /** The operation conflicts with the instance's desired state. `what` is the operation's verb. */
@@ -120,18 +118,15 @@ export interface ErrorFacts {
   };
   /** `reasons` explains why each host, or group of hosts, cannot take the instance. */
   no_host_fits: { readonly instance: string; readonly reasons: readonly string[] };
-  // Networks of instances.
   network_exists: { readonly name: string; readonly uuid: string };
   network_not_found: { readonly network: string };
   /** `by` lists the node groups or instances that use the network. */
   network_in_use: { readonly network: string; readonly by: readonly string[] };
   network_refused: { readonly reason: string };
 
-  // Clusters of services.
   service_cluster_not_found: { readonly cluster: string };
 
   // Elastic clusters (Senlin clusters API).
-  /** The object `what` is still used by `by`. */
   elastic_in_use: { readonly what: string; readonly by: string };
   elastic_cluster_locked: { readonly cluster: string; readonly action: string };
   /** `reason` is the complete error message. */

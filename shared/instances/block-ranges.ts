@@ -38,7 +38,6 @@ export function countBlocks(ranges: readonly BlockRange[]): number {
   return ranges.reduce((sum, [from, to]) => sum + to - from, 0);
 }
 
-/** Yields the ranges' block numbers in batches of `size`. */
 export function* blockBatches(ranges: readonly BlockRange[], size: number): Generator<number[]> {
   let batch: number[] = [];
   for (const [from, to] of ranges)

@@ -8,10 +8,7 @@ type SeedInput = Pick<Instance, "uuid" | "name" | "installed" | "params"> & {
   readonly cards: readonly ResolvedNic[];
 };
 
-/**
- * Returns the seed files by name. Uses the parameters `user_data` (verbatim), `ssh_key` (one per line) and `dns`
- * (comma-separated).
- */
+/** Builds the seed files from `user_data` (verbatim), `ssh_key` (one per line) and `dns` (comma-separated). */
 export function seedFiles({
   uuid,
   name,

@@ -20,19 +20,15 @@ export interface ClusterView {
   readonly membership: { view(peer: MemberId): HostView };
 }
 
-/** Returns a host's latest report, or null unless the host is alive or suspect. */
 export function liveReportOf({ membership }: ClusterView, peer: MemberId): HostView["report"] {
   const { liveness, report } = membership.view(peer);
   return liveness === "alive" || liveness === "suspect" ? report : null;
 }
 
 /** Returns why a host cannot take new workloads, as a phrase to follow its name, or null if it can. */
-export function whyUnschedulable(
-  clusterView: ClusterView,
-  { peer, status, outOfService }: Member,
-): string | null {
+export function whyUnschedulable(view: ClusterView, { peer, status, outOfService }: Member): string | null {
   if (outOfService !== undefined) return `is ${outOfService}`;
   if (status === "joining") return "has not joined yet";
-  if (liveReportOf(clusterView, peer) === null) return "does not answer";
+  if (liveReportOf(view, peer) === null) return "does not answer";
   return null;
 }

@@ -24,7 +24,6 @@ import { placeNewInstances, deleteInstance, type NewInstance } from "./operation
 // the source sends. The clusters authenticate with a shared secret that only their hosts read. Data in jobs is signed
 // with it and grants nothing without it.
 
-/** Names of the host tasks that produce the handshake, send an instance, and receive one. */
 export const PREPARE_TRANSFER_TASK = "instances.prepare";
 export const SEND_INSTANCE_TASK = "instances.send";
 export const RECEIVE_INSTANCE_TASK = "instances.receive";
@@ -50,11 +49,11 @@ export interface Origin {
 }
 
 /** Plans the task whose result is the handshake to pass to the receiving cluster. */
-export function prepareInstance(clusterView: ClusterView, instance: Instance): InstancePlan {
+export function prepareInstance(view: ClusterView, instance: Instance): InstancePlan {
   const { uuid, name, disks } = instance;
-  const host = hostOf(clusterView, instance);
+  const host = hostOf(view, instance);
   if (host === null) return noHostFailure(instance);
-  if (!isHostResponsive(clusterView, host)) return unreachableFailure(host);
+  if (!isHostResponsive(view, host)) return unreachableFailure(host);
   if (disks.length > 0)
     return instancePlan(uuid, host, [hostTaskStep(PREPARE_TRANSFER_TASK, host, {}, PREPARE_TIMEOUT_MS)]);
   const reason = "it has no disks that could be sent; make it anew there";
@@ -64,37 +63,34 @@ export function prepareInstance(clusterView: ClusterView, instance: Instance): I
   });
 }
 
-/**
- * Plans sending an instance to another cluster. With `leaves` it is then deleted here and never runs in both; otherwise
- * it is copied.
- */
+/** Plans copying an instance to another cluster. With `leaves` it is deleted here and never runs in both. */
 export function sendInstance(
-  clusterView: ClusterView,
+  view: ClusterView,
   instance: Instance,
   to: Recipient,
   { leaves }: { readonly leaves: boolean },
 ): InstancePlan {
   const { uuid } = instance;
-  const host = hostOf(clusterView, instance);
+  const host = hostOf(view, instance);
   if (host === null) return noHostFailure(instance);
-  if (!isHostResponsive(clusterView, host)) return unreachableFailure(host);
+  if (!isHostResponsive(view, host)) return unreachableFailure(host);
   const send = hostTaskStep(SEND_INSTANCE_TASK, host, { uuid, ...to, leaves }, DISK_TASK_TIMEOUT_MS);
-  return instancePlan(uuid, host, [send, ...(leaves ? deleteInstance(clusterView, instance).steps : [])]);
+  return instancePlan(uuid, host, [send, ...(leaves ? deleteInstance(view, instance).steps : [])]);
 }
 
 /** Plans receiving an instance from another cluster. It is created only once it has fully arrived. */
 export function receiveInstance(
-  clusterView: ClusterView,
+  view: ClusterView,
   spec: NewInstance,
   from: Origin,
   constraints: PlacementConstraints = {},
 ): InstancePlan {
   const { uuid, name, wanted: desired } = spec;
-  const existing = instanceNamed(clusterView.registry, name);
+  const existing = instanceNamed(view.registry, name);
   if (existing !== undefined)
     return failedPlan({ kind: "instance_exists", facts: { instance: existing.name } });
   const isUp = desired === "up";
-  const [found] = placeNewInstances(clusterView, [{ ...spec, wanted: isUp ? "down" : desired }], constraints);
+  const [found] = placeNewInstances(view, [{ ...spec, wanted: isUp ? "down" : desired }], constraints);
   if (found === undefined || found.host === null)
     return noCapacityFailure(name, found ?? { host: null, reasons: [] });
   const { host, create, log } = found;

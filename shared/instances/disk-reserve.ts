@@ -25,7 +25,6 @@ export function reserveOf({ totalBytes }: DiskSpace): number {
   return Math.min(RESERVE_BYTES_MAX, totalBytes * RESERVE_FRACTION);
 }
 
-/** Returns whether free space is close enough to the reserve that per-instance usage must be tracked. */
 export function isLowOnSpace(disk: DiskSpace): boolean {
   return disk.freeBytes < LOW_SPACE_FACTOR * reserveOf(disk);
 }

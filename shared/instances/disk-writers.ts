@@ -20,7 +20,6 @@ export function withWriter(writers: DiskWriters, writer: Writer): DiskWriters {
   return writers.at(-1)?.term === writer.term ? writers : [...writers, writer].slice(-WRITERS_MAX);
 }
 
-/** Returns a writer that is newer than the given registry index, if any. */
 export function laterWriter(writers: DiskWriters, index: number): Writer | undefined {
   return writers.find(({ term }) => term > index);
 }

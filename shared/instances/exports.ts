@@ -13,19 +13,18 @@ export function exportOf(instance: Instance): InstanceExport {
 }
 
 /** Returns the exports stored on a host, or none if it is unresponsive. */
-export function exportsOn(clusterView: ClusterView, { peer }: Member): readonly InstanceExport[] {
-  return liveReportOf(clusterView, peer)?.instances?.exports ?? [];
+export function exportsOn(view: ClusterView, { peer }: Member): readonly InstanceExport[] {
+  return liveReportOf(view, peer)?.instances?.exports ?? [];
 }
 
-/** Finds an export and its host by name, ignoring case. */
 export function findExport(
-  clusterView: ClusterView,
+  view: ClusterView,
   name: string,
-  hosts: Iterable<Member> = clusterView.registry.members.values(),
+  hosts: Iterable<Member> = view.registry.members.values(),
 ): { readonly host: Member; readonly found: InstanceExport } | null {
   const lowerName = name.toLowerCase();
   for (const host of hosts) {
-    const found = exportsOn(clusterView, host).find((one) => one.name.toLowerCase() === lowerName);
+    const found = exportsOn(view, host).find((one) => one.name.toLowerCase() === lowerName);
     if (found !== undefined) return { host, found };
   }
   return null;

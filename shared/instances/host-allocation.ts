@@ -30,7 +30,6 @@ export type AllocationRequest = Pick<
 export interface PlacementConstraints {
   /** Restricts placement to these hosts. */
   readonly among?: ReadonlySet<MemberId>;
-  /** Excludes these hosts from placement. */
   readonly without?: ReadonlySet<MemberId>;
   /** Soft anti-affinity: prefer a different zone from these hosts, or failing that a different host. */
   readonly spreadFrom?: readonly MemberId[];
@@ -44,7 +43,6 @@ export interface PlacementConstraints {
   readonly recreatesDisks?: boolean;
 }
 
-/** The placement chosen for an instance. */
 export interface Allocation {
   readonly host: Member;
   /** The replica host, for a new instance with mirrored disks. */
@@ -74,14 +72,14 @@ interface Candidate {
  * view choose the same hosts.
  */
 export function allocate(
-  clusterView: ClusterView,
+  view: ClusterView,
   guests: readonly AllocationRequest[],
   specs: PlacementConstraints = {},
 ): readonly (Allocation | AllocationFailure)[] {
-  const loads = new Map(hostLoads(clusterView.registry));
+  const loads = new Map(hostLoads(view.registry));
   const near = [...(specs.spreadFrom ?? [])];
   return guests.map((guest) => {
-    const known = clusterView.registry.instances.get(guest.uuid);
+    const known = view.registry.instances.get(guest.uuid);
     const whyNot = (peer: MemberId): string | null =>
       known === undefined ||
       specs.recreatesDisks === true ||
@@ -89,10 +87,10 @@ export function allocate(
         ? null
         : missingReplicaReason(known, peer);
     const without = new Set([...(specs.without ?? []), specs.secondary ?? ""]);
-    const first = choose(clusterView, guest, { ...specs, without, spreadFrom: near, whyNot }, loads);
+    const first = choose(view, guest, { ...specs, without, spreadFrom: near, whyNot }, loads);
     const isPair = known === undefined && DISK_TEMPLATES[guest.diskTemplate].isMirrored;
     const found =
-      isPair && first.host !== null ? withReplicaHost(clusterView, guest, { first, specs, loads }) : first;
+      isPair && first.host !== null ? withReplicaHost(view, guest, { first, specs, loads }) : first;
     if (found.host === null) return found;
     const { peer } = found.host;
     loads.set(peer, withGuest(loads.get(peer) ?? NO_LOAD, guest));
@@ -103,23 +101,23 @@ export function allocate(
 
 /** Chooses a new host for an instance's disk replica: one that could run it now, by default in the same node group. */
 export function allocateReplica(
-  clusterView: ClusterView,
+  view: ClusterView,
   instance: Instance,
   host: Member,
   constraints: PlacementConstraints,
 ): Allocation | AllocationFailure {
-  const replicaConstraints = replicaConstraintsOf(clusterView, host, constraints);
+  const replicaConstraints = replicaConstraintsOf(view, host, constraints);
   const without = new Set([...replicaConstraints.without, instance.replica?.host ?? ""]);
   return choose(
-    clusterView,
+    view,
     instance,
     { ...replicaConstraints, without, ignorePolicy: true },
-    hostLoads(clusterView.registry),
+    hostLoads(view.registry),
   );
 }
 
 function withReplicaHost(
-  clusterView: ClusterView,
+  view: ClusterView,
   guest: AllocationRequest,
   context: {
     readonly first: Allocation;
@@ -133,16 +131,11 @@ function withReplicaHost(
     ignorePolicy,
     ...(secondary !== undefined && { among: new Set([secondary]) }),
   };
-  const second = choose(
-    clusterView,
-    guest,
-    replicaConstraintsOf(clusterView, first.host, replicaConstraints),
-    loads,
-  );
+  const second = choose(view, guest, replicaConstraintsOf(view, first.host, replicaConstraints), loads);
   if (second.host === null)
     return { host: null, reasons: ["a second host has to take its replica", ...second.reasons] };
   const load = loads.get(second.host.peer) ?? NO_LOAD;
-  loads.set(second.host.peer, { ...load, disk: load.disk + sizeOf(guest) });
+  loads.set(second.host.peer, { ...load, disk: load.disk + localDiskMibOf(guest) });
   return { ...first, secondary: second.host, log: [...first.log, `${second.host.name} takes its replica`] };
 }
 
@@ -154,17 +147,17 @@ function replicaConstraintsOf({ registry }: ClusterView, host: Member, constrain
 }
 
 function choose(
-  clusterView: ClusterView,
+  view: ClusterView,
   guest: AllocationRequest,
   specs: PlacementConstraints & { readonly whyNot?: (peer: MemberId) => string | null },
   loads: ReadonlyMap<MemberId, HostLoad>,
 ): Allocation | AllocationFailure {
   const candidates: Candidate[] = [];
   const reasons = new Map<string, string[]>();
-  for (const host of membersByUid(clusterView.registry)) {
+  for (const host of membersByUid(view.registry)) {
     if (specs.among?.has(host.peer) === false) continue;
     const load = loads.get(host.peer) ?? NO_LOAD;
-    const evaluation = specs.whyNot?.(host.peer) ?? evaluateHost(clusterView, guest, { host, load, specs });
+    const evaluation = specs.whyNot?.(host.peer) ?? evaluateHost(view, guest, { host, load, specs });
     if (typeof evaluation !== "string") candidates.push(evaluation);
     else reasons.set(evaluation, [...(reasons.get(evaluation) ?? []), host.name]);
   }
@@ -180,7 +173,7 @@ function choose(
 
 /** Scores a host for an instance, or returns why it is unsuitable as a phrase to follow the host's name. */
 function evaluateHost(
-  clusterView: ClusterView,
+  view: ClusterView,
   guest: AllocationRequest,
   {
     host,
@@ -189,23 +182,23 @@ function evaluateHost(
   }: { readonly host: Member; readonly load: HostLoad; readonly specs: PlacementConstraints },
 ): Candidate | string {
   if (specs.without?.has(host.peer) === true) return "is to be left out";
-  const unfit = whyUnschedulable(clusterView, host);
+  const unfit = whyUnschedulable(view, host);
   if (unfit !== null) return unfit;
-  const offer = liveReportOf(clusterView, host.peer)?.instances;
+  const offer = liveReportOf(view, host.peer)?.instances;
   const offered = offer?.systems.find(({ name, kind }) => name === guest.system && kind === guest.kind);
   if (offered === undefined) return `does not offer ${guest.system} (${guest.kind})`;
   const kvm = guest.hvparams?.["kvm_flag"];
   if (offered.emulated && kvm === "enabled") return "has no KVM";
-  if (DISK_TEMPLATES[guest.diskTemplate].isShared && !sharesDisks(clusterView, guest, offer?.shared ?? null))
+  if (DISK_TEMPLATES[guest.diskTemplate].isShared && !sharesDisks(view, guest, offer?.shared ?? null))
     return "does not share the folder of its disks";
-  const capacity = hostCapacityOf(clusterView, host);
+  const capacity = hostCapacityOf(view, host);
   if (capacity === null) return "does not answer";
   const { inVolumes } = DISK_TEMPLATES[guest.diskTemplate];
   if (inVolumes && capacity.volumes === null) return "has no volume group (muster config check says why)";
-  const group = groupOf(clusterView.registry, host);
+  const group = groupOf(view.registry, host);
   // An explicitly requested host may be in an unallocable group.
   if (group?.allocPolicy === "unallocable" && specs.among === undefined) return "is in an unallocable group";
-  const policy = policyOf(clusterView.registry, group);
+  const policy = policyOf(view.registry, group);
   const violation = specs.ignorePolicy === true ? null : policyViolation(policy, guest);
   if (violation !== null) return violation;
   const others = load.instances.filter(({ uuid }) => uuid !== guest.uuid);
@@ -217,11 +210,11 @@ function evaluateHost(
   const short = exhaustedResource(capacity, after, policy);
   if (short !== null) return `has too little ${short}`;
   const full = utilization(capacity, after, policy["vcpu-ratio"]);
-  const near = (specs.spreadFrom ?? []).flatMap((peer) => clusterView.registry.members.get(peer) ?? []);
+  const near = (specs.spreadFrom ?? []).flatMap((peer) => view.registry.members.get(peer) ?? []);
   const score = [
     Number(offered.emulated === true && kvm !== "disabled"),
     group?.allocPolicy === "last_resort" ? 1 : 0,
-    near.filter((one) => zoneOf(clusterView, one) === zoneOf(clusterView, host)).length,
+    near.filter((one) => zoneOf(view, one) === zoneOf(view, host)).length,
     near.filter(({ peer }) => peer === host.peer).length,
     full,
     host.uid,
@@ -285,15 +278,14 @@ function withGuest(load: HostLoad, guest: AllocationRequest): HostLoad {
   return {
     ...load,
     memory: load.memory + (live ? guest.memory.max : 0),
-    disk: load.disk + (isStored ? 0 : sizeOf(guest)),
+    disk: load.disk + (isStored ? 0 : localDiskMibOf(guest)),
     volumes: load.volumes + volumeGroupUsageOf(guest),
     vcpus: load.vcpus + (live ? guest.vcpus : 0),
     spindles: load.spindles + (live ? guest.spindles : 0),
   };
 }
 
-/** Returns the local file storage that an instance's disks need. */
-function sizeOf(guest: AllocationRequest): number {
+function localDiskMibOf(guest: AllocationRequest): number {
   return hasLocalDisks(guest) && !DISK_TEMPLATES[guest.diskTemplate].inVolumes
     ? guest.disks.reduce((sum, { size }) => sum + size, 0)
     : 0;

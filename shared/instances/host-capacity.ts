@@ -18,8 +18,8 @@ export interface HostCapacity {
 }
 
 /** Returns null while the host is unresponsive. */
-export function hostCapacityOf(clusterView: ClusterView, member: Member): HostCapacity | null {
-  const report = liveReportOf(clusterView, member.peer);
+export function hostCapacityOf(view: ClusterView, member: Member): HostCapacity | null {
+  const report = liveReportOf(view, member.peer);
   if (report === null) return null;
   const { facts, instances } = report;
   const storage = facts.live.storage.find(({ kind }) => kind === "persistent");
@@ -28,7 +28,7 @@ export function hostCapacityOf(clusterView: ClusterView, member: Member): HostCa
     disk: instances?.room ?? Math.floor((storage?.free ?? 0) / MIB),
     volumes: instances?.volumes ?? null,
     cores: facts.static.cpu.cores,
-    spindles: hostParametersOf(clusterView.registry, { member }).spindle_count,
+    spindles: hostParametersOf(view.registry, { member }).spindle_count,
   };
 }
 

@@ -10,10 +10,7 @@ import { liveReportOf, type ClusterView } from "./cluster-view.ts";
 
 // Building blocks for the jobs that operate on instances.
 
-/**
- * The plan for one job operation. An impossible operation becomes a failing step, so that callers find the error in the
- * job.
- */
+/** The plan for one job operation. An impossible one becomes a failing step, so the job shows the error. */
 export interface InstancePlan {
   readonly steps: readonly StepSpec[];
   /** Locks held for the whole job. */
@@ -26,7 +23,6 @@ export interface InstancePlan {
 
 /** Name of the host task that completes once an instance matches the registry. */
 export const SETTLE_TASK = "instances.settle";
-/** Name of the host task that completes once an instance's disk replica has caught up. */
 export const CATCH_UP_TASK = "instances.catch-up";
 
 /** How long an order may wait to be planned. A leader normally plans it immediately. */
@@ -40,8 +36,8 @@ export function hostOf({ registry }: ClusterView, instance: Instance): Member | 
   return registry.members.get(assignedHostOf(instance) ?? "") ?? null;
 }
 
-export function isHostResponsive(clusterView: ClusterView, { peer }: Member): boolean {
-  return liveReportOf(clusterView, peer) !== null;
+export function isHostResponsive(view: ClusterView, { peer }: Member): boolean {
+  return liveReportOf(view, peer) !== null;
 }
 
 export function instancePlan(

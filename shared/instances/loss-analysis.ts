@@ -36,20 +36,19 @@ export function instanceLosses(before: Instance, state: State): Loss[] {
   return [...removed, ...replicaLosses(state, before, after), ...downtime(before, after)];
 }
 
-/** Returns the data and uptime losses that a planned job's host tasks would cause. */
 export function instanceTaskLosses(
-  clusterView: ClusterView,
+  view: ClusterView,
   { work, tasks }: Extract<StepSpec, { do: "hosts" }>,
 ): Loss[] {
   return tasks.flatMap(({ peer, params }) => {
-    const instance = clusterView.registry.instances.get(String(params["uuid"]));
-    const host = clusterView.registry.members.get(peer);
+    const instance = view.registry.instances.get(String(params["uuid"]));
+    const host = view.registry.members.get(peer);
     if (instance === undefined || host === undefined) return [];
     const { name, wanted: desired } = instance;
     if (work === RECREATE_DISKS_TASK)
       return requestedLoss("data", `Missing disks of instance ${name} are replaced by empty ones.`);
     if (work !== EXPORT_TASK) return [];
-    const overwrites = findExport(clusterView, name, [host]) !== null;
+    const overwrites = findExport(view, name, [host]) !== null;
     return [
       ...(overwrites
         ? [requestedLoss("data", `The former export of ${name} on ${host.name} is replaced.`)]

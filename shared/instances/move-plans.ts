@@ -24,7 +24,6 @@ import { instanceView } from "./status-views.ts";
 
 // Plans moves of instances between hosts.
 
-/** Name of the host task that migrates a running VM. */
 export const MIGRATE_TASK = "instances.migrate";
 
 /** Whether a VM keeps running (`live`) or is paused while its memory is migrated. */
@@ -34,38 +33,37 @@ type MoveOptions = PlacementConstraints & { readonly migration?: MigrationMode }
 
 /** Plans moving an instance to another host, whether or not its current host is responsive. */
 export function moveInstance(
-  clusterView: ClusterView,
+  view: ClusterView,
   instance: Instance,
   constraints: MoveOptions = {},
 ): InstancePlan {
-  const [work] = moveAll(clusterView, [instance], constraints);
-  return work as InstancePlan;
+  const [plan] = moveAll(view, [instance], constraints);
+  return plan as InstancePlan;
 }
 
-/** Plans a move for each instance on a host. */
 export function evacuateHost(
-  clusterView: ClusterView,
+  view: ClusterView,
   peer: MemberId,
   constraints: PlacementConstraints = {},
 ): readonly { readonly instance: Instance; readonly work: InstancePlan }[] {
-  const instances = instancesByName(clusterView.registry).filter((one) => assignedHostOf(one) === peer);
-  const works = moveAll(clusterView, instances, constraints);
-  return instances.map((instance, i) => ({ instance, work: works[i] as InstancePlan }));
+  const instances = instancesByName(view.registry).filter((one) => assignedHostOf(one) === peer);
+  const plans = moveAll(view, instances, constraints);
+  return instances.map((instance, i) => ({ instance, work: plans[i] as InstancePlan }));
 }
 
 /** The instances must all be on the same host. */
 function moveAll(
-  clusterView: ClusterView,
+  view: ClusterView,
   instances: readonly Instance[],
   constraints: MoveOptions,
 ): readonly InstancePlan[] {
   const [first] = instances;
   if (first === undefined) return [];
-  const from = hostOf(clusterView, first);
-  const isSourceReachable = from !== null && isHostResponsive(clusterView, from);
+  const from = hostOf(view, first);
+  const isSourceReachable = from !== null && isHostResponsive(view, from);
   // Local disks must be copied, which requires their host to be responsive.
   const movable = instances.filter((one) => isSourceReachable || !isPinned(one) || !one.made);
-  const found = allocate(clusterView, movable, {
+  const found = allocate(view, movable, {
     without: new Set([assignedHostOf(first) ?? ""]),
     ignorePolicy: true,
     ...constraints,
@@ -86,7 +84,7 @@ function moveAll(
       replica === undefined || !made ? [] : isSourceReachable ? [catchUpStep(uuid, from)] : trusted;
     const { migration: mode } = constraints;
     const steps =
-      mode === undefined || from === null || !canMigrate(clusterView, instance)
+      mode === undefined || from === null || !canMigrate(view, instance)
         ? coldMoveSteps(instance, allocation.host)
         : migrationSteps(instance, { from, to: allocation.host, mode });
     return instancePlan(uuid, allocation.host, [...before, ...steps], allocation.log);
@@ -94,16 +92,13 @@ function moveAll(
 }
 
 /** Returns whether an instance appears to be a running VM whose memory can be migrated. */
-export function canMigrate(clusterView: ClusterView, instance: Instance): boolean {
+export function canMigrate(view: ClusterView, instance: Instance): boolean {
   const { kind, wanted: desired } = instance;
-  if (!INSTANCE_KINDS[kind].isMachine || desired !== "up") return false;
-  const { host, report } = instanceView(clusterView, instance);
+  if (!INSTANCE_KINDS[kind].isVm || desired !== "up") return false;
+  const { host, report } = instanceView(view, instance);
   // A missing report is accepted, since the VM may have only just arrived on its host.
   return (
-    host !== null &&
-    isHostResponsive(clusterView, host) &&
-    report?.state !== "ended" &&
-    report?.state !== "failed"
+    host !== null && isHostResponsive(view, host) && report?.state !== "ended" && report?.state !== "failed"
   );
 }
 

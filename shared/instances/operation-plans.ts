@@ -43,30 +43,28 @@ export type NewInstance = Omit<
   "type" | "host" | "memory_room" | "secondary" | "nics" | "disks"
 > & { readonly nics: readonly NicRequest[]; readonly disks: Instance["disks"] };
 
-/** Names of the host tasks that export an instance, import an export's disks, and recreate lost disks. */
 export const EXPORT_TASK = "instances.export";
 export const IMPORT_TASK = "instances.import";
 export const RECREATE_DISKS_TASK = "instances.remake";
 
-/** Default time that an instance gets to stop gracefully. */
 const DEFAULT_GRACE_S = 120;
 
 export function createInstance(
-  clusterView: ClusterView,
+  view: ClusterView,
   spec: NewInstance,
   constraints: PlacementConstraints = {},
 ): InstancePlan {
-  const [work] = createInstances(clusterView, [spec], constraints);
-  return work as InstancePlan;
+  const [plan] = createInstances(view, [spec], constraints);
+  return plan as InstancePlan;
 }
 
 /** Plans creating several instances, counting the earlier ones as already placed. */
 export function createInstances(
-  clusterView: ClusterView,
+  view: ClusterView,
   specs: readonly NewInstance[],
   constraints: PlacementConstraints = {},
 ): readonly InstancePlan[] {
-  return placeNewInstances(clusterView, specs, constraints).map((found, i) => {
+  return placeNewInstances(view, specs, constraints).map((found, i) => {
     const { uuid, name } = specs[i] as NewInstance;
     if (found.host === null) return noCapacityFailure(name, found);
     const { host, create, log } = found;
@@ -85,13 +83,12 @@ export function createInstances(
   });
 }
 
-/** A new instance's create command and chosen host. */
 interface Creation extends Pick<Allocation, "host" | "log"> {
   readonly create: CommandOf<"instance.create">;
 }
 
 export function placeNewInstances(
-  clusterView: ClusterView,
+  view: ClusterView,
   specs: readonly NewInstance[],
   constraints: PlacementConstraints,
 ): readonly (Creation | AllocationFailure)[] {
@@ -99,16 +96,16 @@ export function placeNewInstances(
   const full = new Map<number, string>();
   const guests = specs.map((spec, i): AllocationRequest => {
     const { disk_template: diskTemplate, nics: requestedNics, ...same } = spec;
-    const nics = withAddresses(clusterView.registry, requestedNics, allocatedNics);
+    const nics = withAddresses(view.registry, requestedNics, allocatedNics);
     if (typeof nics === "string") full.set(i, nics);
     else allocatedNics.push(...nics);
     return {
       ...same,
       diskTemplate,
-      nics: withMacs(clusterView.registry, typeof nics === "string" ? requestedNics : nics),
+      nics: withMacs(view.registry, typeof nics === "string" ? requestedNics : nics),
     };
   });
-  return allocate(clusterView, guests, constraints).map((found, i) => {
+  return allocate(view, guests, constraints).map((found, i) => {
     const reason = full.get(i);
     if (reason !== undefined) return { host: null, reasons: [reason] };
     if (found.host === null) return found;
@@ -125,13 +122,8 @@ export function placeNewInstances(
 }
 
 /** Plans starting an instance. One that is already running is unaffected. */
-export function startInstance(clusterView: ClusterView, instance: Instance): InstancePlan {
-  return commandAndSettle(
-    clusterView,
-    instance,
-    { type: "instance.start", uuid: instance.uuid },
-    START_MS_MAX,
-  );
+export function startInstance(view: ClusterView, instance: Instance): InstancePlan {
+  return commandAndSettle(view, instance, { type: "instance.start", uuid: instance.uuid }, START_MS_MAX);
 }
 
 /**
@@ -139,7 +131,7 @@ export function startInstance(clusterView: ClusterView, instance: Instance): Ins
  * until the next plain stop.
  */
 export function stopInstance(
-  clusterView: ClusterView,
+  view: ClusterView,
   instance: Instance,
   {
     graceS = DEFAULT_GRACE_S,
@@ -148,53 +140,51 @@ export function stopInstance(
 ): InstancePlan {
   const { uuid } = instance;
   const stop: Command = { type: "instance.stop", uuid, grace_s: graceS, ...(offline && { offline }) };
-  const host = hostOf(clusterView, instance);
-  if (host === null || !isHostResponsive(clusterView, host))
+  const host = hostOf(view, instance);
+  if (host === null || !isHostResponsive(view, host))
     return instancePlan(uuid, host, [commands(stop)], host === null ? [] : [`${host.name} does not answer`]);
-  return commandAndSettle(clusterView, instance, stop, START_MS_MAX + graceS * 1000);
+  return commandAndSettle(view, instance, stop, START_MS_MAX + graceS * 1000);
 }
 
 /** Plans a restart. With a `graceS` of 0, the instance is killed immediately. */
 export function restartInstance(
-  clusterView: ClusterView,
+  view: ClusterView,
   instance: Instance,
   graceS = DEFAULT_GRACE_S,
 ): InstancePlan {
   const restart: Command = { type: "instance.restart", uuid: instance.uuid, grace_s: graceS };
-  return commandAndSettle(clusterView, instance, restart, START_MS_MAX + graceS * 1000);
+  return commandAndSettle(view, instance, restart, START_MS_MAX + graceS * 1000);
 }
 
 /** Installs the system on the first disk again, and keeps the other disks. The instance has to be down. */
 export function reinstallInstance(
-  clusterView: ClusterView,
+  view: ClusterView,
   instance: Instance,
   changes: Pick<CommandOf<"instance.reinstall">, "system" | "params"> = {},
 ): InstancePlan {
   const { uuid } = instance;
-  const keep = clusterView.registry.level >= 4 && ({ keep_data: true } as const);
-  const work = commandAndSettle(
-    clusterView,
+  const keep = view.registry.level >= 4 && ({ keep_data: true } as const);
+  const plan = commandAndSettle(
+    view,
     instance,
     { type: "instance.reinstall", uuid, ...changes, ...keep },
     DISK_TASK_TIMEOUT_MS,
   );
   return {
-    ...work,
-    steps: [...osVerificationSteps(clusterView, instance, changes), ...work.steps, markCreatedStep(uuid)],
+    ...plan,
+    steps: [...osVerificationSteps(view, instance, changes), ...plan.steps, markCreatedStep(uuid)],
   };
 }
 
 /** Plans a rename. The instance must be stopped. */
-export function renameInstance(clusterView: ClusterView, instance: Instance, name: string): InstancePlan {
+export function renameInstance(view: ClusterView, instance: Instance, name: string): InstancePlan {
   const { uuid } = instance;
-  return instancePlan(uuid, hostOf(clusterView, instance), [
-    commands({ type: "instance.rename", uuid, name }),
-  ]);
+  return instancePlan(uuid, hostOf(view, instance), [commands({ type: "instance.rename", uuid, name })]);
 }
 
 /** Plans replacing the given instance fields, even if its host is unresponsive. */
 export function changeInstance(
-  clusterView: ClusterView,
+  view: ClusterView,
   instance: Instance,
   changes: Omit<CommandOf<"instance.change">, "type" | "uuid" | "nics"> & {
     readonly nics?: readonly NicRequest[];
@@ -202,17 +192,17 @@ export function changeInstance(
 ): InstancePlan {
   const { uuid } = instance;
   const { nics, ...others } = changes;
-  const nicChanges = nics === undefined ? {} : { nics: withMacs(clusterView.registry, nics) };
+  const nicChanges = nics === undefined ? {} : { nics: withMacs(view.registry, nics) };
   const change: Command = { type: "instance.change", uuid, ...others, ...nicChanges };
-  const host = hostOf(clusterView, instance);
+  const host = hostOf(view, instance);
   const growthMib =
     volumeGroupUsageOf({ ...instance, disks: changes.disks ?? instance.disks }) -
     volumeGroupUsageOf(instance);
   if (host !== null && growthMib > 0) {
     // Check capacity first: a disk cannot shrink again, and the VM would not start without its full size.
-    const taken = hostLoads(clusterView.registry).get(host.peer)?.volumes ?? 0;
-    const free = Math.max(0, (liveReportOf(clusterView, host.peer)?.instances?.volumes ?? 0) - taken);
-    if (!isHostResponsive(clusterView, host)) return unreachableFailure(host);
+    const taken = hostLoads(view.registry).get(host.peer)?.volumes ?? 0;
+    const free = Math.max(0, (liveReportOf(view, host.peer)?.instances?.volumes ?? 0) - taken);
+    if (!isHostResponsive(view, host)) return unreachableFailure(host);
     const reason = `the volume group of ${host.name} has ${free} MiB left`;
     if (growthMib > free)
       return failedPlan({
@@ -220,29 +210,23 @@ export function changeInstance(
         facts: { what: `give ${instance.name} ${growthMib} MiB more`, reason },
       });
   }
-  if (host === null || !isHostResponsive(clusterView, host))
-    return instancePlan(uuid, host, [commands(change)]);
-  return commandAndSettle(clusterView, instance, change, DISK_TASK_TIMEOUT_MS);
+  if (host === null || !isHostResponsive(view, host)) return instancePlan(uuid, host, [commands(change)]);
+  return commandAndSettle(view, instance, change, DISK_TASK_TIMEOUT_MS);
 }
 
 /** Plans growing the disk at `index` to `size` MiB. */
-export function growDisk(
-  clusterView: ClusterView,
-  instance: Instance,
-  index: number,
-  size: number,
-): InstancePlan {
+export function growDisk(view: ClusterView, instance: Instance, index: number, size: number): InstancePlan {
   const disks = instance.disks.map((disk, i) => (i === index ? { ...disk, size } : disk));
-  if (index < disks.length) return changeInstance(clusterView, instance, { disks });
+  if (index < disks.length) return changeInstance(view, instance, { disks });
   return failedPlan({ kind: "not_found", facts: { what: `disk ${index} of ${instance.name}` } });
 }
 
 /** Plans an export to a host, replacing any earlier one of that name. A running instance is stopped meanwhile. */
-export function exportInstance(clusterView: ClusterView, instance: Instance, to: Member): InstancePlan {
+export function exportInstance(view: ClusterView, instance: Instance, to: Member): InstancePlan {
   const { uuid } = instance;
-  const host = hostOf(clusterView, instance);
+  const host = hostOf(view, instance);
   if (host === null) return noHostFailure(instance);
-  const unresponsive = [host, to].find((one) => !isHostResponsive(clusterView, one));
+  const unresponsive = [host, to].find((one) => !isHostResponsive(view, one));
   if (unresponsive !== undefined) return unreachableFailure(unresponsive);
   return instancePlan(uuid, host, [
     hostTaskStep(EXPORT_TASK, to, { uuid, from: host.peer }, DISK_TASK_TIMEOUT_MS),
@@ -251,15 +235,15 @@ export function exportInstance(clusterView: ClusterView, instance: Instance, to:
 
 /** Plans creating an instance from an export's disks. */
 export function importInstance(
-  clusterView: ClusterView,
+  view: ClusterView,
   spec: NewInstance,
   from: { readonly peer: MemberId; readonly name: string },
   constraints: PlacementConstraints = {},
 ): InstancePlan {
   const isUp = spec.wanted === "up";
-  const work = createInstance(clusterView, { ...spec, wanted: isUp ? "down" : spec.wanted }, constraints);
-  const { host, steps } = work;
-  if (host === null) return work;
+  const plan = createInstance(view, { ...spec, wanted: isUp ? "down" : spec.wanted }, constraints);
+  const { host, steps } = plan;
+  if (host === null) return plan;
   const { uuid } = spec;
   const fetch = hostTaskStep(
     IMPORT_TASK,
@@ -270,7 +254,7 @@ export function importInstance(
   const start = [commands({ type: "instance.start", uuid }), settleStep(uuid, host, START_MS_MAX)];
   // The instance has not run before its disks arrive, so deleting it loses nothing.
   const rollback: StepSpec[] =
-    clusterView.registry.level < ROLLBACK_SINCE
+    view.registry.level < ROLLBACK_SINCE
       ? []
       : [
           { do: "commands", commands: [{ type: "instance.delete", uuid }], only: "rollback" },
@@ -282,7 +266,7 @@ export function importInstance(
             only: "rollback",
           },
         ];
-  return { ...work, steps: [...steps, fetch, ...rollback, ...(isUp ? start : [])] };
+  return { ...plan, steps: [...steps, fetch, ...rollback, ...(isUp ? start : [])] };
 }
 
 /**
@@ -290,12 +274,12 @@ export function importInstance(
  * requested host only if all its disks, or their host, are lost.
  */
 export function recreateDisks(
-  clusterView: ClusterView,
+  view: ClusterView,
   instance: Instance,
   { places, ...constraints }: PlacementConstraints & { readonly places?: readonly number[] } = {},
 ): InstancePlan {
   const { uuid, name, wanted: desired, disks } = instance;
-  const host = hostOf(clusterView, instance);
+  const host = hostOf(view, instance);
   if (desired === "up") {
     const what = "recreate disks";
     return failedPlan({ kind: "instance_marked", facts: { instance: name, wanted: desired, what } });
@@ -305,20 +289,20 @@ export function recreateDisks(
     return failedPlan({ kind: "change_refused", facts: { what: `make the disks of ${name} anew`, reason } });
   }
   if (host !== null && constraints.among?.has(host.peer) !== false) {
-    if (!isHostResponsive(clusterView, host)) return unreachableFailure(host);
+    if (!isHostResponsive(view, host)) return unreachableFailure(host);
     const only = places?.flatMap((place) => disks[place]?.uuid ?? []) ?? null;
     return instancePlan(uuid, host, [
       hostTaskStep(RECREATE_DISKS_TASK, host, { uuid, disks: only }, DISK_TASK_TIMEOUT_MS),
     ]);
   }
-  const hostReport = host === null ? undefined : liveReportOf(clusterView, host.peer);
+  const hostReport = host === null ? undefined : liveReportOf(view, host.peer);
   const report = hostReport?.instances?.instances.find((one) => one.uuid === uuid);
-  if (host !== null && isHostResponsive(clusterView, host) && (report?.lost?.length ?? 0) < disks.length) {
+  if (host !== null && isHostResponsive(view, host) && (report?.lost?.length ?? 0) < disks.length) {
     const reason = `its disks are on ${host.name}, which answers`;
     return failedPlan({ kind: "change_refused", facts: { what: `make the disks of ${name} anew`, reason } });
   }
   const without = new Set(host === null ? [] : [host.peer]);
-  const [place] = allocate(clusterView, [instance], {
+  const [place] = allocate(view, [instance], {
     without,
     ignorePolicy: true,
     recreatesDisks: true,
@@ -336,18 +320,18 @@ export function recreateDisks(
 
 /** Plans stopping an instance and deleting its disks. `force` allows an unresponsive host, whose files then remain. */
 export function deleteInstance(
-  clusterView: ClusterView,
+  view: ClusterView,
   instance: Instance,
   { graceS = DEFAULT_GRACE_S, force = false }: { readonly graceS?: number; readonly force?: boolean } = {},
 ): InstancePlan {
   const { uuid } = instance;
-  const host = hostOf(clusterView, instance);
-  const secondary = clusterView.registry.members.get(instance.replica?.host ?? "");
+  const host = hostOf(view, instance);
+  const secondary = view.registry.members.get(instance.replica?.host ?? "");
   const unmirrored =
-    secondary === undefined || !isHostResponsive(clusterView, secondary)
+    secondary === undefined || !isHostResponsive(view, secondary)
       ? []
       : [commands({ type: "instance.mirror", uuid, to: null }), settleStep(uuid, secondary, START_MS_MAX)];
-  if (host !== null && !isHostResponsive(clusterView, host)) {
+  if (host !== null && !isHostResponsive(view, host)) {
     if (!force) return unreachableFailure(host);
     return instancePlan(uuid, host, [...unmirrored, commands({ type: "instance.delete", uuid, force })]);
   }
@@ -360,16 +344,15 @@ export function deleteInstance(
   return instancePlan(uuid, host, [...unmirrored, commands(stop, { type: "instance.delete", uuid }), gone]);
 }
 
-/** Plans a command followed by a wait for the instance's host to apply it. */
 function commandAndSettle(
-  clusterView: ClusterView,
+  view: ClusterView,
   instance: Instance,
   command: Command,
   timeoutMs: number,
 ): InstancePlan {
   const { uuid } = instance;
-  const host = hostOf(clusterView, instance);
+  const host = hostOf(view, instance);
   if (host === null) return noHostFailure(instance);
-  if (!isHostResponsive(clusterView, host)) return unreachableFailure(host);
+  if (!isHostResponsive(view, host)) return unreachableFailure(host);
   return instancePlan(uuid, host, [commands(command), settleStep(uuid, host, timeoutMs)]);
 }

@@ -14,7 +14,6 @@ type Texts = Readonly<Record<string, string>>;
 /** Name of the host task that checks parameters against an OS definition. */
 export const VERIFY_OS_TASK = "instances.verify";
 
-/** Parameters that every VM accepts. */
 const COMMON_VM_PARAMS = new Set(["ssh_key", "user_data", "dns", "guest_port", "port"]);
 
 /** Lists the systems that an OS definition provides, named as in Ganeti. `name+variant` selects a single variant. */
@@ -44,17 +43,17 @@ export function parametersFor(given: Texts, known: readonly string[] | null): Te
 
 /** Returns the steps that verify a system and its parameters before an instance's disks are erased. */
 export function osVerificationSteps(
-  clusterView: ClusterView,
+  view: ClusterView,
   instance: Instance,
   changes: Partial<Pick<Instance, "system" | "params">>,
 ): readonly StepSpec[] {
   const { system = instance.system, params = instance.params } = changes;
-  const host = hostOf(clusterView, instance);
+  const host = hostOf(view, instance);
   if (host === null) return [];
   // Match the OS definition even if the variant is unknown or omitted.
   const isNamed = ({ name }: { readonly name: string }): boolean =>
     name.split("+")[0] === system.split("+")[0];
-  const offered = liveReportOf(clusterView, host.peer)?.instances?.systems ?? [];
+  const offered = liveReportOf(view, host.peer)?.instances?.systems ?? [];
   const match = offered.find(({ name }) => name === system) ?? offered.find(isNamed);
   if (match?.verifies !== true) return [];
   return [
@@ -67,7 +66,6 @@ export function osVerificationSteps(
   ];
 }
 
-/** Returns the environment variables that describe an instance to OS scripts. */
 export function osScriptVariables(
   instance: Instance,
   here: { readonly host: string; readonly cards: readonly ResolvedNic[] },

@@ -49,7 +49,6 @@ const NewInstanceSchema = Type.Unsafe<NewInstance>(
   Type.Object({ ...createFields, nics: Type.Array(Nic, { maxItems: INSTANCE_NICS_MAX }) }),
 );
 
-/** Fields common to the orders that create an instance. */
 const NewInstanceFields = {
   wish: NewInstanceSchema,
   where: PlacementRequest,
@@ -59,11 +58,7 @@ const NewInstanceFields = {
 
 interface Kind<S extends TObject = TObject> {
   readonly body: S;
-  readonly work: (
-    clusterView: ClusterView,
-    order: Static<S>,
-    constraints: PlacementConstraints,
-  ) => InstancePlan;
+  readonly plan: (view: ClusterView, order: Static<S>, constraints: PlacementConstraints) => InstancePlan;
 }
 
 const kind = <S extends TObject>(one: Kind<S>): Kind<S> => one;
@@ -71,16 +66,14 @@ const kind = <S extends TObject>(one: Kind<S>): Kind<S> => one;
 const KINDS = {
   create_instance: kind({
     body: Type.Object(NewInstanceFields),
-    work: (clusterView, { wish: spec }, constraints) => createInstance(clusterView, spec, constraints),
+    plan: (view, { wish: spec }, constraints) => createInstance(view, spec, constraints),
   }),
-  /** Creates an instance from an export's disks. */
   import_instance: kind({
     body: Type.Object({
       ...NewInstanceFields,
       from: Type.Object({ peer: Peer, name: Type.String() }),
     }),
-    work: (clusterView, { wish: spec, from }, constraints) =>
-      importInstance(clusterView, spec, from, constraints),
+    plan: (view, { wish: spec, from }, constraints) => importInstance(view, spec, from, constraints),
   }),
   /** Receives an instance from another cluster. */
   receive_instance: kind({
@@ -88,8 +81,7 @@ const KINDS = {
       ...NewInstanceFields,
       origin: Type.Object({ handshake: Type.Unknown(), certificate: Type.String() }),
     }),
-    work: (clusterView, { wish: spec, origin }, constraints) =>
-      receiveInstance(clusterView, spec, origin, constraints),
+    plan: (view, { wish: spec, origin }, constraints) => receiveInstance(view, spec, origin, constraints),
   }),
   move_instance: kind({
     body: Type.Object({
@@ -97,15 +89,15 @@ const KINDS = {
       where: PlacementRequest,
       migration: Type.Optional(Type.Enum(["live", "non-live"])),
     }),
-    work: (clusterView, { instance, migration }, constraints) =>
-      withInstance(clusterView, instance, (known) =>
-        moveInstance(clusterView, known, { ...constraints, ...(migration && { migration }) }),
+    plan: (view, { instance, migration }, constraints) =>
+      withInstance(view, instance, (known) =>
+        moveInstance(view, known, { ...constraints, ...(migration && { migration }) }),
       ),
   }),
   replace_disks: kind({
     body: Type.Object({ instance: Uuid, where: PlacementRequest, mode: Type.Enum([...REPLACE_DISKS_MODES]) }),
-    work: (clusterView, { instance, mode }, constraints) =>
-      withInstance(clusterView, instance, (known) => replaceDisks(clusterView, known, mode, constraints)),
+    plan: (view, { instance, mode }, constraints) =>
+      withInstance(view, instance, (known) => replaceDisks(view, known, mode, constraints)),
   }),
   remake_disks: kind({
     /** `places` lists disk indexes. If omitted, all lost disks are recreated. */
@@ -114,9 +106,9 @@ const KINDS = {
       where: PlacementRequest,
       places: Type.Optional(Type.Array(Type.Integer({ minimum: 0 }))),
     }),
-    work: (clusterView, { instance, places }, constraints) =>
-      withInstance(clusterView, instance, (known) =>
-        recreateDisks(clusterView, known, { ...constraints, ...(places === undefined ? {} : { places }) }),
+    plan: (view, { instance, places }, constraints) =>
+      withInstance(view, instance, (known) =>
+        recreateDisks(view, known, { ...constraints, ...(places === undefined ? {} : { places }) }),
       ),
   }),
 };
@@ -126,7 +118,6 @@ export type InstanceOrder = {
   readonly [W in OrderKindName]: { readonly what: W } & Static<(typeof KINDS)[W]["body"]>;
 }[OrderKindName];
 
-/** The schema of each instance order, by kind. */
 export const INSTANCE_ORDERS: Readonly<Record<OrderKindName, TObject>> = Object.fromEntries(
   Object.entries(KINDS).map(([what, { body }]) => [what, body]),
 ) as never;
@@ -139,18 +130,15 @@ export function planOnLeader(order: InstanceOrder): Omit<InstancePlan, "host"> {
 }
 
 /** Expands an order into steps based on the current state, with log lines that explain the choice of host. */
-export function instanceSteps(
-  clusterView: ClusterView,
-  order: InstanceOrder,
-): Pick<InstancePlan, "steps" | "log"> {
-  const { work } = KINDS[order.what] as unknown as Kind;
+export function instanceSteps(view: ClusterView, order: InstanceOrder): Pick<InstancePlan, "steps" | "log"> {
+  const { plan } = KINDS[order.what] as unknown as Kind;
   const { likely, ...where } = order.where;
-  const at = "instance" in order ? clusterView.registry.instances.get(order.instance) : undefined;
-  const constraints = constraintsOf(clusterView, where, at);
+  const at = "instance" in order ? view.registry.instances.get(order.instance) : undefined;
+  const constraints = constraintsOf(view, where, at);
   const preferred =
-    likely === undefined ? null : work(clusterView, order, { ...constraints, among: new Set([likely]) });
+    likely === undefined ? null : plan(view, order, { ...constraints, among: new Set([likely]) });
   const { steps, log, host } =
-    preferred === null || preferred.host === null ? work(clusterView, order, constraints) : preferred;
+    preferred === null || preferred.host === null ? plan(view, order, constraints) : preferred;
   const resultSteps: readonly StepSpec[] =
     "tells" in order && host !== null ? [{ do: "answer", result: [host[order.tells]] }] : [];
   return { steps: [...steps, ...resultSteps], log };
@@ -182,10 +170,10 @@ export function constraintsOf(
 function withInstance(
   { registry }: ClusterView,
   uuid: string,
-  work: (instance: Instance) => InstancePlan,
+  plan: (instance: Instance) => InstancePlan,
 ): InstancePlan {
   const known = registry.instances.get(uuid);
   return known === undefined
     ? failedPlan({ kind: "instance_not_found", facts: { instance: uuid } })
-    : work(known);
+    : plan(known);
 }

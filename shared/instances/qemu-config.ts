@@ -83,7 +83,6 @@ export function newVmHardware(
   return { ...empty, ...diffDevices(empty, devices).added };
 }
 
-/** Throws if this host's QEMU lacks the VM's machine type or accelerator. */
 export function requireHypervisorSupport(
   { type, accelerator }: VmHardware,
   { types, whyEmulated }: Hypervisor,
@@ -104,9 +103,7 @@ interface DeviceChanges {
   readonly grown: readonly VmDisk[];
 }
 
-/**
- * Returns the devices to remove, add and grow. A changed NIC is removed and re-added. Throws if no PCI slot is free.
- */
+/** Diffs a VM's devices. A changed NIC is removed and re-added. Throws if no PCI slot is free. */
 export function diffDevices(machine: VmHardware, desired: Devices): DeviceChanges {
   const isSame = (one: Devices["cards"][number], other: VmNic): boolean =>
     one.uuid === other.uuid && one.mac === other.mac && one.link === other.link;
@@ -139,7 +136,6 @@ export function isUnchanged({ removed, added, grown }: DeviceChanges): boolean {
   return [removed.disks, removed.cards, added.disks, added.cards, grown].every(({ length }) => length === 0);
 }
 
-/** Returns the resource limits for a VM's QEMU process, including overhead. */
 export function processLimitsOf({
   memory,
   vcpus,
@@ -234,10 +230,7 @@ type Option = readonly [name: string, value?: string | Options];
 const COMMON_OPTIONS: readonly Option[] = [["nodefaults"], ["no-user-config"], ["sandbox", SANDBOX]];
 const socket = (path: string): string => `socket,path=${path},server=on,wait=off`;
 
-/**
- * Returns QEMU's arguments. It reads monitor commands from stdin and writes serial output to descriptor 4; see
- * machine.sh.
- */
+/** QEMU reads monitor commands from stdin and writes serial output to descriptor 4; see machine.sh. */
 export function qemuArguments(machine: VmHardware, environment: VmEnvironment): readonly string[] {
   const { files, kernel, uuid } = environment;
   const seed = { driver: "file", filename: files.seed, locking: "off", "read-only": true };

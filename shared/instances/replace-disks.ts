@@ -26,35 +26,35 @@ export type ReplaceDisksMode = (typeof REPLACE_DISKS_MODES)[number];
 
 /** Plans rebuilding one copy of an instance's mirrored disks. A running instance keeps running. */
 export function replaceDisks(
-  clusterView: ClusterView,
+  view: ClusterView,
   instance: Instance,
   mode: ReplaceDisksMode,
   constraints: PlacementConstraints,
 ): InstancePlan {
   const { uuid, name, replica } = instance;
-  const host = hostOf(clusterView, instance);
+  const host = hostOf(view, instance);
   if (host === null) return noHostFailure(instance);
-  if (!isHostResponsive(clusterView, host)) return unreachableFailure(host);
+  if (!isHostResponsive(view, host)) return unreachableFailure(host);
   const rebuildSteps = (from: Member, to: Member): StepSpec[] => [
     commands({ type: "instance.mirror", uuid, to: to.peer }),
     catchUpStep(uuid, from),
   ];
   if (mode === "new_secondary") {
-    const allocation = allocateReplica(clusterView, instance, host, constraints);
+    const allocation = allocateReplica(view, instance, host, constraints);
     return allocation.host === null
       ? noCapacityFailure(name, allocation)
       : instancePlan(uuid, host, rebuildSteps(host, allocation.host), allocation.log);
   }
-  const secondary = clusterView.registry.members.get(replica?.host ?? "");
+  const secondary = view.registry.members.get(replica?.host ?? "");
   if (secondary === undefined) {
     const reason = "no host has a replica of them; choose one (muster instances replica --to)";
     return failedPlan({ kind: "change_refused", facts: { what: `replace the disks of ${name}`, reason } });
   }
-  if (!isHostResponsive(clusterView, secondary)) return unreachableFailure(secondary);
+  if (!isHostResponsive(view, secondary)) return unreachableFailure(secondary);
   if (mode === "auto") return instancePlan(uuid, host, [catchUpStep(uuid, host)]);
   if (mode === "on_secondary") return instancePlan(uuid, host, rebuildSteps(host, secondary));
   const moveSteps = (from: Member, to: Member): StepSpec[] =>
-    canMigrate(clusterView, instance)
+    canMigrate(view, instance)
       ? migrationSteps(instance, { from, to, mode: "live" })
       : coldMoveSteps(instance, to);
   const steps = [

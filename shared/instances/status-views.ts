@@ -28,7 +28,6 @@ export interface InstanceView {
   readonly report: InstanceReport | null;
 }
 
-/** Returns views of all instances, sorted by name. */
 export function instanceViews(clusterView: ClusterView): InstanceView[] {
   const reports = new ReportIndex(clusterView);
   return instancesByName(clusterView.registry).map((instance) => viewOf(clusterView, reports, instance));
@@ -50,7 +49,6 @@ export function visibleParamsOf({ kind, params }: Instance, showsSecrets: boolea
   return showsSecrets ? visible : (withoutSecrets(visible) as Instance["params"]);
 }
 
-/** Indexes all hosts' instance reports by instance UUID. */
 class ReportIndex {
   readonly #byInstance = new Map<string, { readonly peer: MemberId; readonly report: InstanceReport }[]>();
 

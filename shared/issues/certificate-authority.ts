@@ -11,13 +11,13 @@ const KEY_FETCH_GRACE_MS = 60_000;
 export function authorityIssues(context: IssueContext): DetectedIssue[] {
   const authority = context.registry.cluster?.authority;
   if (authority === undefined) return [];
-  const locked = hostsReporting(context, "authority_unreadable", context.now - KEY_FETCH_GRACE_MS);
-  if (locked !== null)
+  const unreadable = hostsReporting(context, "authority_unreadable", context.now - KEY_FETCH_GRACE_MS);
+  if (unreadable !== null)
     return [
       {
-        ...locked,
+        ...unreadable,
         kind: "authority_unreadable",
-        summary: `the key of the cluster's authority cannot be read on ${formatNameList(locked.hosts)}`,
+        summary: `the key of the cluster's authority cannot be read on ${formatNameList(unreadable.hosts)}`,
         meaning:
           "Certificates are not issued there, nor renewed: clients refuse these hosts, now or within 90 days.",
         remedy:

@@ -2,12 +2,11 @@ import { isOlder } from "#shared/lib/compare-versions.ts";
 import { shellQuote, formatNameList } from "#shared/lib/format.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 
-import { isThere, type DetectedIssue, type IssueContext } from "./rule-types.ts";
+import { isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 import { yieldTo } from "./remedies.ts";
 
 export const START_AGENT = "systemctl restart muster";
 
-/** Returns the issues that affect the cluster as a whole. */
 export function clusterIssues(context: IssueContext): DetectedIssue[] {
   return [...splitIssues(context), ...quorumIssues(context), ...versionIssues(context)];
 }
@@ -71,11 +70,11 @@ function versionIssues(context: IssueContext): DetectedIssue[] {
   const versions = [...new Set(members.map((one) => one.software_version))];
   const newest = versions.reduce((best, one) => (isOlder(best, one) ? one : best), versions[0] ?? "");
   const older = members.filter((one) => isOlder(one.software_version, newest));
-  const next = older.find(({ peer }) => isThere(membership.view(peer))) ?? older[0];
+  const next = older.find(({ peer }) => isAliveOrSuspect(membership.view(peer))) ?? older[0];
   if (next === undefined) return [];
   const upgraded = members.flatMap((one) => (one.software_version === newest ? (one.changedAt ?? []) : []));
-  const processor = membership.view(next.peer).report?.facts.static.cpu.architecture ?? "";
-  const file = `./muster_${newest}_${/arm|aarch/.test(processor) ? "arm64" : "amd64"}.deb`;
+  const architecture = membership.view(next.peer).report?.facts.static.cpu.architecture ?? "";
+  const file = `./muster_${newest}_${/arm|aarch/.test(architecture) ? "arm64" : "amd64"}.deb`;
   return [
     {
       kind: "versions_differ",

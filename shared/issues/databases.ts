@@ -12,22 +12,21 @@ import type { RegisteredNode } from "#shared/registry/records/node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
 import { START_AGENT } from "./cluster.ts";
-import { isThere, hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
+import { isAliveOrSuspect, hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 import { allowFailover, backUp, raiseMemoryLimit, reinitializeReplica, switchPrimary } from "./remedies.ts";
 
 const MIB = 2 ** 20;
 
-/** A replica set member and the issues that its host reports for it. */
 interface ReplicaInfo {
   readonly node: RegisteredNode;
   readonly engine: EngineKind;
   readonly peer: MemberId;
   readonly host: string;
-  readonly isThere: boolean;
+  readonly isReachable: boolean;
   readonly hostIssues: readonly HostIssue[];
 }
 
-/** A replica set and its members. `cliName` is how suggested commands refer to it. */
+/** `cliName` is how suggested commands refer to the replica set. */
 interface SetInfo {
   readonly set: ReplicaSet;
   readonly name: string;
@@ -40,17 +39,17 @@ export function databaseIssues(context: IssueContext): DetectedIssue[] {
   const { registry, membership } = context;
   const applied = appliedConfiguration(registry);
   if (applied === null) return [];
-  const places = nodeLocationsOf(registry);
+  const locations = nodeLocationsOf(registry);
   const nodes = new Map(applied.nodes.map((node) => [node.uuid, node]));
   const reported = new Map([...registry.members.keys()].map((peer) => [peer, hostIssuesAt(context, peer)]));
   const setInfos = applied.replicaSets.flatMap((set): SetInfo[] => {
     const replicas = set.nodes.flatMap(({ uuid, off }): ReplicaInfo[] => {
-      const [node, place] = [nodes.get(uuid), places.get(uuid)];
-      if (off || node === undefined || place === undefined) return [];
-      const { peer, engine } = place;
+      const [node, location] = [nodes.get(uuid), locations.get(uuid)];
+      if (off || node === undefined || location === undefined) return [];
+      const { peer, engine } = location;
       const hostIssues = (reported.get(peer) ?? []).filter(({ of }) => of === uuid);
       const host = nameOf(registry, peer);
-      return [{ node, engine, peer, host, isThere: isThere(membership.view(peer)), hostIssues }];
+      return [{ node, engine, peer, host, isReachable: isAliveOrSuspect(membership.view(peer)), hostIssues }];
     });
     const name = set.name ?? set.uuid;
     // Skip a set that exists only in the registry and runs on no host.
@@ -58,16 +57,16 @@ export function databaseIssues(context: IssueContext): DetectedIssue[] {
   });
   return [
     ...setInfos.flatMap((setInfo) => {
-      const noWriter = noPrimaryIssues(context, setInfo);
+      const noPrimary = noPrimaryIssues(context, setInfo);
       return [
-        ...noWriter,
-        ...replicaIssues(setInfo, noWriter.length === 0),
-        ...ignoredOptions(setInfo),
+        ...noPrimary,
+        ...replicaIssues(setInfo, noPrimary.length === 0),
+        ...ignoredOptionIssues(setInfo),
         ...safeWithoutPortIssues(setInfo),
         ...backupIssues(setInfo),
       ];
     }),
-    ...closedPorts(context, setInfos),
+    ...closedPortIssues(context, setInfos),
   ];
 }
 
@@ -84,21 +83,21 @@ function noPrimaryIssues(
   const isDown = (replica: ReplicaInfo): boolean =>
     replica.hostIssues.some(({ kind }) => kind === "database_down");
   // A gracefully stopped agent leaves its primary an extended lease.
-  const silentMs = (replica: ReplicaInfo): number => membership.view(replica.peer).lastSeenMsAgo ?? 0;
-  const isAway = writer !== undefined && silentMs(writer) < (primary?.leaseMs ?? 0);
-  if (writer !== undefined && !isDown(writer) && (isAway || !isLost(writer))) return [];
-  const complaints = replicas.flatMap((replica) =>
+  const unseenMs = (replica: ReplicaInfo): number => membership.view(replica.peer).lastSeenMsAgo ?? 0;
+  const isWithinLease = writer !== undefined && unseenMs(writer) < (primary?.leaseMs ?? 0);
+  if (writer !== undefined && !isDown(writer) && (isWithinLease || !isLost(writer))) return [];
+  const problems = replicas.flatMap((replica) =>
     replica.hostIssues.flatMap((one) =>
       one.kind.startsWith("database_backup") ? [] : [{ ...one, host: replica.host }],
     ),
   );
   const lost = replicas.filter(isLost);
   // No host reports a problem, so the set is being created or switched over.
-  if (complaints.length === 0 && lost.length === 0) return [];
+  if (problems.length === 0 && lost.length === 0) return [];
   const last = replicas.find(({ node }) => node.uuid === (primary?.node ?? primary?.former));
   const awaited = last !== undefined && isLost(last) ? last : lost[0];
   const explanation =
-    complaints.find(({ why }) => why.includes("waits")) ?? complaints.find(({ why }) => why !== "");
+    problems.find(({ why }) => why.includes("waits")) ?? problems.find(({ why }) => why !== "");
   const issue = {
     kind: "database_no_writer",
     subject: name,
@@ -107,14 +106,14 @@ function noPrimaryIssues(
       last === undefined
         ? null
         : isLost(last)
-          ? now - silentMs(last)
+          ? now - unseenMs(last)
           : (last.hostIssues.find(({ kind }) => kind === "database_down")?.since ?? null),
     summary: `nobody takes the writes of ${name}`,
   } as const;
   const meaning = `Its applications cannot write.${explanation === undefined ? "" : ` On ${explanation.host}: ${explanation.why}.`}`;
   if (
     registry.cluster?.settings.automaticFailover === false &&
-    replicas.some((one) => one.isThere && !isDown(one))
+    replicas.some((one) => one.isReachable && !isDown(one))
   )
     return [
       {
@@ -132,14 +131,14 @@ function noPrimaryIssues(
   return [{ ...issue, meaning, remedy, command: START_AGENT, on: awaited.host }];
 }
 
-function replicaIssues({ set, name, cliName, replicas }: SetInfo, hasWriter: boolean): DetectedIssue[] {
+function replicaIssues({ set, name, cliName, replicas }: SetInfo, hasPrimary: boolean): DetectedIssue[] {
   return replicas.flatMap((replica) =>
     replica.hostIssues.flatMap(({ kind, why, since }): DetectedIssue[] => {
       const { host, node, peer } = replica;
       const about = { subject: `${name} on ${host}`, hosts: [host], since };
       const because = why === "" ? "" : `: ${why}`;
       const logs = `muster logs ${cliName} --on ${cliNameOrId(host, peer)}`;
-      const renew = reinitializeReplica(node, name);
+      const reinitialize = reinitializeReplica(node, name);
       const fewer = `${name} has one copy less to fail over to.`;
       if (kind === "database_down")
         return [
@@ -148,17 +147,17 @@ function replicaIssues({ set, name, cliName, replicas }: SetInfo, hasWriter: boo
             kind,
             summary: `the copy of ${name} on ${host} does not answer${because}`,
             meaning: fewer,
-            ...(hasWriter
+            ...(hasPrimary
               ? {
                   remedy: `${logs} tells why. If its files are broken, give it the master's data:`,
-                  ...renew,
+                  ...reinitialize,
                 }
               : { remedy: "See why; with broken files and no other copy, restore a backup:", command: logs }),
           },
         ];
       if (kind === "database_full") return [{ ...about, kind, ...describeFull(name, set, replica, why) }];
       // Without a primary, the remaining replica issues are only symptoms.
-      if (!hasWriter) return [];
+      if (!hasPrimary) return [];
       if (kind === "database_adrift")
         return [
           {
@@ -168,7 +167,7 @@ function replicaIssues({ set, name, cliName, replicas }: SetInfo, hasWriter: boo
             meaning: `Its data grows old, and ${fewer}`,
             remedy:
               "If it reaches the master's port and is not just loading, make it anew; what it has is kept aside:",
-            ...renew,
+            ...reinitialize,
           },
         ];
       if (kind !== "database_faulty") return [];
@@ -186,7 +185,7 @@ function replicaIssues({ set, name, cliName, replicas }: SetInfo, hasWriter: boo
   );
 }
 
-/** A Redis that is to be `safe`, but has no port that could confirm its writes. */
+/** Reports a `safe` Redis set that has no proxy port; only the proxy can wait for its write quorum. */
 function safeWithoutPortIssues({ set, name, cliName, replicas }: SetInfo): DetectedIssue[] {
   if (set.promise !== "safe" || replicas.length < 2 || supportsWriteQuorum(replicas[0]?.engine, set))
     return [];
@@ -204,8 +203,8 @@ function safeWithoutPortIssues({ set, name, cliName, replicas }: SetInfo): Detec
   ];
 }
 
-/** Stored options that the drivers override, because the database is `safe`. */
-function ignoredOptions({ set, name, cliName, replicas }: SetInfo): DetectedIssue[] {
+/** Reports stored options that the drivers override because the database is `safe`. */
+function ignoredOptionIssues({ set, name, cliName, replicas }: SetInfo): DetectedIssue[] {
   if (set.promise !== "safe") return [];
   const majority = majorityOf(set.nodes.filter(({ off }) => !off).length);
   const ignoredBy = ({ engine, node }: ReplicaInfo): string[] =>
@@ -239,13 +238,17 @@ function describeFull(name: string, { uuid }: ReplicaSet, { node, engine, host }
       remedy: `Make room on ${host}, or let another copy take the writes:`,
       ...switchPrimary({ name, uuid }),
     };
-  const twice = raiseMemoryLimit({ name, uuid }, Math.ceil((2 * limit) / MIB));
-  return { ...issue, remedy: "Delete data, or give it twice the memory if its hosts have that:", ...twice };
+  const doubleMemory = raiseMemoryLimit({ name, uuid }, Math.ceil((2 * limit) / MIB));
+  return {
+    ...issue,
+    remedy: "Delete data, or give it twice the memory if its hosts have that:",
+    ...doubleMemory,
+  };
 }
 
 /** Reports a failed or overdue backup. All hosts must agree on overdue, since each may see different backups. */
 function backupIssues({ set, name, replicas }: SetInfo): DetectedIssue[] {
-  const reachable = replicas.filter((replica) => replica.isThere);
+  const reachable = replicas.filter((replica) => replica.isReachable);
   const ofKind = (desired: string) =>
     reachable.flatMap(({ hostIssues }) => hostIssues.filter(({ kind }) => kind === desired));
   const [failed] = ofKind("database_backup_failed");
@@ -271,10 +274,15 @@ function backupIssues({ set, name, replicas }: SetInfo): DetectedIssue[] {
   ];
 }
 
-function closedPorts({ registry, membership }: IssueContext, setInfos: readonly SetInfo[]): DetectedIssue[] {
+function closedPortIssues(
+  { registry, membership }: IssueContext,
+  setInfos: readonly SetInfo[],
+): DetectedIssue[] {
   const closed = membersByUid(registry).flatMap(({ peer, name: host }) => {
     const hostView = membership.view(peer);
-    return isThere(hostView) ? (hostView.report?.closedPorts ?? []).map((one) => ({ ...one, host })) : [];
+    return isAliveOrSuspect(hostView)
+      ? (hostView.report?.closedPorts ?? []).map((one) => ({ ...one, host }))
+      : [];
   });
   return [...Map.groupBy(closed, ({ port }) => port)].flatMap(([port, all]): DetectedIssue[] => {
     const name = setInfos.find(({ set }) => set.port === port || set.readPort === port)?.name;

@@ -7,10 +7,7 @@ import { formatDuration, formatNameList } from "#shared/lib/format.ts";
 
 import { CERTIFICATE_NOTICE_MS, type CertificateStatus } from "./local-detection.ts";
 
-/**
- * Latency limits for fsync and round trips, which every registry write waits for. Higher latencies cause spurious
- * elections.
- */
+/** Limits for fsync and round trips, which every registry write awaits. More causes spurious elections. */
 const SYNC_MS_MAX = 100;
 const ROUND_TRIP_MS_MAX = 200;
 
@@ -46,7 +43,15 @@ export interface DoctorMeasurements {
 
 /** Runs the doctor checks. Each returns its problems, or one line describing what passed. */
 export function findingsOf(measured: DoctorMeasurements): Finding[] {
-  return [ports, names, mesh, disk, backupDirectory, clock, certificate].flatMap((check) => check(measured));
+  return [
+    checkPorts,
+    checkDns,
+    checkMesh,
+    checkDisk,
+    checkBackupDirectory,
+    checkClock,
+    checkCertificate,
+  ].flatMap((check) => check(measured));
 }
 
 const passed = (check: string, text: string): Finding => ({ check, text, remedy: null });
@@ -54,15 +59,15 @@ const isDnsError = ({ error }: PortProbe): boolean => error === "ENOTFOUND" || e
 
 function probedPathsOf({ host, others }: DoctorMeasurements) {
   return others.flatMap((other) => [
-    { from: host, to: other.host, knocks: other.there },
-    { from: other.host, to: host, knocks: other.back ?? [] },
+    { from: host, to: other.host, probes: other.there },
+    { from: other.host, to: host, probes: other.back ?? [] },
   ]);
 }
 
 /** One reachable address per kind (API, mesh) is enough, since hosts advertise all of theirs. */
-function ports(measured: DoctorMeasurements): Finding[] {
+function checkPorts(measured: DoctorMeasurements): Finding[] {
   const { others } = measured;
-  const closed = probedPathsOf(measured).flatMap(({ from, to, knocks: probes }) =>
+  const closed = probedPathsOf(measured).flatMap(({ from, to, probes }) =>
     [...Map.groupBy(probes, ({ what }) => what)].flatMap(([what, tried]): Finding[] => {
       const first = tried.find((one) => !isDnsError(one));
       if (first === undefined || tried.some(({ error }) => error === null)) return [];
@@ -77,17 +82,17 @@ function ports(measured: DoctorMeasurements): Finding[] {
   );
   if (closed.length > 0 || others.length === 0) return closed;
   const untried = others.filter(({ back }) => back === null).map(({ host }) => host);
-  const but = untried.length === 0 ? "" : `; the way back was not tried from ${formatNameList(untried)}`;
+  const caveat = untried.length === 0 ? "" : `; the way back was not tried from ${formatNameList(untried)}`;
   return [
     passed(
       "ports",
-      `API and mesh are open between this host and ${formatNameList(others.map(({ host }) => host))}${but}`,
+      `API and mesh are open between this host and ${formatNameList(others.map(({ host }) => host))}${caveat}`,
     ),
   ];
 }
 
-function names(measured: DoctorMeasurements): Finding[] {
-  const unknown = probedPathsOf(measured).flatMap(({ from, to, knocks: probes }) =>
+function checkDns(measured: DoctorMeasurements): Finding[] {
+  const unknown = probedPathsOf(measured).flatMap(({ from, to, probes }) =>
     probes.filter(isDnsError).map(({ what, host }) => ({
       check: "names",
       text: `${from} cannot resolve ${host}, which ${to} tells for its ${what}`,
@@ -99,7 +104,7 @@ function names(measured: DoctorMeasurements): Finding[] {
     : [passed("names", "no address that these hosts tell is an unknown name")];
 }
 
-function mesh({ others }: DoctorMeasurements): Finding[] {
+function checkMesh({ others }: DoctorMeasurements): Finding[] {
   const [slowest] = others
     .flatMap(({ host, rttMs }) => (rttMs === null ? [] : [{ host, rttMs }]))
     .toSorted((a, b) => b.rttMs - a.rttMs);
@@ -110,7 +115,7 @@ function mesh({ others }: DoctorMeasurements): Finding[] {
   return [{ check: "mesh", text, remedy: slowest.rttMs > ROUND_TRIP_MS_MAX ? remedy : null }];
 }
 
-function disk({ directory, syncMs }: DoctorMeasurements): Finding[] {
+function checkDisk({ directory, syncMs }: DoctorMeasurements): Finding[] {
   if (typeof syncMs === "string")
     return [
       {
@@ -124,14 +129,14 @@ function disk({ directory, syncMs }: DoctorMeasurements): Finding[] {
   return [{ check: "disk", text, remedy: syncMs > SYNC_MS_MAX ? remedy : null }];
 }
 
-function backupDirectory({ backups }: DoctorMeasurements): Finding[] {
+function checkBackupDirectory({ backups }: DoctorMeasurements): Finding[] {
   if (backups === undefined) return [];
   if (backups.fault === null) return [passed("backups", `the agent can write to ${backups.path}`)];
   const remedy = "fix the mount or the permissions of database.backup_path; then: muster config check";
   return [{ check: "backups", text: backups.fault, remedy }];
 }
 
-function clock({ host: own, isSynchronized, clocksOff }: DoctorMeasurements): Finding[] {
+function checkClock({ host: own, isSynchronized, clocksOff }: DoctorMeasurements): Finding[] {
   const wrong = (host: string, text: string): Finding => ({
     check: "clock",
     text,
@@ -145,12 +150,12 @@ function clock({ host: own, isSynchronized, clocksOff }: DoctorMeasurements): Fi
   return [passed("clock", "no clock is known to be off")];
 }
 
-function certificate({ certificate: served, now }: DoctorMeasurements): Finding[] {
+function checkCertificate({ certificate: served, now }: DoctorMeasurements): Finding[] {
   if (served === null) return [];
-  const { path, notAfter, maker } = served;
+  const { path, notAfter, origin } = served;
   const text = `that of the API ${now > notAfter ? "has expired at" : "is valid until"} ${isoSeconds(epochMs(notAfter))}`;
   const remedy =
-    maker === "authority"
+    origin === "authority"
       ? "if it is the authority that expires: muster authority renew, or set; else muster status or the log tells why it is not renewed"
       : `put a new one at ${path}, with its key beside it, then: systemctl reload muster`;
   return [{ check: "certificate", text, remedy: now > notAfter - CERTIFICATE_NOTICE_MS ? remedy : null }];

@@ -5,12 +5,11 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { START_AGENT } from "./cluster.ts";
-import { isThere, hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
+import { isAliveOrSuspect, hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 import { undrain } from "./remedies.ts";
 
 const AGENT_LOG = "journalctl -u muster -p warning -n 30 --no-pager";
 
-/** Returns the issues of hosts and their agents. */
 export function hostIssues(context: IssueContext): DetectedIssue[] {
   const members = membersByUid(context.registry);
   return [
@@ -68,7 +67,7 @@ function hostDownIssues(
 ): DetectedIssue[] {
   const unresponsive = members.filter(({ peer, status, outOfService: out, failedAt }) => {
     const hostView = membership.view(peer);
-    if (peer === self || status !== "active" || out !== undefined || isThere(hostView)) return false;
+    if (peer === self || status !== "active" || out !== undefined || isAliveOrSuspect(hostView)) return false;
     return hostView.liveness !== "unknown" || failedAt !== null;
   });
   if (unresponsive.length === 0) return [];
@@ -76,7 +75,7 @@ function hostDownIssues(
   return unresponsive.map(({ peer, name, uuid, uid, failedAt, engines = [] }) => {
     const { lastSeenMsAgo, liveness } = membership.view(peer);
     const instances = (loads.get(peer)?.instances ?? []).map((one) => one.name);
-    const lacks = [
+    const affected = [
       ...(engines.length === 0 ? [] : [`its copies of ${formatNameList(engines.map((one) => one.name))}`]),
       ...(instances.length === 0
         ? []
@@ -93,9 +92,9 @@ function hostDownIssues(
       since: times.length === 0 ? null : Math.min(...times),
       summary: liveness === "left" ? `the agent of ${name} was stopped` : `${name} does not answer`,
       meaning:
-        lacks.length === 0
+        affected.length === 0
           ? "It has no databases and no instances."
-          : `Nobody looks after ${lacks.join(", and ")}.`,
+          : `Nobody looks after ${affected.join(", and ")}.`,
       remedy: `If it is gone for good: muster join MEMBER --uid ${uid} on a new host takes its place, or muster remove ${cliNameOrId(name, uuid)}. Else see to its power and network, and start its agent; journalctl -u muster tells why that fails:`,
       command: START_AGENT,
       on: name,
@@ -173,11 +172,11 @@ function describeHostIssue(
     }
     case "certificate_expired":
     case "certificate_expiring": {
-      const isOver = kind === "certificate_expired";
+      const isExpired = kind === "certificate_expired";
       return {
         kind,
-        summary: `the API's certificate on ${name} ${isOver ? "has expired" : "expires"} at ${why}`,
-        meaning: `Clients that check it ${isOver ? "refuse" : "will refuse"} that host. The agents among themselves do not use it.`,
+        summary: `the API's certificate on ${name} ${isExpired ? "has expired" : "expires"} at ${why}`,
+        meaning: `Clients that check it ${isExpired ? "refuse" : "will refuse"} that host. The agents among themselves do not use it.`,
         remedy: `If it is the authority that expires: muster authority renew. Else put a new one at ${of}, with its key beside it, then:`,
         command: "systemctl reload muster",
       };

@@ -29,11 +29,10 @@ export interface IssueObservation {
   readonly since?: number;
 }
 
-/** The certificate that a host's API serves. */
 export interface CertificateStatus {
   readonly path: string;
   readonly notAfter: number;
-  readonly maker: CertificateOrigin;
+  readonly origin: CertificateOrigin;
   /** Whether the cluster has a CA whose key this host cannot decrypt. */
   readonly lacksKey: boolean;
   /** Names of this host that clients need, and that the cluster's CA may not sign. */
@@ -79,10 +78,10 @@ export function detectAgentIssues(
         : { kind: "certificate_expiring", of, why },
     );
   }
-  if (certificate?.maker === "older") seen.push({ kind: "certificate_older", of: "", why: "" });
-  if (certificate?.lacksKey === true && certificate.maker !== "operator")
+  if (certificate?.origin === "older") seen.push({ kind: "certificate_older", of: "", why: "" });
+  if (certificate?.lacksKey === true && certificate.origin !== "operator")
     seen.push({ kind: "authority_unreadable", of: "", why: "" });
-  const forbidden = certificate?.maker === "operator" ? [] : (certificate?.forbidden ?? []);
+  const forbidden = certificate?.origin === "operator" ? [] : (certificate?.forbidden ?? []);
   if (forbidden.length > 0) seen.push({ kind: "authority_constrained", of: "", why: forbidden.join(", ") });
   if (backupFailure !== null) seen.push({ kind: "backup_failed", of: "", why: backupFailure });
   if (logins.reason !== null) {
@@ -109,7 +108,7 @@ export function detectDatabaseIssues(
     const { uuid: of, backup } = status;
     const set = appliedSetOf(registry, of);
     if (set === undefined) return [];
-    const fault = faultOf(status, registry.masters.get(set.uuid)?.node ?? null);
+    const fault = databaseIssueOf(status, registry.masters.get(set.uuid)?.node ?? null);
     const seen: IssueObservation[] = fault === null ? [] : [{ ...fault, of }];
     const newestMs = backup?.newestMs ?? manualBackups?.get(set.uuid) ?? null;
     const since = newestMs === null ? {} : { since: newestMs };
@@ -122,15 +121,15 @@ export function detectDatabaseIssues(
   });
 }
 
-function faultOf(
+function databaseIssueOf(
   { uuid, report, error }: EngineStatus,
-  writer: string | null,
+  primary: string | null,
 ): Omit<IssueObservation, "of"> | null {
   if (report === null) return { kind: "database_down", why: error ?? "" };
   if (report.takesWrites && report.refuses !== undefined)
     return { kind: "database_full", why: report.refuses };
-  if (writer !== null && writer !== uuid) {
-    const link = report.replication.find((one) => one.uuid === writer);
+  if (primary !== null && primary !== uuid) {
+    const link = report.replication.find((one) => one.uuid === primary);
     if (report.diverged === true || link?.error !== null)
       return { kind: "database_adrift", why: error ?? link?.error ?? "" };
   }

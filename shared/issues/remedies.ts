@@ -61,8 +61,11 @@ export function allowFailover(): Remedy {
   );
 }
 
-export function reinitializeReplica(copy: Named & { readonly hostname: string }, database: string): Remedy {
-  const { hostname, name, uuid } = copy;
+export function reinitializeReplica(
+  replica: Named & { readonly hostname: string },
+  database: string,
+): Remedy {
+  const { hostname, name, uuid } = replica;
   return remedy(
     `databases renew ${cliNameOrId(`${hostname}:${name}`, uuid)}`,
     {

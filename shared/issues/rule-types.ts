@@ -93,19 +93,16 @@ export interface IssueContext {
   readonly split: { readonly incarnation: number; readonly peer: MemberId } | null;
 }
 
-export function isThere({ liveness }: ObservedHost): boolean {
+export function isAliveOrSuspect({ liveness }: ObservedHost): boolean {
   return liveness === "alive" || liveness === "suspect";
 }
 
-/**
- * Returns a host's reported issues, with times converted to the local clock. Empty for an unresponsive host, whose last
- * report may be outdated.
- */
+/** Returns a host's issues, timed by the local clock. Empty if it is unresponsive: its report may be stale. */
 export function hostIssuesAt(
   { membership }: Pick<IssueContext, "membership">,
   peer: MemberId,
 ): readonly HostIssue[] {
   const hostView = membership.view(peer);
-  const reported = isThere(hostView) ? (hostView.report?.troubles ?? []) : [];
+  const reported = isAliveOrSuspect(hostView) ? (hostView.report?.troubles ?? []) : [];
   return reported.map((one) => ({ ...one, since: one.since - (hostView.clockOffsetMs ?? 0) }));
 }

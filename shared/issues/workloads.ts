@@ -2,22 +2,24 @@ import { cliNameOrId } from "#shared/lib/format.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import { isThere, hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
+import { isAliveOrSuspect, hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
 import { catchUp, enableServices, moveToReplica, recoverNodes, recreateDisks, restart } from "./remedies.ts";
 import { instanceRunId } from "./local-detection.ts";
 
 /** Returns the issues of instances, elastic clusters and services. */
 export function workloadIssues(context: IssueContext): DetectedIssue[] {
-  const members = membersByUid(context.registry).filter(({ peer }) => isThere(context.membership.view(peer)));
+  const members = membersByUid(context.registry).filter(({ peer }) =>
+    isAliveOrSuspect(context.membership.view(peer)),
+  );
   return [
-    ...members.flatMap((member) => [...instancesOn(context, member), ...servicesOn(context, member)]),
-    ...unmirrored(context),
+    ...members.flatMap((member) => [...instanceIssues(context, member), ...serviceIssues(context, member)]),
+    ...unmirroredIssues(context),
     ...elasticClusters(context),
     ...disabledServices(context),
   ];
 }
 
-function instancesOn(context: IssueContext, { peer, name: host }: Member): DetectedIssue[] {
+function instanceIssues(context: IssueContext, { peer, name: host }: Member): DetectedIssue[] {
   const { report } = context.membership.view(peer);
   const failing = new Map(hostIssuesAt(context, peer).map(({ of, since }) => [of, since]));
   return (report?.instances?.instances ?? []).flatMap(
@@ -64,7 +66,7 @@ function instancesOn(context: IssueContext, { peer, name: host }: Member): Detec
 }
 
 /** Reports failing services, except agents and databases, which have their own issue kinds. */
-function servicesOn(
+function serviceIssues(
   { membership }: IssueContext,
   { peer, name: host, engines = [] }: Member,
 ): DetectedIssue[] {
@@ -88,7 +90,7 @@ function servicesOn(
     }));
 }
 
-function unmirrored({ registry }: IssueContext): DetectedIssue[] {
+function unmirroredIssues({ registry }: IssueContext): DetectedIssue[] {
   return [...registry.instances.values()].flatMap(
     ({ uuid, name, made, wanted: desired, replica }): DetectedIssue[] => {
       if (!made || desired !== "up" || replica?.state !== "behind") return [];

@@ -11,7 +11,6 @@ export function listedJobs({ jobs }: Pick<RegistryState, "jobs">): readonly Job[
   return byId.filter((job) => !hasEnded(job) || (ended += 1) <= LISTED_MAX).toReversed();
 }
 
-/** The job with this id, listed or archived. */
 export function jobOf({ jobs }: Pick<RegistryState, "jobs">, id: number): Job | null {
   return jobs.get(id) ?? null;
 }

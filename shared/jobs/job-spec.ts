@@ -33,7 +33,6 @@ export interface JobSpec extends Partial<
   readonly ops: readonly OpSpec[];
 }
 
-/** Returns the registry command that submits a job. */
 export function jobCommand(
   { ops, ...spec }: JobSpec,
   { name, login }: { readonly name: string; readonly login?: Login },

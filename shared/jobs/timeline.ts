@@ -9,7 +9,6 @@ import type { Job, JobTime } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 type State = Pick<RegistryState, "elasticClusters" | "elasticNodes" | "instances" | "members">;
-/** Maximum number of pending hosts that are listed by name. */
 const LISTED_HOSTS_MAX = 3;
 
 /** Sources of display names. `instanceName` is the operation's instance, as named by the caller. */
@@ -70,7 +69,7 @@ function timelineEntryOf(state: State, job: Job, time: JobTime): TimelineEntry {
   return {
     do: time.do,
     op,
-    text: textOf(names, time),
+    text: describeEntry(names, time),
     beganAt,
     endedAt: open ? null : epochMs(beganAt + ms),
     waited: ms - ran,
@@ -96,8 +95,7 @@ function ranFor({ do: what, ms = 0, ran, error }: JobTime): number {
   return what === "hosts" ? (ran ?? (error === undefined ? ms : 0)) : 0;
 }
 
-/** Describes what a timeline entry did or waited for. */
-function textOf(
+function describeEntry(
   names: Names,
   { do: what, on = "", behind, field, hosts = 1, former, open }: JobTime,
 ): string {
@@ -117,7 +115,7 @@ function textOf(
     case "commands":
       return `change the registry (${on})`;
     case "until":
-      return `wait ${awaited(names, on, field)}`;
+      return `wait ${describeCondition(names, on, field)}`;
     case "hosts":
       return `${TASK_DESCRIPTIONS[on] ?? on}${hosts === 1 || open === true ? "" : ` (the last of ${hosts} hosts)`}`;
     case "node":
@@ -125,7 +123,7 @@ function textOf(
   }
 }
 
-function awaited(names: Names, on: string, field: string | undefined): string {
+function describeCondition(names: Names, on: string, field: string | undefined): string {
   const subject = subjectOf(names, on);
   if (field === undefined) return `until ${subject} is gone`;
   const [topic] = on.split("/");
@@ -141,7 +139,6 @@ const CONDITIONS: Readonly<Record<string, string>> = {
   "instances host": "until $ has come to its new host",
 };
 
-/** Descriptions of host tasks, by task name. */
 export const TASK_DESCRIPTIONS: Readonly<Record<string, string>> = {
   "instances.settle": "make, start or stop the instance",
   "instances.migrate": "send the machine",

@@ -1,12 +1,9 @@
 /** Matches `x.y.z`, as in package.json, with an optional suffix after a dash. */
 const VERSION = /^(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?:-([0-9A-Za-z.-]{1,32}))?$/;
 
-/**
- * Matches Redis Enterprise versions such as `7.4.2-54` or `7.8`. Those in bootstrap requests range from 4.0 to 100.0.
- */
+/** Matches versions such as `7.4.2-54` or `7.8`. Those in bootstrap requests range from 4.0 to 100.0. */
 const REDIS_ENTERPRISE_VERSION = /^([4-9]|[1-9]\d{1,3})(\.\d{1,9}){1,3}(-\d{1,9})?$/;
 
-/** Whether the string is a muster or Redis Enterprise version. */
 export function isVersion(text: string): boolean {
   return VERSION.test(text) || isRedisEnterpriseVersion(text);
 }

@@ -14,7 +14,6 @@ export function escapeControls(text: string): string {
   return text.replaceAll(CONTROL_CHARS, unicodeEscape);
 }
 
-/** Escapes control characters but preserves newlines. */
 export function escapeControlsInLines(text: string): string {
   return text.split("\n").map(escapeControls).join("\n");
 }

@@ -6,8 +6,7 @@
 export class FairShareLimiter {
   readonly #max: number;
   readonly #factor: number;
-  /** Number of slots held by each caller. */
-  readonly #held = new Map<string, number>();
+  readonly #slotsByCaller = new Map<string, number>();
   #taken = 0;
 
   /** @param factor A caller may hold this many times the number of free slots. */
@@ -20,9 +19,8 @@ export class FairShareLimiter {
     return this.#taken;
   }
 
-  /** Whether this caller may take another slot now. */
   hasCapacity(caller: string): boolean {
-    return (this.#held.get(caller) ?? 0) < this.#factor * (this.#max - this.#taken);
+    return (this.#slotsByCaller.get(caller) ?? 0) < this.#factor * (this.#max - this.#taken);
   }
 
   /** Takes a slot and returns an idempotent release function; null if the caller is at its limit. */
@@ -37,9 +35,9 @@ export class FairShareLimiter {
   }
 
   #add(caller: string, change: 1 | -1): void {
-    const held = (this.#held.get(caller) ?? 0) + change;
-    if (held === 0) this.#held.delete(caller);
-    else this.#held.set(caller, held);
+    const held = (this.#slotsByCaller.get(caller) ?? 0) + change;
+    if (held === 0) this.#slotsByCaller.delete(caller);
+    else this.#slotsByCaller.set(caller, held);
     this.#taken += change;
   }
 }

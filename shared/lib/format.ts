@@ -1,8 +1,6 @@
 const UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-/** Names beyond this many are summarized as "and N more". */
 const LISTED_NAMES_MAX = 5;
 
-/** Formats a size: `25169526784` → `23.4 GiB`. */
 export function formatBytes(value: number): string {
   const power = Math.min(UNITS.length - 1, Math.floor(Math.log2(Math.max(1, value)) / 10));
   const scaled = value / 1024 ** power;
@@ -24,7 +22,6 @@ export function formatNameList(names: readonly string[]): string {
   return names.slice(0, LISTED_NAMES_MAX).join(", ") + (more > 0 ? ` and ${more} more` : "");
 }
 
-/** Quotes any string as a single shell word. */
 export function shellQuote(text: string): string {
   return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", String.raw`'\''`)}'`;
 }

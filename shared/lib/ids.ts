@@ -1,7 +1,4 @@
-/**
- * Identifies a host in the mesh and the log: its libp2p peer ID (`12D3KooW…`), derived from its key. Opaque to
- * protocols.
- */
+/** A host's ID in the mesh and log: its key-derived libp2p peer ID (`12D3KooW…`). Opaque to protocols. */
 export type MemberId = string;
 
 const UUID = /^[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}$/i;

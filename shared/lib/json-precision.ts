@@ -3,10 +3,7 @@ const MAY_LOSE = /\d{16}|\d[eE][+-]?\d{3}/;
 /** Strings are matched only to skip them. The shortest lossy number has five characters: `1e999`. */
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|([-\d][-+.\deE]{4,})/g;
 
-/**
- * Returns the first number in valid JSON that JavaScript cannot represent (beyond 2^53 or the range of doubles), or
- * null.
- */
+/** Finds the first number in valid JSON that JavaScript cannot represent (beyond 2^53 or a double's range). */
 export function findLossyNumber(json: string): string | null {
   if (!MAY_LOSE.test(json)) return null;
   for (const [, number] of json.matchAll(STRING_OR_NUMBER))

@@ -25,9 +25,7 @@ export const HTTP_PIPELINED_MAX = 4096;
 export const CLIENT_WORK_SLICE_MS = 20;
 /** Work budget for the filter of one Ganeti query, in comparisons. */
 export const QUERY_COMPARISONS_MAX = 20_000_000;
-/** Longest URL (path and query) of a REST request. */
 export const HTTP_URL_BYTES_MAX = 8 * 1024;
-/** Maximum total size of a request's headers. */
 export const HTTP_HEADER_BYTES_MAX = 16 * 1024;
 /** Event-stream readers one agent serves at once. One user at one address may have half. */
 export const EVENT_STREAMS_MAX = 512;
@@ -35,7 +33,6 @@ export const EVENT_STREAMS_MAX = 512;
 export const EVENT_QUEUE_MAX = 4096;
 /** Readers that may wait for an index (`min_index`, blocking reads) at once; one user at one address may have half. */
 export const INDEX_WAITERS_MAX = 5000;
-/** Maximum duration of a long poll for job changes. */
 export const JOB_WAIT_MS_MAX = 10_000;
 
 /** Largest command in the log, encoded. */
@@ -59,7 +56,6 @@ export const LOG_TAIL_ENTRIES = 4096;
 
 export const MEMBERS_MAX = 1024;
 export const PASSWORD_CHARS_MAX = 1024;
-/** Maximum addresses that one host may advertise. */
 export const HOST_ADDRESSES_MAX = 256;
 /** Maximum encoded size of one host's facts. */
 export const HOST_FACTS_BYTES_MAX = 256 * 1024;
@@ -67,7 +63,6 @@ export const HOST_FACTS_BYTES_MAX = 256 * 1024;
 export const JSON_DEPTH_MAX = 64;
 /** Maximum queued password hashes; more are rejected as overloaded. One caller may use half. */
 export const PASSWORD_HASHES_WAITING_MAX = 64;
-/** Maximum addresses in one join request. */
 export const JOIN_NODES_MAX = 64;
 /** Maximum size of a mesh identity response from an untrusted agent. */
 export const CONTACT_BYTES_MAX = 64 * 1024;
@@ -77,7 +72,6 @@ export const JOIN_CLOCK_OFFSET_MS_MAX = 5000;
 export const FAILED_LOGIN_SOURCES_MAX = 4096;
 /** Maximum tracked user and address pairs with a successful login. Failures elsewhere do not throttle them. */
 export const KNOWN_LOGIN_SOURCES_MAX = 4096;
-/** Maximum login attempts waiting in the throttle's queue. */
 export const QUEUED_LOGINS_MAX = 64;
 /** Size of the cache of verified credentials, which skips hashing, and of the cache of rejected ones. */
 export const VERIFIED_CREDENTIALS_MAX = 1024;
@@ -108,7 +102,6 @@ export const HTTP_RESPONSE_BYTES_MAX = 64 * 1024 * 1024;
 export const CONSENSUS_INBOX_MAX = 8192;
 /** Maximum pull requests waiting on one agent for newly committed log entries. */
 export const PULLS_WAITING_MAX = 2048;
-/** Maximum time that a pull waits for new log entries. */
 export const PULL_WAIT_MS_MAX = 5000;
 /** Largest snapshot, before compression. */
 export const SNAPSHOT_BYTES_MAX = 256 * 1024 * 1024;
@@ -121,10 +114,7 @@ export const FORWARDED_COMMANDS_MAX = 256;
 export const TOKEN_CHARS_MAX = 8192;
 /** Maximum members whose identity a join token pins. */
 export const TOKEN_PEERS_MAX = 8;
-/**
- * A recovery advances the log index by this much, so that the ETag or `min_index` of a lost entry never matches a new
- * one.
- */
+/** Recovery adds this to the log index, so a lost entry's ETag or `min_index` never matches a new one. */
 export const RECOVERY_INDEX_GAP = 1_048_576;
 /** A recovery advances ID counters by this much, so that IDs of lost records are not reused. */
 export const RECOVERY_ID_GAP = 1000;
@@ -160,18 +150,12 @@ export const ENGINE_LEASE_RESPONSE_MS_MAX = 1000;
 /** Timeout for a database reconfiguration. A slower change continues and is checked again later. */
 export const ENGINE_CHANGE_MS_MAX = 60_000;
 export const ENGINE_RESPONSE_BYTES_MAX = 1024 * 1024;
-/** Maximum duration of a long poll for bootstrap state changes. */
 export const BOOTSTRAP_WAIT_MS_MAX = 600_000;
-/** Parts of one bootstrap attempt that are remembered; the oldest are dropped first. */
+/** Maximum steps recorded per bootstrap attempt; the oldest are dropped first. */
 export const BOOTSTRAP_STEPS_MAX = 64;
-/**
- * Maximum concurrent long polls of the bootstrap state, which need no login before a cluster exists. One caller may use
- * half.
- */
+/** Concurrent bootstrap long polls, which need no login before a cluster exists. One caller may use half. */
 export const BOOTSTRAP_WAITERS_MAX = 512;
-/** Default lifetime of a join token. */
 export const TOKEN_TTL_MS_DEFAULT = 86_400_000;
-/** Maximum retries that a bootstrap request may specify. */
 export const BOOTSTRAP_RETRIES_MAX = 100;
 /** Longest path of a unix socket on Linux: `sun_path` holds 108 bytes, the last one being zero (unix(7)). */
 export const UNIX_PATH_BYTES_MAX = 107;
@@ -179,7 +163,6 @@ export const UNIX_PATH_BYTES_MAX = 107;
 export const NODE_SERVERS_MAX = 65_535;
 /** Timeout for one driver call to a local database engine. */
 export const ENGINE_CALL_MS = 10_000;
-/** Maximum issues that one host reports. */
 export const ISSUES_PER_HOST_MAX = 128;
 export const HOST_ISSUE_CHARS_MAX = 500;
 /** Maximum issues per response, most severe first; the rest are only counted. */
@@ -198,7 +181,6 @@ export const TIME_SERIES_POINTS_MAX = 1440;
 export const HOST_CHANGES_MAX = 1024;
 /** Maximum size changes that an agent retains per elastic cluster. */
 export const SIZE_CHANGES_MAX = 96;
-/** Maximum hosts in a round-trip time matrix. */
 export const ROUND_TRIP_HOSTS_MAX = 6;
 /** Maximum paths that one live stream watches, across all of a browser's open pages. */
 export const WATCHES_MAX = 64;

@@ -217,7 +217,7 @@ class Parser {
   }
 
   #charClass(): CharPredicate | null {
-    const isNot = this.#skip("^");
+    const isNegated = this.#skip("^");
     const parts: CharPredicate[] = [];
     for (let first = true; first || this.#peek() !== "]"; first = false) {
       const from = this.#peek();
@@ -236,7 +236,7 @@ class Parser {
     }
     this.#at += 1;
     this.longestClass = Math.max(this.longestClass, parts.length);
-    return (char) => parts.some((has) => has(char)) !== isNot;
+    return (char) => parts.some((has) => has(char)) !== isNegated;
   }
 }
 

@@ -1,6 +1,5 @@
 import { canonicalJson } from "./canonical-order.ts";
 
-/** What callers see in place of a secret. */
 export const MASK = "********";
 
 /** Parts of names whose values are secret: `osparams_secret`, `rapi-password`, `privateKey`, `DB_PASS`, `dbPwd`, `masterauth`. */

@@ -15,7 +15,6 @@ export class Prng {
     for (let i = 0; i < 15; i += 1) this.uint32();
   }
 
-  /** Returns a random integer in [0, 2^32). */
   uint32(): number {
     const sum = (this.#a + this.#b + this.#counter) | 0;
     this.#counter = (this.#counter + 1) | 0;
@@ -41,12 +40,10 @@ export class Prng {
     return low + this.below(high - low + 1);
   }
 
-  /** True with the given probability. */
   chance(probability: number): boolean {
     return this.next() < probability;
   }
 
-  /** Returns a random item; the list must not be empty. */
   pick<T>(items: readonly T[]): T {
     const item = items[this.below(items.length)];
     if (items.length === 0) throw new RangeError("pick from an empty list");

@@ -5,7 +5,6 @@ type Matcher = (valueOf: (field: string) => unknown) => boolean;
 
 const NESTING_MAX = 16;
 
-/** Thrown for an invalid filter. */
 export class FilterError extends Error {}
 
 /** Creates a work budget for compiling and running a filter. Throws `FilterError` when exhausted. */

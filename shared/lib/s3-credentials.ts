@@ -1,6 +1,5 @@
 import { TextEncodingError, decodeTextFile } from "./decode-text.ts";
 
-/** Credentials for signing object store requests. */
 export interface S3Credentials {
   readonly accessKeyId: string;
   readonly secretAccessKey: string;

@@ -1,7 +1,6 @@
 /** A long computation that yields between steps so other work can run. Each step takes well under 1 ms. */
 export type Steps<T> = Generator<undefined, T, undefined>;
 
-/** Runs all steps synchronously. */
 export function runToCompletion<T>(steps: Steps<T>): T {
   for (;;) {
     const step = steps.next();
@@ -43,7 +42,6 @@ function* merge<T>(a: readonly T[], b: readonly T[], compare: (a: T, b: T) => nu
 /** Bytes copied or hashed per step. */
 const CHUNK_BYTES = 256 * 1024;
 
-/** Splits a buffer into chunks small enough for one step each. */
 export function* byteChunks(bytes: Uint8Array): Generator<Uint8Array> {
   for (let at = 0; at < bytes.length; at += CHUNK_BYTES) yield bytes.subarray(at, at + CHUNK_BYTES);
 }
@@ -60,7 +58,6 @@ export function* hashInSteps<H extends { update(chunk: Uint8Array): unknown }>(
   return hash;
 }
 
-/** The subset of `Clock` that time slicing needs. */
 export interface SliceClock {
   monotonicMs(): number;
   sleep(ms: number): Promise<void>;

@@ -15,7 +15,6 @@ export interface Validity {
   readonly notAfter: EpochMs;
 }
 
-/** The certificate that an agent's API serves. */
 export interface ApiCertificate extends Validity {
   /** Whether the certificate is self-signed, with the key type that agents generate. */
   readonly selfSigned: boolean;
@@ -72,7 +71,6 @@ export function isManagedByCa(
   return isAgentGenerated(certificate) && (certificate.marked === true || forAll);
 }
 
-/** Returns whether the CA should issue a new certificate now. */
 export function needsIssuing(
   certificate: ApiCertificate,
   { hasIssued }: IssuerStatus,

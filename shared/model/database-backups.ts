@@ -9,7 +9,7 @@ const BackupId = Type.String({ pattern: "^[A-Za-z0-9][A-Za-z0-9._-]{0,400}$" });
 
 const Limit = Type.Union([Type.Number(), Type.Null()]);
 
-/** How a replica set was configured when it was backed up. Logins are not recorded. Null: not set. */
+/** A replica set's configuration at backup time, without logins. Null fields were not set. */
 const BackupSettings = Type.Object({
   name: Type.Union([Text, Type.Null()]),
   promise: Type.Enum(["fast", "safe"]),

@@ -21,10 +21,10 @@ const VOIDS_SAFE: Readonly<Record<EngineKind, Rule>> = {
 };
 
 /**
- * The names, as written, of the options with which a write could be acknowledged before a majority has it on disk. Null and the empty string mean
- * "not set".
+ * Returns the names, as written, of options that let a write be acknowledged before a quorum has it on disk. Null and
+ * the empty string mean "not set".
  *
- * @param majority of the replica set, the primary included; by default that of two or three members
+ * @param majority Quorum size, including the primary. The default suits two or three members.
  */
 export function optionsThatVoidSafe(
   engine: EngineKind,

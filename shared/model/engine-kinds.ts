@@ -7,8 +7,7 @@ export type EngineKind = Static<typeof EngineKind>;
 
 /** Engine properties that cluster logic depends on. The drivers are in agent/databases/engines/supported-engines.ts. */
 interface EngineKindTraits {
-  /** Compares the engine's replication positions. */
-  readonly measure: PositionComparator;
+  readonly comparator: PositionComparator;
   /** Unit of the engine's replication positions. */
   readonly unit: "bytes" | "changes";
   /** Whether the engine supports quorum writes itself. Otherwise the proxy provides them: see `supportsWriteQuorum`. */
@@ -29,7 +28,7 @@ interface EngineKindTraits {
 
 export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits>> = {
   tarantool: {
-    measure: VCLOCK_COMPARATOR,
+    comparator: VCLOCK_COMPARATOR,
     unit: "changes",
     hasQuorum: true,
     shards: true,
@@ -40,7 +39,7 @@ export const ENGINES: Readonly<Record<EngineKind, EngineKindTraits>> = {
     hasAccessFiles: false,
   },
   redis: {
-    measure: OFFSET_COMPARATOR,
+    comparator: OFFSET_COMPARATOR,
     unit: "bytes",
     hasQuorum: false,
     shards: false,

@@ -7,7 +7,6 @@ const Text = Type.String({ maxLength: 4096 });
 const OrNull = <S extends Parameters<typeof Type.Union>[0][number]>(schema: S) =>
   Type.Union([schema, Type.Null()]);
 
-/** Status of the replication link to another member of the set. */
 const ReplicationLink = Type.Object({
   uuid: OrNull(Text),
   address: OrNull(Text),
@@ -67,7 +66,6 @@ const EngineReport = Type.Object({
   refuses: Type.Optional(Text),
   /** A non-fatal limitation of the database and its cause, for the operator. */
   warning: Type.Optional(Text),
-  /** Set if the database's port uses TLS. */
   tls: Type.Optional(Type.Literal(true)),
   /** Redis users that may write although muster does not manage them. Absent: none. */
   otherWriters: Type.Optional(Type.Array(Type.String())),
@@ -84,7 +82,6 @@ const EngineReport = Type.Object({
       /** Memory in use in bytes, including overhead. */
       memory: Type.Number(),
       requests: Type.Number(),
-      /** Key lookups that found a key, and that did not. */
       hits: Type.Number(),
       misses: Type.Number(),
       evicted: Type.Number(),
@@ -97,7 +94,6 @@ const EngineReport = Type.Object({
   requestsPerSecond: Type.Number(),
   connections: Type.Number(),
   uptimeS: Type.Number(),
-  /** The database's upstream and downstream replication links. */
   replication: Type.Array(ReplicationLink, { maxItems: 64 }),
 });
 export type EngineReport = Readonly<Static<typeof EngineReport>>;
@@ -105,18 +101,15 @@ export type EngineReport = Readonly<Static<typeof EngineReport>>;
 /** A copy of a database's data from before it was reinitialized. */
 const RetainedDataCopy = Type.Object({
   name: Text,
-  /** Directory of the retained data on its host. */
   path: Text,
   atMs: Type.Number(),
   bytes: Type.Number(),
-  /** Why the data was set aside. */
   reason: Text,
 });
 export type RetainedDataCopy = Readonly<Static<typeof RetainedDataCopy>>;
 
 /** An agent's status report for a database on its host. */
 export const EngineStatus = Type.Object({
-  /** The node's uuid. */
   uuid: Text,
   /** The configuration version that the node has applied. Null if none, or if it is not registered. */
   applied: OrNull(Type.Integer({ minimum: 0 })),

@@ -26,7 +26,6 @@ function coerceText(text: string, type: unknown): unknown {
   return trimmed;
 }
 
-/** Yields a validation error for each missing, unknown or invalid field. */
 export function* fieldErrors(item: Item, fields: Fields, required: readonly string[]): Generator<string> {
   for (const key of required) if (!Object.hasOwn(item, key)) yield `\`${key}\` is missing`;
   for (const [key, value] of Object.entries(item)) {

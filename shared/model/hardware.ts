@@ -73,7 +73,7 @@ export const LiveFacts = Type.Object({
   uptime_s: Type.Number({ minimum: 0 }),
   storage: Type.Array(StoragePath, { maxItems: 8 }),
   clock: Type.Object({
-    /** Whether the kernel says the clock is disciplined (adjtimex / timedatectl); null if it cannot be known. */
+    /** Whether the kernel reports the clock as disciplined (adjtimex / timedatectl); null if unknown. */
     synchronized: Nullable(Type.Boolean()),
     source: Nullable(Text),
   }),

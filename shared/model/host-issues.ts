@@ -2,10 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { HOST_ISSUE_CHARS_MAX } from "#shared/lib/limits.ts";
 
-/**
- * A problem that only its host can detect. Gossiped when it starts or ends; shared/issues derives cluster issues from
- * it.
- */
+/** A problem that only its host can detect. Gossiped when it starts or ends, as input for shared/issues. */
 export const HostIssue = Type.Object({
   /** A `HostIssueKind`, although newer agents may report other kinds. */
   kind: Type.String({ maxLength: 64 }),

@@ -73,7 +73,6 @@ export function normalizeParameter(name: string, text: string): string {
   return isChoice ? lower : text;
 }
 
-/** Returns the validation error of the first invalid parameter, or null if all are valid. */
 export function parameterError(given: Texts): string | null {
   for (const [name, text] of Object.entries(given)) {
     if (!isName(name)) {
@@ -95,7 +94,6 @@ export function parametersOf(given: Texts = {}): HypervisorParameters {
   return Object.fromEntries(all) as HypervisorParameters;
 }
 
-/** Converts numeric and boolean parameters from strings to their types. */
 export function typedParameters(texts: Texts): Record<string, Value> {
   return Object.fromEntries(
     Object.entries(texts).map(([name, text]) => {

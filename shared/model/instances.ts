@@ -3,11 +3,9 @@ import { Type, type Static } from "typebox";
 // Gossiped reports of each host's instances and capabilities, written only by that host. Sizes are in MiB.
 
 export const INSTANCES_PER_HOST_MAX = 512;
-/** Maximum number of instance exports that one host reports. */
 export const EXPORTS_PER_HOST_MAX = 512;
 /** Maximum number of systems (programs or OS images) that one host offers. */
 export const SYSTEMS_PER_HOST_MAX = 256;
-/** Length limits for an instance's reported failure reason and its last output. */
 export const INSTANCE_WHY_CHARS_MAX = 200;
 export const INSTANCE_OUTPUT_CHARS_MAX = 400;
 /** Maximum instances per host whose last output is reported. Mass failures tend to have identical output. */
@@ -17,16 +15,12 @@ export const INSTANCES_WITH_OUTPUT_MAX = 64;
 export const InstanceKind = Type.Enum(["process", "vm", "container", "fake"]);
 export type InstanceKind = Static<typeof InstanceKind>;
 
-/**
- * Disk storage: none, local files, a shared directory, mirrored on two hosts, or local volumes (Ganeti remote API:
- * `disk_template`).
- */
+/** Ganeti's `disk_template`: no disks, local files, a shared directory, a two-host mirror or local volumes. */
 export const DiskTemplate = Type.Enum(["diskless", "file", "sharedfile", "drbd", "plain"]);
 export type DiskTemplate = Static<typeof DiskTemplate>;
 
 /** Format of a VM's disk files, if not raw. */
 export const DiskFormat = Type.Literal("qcow2");
-/** How a disk is stored on its host. */
 export type DiskForm = "raw" | Static<typeof DiskFormat> | "volume";
 /** LVM's default extent size. Volume sizes are multiples of it. */
 export const EXTENT_MIB = 4;
@@ -36,26 +30,24 @@ interface InstanceKindTraits {
   /** Whether the instance's first disk is created from an image. */
   readonly isGuest: boolean;
   /** Whether the instance has a serial port, a display and `hvparams`, and supports hotplug and live migration. */
-  readonly isMachine: boolean;
+  readonly isVm: boolean;
 }
 
 /** Traits of each instance kind. The drivers are in agent/instances/host-drivers.ts. */
 export const INSTANCE_KINDS: Readonly<Record<InstanceKind, InstanceKindTraits>> = {
-  process: { hasOutput: true, isGuest: false, isMachine: false },
-  vm: { hasOutput: true, isGuest: true, isMachine: true },
-  container: { hasOutput: true, isGuest: true, isMachine: false },
-  fake: { hasOutput: false, isGuest: false, isMachine: false },
+  process: { hasOutput: true, isGuest: false, isVm: false },
+  vm: { hasOutput: true, isGuest: true, isVm: true },
+  container: { hasOutput: true, isGuest: true, isVm: false },
+  fake: { hasOutput: false, isGuest: false, isVm: false },
 };
 
 interface DiskTemplateTraits {
   readonly hasDisks: boolean;
   /** Whether the disks are in a directory shared between hosts, instead of on the instance's host. */
   readonly isShared: boolean;
-  /** Whether a second host has a replica of the disks. */
   readonly isMirrored: boolean;
   /** Whether the disks are LVM logical volumes instead of files. */
   readonly inVolumes: boolean;
-  /** Whether the disks can have a `DiskFormat`. */
   readonly hasFormats: boolean;
 }
 
@@ -96,7 +88,6 @@ const InstanceState = Type.Enum(["making", "starting", "up", "stopping", "down",
 
 /** An unrequested exit of an instance's process. */
 export const InstanceExit = Type.Object({
-  /** Human-readable exit reason. */
   why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }),
   /** Exit code. Absent if the process was killed by a signal or the code is unknown. */
   code: Type.Optional(Type.Integer()),
@@ -126,7 +117,6 @@ export type InstanceReport = Readonly<Static<typeof InstanceReport>>;
 
 /** An instance export stored on a host, with the metadata needed to import it. */
 export const InstanceExport = Type.Object({
-  /** Name of the exported instance. */
   name: Type.String({ maxLength: 253 }),
   system: Text,
   kind: InstanceKind,

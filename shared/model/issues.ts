@@ -9,7 +9,6 @@ const RemedyCall = Type.Object({
   method: Type.Enum(["POST", "PUT", "PATCH"]),
   /** Path and query, relative to the root of the queried agent. */
   path: Type.String(),
-  /** JSON request body, if any. */
   body: Type.Optional(Type.Unknown()),
   /** Whether to continue with the next call even if this call's job fails. */
   may_fail: Type.Optional(Type.Boolean()),
@@ -36,7 +35,6 @@ export const Issue = Type.Object({
   severity: Severity,
   /** The affected host, database or instance. Empty for the whole cluster. */
   subject: Type.String(),
-  /** The affected hosts. */
   hosts: Type.Array(Type.String()),
   /** When the issue started or, if that was not recorded, when the queried agent first listed it. */
   since_ms: Type.Integer(),

@@ -26,7 +26,6 @@ export const VCLOCK_COMPARATOR: PositionComparator = {
  */
 export const UNWRITTEN_BYTES = 1024;
 
-/** Returns whether either position includes the other. */
 export function shareHistory({ reaches }: PositionComparator, one: Position, other: Position): boolean {
   return reaches(one, other) || reaches(other, one);
 }

@@ -3,7 +3,6 @@ import { Type, type Static } from "typebox";
 /** Longest name of a service, a binary or a cluster of services. */
 const SERVICE_NAME_CHARS_MAX = 255;
 export const SERVICES_PER_HOST_MAX = 256;
-/** Length limit for a check's reported output. */
 export const SERVICE_OUTPUT_CHARS_MAX = 200;
 
 const Name = Type.String({ minLength: 1, maxLength: SERVICE_NAME_CHARS_MAX });
@@ -21,7 +20,6 @@ export const ServiceReport = Type.Object({
   name: Name,
   /** The program that the service runs. Together with `cluster`, identifies its service cluster. */
   binary: Name,
-  /** Null if the service belongs to no service cluster. */
   cluster: OrNull(Name),
   state: ServiceState,
   /**

@@ -1,5 +1,5 @@
 import {
-  departureLosses,
+  hostRemovalLosses,
   promotionLosses,
   taskLosses,
   versionLosses,
@@ -23,8 +23,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import { simulateJob, type PlanningContext } from "./planner.ts";
 
-// Losses are derived by running the real plan and reducers on a dry-run state, so every API dialect gets the same
-// forecast for the same change.
+// Runs the real plan and reducers on a dry-run state, so every API dialect forecasts the same losses.
 
 /** What a request is about to do: submit a job, commit a command, or take a host out of the cluster. */
 export type Intent =
@@ -47,11 +46,11 @@ export function forecast(
   const { clusterView } = planning;
   const { registry } = clusterView;
   const facts = { registry, places: nodeLocationsOf(registry), statusOf };
-  if ("command" in intent) return tryCommands(planning, facts, [intent.command]);
+  if ("command" in intent) return simulateCommands(planning, facts, [intent.command]);
   if ("departure" in intent) {
     const { departure: peer } = intent;
     return {
-      losses: [...departureLosses(facts, peer), ...instanceDepartureLosses(registry, peer)],
+      losses: [...hostRemovalLosses(facts, peer), ...instanceDepartureLosses(registry, peer)],
       refusal: null,
     };
   }
@@ -63,17 +62,17 @@ export function forecast(
   // A job is not a transaction: the steps before a failure take effect.
   const steps = failure === undefined ? planned : planned.slice(0, planned.indexOf(failure));
   const onHosts = steps.filter((step) => step.do === "hosts");
-  const tried = tryCommands(
+  const simulated = simulateCommands(
     planning,
     facts,
     steps.flatMap((step) => (step.do === "commands" ? step.commands : [])),
   );
   const all = [
-    ...tried.losses,
+    ...simulated.losses,
     ...taskLosses(facts, onHosts),
     ...onHosts.flatMap((step) => instanceTaskLosses(clusterView, step)),
   ];
-  if (all.length === 0) return { losses: [], refusal: failure?.error ?? tried.refusal };
+  if (all.length === 0) return { losses: [], refusal: failure?.error ?? simulated.refusal };
   if (ops.some((op) => op.steps.some(choosesVictims))) all.push(OTHER_VICTIMS);
   return { losses: [...new Map(all.map((loss) => [loss.text, loss])).values()], refusal: null };
 }
@@ -87,9 +86,7 @@ function choosesVictims(step: StepSpec): boolean {
   return ["resize", "scale"].includes(orderOf(step).what ?? "");
 }
 
-/**
- * Simulates the stop that the CLI and dashboard perform before recreating disks, since they request the forecast first.
- */
+/** Simulates the stop that the CLI and dashboard perform after the forecast and before recreating disks. */
 function withPrecondition(step: StepSpec): StepSpec[] {
   const { what, instance: uuid = "" } = orderOf(step);
   return what === "remake_disks" ? [commands({ type: "instance.stop", uuid }), step] : [step];
@@ -99,29 +96,29 @@ function orderOf(step: StepSpec): { readonly what?: string; readonly instance?: 
   return step.do === "plan" ? (step.order as object) : {};
 }
 
-function tryCommands(
+function simulateCommands(
   { clusterView: { registry }, at }: PlanningContext,
   facts: DatabaseFacts,
   all: readonly Command[],
 ): Forecast {
   const instances = [...registry.instances.values()];
-  const moment = { index: registry.index + 1, at, by: "agent" };
-  const trial = beginTransaction(registry);
+  const entry = { index: registry.index + 1, at, by: "agent" };
+  const transaction = beginTransaction(registry);
   let refusal: Refusal | null = null;
   let after;
   try {
     for (const command of all) {
-      const outcome = ruleOf(command.type)?.reduce(trial.state, command, moment);
+      const outcome = ruleOf(command.type)?.reduce(transaction.state, command, entry);
       refusal ??=
         checkRulesLevel(registry, command, undefined, at) ?? (outcome?.ok === false ? outcome.refusal : null);
     }
     after = {
-      losses: instances.flatMap((instance) => instanceLosses(instance, trial.state)),
-      version: appliedConfiguration(trial.state),
-      promoted: namedPrimaries(trial.state),
+      losses: instances.flatMap((instance) => instanceLosses(instance, transaction.state)),
+      version: appliedConfiguration(transaction.state),
+      promoted: namedPrimaries(transaction.state),
     };
   } finally {
-    trial.rollback();
+    transaction.rollback();
   }
   const { losses, version, promoted } = after;
   if (version !== null && version !== appliedConfiguration(registry))

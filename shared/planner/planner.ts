@@ -46,10 +46,10 @@ interface Plan {
 export function plansFor(planning: PlanningContext): Plans | null {
   const { clusterView, at } = planning;
   const { registry } = clusterView;
-  if (!liveJobs(registry).some((job) => orderOf(registry, job) !== null)) return null;
-  const trial = beginTransaction(registry);
-  const tried = { ...planning, clusterView: { ...clusterView, registry: trial.state } };
-  const moment = { index: registry.index + 1, at, by: "agent" };
+  if (!liveJobs(registry).some((job) => dueOrderOf(registry, job) !== null)) return null;
+  const transaction = beginTransaction(registry);
+  const dryRunContext = { ...planning, clusterView: { ...clusterView, registry: transaction.state } };
+  const entry = { index: registry.index + 1, at, by: "agent" };
   const plans: Plans["plans"] = [];
   const expect = new Map<string, Expectation>();
   const expectUnchanged = (topic: Expectation["topic"], id: string): void => {
@@ -58,23 +58,23 @@ export function plansFor(planning: PlanningContext): Plans | null {
   let chars = 0;
   try {
     while (plans.length < JOB_PLANS_MAX && chars < JOB_CHARS_MAX) {
-      const due = liveJobs(trial.state).find((job) => orderOf(trial.state, job) !== null);
-      const order = due === undefined ? null : orderOf(trial.state, due);
+      const due = liveJobs(transaction.state).find((job) => dueOrderOf(transaction.state, job) !== null);
+      const order = due === undefined ? null : dueOrderOf(transaction.state, due);
       if (due === undefined || order === null) break;
       const { id, turn } = due;
-      const { steps, log } = planOf(tried, opOf(due)?.params ?? {}, order);
+      const { steps, log } = planOf(dryRunContext, currentOpOf(due)?.params ?? {}, order);
       const plan = { id, turn, steps: steps as Plans["plans"][number]["steps"], log: [...log] };
       plans.push(plan);
       chars += JSON.stringify(plan).length;
-      const cluster = clusterOf(due);
+      const cluster = elasticClusterIdOf(due);
       if (cluster !== null) expectUnchanged("elasticClusters", cluster);
       expectUnchanged("instances", "");
       // Simulating a plan costs as much as applying it, so skip that when no other order is waiting.
-      if (!liveJobs(trial.state).some((job) => job.id !== id && awaitedStep(job)?.do === "plan")) break;
-      ruleOf("job.plans")?.reduce(trial.state, { plans: [plan], expect: [] }, moment);
+      if (!liveJobs(transaction.state).some((job) => job.id !== id && awaitedStep(job)?.do === "plan")) break;
+      ruleOf("job.plans")?.reduce(transaction.state, { plans: [plan], expect: [] }, entry);
     }
   } finally {
-    trial.rollback();
+    transaction.rollback();
   }
   return { plans, expect: [...expect.values()] };
 }
@@ -101,9 +101,9 @@ export function simulateJob<T>(
   inspect: (state: Readonly<RegistryState>, planned: JobSpec) => T,
 ): T {
   const { clusterView, at } = planning;
-  const trial = beginTransaction(clusterView.registry);
-  const tried = { ...planning, clusterView: { ...clusterView, registry: trial.state } };
-  const moment = { index: clusterView.registry.index + 1, at, by: "agent" };
+  const transaction = beginTransaction(clusterView.registry);
+  const dryRunContext = { ...planning, clusterView: { ...clusterView, registry: transaction.state } };
+  const entry = { index: clusterView.registry.index + 1, at, by: "agent" };
   const planned = (op: JobSpec["ops"][number]): JobSpec["ops"][number] => {
     let waits = false;
     const log: string[] = [];
@@ -112,14 +112,14 @@ export function simulateJob<T>(
       steps.push(step);
       if (step.do !== "commands") waits ||= step.do !== "answer";
       else if (!waits)
-        for (const command of step.commands) ruleOf(command.type)?.reduce(trial.state, command, moment);
+        for (const command of step.commands) ruleOf(command.type)?.reduce(transaction.state, command, entry);
     };
     for (const step of op.steps) {
       if (step.do !== "plan") {
         take(step);
         continue;
       }
-      const plan = planOf(tried, op.params, step.order);
+      const plan = planOf(dryRunContext, op.params, step.order);
       log.push(...plan.log);
       for (const one of plan.steps) take(one);
     }
@@ -127,33 +127,32 @@ export function simulateJob<T>(
   };
   try {
     const ops = spec.ops.map(planned);
-    return inspect(trial.state, { ...spec, ops });
+    return inspect(transaction.state, { ...spec, ops });
   } finally {
-    trial.rollback();
+    transaction.rollback();
   }
 }
 
-/** Returns the order that a job is waiting on if it is due, otherwise null. */
-function orderOf(registry: Readonly<RegistryState>, job: Job): unknown {
+function dueOrderOf(registry: Readonly<RegistryState>, job: Job): unknown {
   const step = awaitedStep(job);
   if (step?.do !== "plan") return null;
   const order = parseOrder(step.order);
-  const isDue = order === null || !isElastic(order) || isElasticDue(registry, order, clusterOf(job));
+  const isDue = order === null || !isElastic(order) || isElasticDue(registry, order, elasticClusterIdOf(job));
   return isDue ? step.order : null;
 }
 
 /** Plans one order. An error becomes a failing step, so that other orders are still planned. */
 function planOf(planning: PlanningContext, params: JobOp["params"], rawOrder: unknown): Plan {
   const order = parseOrder(rawOrder);
-  if (order === null) return refused("the agent that leads does not know such an order");
+  if (order === null) return failedPlan("the agent that leads does not know such an order");
   try {
     return planFor(planning, params, order);
   } catch (error) {
-    return refused(error instanceof Error ? error.message : "it has no plan");
+    return failedPlan(error instanceof Error ? error.message : "it has no plan");
   }
 }
 
-function refused(reason: string): Plan {
+function failedPlan(reason: string): Plan {
   const facts = { what: "plan what was ordered", reason };
   return { steps: [{ do: "fail", error: { kind: "change_refused", facts } }], log: [] };
 }
@@ -179,9 +178,9 @@ function parseOrder(order: unknown): Order | null {
 function requireValidOrder(order: unknown): void {
   if (parseOrder(order) !== null) return;
   const body = KINDS.get((order as Order | null)?.what);
-  const [fault] = body === undefined ? [] : Value.Errors(body, order);
-  const field = `order${fault?.instancePath.replaceAll("/", ".") ?? ""}`;
-  throw new AppError("bad_request", { field, rule: fault?.message ?? "is of no known kind" });
+  const [error] = body === undefined ? [] : Value.Errors(body, order);
+  const field = `order${error?.instancePath.replaceAll("/", ".") ?? ""}`;
+  throw new AppError("bad_request", { field, rule: error?.message ?? "is of no known kind" });
 }
 
 function isDatabaseOrder(order: Order): order is DatabaseOrder {
@@ -192,13 +191,12 @@ function isElastic(order: Order): order is ElasticOrder {
   return Object.hasOwn(ELASTIC_ORDERS, order.what);
 }
 
-function opOf({ ops }: Job): JobOp | undefined {
+function currentOpOf({ ops }: Job): JobOp | undefined {
   return ops.find((op) => !hasEnded(op));
 }
 
-/** Returns the id of the elastic cluster that a job acts on, or null. */
-function clusterOf(job: Job): string | null {
-  return textOrNull(opOf(job)?.params["cluster"]);
+function elasticClusterIdOf(job: Job): string | null {
+  return textOrNull(currentOpOf(job)?.params["cluster"]);
 }
 
 function textOrNull(value: unknown): string | null {

@@ -28,7 +28,6 @@ export interface LogEntry {
   readonly data: string;
 }
 
-/** The outcome of applying one log entry. */
 export interface Applied {
   /** Null for entries without a command, and for one whose envelope cannot be read. */
   readonly envelope: Envelope | null;
@@ -74,12 +73,12 @@ function decodeAndApply(state: RegistryState, entry: LogEntry): Applied {
   state.elapsedMs += Math.min(passedMs, LOG_TIME_JUMP_MS_MAX);
   const base = { ...NO_EFFECT, envelope, effectIndex: entry.index };
 
-  const turn = checkSession(state, envelope);
-  if (turn.kind === "expired") {
+  const check = checkSession(state, envelope);
+  if (check.kind === "expired") {
     return { ...base, result: { ok: false, refusal: { kind: "request_expired", facts: {} } } };
   }
-  if (turn.kind === "repeated") {
-    const { index, result } = turn.response;
+  if (check.kind === "repeated") {
+    const { index, result } = check.response;
     return { ...base, result, effectIndex: index, repeated: true };
   }
 
@@ -88,7 +87,7 @@ function decodeAndApply(state: RegistryState, entry: LogEntry): Applied {
       ? { result: { ok: false, refusal: { kind: "bad_request", facts: decoded.bad } } }
       : runIfAuthorized(state, decoded);
   const applied = { ...base, ...effect };
-  turn.session.results.set(envelope.seq, { index: applied.effectIndex, result: effect.result });
+  check.session.results.set(envelope.seq, { index: applied.effectIndex, result: effect.result });
   return applied;
 }
 
@@ -103,15 +102,12 @@ function advance(state: RegistryState, entry: LogEntry): void {
   state.term = entry.term;
 }
 
-/**
- * Authorizes before the idempotency key lookup, so revoked users get no stored results and the rejection is not stored.
- */
+/** Runs before the idempotency key lookup: revoked users get no stored result, and no rejection is stored. */
 function runIfAuthorized(state: RegistryState, decoded: Extract<Decoded, { kind: "command" }>): Effect {
   const refusal = checkWritePermission(state, decoded.envelope, decoded.command.type);
   return refusal === null ? runIdempotently(state, decoded) : { result: { ok: false, refusal } };
 }
 
-/** Runs the command, unless its idempotency key already has a result. */
 function runIdempotently(state: RegistryState, decoded: Extract<Decoded, { kind: "command" }>): Effect {
   const { envelope, command, rule } = decoded;
   if (envelope.key === undefined) return run(state, envelope, command, rule);

@@ -77,7 +77,6 @@ type CommandType = keyof typeof RULES;
 export type CommandOf<T extends CommandType> = { readonly type: T } & Static<(typeof RULES)[T]["body"]>;
 export type Command = { readonly [T in CommandType]: CommandOf<T> }[CommandType];
 
-/** The result of a successful command of this type. */
 export type ResponseOf<T extends CommandType> = Extract<
   ReturnType<(typeof RULES)[T]["reduce"]>,
   { readonly ok: true }
@@ -88,8 +87,5 @@ export function ruleOf(type: string): Rule | undefined {
   return BY_TYPE.get(type);
 }
 
-/**
- * `RULES` as a map. Property lookups with strings freshly parsed from JSON make V8 deoptimize and recompile several
- * times per second.
- */
+/** A map, because indexing `RULES` with freshly parsed JSON strings makes V8 deoptimize several times a second. */
 const BY_TYPE = new Map(Object.entries(RULES) as [string, Rule][]);

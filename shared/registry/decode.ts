@@ -11,7 +11,6 @@ import { COMMAND_DEPTH_MAX } from "#shared/registry/limits.ts";
 import { hasLevelGatedValues, levelGatedValues } from "#shared/registry/reducers/level-gated-values.ts";
 import { levelGatedFields, type Rule } from "#shared/registry/reducers/command-rule.ts";
 
-/** Result of decoding a command entry of the log. */
 export type Decoded =
   /** A valid command, stripped of fields that the current rules level does not support. */
   | { readonly kind: "command"; readonly envelope: Envelope; readonly command: Command; readonly rule: Rule }
@@ -86,9 +85,7 @@ function validatorOf(type: string, { body }: Pick<Rule, "body">): LazyValidator 
   return validator;
 }
 
-/**
- * Validates the commands inside a job or transaction. Those of a later level are never proposed (see level-requirements.ts).
- */
+/** Validates a job's or transaction's commands. Later-level ones are never proposed (level-requirements.ts). */
 function validateInnerCommands(outer: Command, level: number): BadField | null {
   // A transaction's schema limits the types of its commands.
   const isJob = outer.type !== "replicaset.transact";

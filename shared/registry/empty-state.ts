@@ -2,7 +2,6 @@ import { epochMs } from "#shared/lib/time.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { COLLECTIONS, TOPICS, type Collections, type Counters } from "#shared/registry/tables.ts";
 
-/** Returns the registry state before the first log entry. */
 export function emptyState(): RegistryState {
   const collections = COLLECTIONS.map(({ name }) => [name, new Map()]);
   const counters = COLLECTIONS.flatMap(({ counter }) => (counter === null ? [] : [[counter, 1]]));

@@ -29,13 +29,9 @@ export const Envelope = Type.Object({
   key: Type.Optional(Type.String({ minLength: 1, maxLength: 128 })),
   /** The requesting user's name, or `agent` for internal commands. */
   by: Type.String({ maxLength: USER_NAME_CHARS_MAX }),
-  /**
-   * The user's login, which must still be valid when the entry is applied. Absent for agents and unix socket callers.
-   */
+  /** The user's login, which must still be valid at apply time. Absent for agents and unix socket callers. */
   login: Type.Optional(Login),
-  /**
-   * Request details for the audit; absent unless an API client sent the command. Ignored below the audit's rules level.
-   */
+  /** Audit details; absent unless an API client sent the command. Ignored below the audit's rules level. */
   via: Type.Optional(Via),
   /** The leader's wall clock at append time. Reducers take the maximum, so log time never goes back. */
   at: Type.Integer({ minimum: 0 }),

@@ -13,10 +13,7 @@ export function digestOfRequest(command: unknown, expect: Expectation | undefine
   return digest(expect === undefined ? command : { command, expect });
 }
 
-/**
- * Returns the result stored under a key. Keys expire after `IDEMPOTENCY_KEY_AGE_MS_MAX` of log time, excluding clock
- * jumps.
- */
+/** Idempotency keys expire after `IDEMPOTENCY_KEY_AGE_MS_MAX` of log time, excluding clock jumps. */
 export function lookupIdempotencyKey(state: RegistryState, scoped: string): IdempotencyRecord | undefined {
   for (const [oldest, { elapsedMs }] of state.keys) {
     if (state.elapsedMs - elapsedMs <= IDEMPOTENCY_KEY_AGE_MS_MAX) break;
@@ -25,7 +22,6 @@ export function lookupIdempotencyKey(state: RegistryState, scoped: string): Idem
   return state.keys.get(scoped);
 }
 
-/** Stores a result under a key, evicting the oldest beyond `IDEMPOTENCY_KEYS_MAX`. */
 export function storeIdempotencyKey(state: RegistryState, scoped: string, record: IdempotencyRecord): void {
   state.keys.set(scoped, record);
   for (const oldest of state.keys.keys()) {

@@ -4,15 +4,11 @@ import { rackIds } from "#shared/registry/queries/racks.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { collectionsAt, recordsOf, type Collection } from "#shared/registry/tables.ts";
 
-/**
- * Returns a message per violated registry invariant. Runs when a snapshot is loaded, so that a corrupt one is rejected
- * rather than propagated.
- */
+/** Lists violated registry invariants. Runs on snapshot load, so a corrupt one is rejected, not propagated. */
 export function invariantViolations(state: Readonly<RegistryState>): readonly string[] {
   return runToCompletion(invariantViolationsInSteps(state));
 }
 
-/** Incremental version of `invariantViolations`. */
 export function* invariantViolationsInSteps(state: Readonly<RegistryState>): Steps<readonly string[]> {
   const out: string[] = [];
   for (const collection of collectionsAt(state.level)) yield* checkCollection(state, collection, out);

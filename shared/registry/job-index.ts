@@ -4,9 +4,7 @@ import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 interface JobIndex {
   /** IDs of unfinished jobs. */
   readonly live: Set<number>;
-  /** Total size of all jobs. */
   chars: number;
-  /** Number of indexed jobs. */
   count: number;
 }
 

@@ -14,7 +14,6 @@ export const LOGIN_CHARS_MAX = 2048;
 export const ENCRYPTED_LOGIN_CHARS_MAX = 16 * 1024;
 /** Maximum nodes whose logins one command encrypts. */
 export const ENCRYPT_BATCH_NODES_MAX = 256;
-/** Maximum databases that one host may declare. */
 export const ENGINES_PER_HOST_MAX = 64;
 /** Maximum length of a replication position in the engine's own format. */
 export const POSITION_CHARS_MAX = 4096;
@@ -36,7 +35,6 @@ export const NETWORKS_MAX = 1024;
 export const NETWORK_ADDRESSES_MAX = 4096;
 export const SERVICE_CLUSTERS_MAX = 4096;
 export const SERVICE_CLUSTERS_PER_COMMAND_MAX = 64;
-/** Maximum length of a service cluster's name, binary and other text fields. */
 export const SERVICE_CLUSTER_TEXT_CHARS_MAX = 255;
 export const USERS_MAX = 1024;
 /** Maximum length of the recorded chain of who granted access to whom. */
@@ -60,7 +58,6 @@ export const INSTANCE_TEXT_CHARS_MAX = 255;
 export const INSTANCE_PARAM_CHARS_MAX = 1024;
 /** Maximum parameter length from rules level 3 on; enough for a cloud-config or many public keys. */
 export const INSTANCE_LONG_PARAM_CHARS_MAX = 16 * 1024;
-/** Maximum grace period for an instance's shutdown. */
 export const INSTANCE_GRACE_S_MAX = 86_400;
 /** Maximum tags per object. */
 export const TAGS_MAX = 4096;
@@ -72,10 +69,8 @@ export const POLICIES_MAX = 4096;
 export const RECEIVERS_MAX = 4096;
 export const ELASTIC_CLUSTERS_MAX = 4096;
 export const ELASTIC_NODES_MAX = 20_000;
-/** Maximum nodes per elastic cluster. */
 export const ELASTIC_CLUSTER_NODES_MAX = 1000;
 export const ELASTIC_BINDINGS_MAX = 64;
-/** Maximum name length of elastic clusters, nodes, profiles, policies and receivers. */
 export const ELASTIC_NAME_CHARS_MAX = 255;
 /** Maximum encoded size of a free-form spec, metadata or parameter object. */
 export const FREE_FORM_CHARS_MAX = 32 * 1024;
@@ -90,7 +85,6 @@ export const ELASTIC_TIMEOUT_S_MAX = 7 * 86_400;
 
 /** Maximum stored join tokens, including used and expired ones. */
 export const TOKENS_MAX = 1024;
-/** Longest a join token may be valid. */
 export const TOKEN_TTL_MS_MAX = 30 * 86_400_000;
 /** How long a used or expired join token stays listed. */
 export const TOKEN_RETENTION_MS = 7 * 86_400_000;
@@ -108,7 +102,6 @@ export const SCRIPT_TOKEN_TTL_MS_MAX = 366 * 86_400_000;
 /** Maximum number and total size of stored jobs. The oldest finished jobs are evicted first. */
 export const JOBS_MAX = 4096;
 export const JOBS_CHARS_MAX = 4 * 1024 * 1024;
-/** Maximum unfinished jobs. */
 export const JOBS_LIVE_MAX = 512;
 /** Maximum jobs running on hosts or waiting for a condition; more stay queued. */
 export const JOBS_RUNNING_MAX = 64;
@@ -138,12 +131,10 @@ export const JOB_TIMES_MAX = 128;
 export const JOB_PARTS_MAX = 8;
 /** Maximum length of a node's failure reason; enough for its program's last output. Since level 3. */
 export const JOB_PART_REASON_CHARS_MAX = 512;
-/** Maximum job log lines in one host report. */
 export const JOB_REPORT_LINES_MAX = 32;
 /** Maximum JSON size of a host's task result, and of an operation's result. */
 export const JOB_RESPONSE_CHARS_MAX = 1024;
 export const JOB_RESULT_CHARS_MAX = 16 * 1024;
-/** Maximum timeout of a job step. */
 export const JOB_STEP_MS_MAX = 7 * 86_400_000;
 
 /** Levels of nesting in a command. Deeper values could exhaust the stack on one machine and not on another. */

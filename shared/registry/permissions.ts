@@ -10,7 +10,6 @@ export function loginOf({ uid, verifier }: User): Login {
   return { uid, salt: verifier.salt };
 }
 
-/** Whether a login still matches the user's uid and password salt. */
 export function isLoginValid(login: Login, user: User | undefined): boolean {
   return user?.uid === login.uid && user.verifier.salt === login.salt;
 }

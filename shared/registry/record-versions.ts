@@ -12,7 +12,6 @@ export function versionOf(state: Readonly<RegistryState>, topic: Topic, id = "")
   return record ?? (id === "" ? state.topicVersions[topic] : 0);
 }
 
-/** Sets the versions of changed records and their topics to the current index. */
 export function updateRecordVersions(state: RegistryState, touched: readonly Touched[]): void {
   for (const { topic, op, id } of touched) {
     state.topicVersions[topic] = state.index;
@@ -24,10 +23,7 @@ export function updateRecordVersions(state: RegistryState, touched: readonly Tou
 /** The first rules level at which member and cluster records have `changedAt`. */
 const TIMED_SINCE = 3;
 
-/**
- * Sets `changedAt` on changed member and cluster records. Their other timestamps cannot serve, since some changes clear
- * them.
- */
+/** Member and cluster records need `changedAt` because some changes clear their other timestamps. */
 export function updateChangedAt(state: RegistryState, touched: readonly Touched[], changedAt: EpochMs): void {
   if (state.level < TIMED_SINCE) return;
   for (const { topic, id } of touched) {

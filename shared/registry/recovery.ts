@@ -24,7 +24,6 @@ import { updateRecordVersions } from "#shared/registry/record-versions.ts";
 /** Default uid of a recovering host, as in Redis Enterprise's bootstrap requests. */
 const FIRST_UID = 1;
 
-/** Parameters of a cluster recovery. */
 export interface Recovery {
   /** Current details of the recovering host. */
   readonly member: NewMember;
@@ -33,7 +32,6 @@ export interface Recovery {
   /** Allows the host's rack to differ from that of the member it replaces. */
   readonly overrideRackId?: boolean;
   readonly at: EpochMs;
-  /** The cluster's new incarnation number. */
   readonly incarnation: number;
 }
 

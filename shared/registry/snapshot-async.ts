@@ -29,7 +29,6 @@ function* concatInSteps(chunks: readonly Uint8Array[], length: number): Steps<Ui
   return whole;
 }
 
-/** Decodes a snapshot; rejects with the reason if it is unusable. */
 export function stateFromBytes(bytes: Uint8Array, clock: SliceClock): Promise<RegistryState> {
   return runTimeSliced(decodeInSteps(new TextDecoder().decode(bytes)), clock);
 }

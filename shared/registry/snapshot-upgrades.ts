@@ -17,7 +17,6 @@ export function upgradeSnapshot(value: unknown): unknown {
   }
 }
 
-/** Returns a snapshot's declared format, if any. */
 export function formatOf(value: unknown): unknown {
   return typeof value === "object" && value !== null && "format" in value ? value.format : undefined;
 }

@@ -27,9 +27,7 @@ import { formatOf, upgradeSnapshot } from "#shared/registry/snapshot-upgrades.ts
 // A snapshot is one JSON object with each scalar and record on its own line. It can thus be written and read
 // incrementally at any size, and any version can read its format number.
 
-/**
- * `FORMAT_1` is used at rules level 1 and is readable by 0.1.0. Later levels use `FORMAT`, which includes the level.
- */
+/** Rules level 1 uses `FORMAT_1`, which 0.1.0 can read. Later levels use `FORMAT`, which includes the level. */
 const FORMAT_1 = 3;
 const FORMAT = 4;
 
@@ -80,7 +78,6 @@ const Snapshot = Type.Object({
 type Snapshot = Static<typeof Snapshot>;
 
 const HEAD = lazyValidator(Type.Omit(Snapshot, ["versions"]));
-/** Validators per table, compiled on first use. */
 const RECORD_VALIDATORS = new Map<TableName, LazyValidator>();
 
 /** Serializes the state as versioned text; equal states give equal text. Contains password verifiers and logins. */
@@ -224,7 +221,6 @@ export function decodeState(text: string): RegistryState {
   return runToCompletion(decodeInSteps(text));
 }
 
-/** Incremental version of `decodeState`. */
 export function* decodeInSteps(text: string): Steps<RegistryState> {
   const value = upgradeSnapshot(yield* parseJson(text));
   requireSupportedFormat(value);

@@ -38,7 +38,6 @@ export function rehashRecords(state: RegistryState, touched: Iterable<Touched>):
   }
 }
 
-/** Adds the applied entry's index, term and result to the hash chain. */
 export function extendResultChain(state: RegistryState, result: CommandResult | null): void {
   const { fingerprint, index, term, level } = state;
   const response = level === 1 || result === null || result.ok ? result : result.refusal.kind;
@@ -75,7 +74,6 @@ export function* scrubRecords(state: Readonly<RegistryState>): Generator<string 
   }
 }
 
-/** Returns a record's hash; null if the record does not exist. */
 function recordHash(state: Readonly<RegistryState>, topic: Topic, id: string): number | null {
   const record = recordOf(state, topic, id);
   if (record !== null) {

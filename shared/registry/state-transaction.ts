@@ -31,7 +31,6 @@ export function beginTransaction(state: RegistryState): StateTransaction {
   };
 }
 
-/** Wraps a `Map` and records how to undo each change. */
 class UndoableMap<K, V> extends Map<K, V> {
   readonly #target: Map<K, V>;
   readonly #undos: (() => void)[];

@@ -27,7 +27,6 @@ export interface Session {
   readonly results: Map<number, StoredResult>;
 }
 
-/** The request hash and result stored for a caller's Idempotency-Key. */
 export interface IdempotencyRecord {
   readonly digest: string;
   readonly index: number;
@@ -77,7 +76,6 @@ interface Fingerprint {
   chain: string;
 }
 
-/** The key of a record in `versions`. */
 export function versionKey(topic: Topic, id: string): string {
   return `${topic}/${id}`;
 }

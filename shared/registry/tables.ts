@@ -26,7 +26,6 @@ import { JoinToken } from "#shared/registry/records/token.ts";
 import { User } from "#shared/registry/records/user.ts";
 import { Zone } from "#shared/registry/records/zone.ts";
 
-/** Definition of a registry collection. */
 interface Table {
   /** Record schema, in memory and in snapshots. */
   readonly record: TObject;
@@ -39,7 +38,6 @@ interface Table {
     /** The rules level that introduced the counter; defaults to the table's. */
     readonly since?: number;
   };
-  /** Fields with a uniqueness constraint. */
   readonly unique: readonly string[];
   /** The rules level that introduced the table; below it the table is empty. */
   readonly since: number;
@@ -125,10 +123,8 @@ type RecordOf<N extends TableName> = Readonly<Static<Tables[N]["record"]>>;
 type FieldOf<R, F> = F extends keyof R ? R[F] : never;
 type KeyOf<N extends TableName> = FieldOf<RecordOf<N>, Tables[N]["key"]>;
 
-/** Each collection's records, by key. */
 export type Collections = { readonly [N in TableName]: Map<KeyOf<N>, RecordOf<N>> };
 
-/** Names of the collections' auto-increment counters. */
 type CounterName = {
   [N in TableName]: Tables[N] extends { readonly counter: { readonly name: infer C extends string } }
     ? C
@@ -172,7 +168,6 @@ export function hasNumericKeys(name: TableName): boolean {
   return counter?.field === key;
 }
 
-/** Returns a collection's records as an untyped map. */
 export function recordsOf(state: Readonly<Collections>, name: TableName): Map<AnyKey, AnyRecord> {
   return state[name];
 }
@@ -181,7 +176,6 @@ export function recordsOf(state: Readonly<Collections>, name: TableName): Map<An
 export type Topic = "cluster" | "weights" | TableName;
 export const TOPICS: readonly Topic[] = ["cluster", "weights", ...COLLECTIONS.map(({ name }) => name)];
 
-/** Returns the rules level that introduced a topic. */
 export function levelOfTopic(topic: Topic): number {
   return topic === "cluster" || topic === "weights" ? 1 : TABLES[topic].since;
 }

@@ -14,7 +14,7 @@ type Clusters = CommandOf<"servicecluster.report">["clusters"];
  */
 export function changedServiceClusters(state: Readonly<RegistryState>, facts: ServiceFacts): Clusters {
   const found = new Map<string, { readonly name: string; readonly binary: string; hosts: number[] }>();
-  const at = (name: string, binary: string): { hosts: number[] } => {
+  const entryFor = (name: string, binary: string): { hosts: number[] } => {
     const key = serviceClusterKey({ cluster: name, binary });
     const known = found.get(key) ?? { name, binary, hosts: [] };
     found.set(key, known);
@@ -25,14 +25,14 @@ export function changedServiceClusters(state: Readonly<RegistryState>, facts: Se
     known.flatMap((cluster) => cluster.hosts.map((uid) => ({ uid, cluster }))),
     ({ uid }) => uid,
   );
-  for (const { name, binary } of known) at(name, binary);
+  for (const { name, binary } of known) entryFor(name, binary);
   for (const { peer, uid } of membersByUid(state)) {
     const services = facts.view(peer).report?.services;
     const memberships = services?.flatMap(({ cluster, binary }) =>
       cluster === null ? [] : [{ name: cluster, binary }],
     );
     for (const { name, binary } of memberships ?? (held.get(uid) ?? []).map(({ cluster }) => cluster)) {
-      const { hosts } = at(name, binary);
+      const { hosts } = entryFor(name, binary);
       if (hosts.at(-1) !== uid) hosts.push(uid);
     }
   }

@@ -54,13 +54,13 @@ function toView(
     const own = services.filter((service) => service.uid === uid);
     return own.length === 0 || own.some(({ up }) => !up);
   });
-  const beats = services.flatMap(({ lastHeartbeat }) => lastHeartbeat ?? []);
+  const heartbeats = services.flatMap(({ lastHeartbeat }) => lastHeartbeat ?? []);
   return {
     ...same,
     state: services.some(({ up }) => up) ? "up" : "down",
     numHosts: hosts.length,
     numDownHosts: down.length,
-    lastHeartbeat: beats.length === 0 ? null : beats.reduce((a, b) => (a > b ? a : b)),
+    lastHeartbeat: heartbeats.length === 0 ? null : heartbeats.reduce((a, b) => (a > b ? a : b)),
     updatedAt: changedAt,
   };
 }

@@ -37,7 +37,7 @@ export function applyVerdict(
   const needed = SEVERITY[state] > SEVERITY[health.state] ? fall : rise;
   if (isNew || (state !== health.state && times >= needed)) {
     const wellAt = state === "fail" ? health.wellAt : at;
-    return { state, output: brief(output), since: at, wellAt, pendingChange: null };
+    return { state, output: truncateOutput(output), since: at, wellAt, pendingChange: null };
   }
   // A single passing check does not yet count as healthy for a failed service.
   const wellAt = state === "fail" || health.state === "fail" ? health.wellAt : at;
@@ -45,6 +45,6 @@ export function applyVerdict(
 }
 
 /** Collapses whitespace and truncates the output, leaving no broken surrogate pair. */
-function brief(output: string): string {
+function truncateOutput(output: string): string {
   return output.trim().replaceAll(/\s+/g, " ").slice(0, SERVICE_OUTPUT_CHARS_MAX).toWellFormed();
 }

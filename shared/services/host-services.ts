@@ -4,7 +4,6 @@ import type { ServiceReport } from "#shared/model/services.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** An agent's view of one host. */
 interface ObservedHost {
   readonly report: { readonly services?: readonly ServiceReport[] } | null;
   readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";
@@ -21,7 +20,6 @@ export interface ServiceFacts {
 /** A service and its host, as this agent currently sees them. */
 export interface HostService extends ServiceReport {
   readonly peer: MemberId;
-  /** The host's numeric id and name. */
   readonly uid: number;
   readonly host: string;
   /** Whether the service is healthy and its host is alive. */
@@ -42,13 +40,24 @@ export function hostServices(
     return (hostView.report?.services ?? []).map((service) => {
       const isHealthy = service.state !== "fail";
       const up = isHealthy && isAlive;
-      return { ...service, peer, uid, host, up, lastHeartbeat: up ? now : lastBeat(service, hostView, now) };
+      return {
+        ...service,
+        peer,
+        uid,
+        host,
+        up,
+        lastHeartbeat: up ? now : lastHealthyAt(service, hostView, now),
+      };
     });
   });
 }
 
 /** Returns when a down service was last healthy: before its check failed or its host stopped responding. */
-function lastBeat({ state, wellAt }: ServiceReport, hostView: ObservedHost, now: EpochMs): EpochMs | null {
+function lastHealthyAt(
+  { state, wellAt }: ServiceReport,
+  hostView: ObservedHost,
+  now: EpochMs,
+): EpochMs | null {
   if (state !== "fail") return hostView.lastSeenMsAgo === null ? null : epochMs(now - hostView.lastSeenMsAgo);
   if (wellAt === null) return null;
   return epochMs(Math.min(now, wellAt - (hostView.clockOffsetMs ?? 0)));

@@ -21,7 +21,6 @@ export function schedulableServices(
   );
 }
 
-/** Returns the key that groups services into a service cluster. */
 export function serviceClusterKey({ cluster, binary }: Kind): string {
   return `${binary}\n${cluster ?? ""}`;
 }

@@ -10,13 +10,11 @@ export interface HttpCheckSetting {
   readonly insecure: boolean;
   readonly method: string;
   readonly headers: Readonly<Record<string, string>>;
-  /** Request body, or null for none. */
   readonly body: string | null;
   /** HTTP statuses that count as healthy. Null accepts all below 400. */
   readonly expected: readonly number[] | null;
 }
 
-/** Configuration of a service's health check. */
 export type CheckSetting =
   | { readonly kind: "systemd"; readonly unit: string }
   /** `name` is a program name or the path of a pid file. */
@@ -42,7 +40,6 @@ export interface ServiceSetting {
   readonly fall: number;
   readonly rise: number;
   readonly disabled: boolean;
-  /** Hooks that run when the service is disabled or enabled. */
   readonly onDisable: CommandLine | null;
   readonly onEnable: CommandLine | null;
   /** User that scripts run as. Null means the agent's user. */
@@ -192,26 +189,26 @@ export function parseService(given: Item): ServiceSetting | readonly string[] {
   if (item["backend"] !== undefined && item["cluster"] === undefined)
     errors.push("`backend` is part of a cluster, and `cluster` is missing");
   if (errors.length > 0) return errors;
-  const written = {
+  const raw = {
     ...item,
     check: normalizeFields(item["check"] as Item, CHECK_FIELDS),
   } as unknown as RawService;
-  const { binary, backend, check } = written;
+  const { binary, backend, check } = raw;
   const suffix = backend === undefined ? "" : `@${backend}`;
   return {
-    name: written.name ?? `${binary}${suffix}`,
+    name: raw.name ?? `${binary}${suffix}`,
     binary,
-    cluster: written.cluster === undefined ? null : `${written.cluster}${suffix}`,
+    cluster: raw.cluster === undefined ? null : `${raw.cluster}${suffix}`,
     check: toCheck(check),
     timeoutMs: check.timeout_s === undefined ? null : check.timeout_s * 1000,
-    intervalMs: (written.interval_s ?? 10) * 1000,
-    fall: written.fall ?? 2,
-    rise: written.rise ?? 2,
-    disabled: written.disabled ?? false,
-    onDisable: written.on_disable ?? null,
-    onEnable: written.on_enable ?? null,
-    user: written.user ?? null,
-    forgetAfterMs: (written.forget_after_s ?? 72 * HOUR_S) * 1000,
+    intervalMs: (raw.interval_s ?? 10) * 1000,
+    fall: raw.fall ?? 2,
+    rise: raw.rise ?? 2,
+    disabled: raw.disabled ?? false,
+    onDisable: raw.on_disable ?? null,
+    onEnable: raw.on_enable ?? null,
+    user: raw.user ?? null,
+    forgetAfterMs: (raw.forget_after_s ?? 72 * HOUR_S) * 1000,
   };
 }
 

@@ -89,7 +89,7 @@ export class SingleHostCluster implements AsyncDisposable {
     const options = { dataDir: root, systems, directory, exports, shared: null, secretPath };
     this.instances = await InstanceManager.open(deps, options);
     await this.instances.start();
-    this.#tasks = new HostTasks(deps, { self: SELF, works: this.instances.works });
+    this.#tasks = new HostTasks(deps, { self: SELF, handlers: this.instances.taskHandlers });
     this.#tasks.start();
   }
 

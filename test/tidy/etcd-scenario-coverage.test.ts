@@ -75,14 +75,14 @@ describe("etcd scenario table", () => {
   });
 
   test.each([
-    { what: "a test that is not there", row: '| x | `quorum.test.ts` | "no such test" |' },
+    { what: "a missing test", row: '| x | `quorum.test.ts` | "no such test" |' },
     {
       what: "a group of tests instead of a test",
       row: '| x | `edge-cases-snapshot.test.ts` | "a follower that fetches a snapshot" |',
     },
-    { what: "a file that is not there", row: '| x | `nowhere.test.ts` | "its own pre-vote is no vote" |' },
+    { what: "a missing file", row: '| x | `nowhere.test.ts` | "its own pre-vote is no vote" |' },
     { what: "a file without a test", row: "| x | `quorum.test.ts` | majorities |" },
-    { what: "nothing", row: "| x |  |  |" },
+    { what: "empty cells", row: "| x |  |  |" },
     { what: "no reason", row: "| x | – |  |" },
   ])("detects a row with $what", ({ row }) => {
     const table = `| etcd | here | test |\n|---|---|---|\n${row}\n`;

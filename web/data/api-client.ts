@@ -28,7 +28,6 @@ export function path(fixed: TemplateStringsArray, ...segments: readonly (string 
   return String.raw({ raw: fixed }, ...segments.map(encodeURIComponent));
 }
 
-/** Sends an API request with the session token. Rejects with `ApiError` unless the response is a success. */
 export async function send(method: string, url: string, body?: unknown, signal?: AbortSignal) {
   const response = await fetch(url, {
     method,

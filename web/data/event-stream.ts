@@ -24,9 +24,7 @@ export async function runEventStream(signal: AbortSignal): Promise<void> {
   }
 }
 
-/**
- * One event stream connection. Applies incoming patches to cached values and broadcasts the full values to all tabs.
- */
+/** One event stream connection. Applies patches to cached values and broadcasts the results to all tabs. */
 class StreamConnection {
   readonly #abort = new AbortController();
   readonly #signal: AbortSignal;

@@ -1,8 +1,6 @@
 import { Store } from "./store.ts";
 
-/**
- * The route segments after `#/`. The dashboard uses hash routing because every path other than `/` belongs to an API.
- */
+/** The route segments after `#/`. Hash routing is needed because every path but `/` belongs to an API. */
 export const currentRoute = new Store(parseHash());
 addEventListener("hashchange", () => currentRoute.set(parseHash()));
 

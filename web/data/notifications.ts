@@ -13,7 +13,6 @@ interface Notice {
   readonly text: string;
 }
 
-/** Notifications about the outcome of the user's actions. */
 export const notices = new Store<readonly Notice[]>([]);
 let lastId = 0;
 
@@ -21,7 +20,6 @@ export function dismiss(id: number): void {
   notices.set(notices.value.filter((one) => one.id !== id));
 }
 
-/** Shows a notification and returns its id. Successes disappear automatically; errors stay until dismissed. */
 export function notify(tone: Notice["tone"], text: string): number {
   const id = (lastId += 1);
   notices.set([...notices.value, { id, tone, text }].slice(-NOTICES_MAX));

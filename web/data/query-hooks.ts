@@ -15,7 +15,7 @@ export interface QueryResult<T> {
  * decides which paths can be watched and when it polls them.
  */
 export function useWatched<T>(url: string | null): QueryResult<T> {
-  const [read, setRead] = useState<QueryResult<T> & { url: string | null }>({
+  const [result, setResult] = useState<QueryResult<T> & { url: string | null }>({
     url,
     value: null,
     error: null,
@@ -30,12 +30,12 @@ export function useWatched<T>(url: string | null): QueryResult<T> {
           status === 200
             ? { value: body as T, error: null }
             : { error: toApiError(status, body as ErrorBody).message };
-        setRead((last) => ({ url, value: last.url === url ? last.value : null, ...next }));
+        setResult((last) => ({ url, value: last.url === url ? last.value : null, ...next }));
       });
       watchPath(url, signal);
     });
   }, [url]);
-  return read.url === url ? read : { value: null, error: null };
+  return result.url === url ? result : { value: null, error: null };
 }
 
 /**
@@ -43,7 +43,7 @@ export function useWatched<T>(url: string | null): QueryResult<T> {
  * stream heartbeat or change. At most one request is in flight.
  */
 export function useQuery<T>(url: string | null, topics: readonly string[]): QueryResult<T> {
-  const [read, setRead] = useState<QueryResult<T> & { url: string | null }>({
+  const [result, setResult] = useState<QueryResult<T> & { url: string | null }>({
     url,
     value: null,
     error: null,
@@ -65,7 +65,8 @@ export function useQuery<T>(url: string | null, topics: readonly string[]): Quer
             return { error: messageOf(error) };
           },
         );
-        if (!state.isOver) setRead((last) => ({ url, value: last.url === url ? last.value : null, ...next }));
+        if (!state.isOver)
+          setResult((last) => ({ url, value: last.url === url ? last.value : null, ...next }));
       }
       state.isBusy = false;
     };
@@ -79,5 +80,5 @@ export function useQuery<T>(url: string | null, topics: readonly string[]): Quer
       stop();
     };
   }, [url]);
-  return read.url === url ? read : { value: null, error: null };
+  return result.url === url ? result : { value: null, error: null };
 }

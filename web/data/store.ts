@@ -18,7 +18,6 @@ export class Store<T> {
     for (const listener of this.#listeners) listener();
   }
 
-  /** Subscribes to changes and returns a function that unsubscribes. */
   listen(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);

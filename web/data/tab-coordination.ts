@@ -30,10 +30,7 @@ export function onBroadcast(signal: AbortSignal, listener: (message: TabMessage)
   channel.addEventListener("message", ({ data }) => listener(data as TabMessage), { signal });
 }
 
-/**
- * Calls `begin` whenever this tab becomes visible, with a signal that aborts when it is hidden. Returns a cleanup
- * function.
- */
+/** Calls `begin` each time this tab becomes visible, with a signal that aborts when the tab is hidden. */
 export function whileVisible(begin: (signal: AbortSignal) => void): () => void {
   let visibility = new AbortController();
   const onVisibilityChange = (): void => {
@@ -49,7 +46,6 @@ export function whileVisible(begin: (signal: AbortSignal) => void): () => void {
   };
 }
 
-/** Calls `run` once no other tab holds the event stream lock, unless `signal` aborts first. */
 export function withStreamLock(signal: AbortSignal, run: () => Promise<void>): void {
   navigator.locks
     .request(STREAM_LOCK, { signal }, run)

@@ -13,7 +13,7 @@ export function Audit() {
   const [about, setAbout] = useState("");
   const canRead = useHasRole("operator");
   const url = NATIVE + path`/audit?limit=${SHOWN_MAX}` + (about === "" ? "" : path`&about=${about}`);
-  const read = useQuery<{ entries: AuditEntry[] }>(canRead ? url : null, ["audit"]);
+  const query = useQuery<{ entries: AuditEntry[] }>(canRead ? url : null, ["audit"]);
   const dayOf = ({ at_ms }: AuditEntry) => new Date(at_ms).toLocaleDateString([], { dateStyle: "full" });
   return (
     <Page
@@ -31,7 +31,7 @@ export function Audit() {
       }
     >
       {canRead ? (
-        <Loaded read={read}>
+        <Loaded read={query}>
           {({ entries }) =>
             entries.length === 0 ? (
               <Empty icon="audit" title="Nothing found">

@@ -12,7 +12,7 @@ const SHOWN_MAX = 10;
 
 export function Backups() {
   const status = useWatched<AgentStatus>(`${NATIVE}/status`);
-  const read = useQuery<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
+  const query = useQuery<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
   return (
     <Page title="Backups" about="Of the cluster's own records, and of the data of each database.">
       <Card
@@ -45,7 +45,7 @@ export function Backups() {
           )}
         </Loaded>
       </Card>
-      <Loaded read={read}>
+      <Loaded read={query}>
         {({ backups, late, not_reached }) => (
           <>
             <UnreachableHostsNote hosts={not_reached} />

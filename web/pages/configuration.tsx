@@ -40,13 +40,13 @@ function useVersion(version: number) {
 }
 
 export function Configuration() {
-  const read = useData<VersionDiff>("/version/diff", CONFIG_TOPICS);
+  const query = useData<VersionDiff>("/version/diff", CONFIG_TOPICS);
   return (
     <Page
       title="Configuration"
       about="Changes to zones, nodes and replica sets are staged. Databases follow them once they are applied."
     >
-      <Loaded read={read}>{(diff) => <Versions {...diff} />}</Loaded>
+      <Loaded read={query}>{(diff) => <Versions {...diff} />}</Loaded>
     </Page>
   );
 }

@@ -24,21 +24,21 @@ const STATES: Readonly<Record<Node["state"], readonly [Tone, string]>> = {
 };
 
 export function Database({ name }: { readonly name: string }) {
-  const read = useWatched<DatabaseAccess>(NATIVE + path`/databases/sets/${name}`);
+  const query = useWatched<DatabaseAccess>(NATIVE + path`/databases/sets/${name}`);
   const backups = useQuery<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
   const { issues } = useSnapshot();
-  const set = read.value;
+  const set = query.value;
   if (set === null) {
     return (
       <Page title={name} under={PARENT_PAGE}>
-        <Loaded read={read}>{() => null}</Loaded>
+        <Loaded read={query}>{() => null}</Loaded>
       </Page>
     );
   }
-  const writer = set.nodes.find(({ takes_writes }) => takes_writes);
-  const others = set.nodes.filter((node) => node !== writer);
+  const primary = set.nodes.find(({ takes_writes }) => takes_writes);
+  const others = set.nodes.filter((node) => node !== primary);
   const healthy = set.nodes.filter(({ state }) => state === "writes" || state === "follows").length;
-  const tone = writer === undefined ? "bad" : healthy < set.nodes.length ? "warn" : "good";
+  const tone = primary === undefined ? "bad" : healthy < set.nodes.length ? "warn" : "good";
   const own = issues.filter(
     ({ kind, subject }) => kind.startsWith("database_") && subject.split(/[ :]/)[0] === set.name,
   );
@@ -47,18 +47,18 @@ export function Database({ name }: { readonly name: string }) {
       title={set.name}
       under={PARENT_PAGE}
       badge={<Badge tone={tone}>{{ bad: "No writes", warn: "Degraded", good: "Serving" }[tone]}</Badge>}
-      about={`${capitalize(set.engine ?? "database")} ${writer?.version ?? ""} · ${set.promise === "safe" ? "Writes are answered once a majority has them" : "Writes are answered at once"}`}
+      about={`${capitalize(set.engine ?? "database")} ${primary?.version ?? ""} · ${set.promise === "safe" ? "Writes are answered once a majority has them" : "Writes are answered at once"}`}
       actions={<Actions {...set} />}
     >
-      {read.error !== null && <p class="note warn">{capitalize(read.error)}</p>}
+      {query.error !== null && <p class="note warn">{capitalize(query.error)}</p>}
       <Issues issues={own} />
       <section class="card stats" aria-label="Figures">
         <Stat
           label="Copies in step"
           value={`${healthy} of ${set.copies ?? set.nodes.length}`}
-          about={writer ? `${writer.host} takes the writes` : "nobody takes the writes"}
+          about={primary ? `${primary.host} takes the writes` : "nobody takes the writes"}
         />
-        <Stat label="Data" value={bytes(writer?.data_bytes)} about="in each copy" />
+        <Stat label="Data" value={bytes(primary?.data_bytes)} about="in each copy" />
         <Stat
           label="At risk"
           value={amount(set.at_risk, set.unit, "Nothing")}
@@ -74,8 +74,8 @@ export function Database({ name }: { readonly name: string }) {
         <header>
           <h2>Copies</h2>
         </header>
-        <div class={writer && others.length > 0 ? "flow" : ""}>
-          {writer && <Replica key={writer.uuid} set={set} node={writer} />}
+        <div class={primary && others.length > 0 ? "flow" : ""}>
+          {primary && <Replica key={primary.uuid} set={set} node={primary} />}
           <div class="followers">
             {others.map((node) => (
               <Replica key={node.uuid} set={set} node={node} />
@@ -117,10 +117,10 @@ function Actions({ name, replicaset, nodes, copies }: DatabaseAccess) {
         label="Scale"
         needs="operator"
         ask={`Change the number of copies of ${name}`}
-        {...withLossPreview((filled) => ({
+        {...withLossPreview((values) => ({
           method: "POST",
           path: url,
-          body: { copies: Number(filled("copies")) },
+          body: { copies: Number(values("copies")) },
         }))}
         done={`${name} is scaled`}
       >

@@ -12,14 +12,14 @@ import { Badge } from "#web/parts/widgets.tsx";
 type DatabaseNode = DatabaseList["databases"][number];
 
 export function Databases() {
-  const read = useWatched<DatabaseList>(`${NATIVE}/databases`);
+  const query = useWatched<DatabaseList>(`${NATIVE}/databases`);
   return (
     <Page
       title="Databases"
       about="Each has copies on several hosts, of which one takes the writes."
       actions={<Create />}
     >
-      <Loaded read={read}>
+      <Loaded read={query}>
         {({ databases }) => {
           const sets = [...Map.groupBy(databases, ({ replicaset }) => replicaset)];
           const unassigned = databases.filter(({ replicaset }) => replicaset === null).length;
@@ -49,10 +49,10 @@ export function Databases() {
 }
 
 function Tile({ id, copies }: { readonly id: string; readonly copies: readonly DatabaseNode[] }) {
-  const writer = copies.find(({ takes_writes }) => takes_writes === true);
-  const { called, name, engine = "", version } = writer ?? copies[0] ?? {};
+  const primary = copies.find(({ takes_writes }) => takes_writes === true);
+  const { called, name, engine = "", version } = primary ?? copies[0] ?? {};
   const isHealthy = copies.every(({ takes_writes, error }) => takes_writes !== null && error === null);
-  const tone = writer === undefined ? "bad" : isHealthy ? "good" : "warn";
+  const tone = primary === undefined ? "bad" : isHealthy ? "good" : "warn";
   return (
     <a class={`tile ${tone}`} href={linkTo("databases", called ?? id)}>
       <div class="row">
@@ -60,7 +60,7 @@ function Tile({ id, copies }: { readonly id: string; readonly copies: readonly D
         <Badge tone={tone}>{{ bad: "No writes", warn: "Degraded", good: "Serving" }[tone]}</Badge>
       </div>
       <p class="muted small">
-        {capitalize(engine)} {version} · {bytes(writer?.data_bytes)}
+        {capitalize(engine)} {version} · {bytes(primary?.data_bytes)}
       </p>
       <div class="row chips">
         {copies.map(({ uuid, host, takes_writes }) => (
@@ -76,12 +76,12 @@ function Tile({ id, copies }: { readonly id: string; readonly copies: readonly D
 
 function Create() {
   const { hosts } = useSnapshot();
-  const create = (filled: FormValues) =>
+  const create = (values: FormValues) =>
     call("POST", `${NATIVE}/databases`, {
-      name: filled("name"),
-      engine: filled("engine"),
-      copies: Number(filled("copies")),
-      promise: filled("promise"),
+      name: values("name"),
+      engine: values("engine"),
+      copies: Number(values("copies")),
+      promise: values("promise"),
     });
   return (
     <Action

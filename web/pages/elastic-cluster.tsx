@@ -44,12 +44,12 @@ export function ElasticBadge({ status }: { readonly status: string }) {
   return <Badge tone={TONES[status] ?? "busy"}>{capitalize(status.toLowerCase())}</Badge>;
 }
 
-export function limitsOf({ min_size: least, max_size: most }: Elastic): string {
-  return most < 0 ? `at least ${least}` : `between ${least} and ${most}`;
+export function limitsOf({ min_size: min, max_size: max }: Elastic): string {
+  return max < 0 ? `at least ${min}` : `between ${min} and ${max}`;
 }
 
 export function ElasticCluster({ id }: { readonly id: string }) {
-  const read = useQuery<{ cluster: Elastic }>(API + path`/clusters/${id}`, ELASTIC_TOPICS);
+  const query = useQuery<{ cluster: Elastic }>(API + path`/clusters/${id}`, ELASTIC_TOPICS);
   const sizes = useWatched<Sizes>(NATIVE + path`/elastic-clusters/${id}/sizes`);
   const nodes = useQuery<{ nodes: (Named & { physical_id: string | null })[] }>(
     API + path`/nodes?cluster_id=${id}`,
@@ -59,11 +59,11 @@ export function ElasticCluster({ id }: { readonly id: string }) {
     API + path`/clusters/${id}/policies`,
     ELASTIC_TOPICS,
   );
-  const one = read.value?.cluster;
-  const resize = (filled: FormValues) => ({
+  const one = query.value?.cluster;
+  const resize = (values: FormValues) => ({
     method: "POST",
     path: API + path`/clusters/${id}/actions`,
-    body: { resize: { adjustment_type: "EXACT_CAPACITY", number: Number(filled("size")), strict: true } },
+    body: { resize: { adjustment_type: "EXACT_CAPACITY", number: Number(values("size")), strict: true } },
   });
   return (
     <Page
@@ -93,7 +93,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
         )
       }
     >
-      <Loaded read={read}>
+      <Loaded read={query}>
         {({ cluster }) => (
           <>
             {cluster.status !== "ACTIVE" && (

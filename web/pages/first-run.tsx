@@ -9,7 +9,6 @@ import { CopyableText } from "#web/parts/widgets.tsx";
 import { PreLoginLayout } from "./login.tsx";
 
 const BOOTSTRAP = "/v1/bootstrap";
-/** Delay after the last keystroke before the agent validates the form. */
 const VALIDATION_DEBOUNCE_MS = 500;
 
 const BOOTSTRAP_ACTIONS = {
@@ -42,7 +41,7 @@ type Validation =
 
 /** The setup screen of an agent that is not in a cluster yet. */
 export function FirstRun() {
-  const [way, setWay] = useState<BootstrapAction>("create_cluster");
+  const [action, setAction] = useState<BootstrapAction>("create_cluster");
   const [refusal, setRefusal] = useState<string | null>(null);
   useEffect(() => {
     // Validate an empty request to find out whether this browser is allowed to bootstrap the host.
@@ -57,13 +56,13 @@ export function FirstRun() {
           <div class="segments" role="radiogroup" aria-label="What to do">
             {(Object.keys(BOOTSTRAP_ACTIONS) as BootstrapAction[]).map((one) => (
               <label key={one}>
-                <input type="radio" name="way" checked={one === way} onChange={() => setWay(one)} />
+                <input type="radio" name="way" checked={one === action} onChange={() => setAction(one)} />
                 {BOOTSTRAP_ACTIONS[one].name}
               </label>
             ))}
           </div>
-          <p class="muted">{BOOTSTRAP_ACTIONS[way].about}</p>
-          <BootstrapForm key={way} way={way} />
+          <p class="muted">{BOOTSTRAP_ACTIONS[action].about}</p>
+          <BootstrapForm key={action} way={action} />
         </>
       ) : (
         <>
@@ -77,7 +76,7 @@ export function FirstRun() {
 }
 
 function BootstrapForm({ way }: { readonly way: BootstrapAction }) {
-  const [finding, setFinding] = useState<Validation>({ is: "open" });
+  const [validation, setValidation] = useState<Validation>({ is: "open" });
   const [steps, setSteps] = useState<readonly BootstrapStep[] | null>(null);
   /** Timer id of the latest validation, used to ignore responses to older ones. */
   const timer = useRef(0);
@@ -89,44 +88,44 @@ function BootstrapForm({ way }: { readonly way: BootstrapAction }) {
 
   const check = (form: HTMLFormElement): void => {
     cancelValidation();
-    const filled = readForm(form);
-    setFinding({ is: "checking" });
+    const values = readForm(form);
+    setValidation({ is: "checking" });
     const validate = async (): Promise<void> => {
       const url = `${BOOTSTRAP}/validate/${way}`;
-      const found = await call<RecoveryOutline | null>("POST", url, bodyOf(way, filled)).then(
+      const found = await call<RecoveryOutline | null>("POST", url, bodyOf(way, values)).then(
         (plan): Validation => ({ is: "good", plan }),
         failedValidation,
       );
       // Do not show an error for a field that is still empty.
       const isEarly = found.is === "bad" && fieldIn(form, found.field)?.value === "";
-      if (timer.current === own) setFinding(isEarly ? { is: "open" } : found);
+      if (timer.current === own) setValidation(isEarly ? { is: "open" } : found);
     };
     const own = window.setTimeout(() => void validate(), VALIDATION_DEBOUNCE_MS);
     timer.current = own;
   };
 
-  const start = async (filled: FormValues): Promise<void> => {
+  const start = async (values: FormValues): Promise<void> => {
     cancelValidation();
     setSteps([]);
     try {
-      await call("POST", `${BOOTSTRAP}/${way}`, bodyOf(way, filled));
+      await call("POST", `${BOOTSTRAP}/${way}`, bodyOf(way, values));
       await waitUntilMember(setSteps);
       await (way === "create_cluster"
-        ? logIn(filled(USER), filled(PASSWORD)).catch(detectAppStage)
+        ? logIn(values(USER), values(PASSWORD)).catch(detectAppStage)
         : detectAppStage());
     } catch (error) {
-      setFinding(failedValidation(error));
+      setValidation(failedValidation(error));
     }
     setSteps(null);
   };
 
   const isFieldError =
-    finding.is === "bad" && [NAME, USER, PASSWORD, TOKEN, FILE, ZONE].includes(finding.field ?? "");
+    validation.is === "bad" && [NAME, USER, PASSWORD, TOKEN, FILE, ZONE].includes(validation.field ?? "");
   const field = (name: string) => ({
     name,
     fault:
-      finding.is === "bad" && finding.field === name
-        ? capitalize(finding.text.replace(`${name}:`, "it"))
+      validation.is === "bad" && validation.field === name
+        ? capitalize(validation.text.replace(`${name}:`, "it"))
         : undefined,
   });
   return (
@@ -164,7 +163,7 @@ function BootstrapForm({ way }: { readonly way: BootstrapAction }) {
       )}
       <div role="status">
         {steps === null ? (
-          <ValidationNote finding={finding} isAtField={isFieldError} />
+          <ValidationNote finding={validation} isAtField={isFieldError} />
         ) : (
           <p class="note busy">Working… {steps.map(({ name }) => name.replace("_", " ")).join(", ")}</p>
         )}
@@ -212,19 +211,18 @@ function failedValidation(error: unknown): Validation {
   return { is: "bad", text: messageOf(error), field: error instanceof ApiError ? error.field : undefined };
 }
 
-function bodyOf(way: BootstrapAction, filled: FormValues): object {
-  if (way === "recover_cluster") return { recovery_filename: filled(FILE) };
-  const node = filled(ZONE) === "" ? {} : { node: { identity: { rack_id: filled(ZONE) } } };
-  if (way === "join_cluster")
-    return { ...node, credentials: { token: filled(TOKEN).trim().split(/\s+/).at(-1) } };
+function bodyOf(action: BootstrapAction, values: FormValues): object {
+  if (action === "recover_cluster") return { recovery_filename: values(FILE) };
+  const node = values(ZONE) === "" ? {} : { node: { identity: { rack_id: values(ZONE) } } };
+  if (action === "join_cluster")
+    return { ...node, credentials: { token: values(TOKEN).trim().split(/\s+/).at(-1) } };
   return {
     ...node,
-    cluster: { name: filled(NAME) },
-    credentials: { username: filled(USER), password: filled(PASSWORD) },
+    cluster: { name: values(NAME) },
+    credentials: { username: values(USER), password: values(PASSWORD) },
   };
 }
 
-/** Polls until the host is a cluster member. Rejects with the reason if the bootstrap fails. */
 async function waitUntilMember(onSteps: (steps: readonly BootstrapStep[]) => void): Promise<void> {
   for (let query = ""; ;) {
     const response = await call<BootstrapResponse>("GET", BOOTSTRAP + query).catch((error: unknown) => {

@@ -15,8 +15,7 @@ import { Badge, Meter, RelativeTime } from "#web/parts/widgets.tsx";
 
 type HostFacts = NonNullable<HostResponse["facts"]>;
 
-/** Round-trip times at or above this are highlighted as slow. */
-const SLOW_MS = 50;
+const SLOW_RTT_MS = 50;
 const PARENT_PAGE = ["Overview", ""] as const;
 
 export function Host({ name }: { readonly name: string }) {
@@ -30,7 +29,7 @@ function Member({ host }: { readonly host: LiveHost }) {
   const { name, role, address, zone } = host;
   const url = NATIVE + path`/hosts/${name}`;
   const { issues, host: servingHost } = useSnapshot();
-  const read = useWatched<HostResponse>(url);
+  const query = useWatched<HostResponse>(url);
   const isUp = host.liveness === "alive";
   const curves = useWatched<Curves>(isUp ? `${url}/curves` : null);
   const trips = useWatched<RoundTrips>(`${url}/round-trips`);
@@ -81,7 +80,7 @@ function Member({ host }: { readonly host: LiveHost }) {
           </Loaded>
         </section>
       )}
-      <Loaded read={read}>
+      <Loaded read={query}>
         {({ facts, clock_offset_ms: offset }) => (
           <div class="columns">
             <div class="column">
@@ -280,7 +279,13 @@ function RoundTripMatrix({ hosts, rtt_ms, own }: RoundTrips & { readonly own: st
               {hosts.map((to, column) => {
                 const ms = rtt_ms[row]?.[column] ?? null;
                 const tone =
-                  ms === null ? "" : ms >= SLOW_MS ? "warn" : from === own || to === own ? "lead" : "quiet";
+                  ms === null
+                    ? ""
+                    : ms >= SLOW_RTT_MS
+                      ? "warn"
+                      : from === own || to === own
+                        ? "lead"
+                        : "quiet";
                 return (
                   <td key={to} class={tone}>
                     {from === to ? "" : ms === null ? UNKNOWN : duration(ms)}

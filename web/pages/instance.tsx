@@ -28,17 +28,16 @@ export function InstanceBadge({ status }: { readonly status: string }) {
   return <Badge tone={tone}>{text}</Badge>;
 }
 
-/** @param props.called The instance's name or uuid. */
 export function Instance({ called }: { readonly called: string }) {
   const url = path`/2/instances/${called}`;
-  const read = useWatched<GanetiInstance>(url);
-  const name = read.value?.name ?? called;
+  const query = useWatched<GanetiInstance>(url);
+  const name = query.value?.name ?? called;
   const usage = useWatched<UsageOfInstance>(NATIVE + path`/instances/${name}/usage`).value?.usage;
   const issues = useSnapshot().issues.filter(
     ({ kind, subject }) => kind.startsWith("instance_") && subject === name,
   );
   const actions =
-    read.value?.admin_state === "up" ? (
+    query.value?.admin_state === "up" ? (
       <>
         <Action
           label="Restart"
@@ -69,11 +68,11 @@ export function Instance({ called }: { readonly called: string }) {
     <Page
       title={name}
       under={["Instances", "instances"]}
-      badge={read.value && <InstanceBadge status={read.value.status} />}
-      actions={read.value && actions}
+      badge={query.value && <InstanceBadge status={query.value.status} />}
+      actions={query.value && actions}
     >
       <Issues issues={issues} />
-      <Loaded read={read}>
+      <Loaded read={query}>
         {({ beparams, pnode, snodes = [], os, port, tags, trouble: problem, last_end, ...more }) => (
           <>
             <section class="card stats" aria-label="What it uses">

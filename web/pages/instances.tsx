@@ -9,7 +9,7 @@ import { ELASTIC_TOPICS, ElasticBadge, limitsOf, type Elastic } from "./elastic-
 import { InstanceBadge } from "./instance.tsx";
 
 export function Instances() {
-  const read = useWatched<GanetiInstance[]>("/2/instances?bulk=1");
+  const query = useWatched<GanetiInstance[]>("/2/instances?bulk=1");
   const clusters =
     useQuery<{ clusters: Elastic[] }>("/clustering/v1/clusters", ELASTIC_TOPICS).value?.clusters ?? [];
   return (
@@ -40,7 +40,7 @@ export function Instances() {
           </div>
         </section>
       )}
-      <Loaded read={read}>
+      <Loaded read={query}>
         {(all) =>
           all.length === 0 ? (
             <Empty icon="instance" title="No instances yet">

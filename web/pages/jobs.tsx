@@ -39,10 +39,10 @@ function titleOf({ summary: [first = "job", ...more] }: JobHead): string {
 }
 
 export function Jobs() {
-  const read = useQuery<{ jobs: JobHead[] }>(`${NATIVE}/jobs`, ["jobs"]);
+  const query = useQuery<{ jobs: JobHead[] }>(`${NATIVE}/jobs`, ["jobs"]);
   return (
     <Page title="Jobs" about="Work that goes on in the background, the newest first.">
-      <Loaded read={read}>
+      <Loaded read={query}>
         {({ jobs }) =>
           jobs.length === 0 ? (
             <Empty icon="job" title="No jobs yet">
@@ -74,8 +74,8 @@ export function Jobs() {
 
 export function Job({ id }: { readonly id: string }) {
   const url = NATIVE + path`/jobs/${id}`;
-  const read = useQuery<JobResponse>(url, ["jobs"]);
-  const job = read.value;
+  const query = useQuery<JobResponse>(url, ["jobs"]);
+  const job = query.value;
   return (
     <Page
       title={job === null ? `Job ${id}` : titleOf(job)}
@@ -102,7 +102,7 @@ export function Job({ id }: { readonly id: string }) {
         )
       }
     >
-      <Loaded read={read}>
+      <Loaded read={query}>
         {({ operations, times = [], log }) => (
           <>
             {operations.map(
@@ -141,7 +141,6 @@ export function Job({ id }: { readonly id: string }) {
   );
 }
 
-/** Draws spans as bars on a shared time axis. */
 function Timeline({ spans }: { readonly spans: readonly Span[] }) {
   const endOf = ({ fromMs, toMs }: Span): number => Math.max(fromMs, toMs ?? Date.now());
   const first = Math.min(...spans.map(({ fromMs }) => fromMs));

@@ -6,10 +6,7 @@ import { capitalize } from "#web/data/formatting.ts";
 import logo from "#web/icon.svg";
 import { Field, readForm } from "#web/parts/form-fields.tsx";
 
-/**
- * Layout of all screens shown before login. Over plain HTTP it hides the form, because the browser would not store the
- * session cookie.
- */
+/** Layout of the pre-login screens. Hides the form over plain HTTP, where browsers drop the session cookie. */
 export function PreLoginLayout(props: {
   readonly title: string;
   readonly about: string;
@@ -36,10 +33,10 @@ export function Login() {
   const [errorText, setErrorText] = useState<string | null>(null);
   const [isBusy, setBusy] = useState(false);
   const submit = async (form: HTMLFormElement): Promise<void> => {
-    const filled = readForm(form);
+    const values = readForm(form);
     setBusy(true);
     setErrorText(null);
-    await logIn(filled("username"), filled("password")).catch((error: unknown) => {
+    await logIn(values("username"), values("password")).catch((error: unknown) => {
       const isWrong = error instanceof ApiError && error.status === 401;
       setErrorText(isWrong ? "The name or the password is wrong." : capitalize(messageOf(error)));
     });

@@ -24,10 +24,10 @@ const TILES_MAX = 24;
 const CHIPS_MAX = 4;
 
 export function Overview() {
-  const now = useSnapshot();
-  const { tone, title, text } = summarizeHealth(now);
-  useEffect(() => void (document.title = `${title} · ${now.cluster}`), [title, now.cluster]);
-  const isLargeCluster = now.hosts.length > TILES_MAX;
+  const snapshot = useSnapshot();
+  const { tone, title, text } = summarizeHealth(snapshot);
+  useEffect(() => void (document.title = `${title} · ${snapshot.cluster}`), [title, snapshot.cluster]);
+  const isLargeCluster = snapshot.hosts.length > TILES_MAX;
   return (
     <>
       <header class={`verdict ${tone}`}>
@@ -45,18 +45,17 @@ export function Overview() {
         )}
       </header>
       <div class={isLargeCluster ? "column crowd" : "column"}>
-        <Issues issues={now.issues} more={now.more} />
+        <Issues issues={snapshot.issues} more={snapshot.more} />
         <div class="column">
-          <Totals hosts={now.hosts} />
-          {isLargeCluster ? <LargeClusterHosts {...now} /> : <Zones hosts={now.hosts} />}
+          <Totals hosts={snapshot.hosts} />
+          {isLargeCluster ? <LargeClusterHosts {...snapshot} /> : <Zones hosts={snapshot.hosts} />}
         </div>
       </div>
     </>
   );
 }
 
-/** Groups hosts by zone, sorted by zone name, with hosts without a zone last. */
-function zonesOf(hosts: readonly LiveHost[]): (readonly [name: string, hosts: LiveHost[]])[] {
+function groupByZone(hosts: readonly LiveHost[]): (readonly [name: string, hosts: LiveHost[]])[] {
   const zones = [...Map.groupBy(hosts, ({ zone }) => zone)];
   return zones
     .toSorted(([a], [b]) => (a === null ? 1 : b === null ? -1 : a.localeCompare(b, "en", { numeric: true })))
@@ -66,7 +65,7 @@ function zonesOf(hosts: readonly LiveHost[]): (readonly [name: string, hosts: Li
 function Zones({ hosts: all }: { readonly hosts: readonly LiveHost[] }) {
   return (
     <div class="zones">
-      {zonesOf(all).map(([zone, hosts]) => (
+      {groupByZone(all).map(([zone, hosts]) => (
         <section key={zone} class="zone" style={{ "--hosts": Math.min(hosts.length, 6) }}>
           <header>
             <h2>{zone}</h2>
@@ -121,7 +120,7 @@ function LargeClusterHosts({ hosts, issues }: LiveSnapshot) {
       </div>
       {isMap ? (
         <div class="card maps">
-          {zonesOf(found).map(([zone, own]) => (
+          {groupByZone(found).map(([zone, own]) => (
             <HostMap key={zone} zone={zone} hosts={own} hostsWithIssues={hostsWithIssues} />
           ))}
         </div>

@@ -7,11 +7,11 @@ import { Card, Empty, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
 import { Badge, HostLink } from "#web/parts/widgets.tsx";
 
 export function Services() {
-  const read = useWatched<{ services: Service[] }>(`${NATIVE}/services`);
+  const query = useWatched<{ services: Service[] }>(`${NATIVE}/services`);
   const clusters = useWatched<{ clusters: ServiceCluster[] }>(`${NATIVE}/service-clusters`).value?.clusters;
   return (
     <Page title="Services" about="Programs that hosts watch. Those of one cluster stand in for each other.">
-      <Loaded read={read}>
+      <Loaded read={query}>
         {({ services }) =>
           services.length === 0 ? (
             <Empty icon="service" title="No services yet">
@@ -88,7 +88,7 @@ function EnableToggle({ id, name, disabled }: ServiceCluster) {
       label="Take out of use"
       needs="operator"
       ask={`Take ${name} out of use?`}
-      run={(filled) => change({ disabled: true, disabled_reason: filled("reason") || null })}
+      run={(values) => change({ disabled: true, disabled_reason: values("reason") || null })}
       done={`${name} is out of use`}
     >
       <Field

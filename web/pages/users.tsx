@@ -17,10 +17,10 @@ const ROLES = [
 ] as const;
 
 export function Users() {
-  const read = useQuery<User[]>(USERS, ["users"]);
+  const query = useQuery<User[]>(USERS, ["users"]);
   const tokens = useQuery<LoginTokenList>(TOKENS, ["users", "loginTokens"]).value?.tokens ?? [];
-  const add = (filled: FormValues) =>
-    call("POST", USERS, { email: filled("name"), password: filled("password"), role: filled("role") });
+  const add = (values: FormValues) =>
+    call("POST", USERS, { email: values("name"), password: values("password"), role: values("role") });
   return (
     <Page
       title="Users"
@@ -40,7 +40,7 @@ export function Users() {
         </Action>
       }
     >
-      <Loaded read={read}>
+      <Loaded read={query}>
         {(users) =>
           ROLES.map(([role, name, may]) => {
             const own = users.filter((user) => user.role === role);
@@ -105,10 +105,10 @@ function RoleChoice({ chosen }: { readonly chosen: string }) {
 function UserItem({ uid, email, role, password_issue_date }: User) {
   const isSelf = useSnapshot().user.name === email;
   const url = `${USERS}/${uid}`;
-  const change = (filled: FormValues) =>
+  const change = (values: FormValues) =>
     call("PUT", url, {
-      role: filled("role"),
-      ...(filled("password") !== "" && { password: filled("password") }),
+      role: values("role"),
+      ...(values("password") !== "" && { password: values("password") }),
     });
   return (
     <Item

@@ -1,7 +1,6 @@
 import type { ComponentChildren, ComponentProps } from "preact";
 import { useId } from "preact/hooks";
 
-/** Looks up a form field's value by name. */
 export type FormValues = (name: string) => string;
 
 export function readForm(form: HTMLFormElement): FormValues {

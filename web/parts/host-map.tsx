@@ -29,10 +29,7 @@ function cellOf(host: LiveHost, hostsWithIssues: ReadonlySet<string>): Cell {
   };
 }
 
-/**
- * A grid with one square per host of a zone, filled according to memory use. The grid is a single tab stop; arrow keys
- * move within it.
- */
+/** A grid of a zone's hosts, each square filled by memory use. It is one tab stop; arrow keys move within it. */
 export function HostMap(props: {
   readonly zone: string;
   readonly hosts: readonly LiveHost[];

@@ -10,10 +10,7 @@ import { waitForJob } from "#web/data/notifications.ts";
 import { Action } from "./action-button.tsx";
 import { Badge, CopyableText, RelativeTime } from "./widgets.tsx";
 
-/**
- * Issues of one kind are collapsed above this count, so that a hundred unresponsive hosts cannot hide a database
- * without a primary.
- */
+/** Issues of one kind collapse above this count, so that many failed hosts cannot hide a lost primary. */
 const ISSUES_PER_KIND_MAX = 2;
 
 /** Lists issues, each with the command that fixes it, and a button if the API can apply the fix. */
@@ -54,7 +51,7 @@ function IssueGroup({ issues }: { readonly issues: readonly Issue[] }) {
 function IssueItem(issue: Issue) {
   const { severity, summary, since_ms, meaning, remedy, command, run_on, action } = issue;
   const id = useId();
-  const page = pageOf(issue);
+  const page = detailRouteOf(issue);
   const isCurrentPage = page?.[0] === useStore(currentRoute)[0];
   return (
     <li>
@@ -97,8 +94,7 @@ function IssueItem(issue: Issue) {
   );
 }
 
-/** Returns the route of the detail page for an issue's subject, or null. */
-function pageOf({ kind, subject, hosts: [host] }: Issue): readonly string[] | null {
+function detailRouteOf({ kind, subject, hosts: [host] }: Issue): readonly string[] | null {
   if (subject === "") return null;
   if (kind.startsWith("database_")) return ["databases", subject.replace(/ on \S+$|:\d+$/, "")];
   if (kind.startsWith("instance_")) return ["instances", subject];
@@ -107,10 +103,7 @@ function pageOf({ kind, subject, hosts: [host] }: Issue): readonly string[] | nu
   return host === undefined ? null : ["hosts", host];
 }
 
-/**
- * Runs the API calls that fix an issue and returns the last response. All earlier calls go to Ganeti's API and return a
- * job id, which is awaited.
- */
+/** Runs an issue's fix and returns the last response. Earlier calls return Ganeti job ids, which are awaited. */
 async function runRemedy({ calls }: NonNullable<Issue["action"]>): Promise<unknown> {
   let response: unknown;
   for (const [at, { method, path: url, body, may_fail }] of calls.entries()) {

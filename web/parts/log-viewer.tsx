@@ -20,7 +20,7 @@ export function Log({ of }: { readonly of: readonly Source[] }) {
   const [chosen, choose] = useState("");
   const one = useHasRole("admin") ? (of.find(({ label }) => label === chosen) ?? of[0]) : undefined;
   const url = one && NATIVE + path`/logs/${one.name}?kind=${one.kind}&host=${one.host}&lines=100`;
-  const read = useWatched<LogPiece>(url ?? null);
+  const query = useWatched<LogPiece>(url ?? null);
   if (one === undefined) return null;
   const choice = (
     <select aria-label="Whose log" value={one.label} onChange={(event) => choose(event.currentTarget.value)}>
@@ -31,7 +31,7 @@ export function Log({ of }: { readonly of: readonly Source[] }) {
   );
   return (
     <Card title="Log" aside={of.length > 1 ? choice : one.label}>
-      <Loaded read={read}>{({ text }) => <Output text={text} label={`Log of ${one.label}`} />}</Loaded>
+      <Loaded read={query}>{({ text }) => <Output text={text} label={`Log of ${one.label}`} />}</Loaded>
     </Card>
   );
 }

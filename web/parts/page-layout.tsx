@@ -71,7 +71,6 @@ export function Empty({
   );
 }
 
-/** Renders a query's result once loaded, and the error if loading or refreshing failed. */
 export function Loaded<T>(props: {
   readonly read: QueryResult<T>;
   readonly children: (value: T) => ComponentChildren;
@@ -86,7 +85,6 @@ export function Loaded<T>(props: {
   );
 }
 
-/** A list row with a title, a description and trailing content. */
 export function Item(
   props: WithChildren & { readonly title: ComponentChildren; readonly about?: ComponentChildren },
 ) {

@@ -18,10 +18,7 @@ export function HostLink({ name }: { readonly name: string }) {
   return <a href={linkTo("hosts", name)}>{name}</a>;
 }
 
-/**
- * A usage bar for a value from 0 to 1. It is coloured only when nearly full, and never if `calm` marks that as
- * harmless.
- */
+/** A usage bar for a value from 0 to 1, coloured when nearly full unless `calm` marks that as harmless. */
 export function Meter(props: {
   readonly label: string;
   readonly share: number | null;

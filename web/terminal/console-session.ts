@@ -2,7 +2,6 @@ import { call, NATIVE, path, send } from "#web/data/api-client.ts";
 
 /** Maximum console input per request. The API accepts up to 48 KiB. */
 const CHUNK_BYTES_MAX = 4096;
-/** Maximum typed or pasted input waiting to be sent. */
 const PENDING_BYTES_MAX = 64 * 1024;
 
 interface OutputChunk {

@@ -11,10 +11,7 @@ const OUTPUT_COLUMNS = 1000;
 const SEQUENCE_CHARS_MAX = 512;
 
 const ESC = "\u001B";
-/**
- * Matches a complete sequence after ESC: a control sequence, a string such as a window title, or a short escape
- * (ECMA-48).
- */
+/** Matches a complete ECMA-48 sequence after ESC: a control sequence, a control string or a short escape. */
 const COMPLETE_SEQUENCE = /^(?:\[[0-?]*[ -/]*[^ -?]|[\]PX^_].*\p{Cc}|[ -/]+[^ -/]|[^ -/[\]PX^_])$/su;
 const CONTROL_SEQUENCE = /^\[(\??)([\d;:]*)([@-~])$/;
 /** Maps ANSI colours to dashboard CSS classes that are legible in both themes. Black and white are unstyled. */
@@ -49,9 +46,7 @@ export class TerminalEmulator {
   readonly #scrollback: Line[] = [];
   #lastKey = 0;
   readonly #rows = Array.from({ length: ROWS }, () => this.#newRow());
-  /**
-   * Cursor column. After a write to the last column it is one past the end: the line wraps only on the next character.
-   */
+  /** Cursor column. One past the end after a write to the last column: only the next character wraps the line. */
   #x = 0;
   #y = 0;
   #saved = { x: 0, y: 0 };
@@ -77,9 +72,7 @@ export class TerminalEmulator {
     }
   }
 
-  /**
-   * Returns the scrollback and screen lines, oldest first. Scrollback lines keep their object identity between calls.
-   */
+  /** Returns scrollback and screen lines, oldest first. Scrollback lines keep their identity between calls. */
   lines(): readonly Line[] {
     const last = Math.max(
       this.#y,
@@ -100,8 +93,7 @@ export class TerminalEmulator {
     return { key: (this.#lastKey += 1), cells: [] };
   }
 
-  /** Returns the cells of the cursor's row, padded with blanks up to the cursor. */
-  #cells(): Run[] {
+  #paddedCursorRow(): Run[] {
     const { cells } = this.#rows[this.#y] as Row;
     if (cells.length < this.#x) cells.push(...blanks(this.#x - cells.length));
     return cells;
@@ -114,7 +106,7 @@ export class TerminalEmulator {
     }
     const { colour, isBold, isInverse } = this.#pen;
     const look = `${colour}${isBold ? " bold" : ""}${isInverse ? " inverse" : ""}`.trim();
-    this.#cells()[this.#x] = { text, look };
+    this.#paddedCursorRow()[this.#x] = { text, look };
     this.#x += 1;
   }
 
@@ -196,12 +188,12 @@ export class TerminalEmulator {
       case "M":
         return this.#scroll(y, n);
       case "P":
-        return void this.#cells().splice(x, n);
+        return void this.#paddedCursorRow().splice(x, n);
       case "X":
-        return void this.#cells().splice(x, n, ...blanks(Math.min(n, this.#columns - x)));
+        return void this.#paddedCursorRow().splice(x, n, ...blanks(Math.min(n, this.#columns - x)));
       case "@":
-        this.#cells().splice(x, 0, ...blanks(n));
-        return void this.#cells().splice(this.#columns);
+        this.#paddedCursorRow().splice(x, 0, ...blanks(n));
+        return void this.#paddedCursorRow().splice(this.#columns);
       case "r":
         this.#bottom = clamp((second || ROWS) - 1, ROWS - 1);
         this.#top = clamp(n - 1, this.#bottom);
@@ -215,14 +207,11 @@ export class TerminalEmulator {
 
   /** Erases part of the cursor's row: 0 from the cursor, 1 up to the cursor, 2 all of it. */
   #eraseInRow(part: number): void {
-    if (part === 1) this.#cells().splice(0, this.#x + 1, ...blanks(this.#x + 1));
-    else this.#cells().splice(part === 0 ? this.#x : 0);
+    if (part === 1) this.#paddedCursorRow().splice(0, this.#x + 1, ...blanks(this.#x + 1));
+    else this.#paddedCursorRow().splice(part === 0 ? this.#x : 0);
   }
 
-  /**
-   * Erases part or all of the screen. A full clear saves it to the scrollback, because login prompts clear the boot
-   * messages.
-   */
+  /** Erases screen rows. A full clear saves them to the scrollback, because login prompts clear boot messages. */
   #eraseRows(part: number): void {
     if (part > 2) return;
     if (part === 2 || (part === 0 && this.#x + this.#y === 0)) {

@@ -1,4 +1,3 @@
-/** The `KeyboardEvent` fields that the terminal uses. */
 interface KeyPress {
   readonly key: string;
   readonly ctrlKey: boolean;

@@ -7,7 +7,6 @@ import { rateLimitKeyOf } from "#shared/lib/rate-limit-key.ts";
 
 type Address = ipaddr.IPv4 | ipaddr.IPv6;
 
-/** All addresses whose first `prefixLength` bits are those of `address`. */
 export interface Network {
   readonly address: string;
   readonly prefixLength: number;
@@ -84,7 +83,6 @@ export function toCidrBlock({ address, prefixLength }: Network): CidrBlock {
   return [base, prefixLength];
 }
 
-/** Whether a TCP caller's address is in one of the blocks. */
 export function isWithin(caller: Caller, blocks: readonly CidrBlock[]): boolean {
   if (caller.kind !== "tcp") return false;
   const { address } = caller;

@@ -16,7 +16,7 @@ export function tokenText({ id, secret }: { readonly id: string; readonly secret
 interface Deps {
   readonly clock: Clock;
   readonly secrets: Pick<TokenSecrets, "matches">;
-  readonly guesses: LoginThrottle;
+  readonly loginThrottle: LoginThrottle;
   readonly verifier: Pick<PasswordVerifier, "revalidate">;
   readonly registry: { readonly state: Readonly<RegistryState> };
   /** Resolves once `registry` has every write committed before the call, or catching up has failed. */
@@ -55,12 +55,12 @@ export class LoginTokens {
 
   /** Retries the token lookup after catching up, since it may not have replicated to this agent yet. */
   async #findAfterCatchUp(id: string, secret: string, source: string): Promise<ValidToken> {
-    const { guesses, catchUp } = this.#deps;
+    const { loginThrottle, catchUp } = this.#deps;
     const lookUp = async (): Promise<LoginToken | null> => {
       await catchUp();
       return this.#find(id, secret);
     };
-    const found = await guesses.attempt([sourceThrottleKey(source)], lookUp, (one) => one === null);
+    const found = await loginThrottle.attempt([sourceThrottleKey(source)], lookUp, (one) => one === null);
     if (found === null) throw new AppError("unauthenticated", {});
     return this.#validate(found);
   }

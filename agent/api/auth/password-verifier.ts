@@ -35,7 +35,7 @@ export interface CredentialOrigin {
 interface Deps {
   readonly clock: Clock;
   readonly passwords: Passwords;
-  readonly guesses: LoginThrottle;
+  readonly loginThrottle: LoginThrottle;
   /** Returns the current users. Records are replaced, never mutated. */
   readonly users: () => ReadonlyMap<string, User>;
   /** Resolves once `users` has every write committed before the call, or catching up has failed. */
@@ -48,7 +48,6 @@ interface CacheEntry {
   untilMs: number;
 }
 
-/** The login that a connection used last. */
 interface ConnectionLogin {
   readonly header: string;
   readonly user: User;
@@ -107,12 +106,13 @@ export class PasswordVerifier {
    * `too_many_attempts` or `overloaded`.
    */
   check(credentials: Credentials, from: CredentialOrigin): Principal | Promise<Principal> {
-    const { users, guesses } = this.#deps;
+    const { users, loginThrottle } = this.#deps;
     const user = findUserByName(users(), credentials.username);
     const key = this.#keyOf(credentials, user);
     const cacheEntry = this.#cacheLookup(key);
     // While the user is throttled, a fast response would show an attacker that the password is correct.
-    const isThrottled = (): boolean => guesses.isThrottled(this.#userThrottleKey(credentials, user, from));
+    const isThrottled = (): boolean =>
+      loginThrottle.isThrottled(this.#userThrottleKey(credentials, user, from));
     if (user !== null && cacheEntry !== null && !isThrottled()) return this.#logIn(user, cacheEntry, from);
     return this.#checkUncached(credentials, user, from);
   }
@@ -125,11 +125,11 @@ export class PasswordVerifier {
   ): Promise<Principal> {
     const found = await file.find(credentials);
     if (found === null) return this.check(credentials, from);
-    const { guesses } = this.#deps;
+    const { loginThrottle } = this.#deps;
     const throttleKey = this.#userThrottleKey(credentials, null, from);
     // While the user is throttled, a fast response would reveal that the password is correct.
-    if (guesses.isThrottled(throttleKey))
-      await guesses.attempt(
+    if (loginThrottle.isThrottled(throttleKey))
+      await loginThrottle.attempt(
         [sourceThrottleKey(from.source), throttleKey],
         async () => found,
         () => false,
@@ -187,7 +187,7 @@ export class PasswordVerifier {
     let pending = this.#attempts.get(attempt);
     if (pending === undefined) {
       const check = (): Promise<User | null> => this.#authenticate(credentials, user, from.source);
-      pending = this.#deps.guesses
+      pending = this.#deps.loginThrottle
         .attempt(
           [sourceThrottleKey(from.source), this.#userThrottleKey(credentials, user, from)],
           check,
@@ -273,7 +273,6 @@ export class PasswordVerifier {
   }
 }
 
-/** Returns the throttle key shared by all logins from one address. */
 export function sourceThrottleKey(source: string): AttemptSource {
   return { name: `address ${source}`, free: FREE_FAILURES_PER_SOURCE };
 }
@@ -288,7 +287,7 @@ function isRejected(found: User | null): boolean {
 
 function fromFile({ name, may }: FileUser): Principal {
   const role = may === "write" ? "admin" : "viewer";
-  return { name, role, hostOnly: true, ...(may === "look" ? { looksOnly: true } : {}) };
+  return { name, role, hostOnly: true, ...(may === "look" ? { basicReadsOnly: true } : {}) };
 }
 
 function principalOf(user: User): Principal {

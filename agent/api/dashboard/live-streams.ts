@@ -31,7 +31,7 @@ export interface LiveDeps extends WatchDeps {
 export class LiveStreams implements Disposable {
   readonly #deps: LiveDeps;
   /** Maps each client to its stream id. */
-  readonly #readers = new Map<StreamClient, string>();
+  readonly #clients = new Map<StreamClient, string>();
   readonly #watches: WatchSubscriptions;
   /** Registry topics changed since the last refresh. */
   readonly #topics = new Set<Topic>();
@@ -40,38 +40,38 @@ export class LiveStreams implements Disposable {
 
   constructor(deps: LiveDeps) {
     this.#deps = deps;
-    this.#watches = new WatchSubscriptions(deps, (readers) => this.#notify(readers));
+    this.#watches = new WatchSubscriptions(deps, (clients) => this.#notify(clients));
   }
 
   add(request: FastifyRequest, out: ServerResponse): void {
-    const [reader, id] = [new StreamClient(request, out), randomUUID()];
-    this.#readers.set(reader, id);
-    out.on("close", () => this.#remove(reader)).on("drain", () => this.#notify([reader]));
+    const [client, id] = [new StreamClient(request, out), randomUUID()];
+    this.#clients.set(client, id);
+    out.on("close", () => this.#remove(client)).on("drain", () => this.#notify([client]));
     this.#subscriptions ??= this.#listen();
-    reader.send("stream", JSON.stringify({ id }));
+    client.send("stream", JSON.stringify({ id }));
     this.#refresh();
   }
 
   /** Sets a stream's watched URLs and returns the rejected ones; null if the caller owns no such stream. */
   watch(id: string, { principal }: FastifyRequest, urls: readonly string[]): Watching["refused"] | null {
-    const reader = this.#readers.entries().find(([, own]) => own === id)?.[0];
-    if (reader === undefined) return null;
-    const { name, session, token } = reader.user;
+    const client = this.#clients.entries().find(([, own]) => own === id)?.[0];
+    if (client === undefined) return null;
+    const { name, session, token } = client.user;
     if (name !== principal?.name || session !== principal.session || token !== principal.token) return null;
-    const refused = this.#watches.set(reader, urls);
-    this.#notify([reader]);
+    const refused = this.#watches.set(client, urls);
+    this.#notify([client]);
     return refused;
   }
 
   [Symbol.dispose](): void {
-    for (const reader of this.#readers.keys()) this.#remove(reader);
+    for (const client of this.#clients.keys()) this.#remove(client);
   }
 
-  #remove(reader: StreamClient): void {
-    if (!this.#readers.delete(reader)) return;
-    this.#watches.set(reader, []);
-    reader.end();
-    if (this.#readers.size > 0) return;
+  #remove(client: StreamClient): void {
+    if (!this.#clients.delete(client)) return;
+    this.#watches.set(client, []);
+    client.end();
+    if (this.#clients.size > 0) return;
     this.#subscriptions?.dispose();
     this.#subscriptions = null;
     this.#overview = null;
@@ -100,7 +100,7 @@ export class LiveStreams implements Disposable {
       scheduleRefresh();
       polls += 1;
       if (polls % POLLS_PER_HEARTBEAT === 0)
-        for (const reader of this.#readers.keys()) reader.send("beat", "{}");
+        for (const client of this.#clients.keys()) client.send("beat", "{}");
     };
     stack.use(clock.every(POLL_INTERVAL_MS, poll));
     return stack;
@@ -109,17 +109,17 @@ export class LiveStreams implements Disposable {
   #refresh(): void {
     const changed = this.#topics;
     this.#overview = nextVersion(this.#overview, clusterOverviewOf(this.#deps.queries, this.#deps.issues));
-    for (const reader of this.#readers.keys()) for (const topic of changed) reader.topics.add(topic);
+    for (const client of this.#clients.keys()) for (const topic of changed) client.topics.add(topic);
     this.#watches.invalidate(({ topics }) => topics.some((topic) => changed.has(topic)));
     changed.clear();
-    this.#notify(this.#readers.keys());
+    this.#notify(this.#clients.keys());
   }
 
-  #notify(readers: Iterable<StreamClient>): void {
-    for (const reader of readers) {
-      if (!this.#readers.has(reader) || this.#overview === null) continue;
-      if (reader.mayRead) reader.catchUp(this.#overview);
-      else this.#remove(reader);
+  #notify(clients: Iterable<StreamClient>): void {
+    for (const client of clients) {
+      if (!this.#clients.has(client) || this.#overview === null) continue;
+      if (client.mayRead) client.catchUp(this.#overview);
+      else this.#remove(client);
     }
   }
 }

@@ -37,7 +37,6 @@ export interface ServedFile {
   readonly gzipped: Buffer;
 }
 
-/** Loads the dashboard assets, keyed by file name. */
 export async function loadFiles(): Promise<ReadonlyMap<string, ServedFile>> {
   const files = new Map<string, ServedFile>();
   for (const [name, text] of Object.entries(JSON.parse(await readBuilt()) as Record<string, string>)) {

@@ -47,8 +47,8 @@ export class StreamClient {
   }
 
   /** Sends pending updates until the connection blocks. */
-  catchUp(picture: Version): void {
-    this.#sendOverview(picture);
+  catchUp(overview: Version): void {
+    this.#sendOverview(overview);
     if (this.topics.size > 0 && this.send("changed", JSON.stringify({ topics: [...this.topics] })))
       this.topics.clear();
     for (const url of this.#sentVersions.keys())
@@ -57,7 +57,6 @@ export class StreamClient {
     for (const [url, { version }] of this.watched) if (version !== null) this.#sendResponse(url, version);
   }
 
-  /** Sends an event. Returns false if the connection is blocked. */
   send(event: string, json: string): boolean {
     if (this.isBlocked) return false;
     this.#out.write(`event: ${event}\ndata: ${json}\n\n`);

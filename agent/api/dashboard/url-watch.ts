@@ -33,7 +33,7 @@ export interface WatchDeps {
  * credentials, so the usual access checks, handler and deadlines apply. One request runs at a time.
  */
 export class UrlWatch implements Watched, Disposable {
-  readonly readers = new Set<StreamClient>();
+  readonly clients = new Set<StreamClient>();
   readonly triggers: RefreshTriggers;
   version: Version | null = null;
   readonly #deps: WatchDeps;
@@ -54,7 +54,6 @@ export class UrlWatch implements Watched, Disposable {
     this.#debouncer = new Debouncer(deps, () => void this.#refresh(), { everyMs });
   }
 
-  /** Schedules a refresh because the response may have changed. */
   invalidate(): void {
     if (this.#isFetching) this.#isStale = true;
     else this.#debouncer.schedule();
@@ -77,7 +76,7 @@ export class UrlWatch implements Watched, Disposable {
   }
 
   async #fetch(): Promise<void> {
-    const client = this.readers.values().find((reader) => !reader.isBlocked && reader.mayRead);
+    const client = this.clients.values().find((reader) => !reader.isBlocked && reader.mayRead);
     this.#isStale = client === undefined;
     if (client === undefined) return;
     const response = await getAs(client.request, this.#url);

@@ -10,23 +10,22 @@ import { refreshTriggersOf, type RefreshTriggers } from "./watchable-urls.ts";
 /** Tracks which clients watch which URLs. A URL is refreshed only while it has subscribers. */
 export class WatchSubscriptions {
   readonly #deps: WatchDeps;
-  readonly #notify: (readers: Iterable<StreamClient>) => void;
+  readonly #notify: (clients: Iterable<StreamClient>) => void;
   /** Keyed by role and URL. */
   readonly #all = new Map<string, { readonly watch: UrlWatch; readonly release: () => void }>();
   readonly #slots = new FairShareLimiter(WATCHED_RESPONSES_MAX);
 
-  /** @param notify Called with the clients that have pending updates. */
-  constructor(deps: WatchDeps, notify: (readers: Iterable<StreamClient>) => void) {
+  constructor(deps: WatchDeps, notify: (clients: Iterable<StreamClient>) => void) {
     this.#deps = deps;
     this.#notify = notify;
   }
 
   /** Replaces the client's watched URLs and returns the rejected ones. */
-  set(reader: StreamClient, urls: readonly string[]): Watching["refused"] {
+  set(client: StreamClient, urls: readonly string[]): Watching["refused"] {
     const desired = new Set(urls);
-    for (const url of reader.watched.keys()) if (!desired.has(url)) this.#unsubscribe(reader, url);
+    for (const url of client.watched.keys()) if (!desired.has(url)) this.#unsubscribe(client, url);
     return [...desired].flatMap((url) => {
-      const message = reader.watched.has(url) ? null : this.#subscribe(reader, url);
+      const message = client.watched.has(url) ? null : this.#subscribe(client, url);
       return message === null ? [] : [{ url, message }];
     });
   }
@@ -36,37 +35,37 @@ export class WatchSubscriptions {
   }
 
   /** Returns the reason for rejecting the subscription, or null on success. */
-  #subscribe(reader: StreamClient, url: string): string | null {
+  #subscribe(client: StreamClient, url: string): string | null {
     const triggers = refreshTriggersOf(url);
     if (triggers === null) return "this cannot be watched";
-    if (reader.watched.size >= WATCHES_MAX) return "too much is watched at once; close some pages";
-    let watch = this.#all.get(keyOf(reader, url))?.watch;
+    if (client.watched.size >= WATCHES_MAX) return "too much is watched at once; close some pages";
+    let watch = this.#all.get(keyOf(client, url))?.watch;
     const isNew = watch === undefined;
     if (watch === undefined) {
-      const release = this.#slots.take(quotaKeyOf(reader.request));
+      const release = this.#slots.take(quotaKeyOf(client.request));
       if (release === null) return "this agent watches too much already; try another one";
       const created: UrlWatch = new UrlWatch(this.#deps, {
         url,
         triggers,
-        onVersion: () => this.#notify(created.readers),
+        onVersion: () => this.#notify(created.clients),
       });
-      this.#all.set(keyOf(reader, url), { watch: created, release });
+      this.#all.set(keyOf(client, url), { watch: created, release });
       watch = created;
     }
-    watch.readers.add(reader);
-    reader.watched.set(url, watch);
+    watch.clients.add(client);
+    client.watched.set(url, watch);
     if (isNew) watch.invalidate();
     return null;
   }
 
-  #unsubscribe(reader: StreamClient, url: string): void {
-    reader.watched.delete(url);
-    const known = this.#all.get(keyOf(reader, url));
-    known?.watch.readers.delete(reader);
-    if (known === undefined || known.watch.readers.size > 0) return;
+  #unsubscribe(client: StreamClient, url: string): void {
+    client.watched.delete(url);
+    const known = this.#all.get(keyOf(client, url));
+    known?.watch.clients.delete(client);
+    if (known === undefined || known.watch.clients.size > 0) return;
     known.watch[Symbol.dispose]();
     known.release();
-    this.#all.delete(keyOf(reader, url));
+    this.#all.delete(keyOf(client, url));
   }
 }
 

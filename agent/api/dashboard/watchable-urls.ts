@@ -1,14 +1,12 @@
 import type { Topic } from "#shared/registry/tables.ts";
 
-/** Events that refresh a watched URL's response. */
 export interface RefreshTriggers {
-  /** Refresh when these registry topics change. */
   readonly topics: readonly Topic[];
   /** Refresh on gossip and membership updates. Not for responses that require querying hosts. */
   readonly gossip?: true;
   /** Refresh when the watched agent logs a line. */
   readonly logged?: true;
-  /** An administrator's response has a password. Administrators do not share it, so that the audit names each of them. */
+  /** The response contains a password for administrators. Each gets their own, so the audit log names them. */
   readonly hasSecret?: true;
   /** Unconditional refresh interval, for values that change without an event. */
   readonly everyMs: number;

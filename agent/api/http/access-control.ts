@@ -57,7 +57,6 @@ export interface Gate {
 /** Registry reads: any user. Served from the local replica, even without quorum. */
 export const READS_REGISTRY: Gate = { before: "member", auth: "read", needs: "nothing" };
 
-/** Registry writes: need an administrator and quorum. */
 export const CHANGES_REGISTRY: Gate = { before: "member", auth: "write", needs: "quorum" };
 
 /** For changes that consist of more than one registry command. */
@@ -80,7 +79,6 @@ export type ResponseSource =
   /** One record, whose id is this path parameter. */
   | { readonly record: { readonly topic: Topic; readonly param: string } };
 
-/** Maximum wait for up-to-date user records. */
 const READ_BARRIER_TIMEOUT_MS = 5000;
 
 /** RFC 6750, section 2.1. */
@@ -145,14 +143,13 @@ export class AccessControl {
     this.#tokens = deps.tokens;
     this.sessions = deps.sessions;
     this.#bootstrapAccess = new BootstrapAccess(
-      { ownNames: () => namesOf(deps.queries) },
+      { ownNames: () => ownHostNames(deps.queries) },
       { allowFrom: options.bootstrapAllowFrom, socketOnly: options.bootstrapSocketOnly ?? false },
     );
     this.#openStatus = options.bootstrapOpenStatus ?? false;
     this.#fileUsers = deps.fileUsers ?? {};
   }
 
-  /** Returns whether the request needs credentials and has none. */
   lacksLogin(request: FastifyRequest): boolean {
     const isNeeded = isMember(this.#queries.bootstrap.state) && callerOf(request).kind !== "unix";
     return isNeeded && request.headers.authorization === undefined && !(SESSION_HEADER in request.headers);
@@ -163,10 +160,10 @@ export class AccessControl {
    * Synchronous unless a password must be hashed.
    */
   admit(request: FastifyRequest, gate: Gate): void | Promise<void> {
-    const member = isMember(this.#queries.bootstrap.state);
+    const inCluster = isMember(this.#queries.bootstrap.state);
     rejectCrossSiteWrites(request);
-    if (gate.before === "member" && !member) throw new AppError("not_in_cluster", {});
-    const who = this.#identify(request, gate, member);
+    if (gate.before === "member" && !inCluster) throw new AppError("not_in_cluster", {});
+    const who = this.#identify(request, gate, inCluster);
     if (who instanceof Promise) {
       return who.then((principal) => this.#admitAs(principal, request, gate));
     }
@@ -180,10 +177,10 @@ export class AccessControl {
   reauthorize(request: FastifyRequest): void {
     const { gate } = request.routeOptions.config;
     if (gate === undefined) return;
-    const member = isMember(this.#queries.bootstrap.state);
-    if (gate.before === "member" && !member) throw new AppError("not_in_cluster", {});
+    const inCluster = isMember(this.#queries.bootstrap.state);
+    if (gate.before === "member" && !inCluster) throw new AppError("not_in_cluster", {});
     const { principal } = request;
-    if (!member || principal?.login === undefined) return;
+    if (!inCluster || principal?.login === undefined) return;
     const { name, login, token, session } = principal;
     if (session !== undefined) return this.#authorize(request, gate, this.sessions.revalidate(session));
     this.#authorize(
@@ -239,19 +236,19 @@ export class AccessControl {
     this.reauthorize(request);
   }
 
-  #identify(request: FastifyRequest, gate: Gate, member: boolean): Principal | null | Promise<Principal> {
+  #identify(request: FastifyRequest, gate: Gate, inCluster: boolean): Principal | null | Promise<Principal> {
     const caller = callerOf(request);
     if (caller.kind === "unix") return LOCAL_ADMIN;
     if (gate.callers === "socket") {
       const why = "this is told and taken on the unix socket of the host only";
       throw new AppError("forbidden", { needs: "open the unix socket" }, why);
     }
-    if (gate.callers === "bootstrap" && !member) {
+    if (gate.callers === "bootstrap" && !inCluster) {
       this.#bootstrapAccess.requireAllowed(caller, request.headers);
       return null;
     }
-    if (gate.auth === "open" || (gate.auth === "once_member" && !member)) return null;
-    if (!member) {
+    if (gate.auth === "open" || (gate.auth === "once_member" && !inCluster)) return null;
+    if (!inCluster) {
       if (isLocal(caller)) return LOCAL_VIEWER;
       throw new AppError(
         "forbidden",
@@ -312,7 +309,7 @@ export class AccessControl {
         { needs: "administer the cluster" },
         "this needs an administrator of the cluster (muster users); a users file of one host is not enough",
       );
-    if (gate.auth === "ask" && principal?.looksOnly === true)
+    if (gate.auth === "ask" && principal?.basicReadsOnly === true)
       throw new AppError("forbidden", { needs: "ask" });
     const status = this.#queries.status();
     const { quarantined, halted, diskFull } = status;
@@ -335,8 +332,7 @@ function isWriteUnavailable({ quorum, electing }: RegistryStatus): boolean {
   return !quorum && !electing;
 }
 
-/** Returns the host names that clients may use for this host. */
-function namesOf({ agent, inventory }: Queries): readonly string[] {
+function ownHostNames({ agent, inventory }: Queries): readonly string[] {
   const { hostname } = inventory.current().static.os;
   return [agent.name, hostname, ...agent.apiUrls.map((url) => new URL(url).hostname)];
 }

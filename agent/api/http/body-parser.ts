@@ -61,10 +61,7 @@ export function registerJsonBodies(app: FastifyInstance, { parsing, largeBodies 
   });
 }
 
-/**
- * Returns whether the body counts against the large-body limit. Operators and administrators are exempt: they can stop
- * the cluster anyway.
- */
+/** Operators and administrators are exempt from the large-body limit: they can stop the cluster anyway. */
 function needsSlot({ principal, headers }: FastifyRequest): boolean {
   if (principal !== null && principal.role !== "viewer") return false;
   const hasUnknownSize = "transfer-encoding" in headers || "content-encoding" in headers;
@@ -77,14 +74,14 @@ function badBody(rule: string): AppError {
 
 function syntaxError(text: string): AppError {
   if (isJson(text)) return badBody("must not have the keys __proto__ or constructor.prototype");
-  const fault = text.length > LOCATED_CHARS_MAX ? null : findJsonError(text);
-  return badBody(`must be valid JSON${fault === null ? "" : `; the first mistake is in ${fault.location}`}`);
+  const error = text.length > LOCATED_CHARS_MAX ? null : findJsonError(text);
+  return badBody(`must be valid JSON${error === null ? "" : `; the first mistake is in ${error.location}`}`);
 }
 
 function numberError(text: string): AppError | null {
-  const lost = findLossyNumber(text)?.slice(0, 40);
-  if (lost === undefined) return null;
-  return badBody(`the number ${lost} cannot be kept as it is; write it as a text, or shorter`);
+  const lossy = findLossyNumber(text)?.slice(0, 40);
+  if (lossy === undefined) return null;
+  return badBody(`the number ${lossy} cannot be kept as it is; write it as a text, or shorter`);
 }
 
 /** Content codings of RFC 9110, section 8.4.1. */
@@ -95,7 +92,6 @@ const DECOMPRESSORS: Readonly<Record<string, (packed: Buffer, options: ZlibOptio
   br: brotliDecompressSync,
 };
 
-/** Decompresses a body and decodes it as text. Throws `bad_request` or `too_large`. */
 function decodeBody(body: Buffer, request: FastifyRequest): string {
   const encoding = request.headers["content-encoding"]?.trim().toLowerCase();
   const bytes = encoding === undefined ? body : decompress(body, encoding, request.routeOptions.bodyLimit);

@@ -46,7 +46,6 @@ export function isForeignHost(headers: IncomingHttpHeaders, ownNames: readonly s
   return isBrowser(headers) || !own.some((one) => firstLabel(one) === firstLabel(name));
 }
 
-/** Lowercases a host name and strips brackets and the trailing dot. */
 function normalizeHost(name: string): string {
   return name.toLowerCase().replace(/^\[|\]$|\.$/g, "");
 }

@@ -18,14 +18,12 @@ export function entityTag(history: IndexStamps, version: number | null): string 
   return stamp === null ? null : `"${stamp}"`;
 }
 
-/** Returns whether If-None-Match is `*` or weakly matches the current ETag. */
 export function isNotModified(request: FastifyRequest, tag: string): boolean {
   const header = request.headers["if-none-match"];
   if (header === undefined) return false;
   return header.trim() === "*" || parseTags("If-None-Match", header).some(({ text }) => text === tag);
 }
 
-/** Throws `precondition_failed` if a GET's If-Match does not include the current ETag. */
 export function requireMatch(request: FastifyRequest, tag: string): void {
   const header = request.headers["if-match"];
   if (header === undefined || header.trim() === "*") return;

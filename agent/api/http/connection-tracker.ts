@@ -39,7 +39,6 @@ export class ConnectionTracker {
     });
   }
 
-  /** Destroys all connections, including active ones. */
   destroy(): void {
     for (const { socket } of this.#open) socket?.destroy();
   }

@@ -21,7 +21,6 @@ export class DryRunEnded extends Error {
   }
 }
 
-/** Strips the dry-run prefix from a URL, if present. */
 export function withoutDryRun(url: string): string {
   return url.replace(PREFIX, "");
 }

@@ -42,11 +42,10 @@ export function handleMalformedRequests(server: Server, { lingerMs = LINGER_MS_M
 
 /** Returns the TCP socket under a TLS socket, for responding to a plaintext client. */
 function rawSocketOf(socket: Socket): Socket {
-  const { _parent: beneath } = socket as { _parent?: unknown };
-  return beneath instanceof Socket ? beneath : socket;
+  const { _parent: parent } = socket as { _parent?: unknown };
+  return parent instanceof Socket ? parent : socket;
 }
 
-/** Returns whether the error is at the HTTP level and not a transport error. */
 function isHttpError({ code }: NodeJS.ErrnoException): boolean {
   return code === REQUEST_TIMEOUT || code === HTTP_ON_TLS_PORT || code?.startsWith("HPE_") === true;
 }

@@ -8,19 +8,19 @@ import type { IncomingMessage } from "node:http";
 interface SharedPaths {
   readonly named: RegExp;
   readonly shared: RegExp;
-  readonly own: string;
+  readonly prefix: string;
 }
 
 const VOLUME: SharedPaths = {
   named: /(?:^|,)\s*(?:volume(?:v3)?|block-stor(?:ag)?e)(?:[\s,]|$)/i,
   // Clients whose endpoint lacks the version request `/clusters`.
   shared: /^\/(?:clusters(?:[/?]|$)|\?|$)/,
-  own: "/volume",
+  prefix: "/volume",
 };
 const CLUSTERING: SharedPaths = {
   named: /(?:^|,)\s*clustering(?:[\s,]|$)/i,
   shared: /^\/(?:v1(?:[/?]|$)|\?|$)/,
-  own: "/clustering",
+  prefix: "/clustering",
 };
 
 /**
@@ -41,10 +41,10 @@ export function routedUrl({ url = "/", headers }: Pick<IncomingMessage, "url" | 
   const versions = headers["openstack-api-version"];
   if (versions === undefined) {
     const isSenlinClient = CLUSTERING.shared.test(url) && KEYSTONEAUTH.test(headers["user-agent"] ?? "");
-    return isSenlinClient || CLUSTERING_ONLY.test(url) ? `${CLUSTERING.own}${url}` : url;
+    return isSenlinClient || CLUSTERING_ONLY.test(url) ? `${CLUSTERING.prefix}${url}` : url;
   }
   const service = [VOLUME, CLUSTERING].find(
     ({ named, shared }) => shared.test(url) && named.test(String(versions)),
   );
-  return service === undefined ? url : `${service.own}${url}`;
+  return service === undefined ? url : `${service.prefix}${url}`;
 }

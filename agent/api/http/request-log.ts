@@ -54,8 +54,8 @@ export class RequestLog implements FastifyBaseLogger {
 
   #write(level: Level, first: unknown, text: unknown): void {
     const fields = typeof first === "object" && first !== null ? first : {};
-    const words = typeof text === "string" ? text : typeof first === "string" ? first : "";
-    this.#get()[level](fields, words);
+    const message = typeof text === "string" ? text : typeof first === "string" ? first : "";
+    this.#get()[level](fields, message);
   }
 }
 
@@ -114,7 +114,6 @@ export function registerRequestLog(
   });
 }
 
-/** Returns `warn` for server errors; `info` for writes, client errors and slow requests; otherwise `debug`. */
 export function requestLevel(completed: {
   readonly method: string;
   readonly status: number;
@@ -128,7 +127,6 @@ export function requestLevel(completed: {
   return ms > SLOW_MS && routine !== "stream" ? "info" : "debug";
 }
 
-/** The path of a request's URL, without its query. */
 export function pathOf(url: string): string {
   const end = url.indexOf("?");
   return end < 0 ? url : url.slice(0, end);

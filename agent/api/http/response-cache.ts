@@ -2,7 +2,6 @@ import type { FastifyRequest } from "fastify";
 
 import { contentEtag } from "#agent/api/http/route-helpers.ts";
 
-/** The data that cached responses derive from. */
 export interface CacheSource {
   /** Returns a string that changes whenever the data does. */
   readonly version: () => string;
@@ -11,8 +10,7 @@ export interface CacheSource {
 }
 
 interface Options {
-  /** Serializes a value. */
-  readonly toText: (value: unknown) => Buffer;
+  readonly serialize: (value: unknown) => Buffer;
   /** Cache size limit. The newest entry is retained even if it exceeds the limit. */
   readonly bytesMax: number;
 }
@@ -28,18 +26,14 @@ interface CacheEntry {
 /** Responses slower to build than this skip frequent updates, so rebuilding takes about a tenth of the time. */
 const SLOW_BUILD_MS = 20;
 
-/** Returned when the client's ETag matches. */
 export const NOT_MODIFIED = Symbol("unchanged");
 
-/**
- * Caches large serialized responses until their data changes, since many exporters and dashboards poll the same lists.
- */
+/** Caches large serialized responses until their data changes: exporters and dashboards poll the same lists. */
 export class ResponseCache {
   readonly #source: CacheSource;
   readonly #options: Options;
   /** Keyed by name, oldest first. */
   readonly #entries = new Map<string, CacheEntry>();
-  /** Lazily computed ETags. */
   readonly #tags = new WeakMap<Buffer, string>();
   #bytes = 0;
 
@@ -56,7 +50,7 @@ export class ResponseCache {
     const updateCount = this.#source.updateCount?.() ?? 0;
     const startMs = performance.now();
     const value = build();
-    const text = Buffer.isBuffer(value) ? value : this.#options.toText(value);
+    const text = Buffer.isBuffer(value) ? value : this.#options.serialize(value);
     const endMs = performance.now();
     const tookMs = endMs - startMs;
     this.#evict(name);
@@ -87,7 +81,6 @@ export class ResponseCache {
     return has?.includes(tag) === true ? NOT_MODIFIED : text;
   }
 
-  /** Returns whether a fresh entry is cached. */
   has(name: string): boolean {
     const cached = this.#entries.get(name);
     return cached !== undefined && this.#isFresh(cached, this.#source.version());

@@ -29,7 +29,6 @@ export interface RequestLine {
   readonly path: string;
 }
 
-/** Converts an `AppError` to one API's error format. */
 export type ErrorFormatter = (error: AppError, request: RequestLine) => WireError;
 
 /** Default HTTP status per error class (RFC 9110, section 15; RFC 6585, section 4). APIs may override it. */
@@ -63,7 +62,6 @@ export interface OwnedPaths {
   readonly loginFirst?: boolean;
 }
 
-/** The error format of one path prefix. */
 interface ErrorFormat {
   readonly path: string;
   readonly toWire: ErrorFormatter;

@@ -3,7 +3,6 @@ import type { FastifyContextConfig, FastifyInstance, FastifySchema } from "fasti
 import type { Gate } from "#agent/api/http/access-control.ts";
 import { OPERATOR_ROUTES } from "#agent/api/auth/operator-permissions.ts";
 
-/** A registered route's declaration. */
 export interface Route {
   readonly method: string;
   readonly url: string;
@@ -23,15 +22,14 @@ export class RouteTable {
   readonly #routes: { readonly methods: readonly string[]; readonly path: RegExp }[] = [];
 
   add(methods: readonly string[], pattern: string): void {
-    const steps = trimmed(pattern)
+    const segments = trimmed(pattern)
       .split("/")
       .map((step) =>
         step.startsWith(":") ? "[^/]+" : step === "*" ? ".*" : step.replaceAll(/[^\w-]/g, "\\$&"),
       );
-    this.#routes.push({ methods, path: new RegExp(`^${steps.join("/")}$`) });
+    this.#routes.push({ methods, path: new RegExp(`^${segments.join("/")}$`) });
   }
 
-  /** Returns a path's methods, sorted and unique; empty for an unknown path. */
   methodsOf(path: string): readonly string[] {
     const methods = this.#routes
       .filter((route) => route.path.test(trimmed(path)))

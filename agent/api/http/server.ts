@@ -32,7 +32,6 @@ export interface SharedServerDeps
   readonly bootstrapWaits: BootstrapWaiters;
 }
 
-/** Maximum length of a path parameter. */
 const PARAM_CHARS_MAX = 1024;
 
 /** Creates a server with all common hooks and no routes. `owns` selects the paths dispatched to it. */

@@ -78,13 +78,13 @@ function ignoringEmptyValues(check: ValidateFunction, { texts }: { readonly text
 function dropIfEmpty(body: unknown, pointer: string, texts: boolean): boolean {
   const steps = pointer.split("/").slice(1);
   const last = steps.pop();
-  let holder = body;
-  for (const step of steps) holder = isContainer(holder) ? holder[step] : undefined;
-  if (last === undefined || !isContainer(holder) || !Object.hasOwn(holder, last)) return false;
-  const value = holder[last];
+  let parent = body;
+  for (const step of steps) parent = isContainer(parent) ? parent[step] : undefined;
+  if (last === undefined || !isContainer(parent) || !Object.hasOwn(parent, last)) return false;
+  const value = parent[last];
   if (value !== null && !(texts && value === "")) return false;
-  if (Array.isArray(holder)) holder.splice(Number(last), 1);
-  else delete holder[last];
+  if (Array.isArray(parent)) parent.splice(Number(last), 1);
+  else delete parent[last];
   return true;
 }
 

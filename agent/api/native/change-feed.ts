@@ -44,7 +44,6 @@ export class ChangeFeed implements Disposable {
     return this.#batches[this.#firstAfter(after)];
   }
 
-  /** Returns up to `count` of the newest changes after an index. */
   recent(after: number, count: number): readonly ChangesEvent[] {
     return this.#batches.slice(Math.max(this.#firstAfter(after), this.#batches.length - count));
   }

@@ -33,7 +33,7 @@ export const clusterRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; quer
   app.post("/cluster/yield", yieldRoute, async (request) => {
     if (isDryRun(request)) throw new DryRunEnded(yieldLosses(queries.registry, queries.split()));
     const cluster = queries.registry.cluster?.name ?? "";
-    const { to, hosts, notReached } = await commands.giveWay();
+    const { to, hosts, notReached } = await commands.yieldIncarnation();
     const views = hosts.map(({ host, backup, onlyHere }) => ({ host, backup, only_here: onlyHere }));
     return { cluster, incarnation: to, hosts: views, not_reached: [...notReached] };
   });

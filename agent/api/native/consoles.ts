@@ -40,16 +40,16 @@ export const consoleRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; consol
       throw new AppError("instance_not_found", { instance: request.params.instance });
     const { name, uuid, kind, host } = instance;
     const what = `open the console of ${name}`;
-    const { isMachine, hasOutput } = INSTANCE_KINDS[kind];
+    const { isVm, hasOutput } = INSTANCE_KINDS[kind];
     const requested = request.body?.kind ?? "serial";
     if (!hasOutput) throw new AppError("change_refused", { what, reason: "it runs no program" });
-    if (!isMachine && requested === "vnc")
+    if (!isVm && requested === "vnc")
       throw new AppError("change_refused", { what, reason: "only virtual machines have a screen" });
     if (host === null) throw new AppError("change_refused", { what, reason: "it does not run" });
-    const session = await consoles.open(host, uuid, isMachine ? requested : "output");
+    const session = await consoles.open(host, uuid, isVm ? requested : "output");
     app.accessAudit.record(request, "console.open", `instances/${name}`);
     reply.code(201);
-    return { session: `${host}.${session}`, read_only: !isMachine };
+    return { session: `${host}.${session}`, read_only: !isVm };
   });
 
   const url = "/consoles/:session";

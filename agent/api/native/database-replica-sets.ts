@@ -34,7 +34,6 @@ const NODE_COUNT_DEFAULT = 3;
 const MIB = 2 ** 20;
 /** Valkey is managed as Redis. Hosts that use it report both engine names. */
 const VALKEY = "valkey";
-/** `backup=false` skips the final backup. */
 const DropQuery = Type.Object({ backup: Type.Optional(Type.Boolean()) });
 const Params = Type.Object({ set: Type.String({ minLength: 1, maxLength: 128 }) });
 

@@ -26,31 +26,31 @@ export async function databaseView(
     const found = applied.get(node) ?? registry.nodes.get(node);
     return found === undefined ? [] : [{ node: found, off }];
   });
-  const places = nodeLocationsOf(registry);
-  const peers = new Set(known.flatMap(({ node }) => places.get(node.uuid)?.peer ?? []));
+  const locations = nodeLocationsOf(registry);
+  const peers = new Set(known.flatMap(({ node }) => locations.get(node.uuid)?.peer ?? []));
   const alive = [...peers].filter((peer) => membership.isAlive(peer));
   const [statuses, found = []] = await Promise.all([engines?.of(alive), databaseBackups?.of(alive)]);
   const statusOf = (node: RegisteredNode): EngineStatus | null =>
-    statuses?.get(places.get(node.uuid)?.peer ?? "")?.find((one) => one.uuid === node.uuid) ?? null;
+    statuses?.get(locations.get(node.uuid)?.peer ?? "")?.find((one) => one.uuid === node.uuid) ?? null;
 
   const isAlive = (peer: string): boolean => membership.isAlive(peer);
-  const seen = advertisedSets(registry, isAlive, EngineKind.enum).find((one) => one.uuid === uuid);
-  const writer = seen?.takesWrites === true ? seen.master.uuid : null;
-  const engine = known.flatMap(({ node }) => places.get(node.uuid)?.engine ?? [])[0] ?? null;
-  const primary = known.find(({ node }) => node.uuid === writer)?.node;
+  const advertised = advertisedSets(registry, isAlive, EngineKind.enum).find((one) => one.uuid === uuid);
+  const primaryUuid = advertised?.takesWrites === true ? advertised.master.uuid : null;
+  const engine = known.flatMap(({ node }) => locations.get(node.uuid)?.engine ?? [])[0] ?? null;
+  const primary = known.find(({ node }) => node.uuid === primaryUuid)?.node;
   const primaryReport = primary === undefined ? null : (statusOf(primary)?.report ?? null);
   const lagOf = (report: EngineReport | null): number | null => {
     if (engine === null || primaryReport === null || report === null) return null;
-    const { progress } = ENGINES[engine].measure;
+    const { progress } = ENGINES[engine].comparator;
     return Math.max(0, progress(primaryReport.position) - progress(report.position));
   };
   const nodes = known
-    .toSorted((a, b) => Number(b.node.uuid === writer) - Number(a.node.uuid === writer))
+    .toSorted((a, b) => Number(b.node.uuid === primaryUuid) - Number(a.node.uuid === primaryUuid))
     .map(({ node, off }): NodeView => {
       const status = statusOf(node);
       const report = status?.report ?? null;
-      const takesWrites = node.uuid === writer;
-      const link = report?.replication.find((one) => one.uuid === writer);
+      const takesWrites = node.uuid === primaryUuid;
+      const link = report?.replication.find((one) => one.uuid === primaryUuid);
       return {
         uuid: node.uuid,
         host: node.hostname,
@@ -121,7 +121,9 @@ export async function databaseView(
     urls:
       engine === null
         ? []
-        : [...new Set(addresses)].map((address) => urlOf(engine, address, { user, password, isSecure })),
+        : [...new Set(addresses)].map((address) =>
+            connectionUrlOf(engine, address, { user, password, isSecure }),
+          ),
     sentinels: engine === "redis" ? views.flatMap(({ report }) => report?.sentinel ?? []) : [],
   };
 }
@@ -138,8 +140,7 @@ function stateOf(of: {
   return of.isLinked ? "follows" : "waits";
 }
 
-/** Formats a connection URL for the engine's clients. */
-function urlOf(
+function connectionUrlOf(
   engine: EngineKind,
   address: string,
   {

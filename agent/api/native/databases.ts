@@ -55,9 +55,9 @@ export const databaseRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Qu
   };
   app.post("/databases/:node/renew", reinitialize, async (request, reply) => {
     const { node } = request.params;
-    const place = nodeLocationsOf(queries.registry).get(node);
-    if (place === undefined) throw new AppError("not_found", { what: `the database ${node}` });
-    const spec = reinitializeJobSpec(place.peer, { node, keeps: request.body?.keep_copy ?? true });
+    const location = nodeLocationsOf(queries.registry).get(node);
+    if (location === undefined) throw new AppError("not_found", { what: `the database ${node}` });
+    const spec = reinitializeJobSpec(location.peer, { node, keeps: request.body?.keep_copy ?? true });
     const job = await jobs.submit(spec, writeContext(request));
     reply.code(202);
     return { job };
@@ -121,14 +121,14 @@ export const databaseRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Qu
 
 /** Builds a backup job for a node's set, on a healthy replica or else the primary. Rejects with `not_found`. */
 export async function backupJobOnBestNode({ registry, engines }: Queries, node: string): Promise<JobSpec> {
-  const setMembers = activeSetMembers(registry, node);
-  const statuses = await engines?.of(setMembers.map(({ peer }) => peer));
-  const rankOf = ({ peer, uuid }: (typeof setMembers)[number]): number => {
+  const members = activeSetMembers(registry, node);
+  const statuses = await engines?.of(members.map(({ peer }) => peer));
+  const rankOf = ({ peer, uuid }: (typeof members)[number]): number => {
     const status = statuses?.get(peer)?.find((one) => one.uuid === uuid);
     if (status === undefined || status.report === null) return 3;
     return status.error === null ? Number(status.report.takesWrites) : 2;
   };
-  const [best] = setMembers.toSorted((a, b) => rankOf(a) - rankOf(b));
+  const [best] = members.toSorted((a, b) => rankOf(a) - rankOf(b));
   if (best === undefined)
     throw new AppError("not_found", { what: `a replica set with the database ${node}` });
   return backupJobSpec(best.peer, best.uuid);
@@ -171,7 +171,6 @@ async function listAllBackups(queries: Queries) {
   return { backups, unreached: unreached.map(({ name }) => name) };
 }
 
-/** Finds a replica set by node UUID, set UUID or name. */
 function setOf(registry: Queries["registry"], text: string) {
   const sets = appliedConfiguration(registry)?.replicaSets ?? [];
   const withNode = sets.find(({ nodes }) => nodes.some(({ uuid }) => uuid === text));
@@ -185,11 +184,10 @@ function resolvePrimary(registry: Queries["registry"], text: string): string {
   return registry.masters.get(set.uuid)?.node ?? set.master;
 }
 
-/** Returns the enabled nodes of this node's replica set, with their hosts. */
 function activeSetMembers(registry: Queries["registry"], node: string) {
-  const places = nodeLocationsOf(registry);
+  const locations = nodeLocationsOf(registry);
   return (setOf(registry, node)?.nodes ?? []).flatMap(({ uuid, off }) => {
-    const peer = places.get(uuid)?.peer;
+    const peer = locations.get(uuid)?.peer;
     return off || peer === undefined ? [] : [{ uuid, peer }];
   });
 }

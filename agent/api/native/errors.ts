@@ -4,10 +4,8 @@ import type { AppError } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";
 import type { ErrorKind } from "#shared/errors/kinds.ts";
 
-/** Error kinds whose HTTP status differs from their error class's. */
 const STATUS_OVERRIDES: Partial<Record<ErrorKind, number>> = { path_error: 400, disk_full: 507 };
 
-/** Builds the native error body: the error kind as `code`, a message and structured details. */
 export function toNativeError(error: AppError): WireError {
   const body: NativeError = {
     error: { code: error.kind, message: error.message, facts: { ...error.facts } },

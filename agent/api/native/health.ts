@@ -31,7 +31,6 @@ export const healthRoutes: FastifyPluginAsyncTypebox<{ queries: Queries }> = asy
   });
 };
 
-/** Returns why the agent fails the probe's extra conditions, or null. */
 function unmetRequirement(
   queries: Queries,
   { writes = false, max_age }: Static<typeof ReadinessQuery>,

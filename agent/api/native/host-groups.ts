@@ -62,7 +62,6 @@ export const groupRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; querie
   });
 };
 
-/** Finds a group by UUID or name. Throws `group_not_found`. */
 export function requireGroup({ registry }: Queries, text: string): NodeGroup {
   const group = registry.groups.get(text) ?? registry.groups.values().find(({ name }) => name === text);
   if (group === undefined) throw new AppError("group_not_found", { group: text });

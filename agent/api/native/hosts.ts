@@ -28,7 +28,6 @@ export const hostRoutes: FastifyPluginAsyncTypebox<{ queries: Queries }> = async
   );
 };
 
-/** A host's identity, and its member record if it has one. */
 interface KnownHost {
   readonly peer: MemberId;
   readonly name: string;

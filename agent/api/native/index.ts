@@ -41,14 +41,13 @@ import { usageRoutes } from "./instance-usage.ts";
 
 const PREFIX = "/muster/v1";
 
-/** Additional dependencies of the native API. */
 export interface NativeDeps extends ApiDeps {
   /** The cluster's incarnation as this agent has it on disk; null before it is in a cluster. */
   readonly incarnation: () => number | null;
   readonly metrics: Metrics;
   readonly services: LocalServices;
   readonly issues: Issues;
-  readonly inquiries: Diagnostics;
+  readonly diagnostics: Diagnostics;
   /** If absent, the console routes are disabled. */
   readonly consoles?: Consoles;
   /** If absent, no CA can be created. */
@@ -56,7 +55,7 @@ export interface NativeDeps extends ApiDeps {
   /** If absent, the instance usage routes are disabled. */
   readonly usages?: Usages;
   /** If absent, the metric history routes are disabled. */
-  readonly lastDay?: RecentHistory;
+  readonly metricHistory?: RecentHistory;
   /** If absent, agent logs are empty. */
   readonly agentLogs?: AgentLogs;
   /** Packs the local registry replica as a backup. Throws `not_in_cluster`. */

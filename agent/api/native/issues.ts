@@ -18,13 +18,13 @@ interface Deps {
   readonly queries: Queries;
   readonly clock: Clock;
   readonly issues: Issues;
-  readonly inquiries: Diagnostics;
+  readonly diagnostics: Diagnostics;
 }
 
 /** Routes that report cluster issues and their remedies. They work without quorum. */
 export const issueRoutes: FastifyPluginAsyncTypebox<Deps> = async (
   app,
-  { queries, clock, issues, inquiries },
+  { queries, clock, issues, diagnostics },
 ) => {
   const listed = (): IssueList => {
     const all = issues.list();
@@ -36,17 +36,16 @@ export const issueRoutes: FastifyPluginAsyncTypebox<Deps> = async (
   app.get("/issues", { schema: { response: { 200: IssueList } }, config }, async () => listed());
 
   app.get("/overview", { schema: { response: { 200: Overview } }, config }, async () => {
-    const lags = await inquiries.lags();
+    const lags = await diagnostics.lags();
     return { ...listed(), hosts: hostRows(queries, lags) };
   });
 
   app.get("/doctor", { schema: { response: { 200: Findings } }, config: DIAGNOSTICS }, async () => ({
     host: queries.agent.name,
-    findings: [...(await inquiries.examine())],
+    findings: [...(await diagnostics.examine())],
   }));
 };
 
-/** Returns an overview row per host, sorted by uid. */
 export function hostRows(queries: Queries, lags: ReadonlyMap<MemberId, number>): HostRow[] {
   const { registry } = queries;
   const roles = currentMemberRoles(queries);

@@ -13,10 +13,7 @@ const schema = {
   response: { 200: Left },
 };
 
-/**
- * `POST leave` removes this host from its cluster and responds once it is `idle`. The agent then restarts with a new
- * key.
- */
+/** `POST leave` removes this host from its cluster, responds once `idle`, then restarts with a new key. */
 export const leaveRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
   app,
   { commands, queries },

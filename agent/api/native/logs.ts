@@ -24,15 +24,15 @@ type LogSource = {
 
 interface Deps {
   readonly queries: Queries;
-  readonly inquiries: Diagnostics;
+  readonly diagnostics: Diagnostics;
   readonly agentLogs?: AgentLogs;
 }
 
-/**
- * `GET logs/{name}` returns a database, instance or agent log through any agent. Administrators only: logs may contain
- * secrets.
- */
-export const logRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { queries, inquiries, agentLogs }) => {
+/** Serves database, instance and agent logs through any agent. Administrators only: logs may hold secrets. */
+export const logRoutes: FastifyPluginAsyncTypebox<Deps> = async (
+  app,
+  { queries, diagnostics, agentLogs },
+) => {
   const schema = { params: Params, querystring: LogQuery, response: { 200: LogPiece } };
   const config = { ...DIAGNOSTICS, routine: "probe" } as const;
   app.get("/logs/:name", { schema, config }, async ({ params, query }) => {
@@ -42,7 +42,7 @@ export const logRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { queries,
     const part = { lines: query.lines ?? LINES_DEFAULT, cursor: Number(uid) === member.uid ? own : "" };
     const chunk = await (kind === "agent"
       ? agentLogs?.read(member.peer, part)
-      : inquiries.logs(member.peer, { kind, uuid, ...part }));
+      : diagnostics.logs(member.peer, { kind, uuid, ...part }));
     const { text = "", cursor = "" } = chunk ?? {};
     return { kind, host: member.name, text, cursor: `${member.uid}:${cursor}` };
   });
@@ -88,9 +88,9 @@ function matchingDatabaseNodes({ registry, membership }: Queries, text: string):
   const set = appliedConfiguration(registry)?.replicaSets.find(
     ({ name, uuid }) => name === text || uuid === text,
   );
-  const writer = registry.masters.get(set?.uuid ?? "")?.node;
+  const primary = registry.masters.get(set?.uuid ?? "")?.node;
   const rankOf = ({ uuid, member }: LogSource): number =>
-    membership.isAlive(member.peer) ? Number(uuid !== writer) : 2;
+    membership.isAlive(member.peer) ? Number(uuid !== primary) : 2;
   return membersByUid(registry)
     .flatMap((member) =>
       (member.engines ?? [])

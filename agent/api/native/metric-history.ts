@@ -17,9 +17,9 @@ const config = { ...READ_CLUSTER, routine: "probe" } as const;
 /** Serves the agents' in-memory metric history through any agent. */
 export const metricHistoryRoutes: FastifyPluginAsyncTypebox<{
   queries: Queries;
-  lastDay?: RecentHistory;
-}> = async (app, { queries, lastDay }) => {
-  if (lastDay === undefined) return;
+  metricHistory?: RecentHistory;
+}> = async (app, { queries, metricHistory }) => {
+  if (metricHistory === undefined) return;
   const peerOf = (name: string): MemberId => {
     const member = findMember(queries, name);
     if (member === undefined) throw new AppError("member_not_found", { peer: name });
@@ -27,18 +27,22 @@ export const metricHistoryRoutes: FastifyPluginAsyncTypebox<{
   };
 
   app.get("/hosts/:name/curves", { schema: { params, response: { 200: Curves } }, config }, (request) =>
-    lastDay.curves(peerOf(request.params.name)),
+    metricHistory.curves(peerOf(request.params.name)),
   );
 
   const changes = { schema: { params, response: { 200: HostChanges } }, config };
-  app.get("/hosts/:name/changes", changes, async (request) => lastDay.changes(peerOf(request.params.name)));
+  app.get("/hosts/:name/changes", changes, async (request) =>
+    metricHistory.changes(peerOf(request.params.name)),
+  );
 
   const trips = { schema: { params, response: { 200: RoundTrips } }, config };
-  app.get("/hosts/:name/round-trips", trips, (request) => lastDay.roundTrips(peerOf(request.params.name)));
+  app.get("/hosts/:name/round-trips", trips, (request) =>
+    metricHistory.roundTrips(peerOf(request.params.name)),
+  );
 
   const sizes = { schema: { params: Type.Object({ id: Name }), response: { 200: Sizes } }, config };
   app.get("/elastic-clusters/:id/sizes", sizes, async ({ params: { id } }) => {
-    if (queries.registry.elasticClusters.has(id)) return lastDay.sizes(id);
+    if (queries.registry.elasticClusters.has(id)) return metricHistory.sizes(id);
     throw new AppError("not_found", { what: `the elastic cluster ${id}` });
   });
 };

@@ -7,7 +7,6 @@ import { backupName, type BackupHeader } from "#shared/contract/backup.ts";
 import { ADMIN_RECOVERY } from "./route-access.ts";
 
 interface Deps {
-  /** Packs the local registry replica as a backup. Rejects with `not_in_cluster`. */
   readonly packBackup: () => Promise<{ readonly head: BackupHeader; readonly bytes: Buffer }>;
 }
 

@@ -21,7 +21,6 @@ import type { Provenance } from "#shared/registry/records/provenance.ts";
 
 import { WRITE } from "./route-access.ts";
 
-/** Administrators only. Works without quorum. */
 const ADMIN_READ: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "member", auth: "write", needs: "nothing" },
@@ -43,7 +42,7 @@ export const revocationRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { c
     const activity = activityOf(queries, name, since);
     if (user === null && !activity.some(({ by }) => by !== null))
       throw new AppError("user_not_found", { name });
-    return { user, name, deeds: activity };
+    return { user, name, activity };
   };
 
   const listRoute = {
@@ -51,14 +50,14 @@ export const revocationRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { c
     config: ADMIN_READ,
   };
   app.get("/users/:name/made", listRoute, async ({ params, query }) => {
-    const { user, name, deeds: activity } = findActivity(params.name, epochMs(query.since_ms));
+    const { user, name, activity } = findActivity(params.name, epochMs(query.since_ms));
     return { user: name, role: user?.role ?? null, made: activity };
   });
 
   const revoke = { schema: { params: Params, body: Revocation, response: { 200: Revoked } }, config: WRITE };
   app.post("/users/:name/revoke", revoke, async (request) => {
     const { since_ms: since, password } = request.body;
-    const { name, deeds: activity } = findActivity(request.params.name, epochMs(since));
+    const { name, activity } = findActivity(request.params.name, epochMs(since));
     const { key: _key, ...context } = writeContext(request);
     const rule =
       password === undefined

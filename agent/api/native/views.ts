@@ -17,7 +17,6 @@ export function hostViewOf(queries: Queries, peer: MemberId): HostView {
   };
 }
 
-/** Returns the fields common to every cluster response. */
 export function clusterSummary(cluster: ClusterInfo): Omit<Cluster, "settings"> {
   return {
     id: cluster.id,

@@ -49,7 +49,6 @@ export interface ApiDescription {
   readonly steps: Readonly<Record<string, string>>;
   /** Headers of every authenticated request. */
   readonly headers?: Fields;
-  /** Schema of all error responses. */
   readonly error: TSchema;
   /** Named component schemas. Other values are skipped, so a whole module's exports can be passed. */
   readonly named: Readonly<Record<string, unknown>>;
@@ -69,9 +68,8 @@ export function described(schema: TSchema, description: string): TSchema {
   return { ...schema, description };
 }
 
-/** Returns an object schema with required (`always`) and optional (`maybe`) fields. */
-export function object(always: Fields, maybe: Fields = {}): TSchema {
-  return { type: "object", required: Object.keys(always), properties: { ...always, ...maybe } };
+export function object(required: Fields, optional: Fields = {}): TSchema {
+  return { type: "object", required: Object.keys(required), properties: { ...required, ...optional } };
 }
 
 /** Gives each of the space-separated field names the same schema. */
@@ -79,7 +77,6 @@ export function each(names: string, schema: TSchema): Fields {
   return Object.fromEntries(names.split(" ").map((name) => [name, schema]));
 }
 
-/** Describes a 200 response with this body. */
 export function returns(body: TSchema, more: OperationDetails = {}): OperationDetails {
   return { ...more, responses: { 200: { body }, ...more.responses } };
 }

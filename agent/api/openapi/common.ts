@@ -62,9 +62,9 @@ export function accessOf({ auth, callers, before, needs, certain }: Gate): strin
 
 const text = { type: "string" };
 const index = { type: "integer", minimum: 0 };
-const parameter = (place: string, name: string, schema: Json, description: string) => ({
+const parameter = (location: string, name: string, schema: Json, description: string) => ({
   name,
-  in: place,
+  in: location,
   description,
   schema,
 });
@@ -114,7 +114,6 @@ export const PARAMETERS = {
   ),
 };
 
-/** The APIs whose writes support If-Match. */
 const IF_MATCH_DIALECTS: ReadonlySet<unknown> = new Set(["native", "redis", "orchestrator"]);
 
 export function parametersOf({ method, config }: Route): readonly (keyof typeof PARAMETERS)[] {
@@ -162,7 +161,6 @@ export function headersOf({ method, config }: Route): readonly (keyof typeof HEA
   ];
 }
 
-/** OpenAPI component name and description of each error status. */
 export const ERROR_RESPONSES = {
   400: ["BadRequest", "A value is missing or wrong."],
   401: ["Unauthorized", "The login is missing or wrong."],

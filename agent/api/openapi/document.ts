@@ -50,17 +50,18 @@ export function templated(path: string): string {
 export function documentOf(description: ApiDescription, routes: readonly Route[]): Document {
   const { title, about, base, chapters, named, error } = description;
   const writer = new OperationWriter(description, new SchemaConverter({ ...named, Refusal: error }));
-  const left = new Map<string, Route>();
+  const remaining = new Map<string, Route>();
   for (const route of routes) {
     const path = templateOf(description, route);
-    if (path !== null && !left.has(`${route.method} ${path}`)) left.set(`${route.method} ${path}`, route);
+    if (path !== null && !remaining.has(`${route.method} ${path}`))
+      remaining.set(`${route.method} ${path}`, route);
   }
   const paths: Record<string, Record<string, Json>> = {};
   const tags = new Map<string, string>();
   const add = (key: string, tag: typeof FALLBACK_TAG, documented?: Operation): void => {
-    const route = left.get(key);
+    const route = remaining.get(key);
     if (route === undefined) return;
-    left.delete(key);
+    remaining.delete(key);
     tags.set(tag.name, tag.description);
     const path = key.slice(key.indexOf(" ") + 1);
     const operation = writer.operation(
@@ -73,7 +74,7 @@ export function documentOf(description: ApiDescription, routes: readonly Route[]
   for (const [name, chapter] of Object.entries(chapters))
     for (const [key, documented] of Object.entries(chapter.operations))
       add(templated(key.replace(" ", ` ${base}`)), { name, description: chapter.about }, documented);
-  for (const key of left.keys()) add(key, FALLBACK_TAG);
+  for (const key of remaining.keys()) add(key, FALLBACK_TAG);
   return {
     openapi: "3.1.0",
     info: {
@@ -135,22 +136,22 @@ class OperationWriter {
   #parameters(route: Route, path: string, details: OperationDetails): readonly Json[] {
     const { params, querystring, headers } = route.schema;
     const { needs = [] } = details;
-    const one = (place: string, name: string, given: unknown, required: boolean, means?: string): Json => {
+    const one = (location: string, name: string, given: unknown, required: boolean, means?: string): Json => {
       const { description = means, ...schema } = this.#schemas.of(given);
-      return { name, in: place, required, ...(description !== undefined && { description }), schema };
+      return { name, in: location, required, ...(description !== undefined && { description }), schema };
     };
-    const all = (place: string, declared: unknown, documented: Json = {}): Json[] =>
+    const all = (location: string, declared: unknown, documented: Json = {}): Json[] =>
       Object.entries({ ...partOf(declared, "properties"), ...documented }).map(([name, schema]) => {
         const isNeeded = [...needs, ...Object.values(partOf(declared, "required"))].includes(name);
-        return one(place, name, schema, isNeeded);
+        return one(location, name, schema, isNeeded);
       });
-    const steps = [...path.matchAll(/\{(\w+)\}/g)].map(([, name = ""]) => {
+    const pathParams = [...path.matchAll(/\{(\w+)\}/g)].map(([, name = ""]) => {
       const means = details.steps?.[name] ?? this.#description.steps[name];
       return one("path", name, partOf(params, "properties")[name] ?? { type: "string" }, true, means);
     });
     const always = route.config.gate.auth === "open" || route.config.dialect === "identity";
     const own = [
-      ...steps,
+      ...pathParams,
       ...all("query", querystring, details.query),
       ...all("header", headers, { ...(!always && this.#description.headers), ...details.headers }),
     ];

@@ -37,7 +37,7 @@ export function renderPage(
     const rendered = own.map(({ method, path, operation }) =>
       renderOperation(document, method, path, operation),
     );
-    return `${heading(tag.name)}${prose(tag.description)}${rendered.join("")}`;
+    return `${heading(tag.name)}${renderMarkdown(tag.description)}${rendered.join("")}`;
   });
   const logins = entriesOf(components["securitySchemes"]).map(([, login]) => {
     const header = login["name"] ?? `Authorization: ${login["scheme"] === "basic" ? "Basic" : "Bearer"}`;
@@ -55,7 +55,7 @@ export function renderPage(
 <title>${escapeHtml(info.title)}</title><style>${STYLE}</style></head><body>
 <nav aria-label="APIs">${names.map((one) => (one === name ? `<b>${one}</b>` : link(`${directory}/${one}`, one))).join("")}</nav>
 <main><h1>${escapeHtml(info.title)}</h1>
-<p>muster ${escapeHtml(info.version)} · ${link(`${directory}/${name}.json`, "OpenAPI 3.1 document")}</p>${prose(info.description)}
+<p>muster ${escapeHtml(info.version)} · ${link(`${directory}/${name}.json`, "OpenAPI 3.1 document")}</p>${renderMarkdown(info.description)}
 <nav aria-label="Chapters">${titles.map((title) => link(`#${anchorOf(title)}`, title)).join("")}</nav>
 ${heading("Logins")}${fields(logins)}${chapters.join("\n")}
 ${heading("Headers of answers")}${fields(headers)}${heading("Types")}${types.join("\n")}</main></body></html>
@@ -64,8 +64,8 @@ ${heading("Headers of answers")}${fields(headers)}${heading("Types")}${types.joi
 
 function renderOperation(document: Document, method: string, path: string, operation: Json): string {
   const parameters = listOf(operation["parameters"]).map((given) => {
-    const { name, in: place, required, description, schema } = resolveRef(document, given);
-    const marks = `${escapeHtml(place)}${required === true ? ", required" : ""}`;
+    const { name, in: location, required, description, schema } = resolveRef(document, given);
+    const marks = `${escapeHtml(location)}${required === true ? ", required" : ""}`;
     return `<li><code>${escapeHtml(name)}</code> <small>${marks}</small> ${renderSchema(schema)} ${inline(description)}</li>`;
   });
   const responses = entriesOf(operation["responses"]).map(([status, given]) => {
@@ -78,7 +78,7 @@ function renderOperation(document: Document, method: string, path: string, opera
   const body = operation["requestBody"];
   return [
     `<details id="${escapeHtml(operation["operationId"])}"><summary><b>${method.toUpperCase()}</b>`,
-    `<code>${escapeHtml(path)}</code> ${inline(operation["summary"])}</summary>${prose(operation["description"])}`,
+    `<code>${escapeHtml(path)}</code> ${inline(operation["summary"])}</summary>${renderMarkdown(operation["description"])}`,
     isJson(body)
       ? `<h4>Body${body["required"] === true ? "" : " (optional)"}</h4><div>${renderContent(body["content"])}</div>`
       : "",
@@ -93,7 +93,6 @@ function renderContent(content: unknown): string {
     .join(" ");
 }
 
-/** Renders a schema's type and description, followed by its fields. */
 function renderSchema(schema: unknown): string {
   if (!isJson(schema)) return "";
   const below: string[] = [];
@@ -145,8 +144,7 @@ const fields = (items: readonly string[]): string => `<ul class="fields">${items
 const listOf = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : []);
 const entriesOf = (value: unknown): [string, Json][] => Object.entries((value ?? {}) as Record<string, Json>);
 
-/** Renders Markdown paragraphs and lists. */
-function prose(text: unknown): string {
+function renderMarkdown(text: unknown): string {
   const blocks = typeof text === "string" ? text.split("\n\n") : [];
   const listed = (block: string): string => block.replaceAll(/^- (.*)$/gm, "<li>$1</li>");
   return blocks

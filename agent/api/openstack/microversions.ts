@@ -32,7 +32,6 @@ type Reason = "malformed" | "unsupported" | "not_named";
 /** A rejected microversion. Each OpenStack service words the error differently. */
 export class MicroversionError extends AppError<"bad_request"> {
   readonly reason: Reason;
-  /** The version string from the request. */
   readonly requested: string;
 
   constructor(reason: Reason, requested: string) {
@@ -92,12 +91,7 @@ export function negotiateVersions(app: FastifyInstance, service: Service): void 
   });
 }
 
-/**
- * Adds the microversion and request id headers that OpenStack clients expect to every response, including errors. The
- * id also appears in the log.
- *
- * @param idHeaders Header names for the request id.
- */
+/** Adds the microversion and request id (also logged) that OpenStack clients expect, even on errors. */
 export function addOpenStackHeaders(
   app: FastifyInstance,
   service: Service,

@@ -30,7 +30,7 @@ interface Deps {
   readonly serve: (tls: TlsIdentity) => void;
 }
 
-interface Options extends Pick<CertificateOptions, "directory" | "hostname" | "calledBy"> {
+interface Options extends Pick<CertificateOptions, "directory" | "hostname" | "apiNames"> {
   readonly addresses: () => readonly string[];
 }
 
@@ -100,10 +100,10 @@ export class CertificateRenewer implements ServedCertificate, Disposable {
   async #refresh(): Promise<void> {
     const { log, serve, clock } = this.#deps;
     this.#retry?.[Symbol.dispose]();
-    const former = this.#served?.certificate;
+    const previous = this.#served?.certificate;
     try {
       const tls = await this.#read();
-      if (tls.certificate === former) return;
+      if (tls.certificate === previous) return;
       serve(tls);
       log.info({}, "api certificate replaced");
     } catch (err) {
@@ -116,7 +116,7 @@ export class CertificateRenewer implements ServedCertificate, Disposable {
 
   async #read(): Promise<TlsIdentity> {
     const { log, clock } = this.#deps;
-    const { directory, calledBy: configuredApiNames } = this.#options;
+    const { directory, apiNames: configuredApiNames } = this.#options;
     const now = clock.now();
     const { forbidden, isUsable } = await this.namesUnder(this.#issuer?.certificate ?? "");
     this.#forbidden = isUsable ? forbidden.filter((name) => configuredApiNames.includes(name)) : forbidden;
@@ -151,7 +151,6 @@ export class CertificateRenewer implements ServedCertificate, Disposable {
   }
 }
 
-/** Returns the API's configured host names and IP addresses. */
 export function configuredApiNames(api: {
   readonly listen: readonly ApiListener[];
   readonly advertise: readonly string[];

@@ -37,7 +37,7 @@ export interface CertificateOptions {
   readonly directory: string;
   readonly hostname: string;
   /** Configured API host names and addresses. An agent-generated certificate is renewed to cover them. */
-  readonly calledBy: readonly string[];
+  readonly apiNames: readonly string[];
   /** This host's current IP addresses. */
   readonly addresses: readonly string[];
   readonly now: EpochMs;
@@ -50,7 +50,6 @@ const KEY_FILE = "api-key.pem";
 const AGENT_SUBJECT_OU = "OU=muster agent";
 
 const CHILD_SCRIPT = fileURLToPath(new URL("./certificate-child.ts", import.meta.url));
-/** Time allowed for generating a certificate on a loaded host. */
 const CHILD_TIMEOUT_MS = 30_000;
 /** How much of the end of the child's stderr is included in errors. */
 const STDERR_CHARS_MAX = 2000;
@@ -70,13 +69,13 @@ export async function ensureCertificate(options: CertificateOptions): Promise<Tl
   if (certificate !== null && key !== null) {
     signing = await signingFor(
       certificate,
-      validatePair({ certificate, key }, paths, options.calledBy),
+      validatePair({ certificate, key }, paths, options.apiNames),
       options,
     );
     if (signing === null) return { certificate, key };
   } else if (key !== null) {
     throw missing(paths.certificate, paths.key);
-  } else if (certificate !== null && !isAgentGenerated(inspectStored(certificate, paths, options.calledBy))) {
+  } else if (certificate !== null && !isAgentGenerated(inspectStored(certificate, paths, options.apiNames))) {
     throw missing(paths.key, paths.certificate);
   }
 
@@ -94,12 +93,11 @@ export async function ensureCertificate(options: CertificateOptions): Promise<Tl
 
 type Signing = Pick<CertificateSubject, "as" | "issuer">;
 
-/** The names and addresses of this host, split by the name constraints of a CA's chain. */
 export async function partitionNamesByConstraints(
   chain: string,
-  { hostname, calledBy, addresses }: Pick<CertificateOptions, "hostname" | "calledBy" | "addresses">,
+  { hostname, apiNames, addresses }: Pick<CertificateOptions, "hostname" | "apiNames" | "addresses">,
 ) {
-  const own = [hostname, ...calledBy, ...addresses].filter(isUnscoped);
+  const own = [hostname, ...apiNames, ...addresses].filter(isUnscoped);
   const all = [...new Set([hostname, "localhost", "127.0.0.1", "::1", ...own])];
   const isPermitted = await permittedBy(chain);
   return {
@@ -116,14 +114,14 @@ async function signingFor(
   stored: ApiCertificate,
   options: CertificateOptions,
 ): Promise<Signing | null> {
-  const { issuer, now, calledBy } = options;
+  const { issuer, now, apiNames } = options;
   if (!isAgentGenerated(stored)) return null;
   const { permitted, forbidden } = await partitionNamesByConstraints(
     stored.selfSigned ? "" : certificate,
     options,
   );
   const has = (name: string): boolean => inspectCertificate(certificate, [name]).complete;
-  const facts = { ...stored, complete: calledBy.every((name) => has(name) || forbidden.includes(name)) };
+  const facts = { ...stored, complete: apiNames.every((name) => has(name) || forbidden.includes(name)) };
   const forAll = issuer?.forAll === true;
   if (!issuer || !isManagedByCa(facts, { forAll }))
     return needsRenewal(facts, now) ? { ...(facts.marked === true && { as: "agent" }) } : null;
@@ -135,7 +133,7 @@ async function signingFor(
 const isUnscoped = (address: string): boolean => !address.includes("%");
 
 /** Throws if the certificate cannot be parsed. */
-export function inspectCertificate(certificate: string, calledBy: readonly string[]): ApiCertificate {
+export function inspectCertificate(certificate: string, apiNames: readonly string[]): ApiCertificate {
   const x509 = new X509Certificate(certificate);
   return {
     notBefore: epochMs(x509.validFromDate.getTime()),
@@ -143,21 +141,21 @@ export function inspectCertificate(certificate: string, calledBy: readonly strin
     selfSigned:
       x509.publicKey.asymmetricKeyDetails?.namedCurve === "prime256v1" && x509.verify(x509.publicKey),
     marked: x509.subject.split("\n").includes(AGENT_SUBJECT_OU),
-    complete: calledBy.every(
+    complete: apiNames.every(
       (name) => (isIP(name) === 0 ? x509.checkHost(name) : x509.checkIP(name)) !== undefined,
     ),
   };
 }
 
-function inspectStored(certificate: string, paths: TlsIdentity, calledBy: readonly string[]): ApiCertificate {
+function inspectStored(certificate: string, paths: TlsIdentity, apiNames: readonly string[]): ApiCertificate {
   try {
-    return inspectCertificate(certificate, calledBy);
+    return inspectCertificate(certificate, apiNames);
   } catch {
     throw unreadable(paths);
   }
 }
 
-function validatePair(pair: TlsIdentity, paths: TlsIdentity, calledBy: readonly string[]): ApiCertificate {
+function validatePair(pair: TlsIdentity, paths: TlsIdentity, apiNames: readonly string[]): ApiCertificate {
   let matches: boolean;
   try {
     matches = new X509Certificate(pair.certificate).checkPrivateKey(createPrivateKey(pair.key));
@@ -169,7 +167,7 @@ function validatePair(pair: TlsIdentity, paths: TlsIdentity, calledBy: readonly 
     const cause = `it is not the key of ${paths.certificate}; remove both to have new ones made`;
     throw new AppError("path_error", { path: paths.key, cause });
   }
-  return inspectStored(pair.certificate, paths, calledBy);
+  return inspectStored(pair.certificate, paths, apiNames);
 }
 
 function unreadable(paths: TlsIdentity): AppError {
@@ -204,12 +202,12 @@ async function makeCertificate(
 
 /** Generates a certificate in a child process. Pipes keep the key out of files and the process list. */
 export async function generateInChildProcess(subject: CertificateSubject): Promise<GeneratedCertificate> {
-  const working = runTool([process.execPath, CHILD_SCRIPT], {
+  const running = runTool([process.execPath, CHILD_SCRIPT], {
     timeout: CHILD_TIMEOUT_MS,
     killSignal: "SIGKILL",
   });
-  working.child.stdin?.on("error", () => undefined).end(toWire(subject)); // An early exit of the child is reported below.
-  const { stdout } = await working.catch(
+  running.child.stdin?.on("error", () => undefined).end(toWire(subject)); // An early exit of the child is reported below.
+  const { stdout } = await running.catch(
     ({ killed, stderr }: { readonly killed: boolean; readonly stderr: string }) => {
       // Leave stdout out of the error: it may contain the key.
       const late = killed ? `not within ${CHILD_TIMEOUT_MS} ms; ` : "";

@@ -12,7 +12,6 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { authorityValidityFrom } from "#shared/model/api-certificate.ts";
 import type { Authority } from "#shared/registry/records/cluster.ts";
 
-/** Context under which the CA's private key is encrypted. */
 const ENCRYPTION_CONTEXT = "authority";
 /** How long followers wait for the leader to create the CA. It may never, if its API does not use TLS. */
 const FOLLOWER_DELAY_MS = 5000;

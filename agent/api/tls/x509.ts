@@ -8,7 +8,6 @@ import * as x509 from "@peculiar/x509";
 
 import { HOST_CA_UNIT } from "./certificate-chain.ts";
 
-/** The subject and validity period of a certificate to generate. */
 export interface CertificateSubject {
   readonly commonName: string;
   readonly dnsNames: readonly string[];

@@ -47,7 +47,6 @@ export class DevAgentProcesses {
     return this.#running.size;
   }
 
-  /** Stops all agents gracefully and kills those that do not exit in time. */
   async stop(): Promise<void> {
     const all = [...this.#running.values()];
     for (const { process: child } of all) child.kill("SIGTERM");

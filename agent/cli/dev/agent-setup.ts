@@ -62,8 +62,7 @@ export async function prepareDevAgent(agent: DevAgent): Promise<void> {
   await rename(agent.logFile, `${agent.logFile}.1`).catch(() => undefined); // There is no log to rotate on the first start.
 }
 
-/** Throws `DevClusterError` if an agent's ports are in use. */
-export async function checkPorts(agents: readonly DevAgent[]): Promise<void> {
+export async function requireFreePorts(agents: readonly DevAgent[]): Promise<void> {
   for (const { address, apiPort, meshPort } of agents) {
     for (const port of [apiPort, meshPort]) {
       const code = await tryListen(address, port);

@@ -6,7 +6,6 @@ import { DevClusterError, type DevAgent } from "./agent-setup.ts";
 const BOOTSTRAP_MS_MAX = 90_000;
 const POLL_MS = 100;
 
-/** The fields used from the `GET /v1/bootstrap` response. */
 interface BootstrapStatus {
   readonly state: string;
   readonly reason: string;

@@ -12,7 +12,7 @@ import type { Member } from "#shared/contract/native.ts";
 import { DevAgentProcesses, DevPidFile, type ExitDescription } from "./agent-processes.ts";
 import { bootstrapDevCluster, targetOf } from "./bootstrap-cluster.ts";
 import {
-  checkPorts,
+  requireFreePorts,
   DevClusterError,
   planDevAgents,
   loadCredentials,
@@ -41,10 +41,10 @@ const CA_FILE = "ca.pem";
 export async function runDev(options: DevOptions): Promise<number> {
   const dir = resolve(options.dir);
   const agents = planDevAgents(options);
-  const record = new DevPidFile(dir);
+  const pidFile = new DevPidFile(dir);
   await mkdir(dir, { recursive: true, mode: 0o700 });
-  await record.takeOver(printLine);
-  await checkPorts(agents);
+  await pidFile.takeOver(printLine);
+  await requireFreePorts(agents);
   const credentials = await loadCredentials(dir);
 
   const children = new DevAgentProcesses();
@@ -73,7 +73,7 @@ export async function runDev(options: DevOptions): Promise<number> {
       await prepareDevAgent(agent);
       await children.start(agent, (ending) => onEnd(agent, ending));
     }
-    await record.save(agents.flatMap(({ name }) => children.pid(name) ?? []));
+    await pidFile.save(agents.flatMap(({ name }) => children.pid(name) ?? []));
     const { isNew } = await bootstrapDevCluster(agents, credentials, forming.signal);
     const members = await waitForRoles(agents, credentials, forming.signal);
     await writeCaFile(agents, join(dir, CA_FILE), { isNew, signal: forming.signal });
@@ -90,7 +90,7 @@ export async function runDev(options: DevOptions): Promise<number> {
     printLine("\nStopping …");
     phase = "stopping";
     await children.stop();
-    await record.clear();
+    await pidFile.clear();
   }
 }
 
@@ -110,10 +110,10 @@ async function waitForRoles(
   for (;;) {
     signal.throwIfAborted();
     const members = await listMembers(targetOf(first, credentials));
-    const leads = members.some(({ role }) => role === "leader");
+    const hasLeader = members.some(({ role }) => role === "leader");
     const voting = members.filter(({ role }) => role === "leader" || role === "voter").length;
     const known = members.filter(({ cores, liveness }) => cores !== null && liveness === "alive").length;
-    if ((leads && voting >= voters && known >= agents.length) || Date.now() > deadline) return members;
+    if ((hasLeader && voting >= voters && known >= agents.length) || Date.now() > deadline) return members;
     await new Promise((go) => setTimeout(go, POLL_MS));
   }
 }

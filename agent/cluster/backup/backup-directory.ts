@@ -27,7 +27,6 @@ import type { RegistryState } from "#shared/registry/state.ts";
 /** Backup directory, relative to the persistent storage path, which survives the loss of the host. */
 const DIRECTORY = "backups";
 const FIELD = "recovery_filename";
-/** Advice for the operator, appended to path errors. */
 const READ_ADVICE = "name a backup that the agent's user can read";
 const WRITE_ADVICE = "give the agent's user a folder there that it can write, with room";
 const READ_ONLY_ADVICE = "mount it for writing; muster config check tells what the service has to be allowed";
@@ -75,7 +74,6 @@ export class BackupDirectory implements Backups, BackupHealth {
     this.#failure = null;
   }
 
-  /** Builds a backup in memory without writing it. */
   pack(state: Readonly<RegistryState>, identity: ClusterIdentity): Promise<PackedBackup> {
     const { clock } = this.#deps;
     return packBackup(state, identity, { ...this.#creator, at: clock.now() }, clock);
@@ -258,7 +256,7 @@ async function readWhole(path: string): Promise<Buffer> {
   }
 }
 
-/** Opens a regular file for reading. Does not block if the path is a FIFO. */
+/** Opens the file without blocking if the path is a FIFO. */
 async function openRegularFile(path: string): Promise<FileHandle> {
   const file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK);
   if ((await file.stat()).isFile()) return file;

@@ -13,8 +13,7 @@ const INITIAL_DELAY_MS = 20_000;
 /** Maximum random delay of a backup, so that the cluster's agents do not all write at once. */
 const JITTER_MS_MAX = 300_000;
 const RETRY_DELAY_MS = 600_000;
-/** Time after which a pending storage operation is logged as hung. */
-const HANG_MS = 300_000;
+const HANG_THRESHOLD_MS = 300_000;
 
 interface Deps {
   readonly backups: Pick<Backups, "save"> & {
@@ -23,7 +22,7 @@ interface Deps {
     confirm(): void;
   };
   readonly registry: Pick<Registry, "state" | "status">;
-  /** Returns the identity of this host's cluster, or null if the host is not a member. */
+  /** Returns null if this host is not a cluster member. */
   readonly identity: () => ClusterIdentity | null;
   readonly clock: Clock;
   /** Returns a random number in [0, 1). */
@@ -137,15 +136,19 @@ export class BackupScheduler implements Disposable {
 
   async #logIfHung<T>(work: Promise<T>): Promise<T> {
     const { clock, log } = this.#deps;
-    const over = new AbortController();
-    clock.sleep(HANG_MS, over.signal).then(
-      () => log.error({ waited_ms: HANG_MS }, "backups are hung; the persistent storage is unresponsive"),
+    const done = new AbortController();
+    clock.sleep(HANG_THRESHOLD_MS, done.signal).then(
+      () =>
+        log.error(
+          { waited_ms: HANG_THRESHOLD_MS },
+          "backups are hung; the persistent storage is unresponsive",
+        ),
       () => undefined, // The work finished before the timeout.
     );
     try {
       return await work;
     } finally {
-      over.abort();
+      done.abort();
     }
   }
 

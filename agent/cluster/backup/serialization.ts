@@ -19,7 +19,6 @@ export interface BackupOrigin {
   readonly at: EpochMs;
 }
 
-/** A backup's header and its complete file contents. */
 export interface PackedBackup {
   readonly head: BackupHeader;
   readonly bytes: Buffer;

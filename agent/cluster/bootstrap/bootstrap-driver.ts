@@ -111,7 +111,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
       incarnation: identity?.incarnation ?? null,
       at: this.#deps.clock.now(),
     });
-    if (this.#state.name === "completed" && identity !== null) this.#adopt(identity);
+    if (this.#state.name === "completed" && identity !== null) this.#applyIdentity(identity);
     return this.#state;
   }
 
@@ -218,10 +218,10 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     { stop, recorder }: Pick<Attempt, "stop" | "recorder">,
   ): Promise<void> {
     const { clock, log } = this.#deps;
-    const began = clock.monotonicMs();
+    const startedMs = clock.monotonicMs();
     const limitMs = attemptMsMax(request);
     const ticking = clock.every(TICK_MS, () => {
-      const elapsedMs = clock.monotonicMs() - began;
+      const elapsedMs = clock.monotonicMs() - startedMs;
       void this.#send({ type: "ticked", attempt, elapsedMs, limitMs }).catch(() => undefined);
     });
     log.info({ action, attempt }, "bootstrap started");
@@ -232,34 +232,33 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
       stop.signal.throwIfAborted();
       await this.#send({ type: "begun", attempt });
       const deps = { ...this.#deps, ...this.#discovery, step: recorder.step };
-      this.#adopt(await runAction(deps, action, request, stop.signal));
+      this.#applyIdentity(await runAction(deps, action, request, stop.signal));
     } catch (error) {
       failure = failureOf(stop.signal.aborted ? stop.signal.reason : error, log);
       const recovered = await this.#recoveredIdentity();
       if (recovered !== null) {
-        const text =
-          "the recovered cluster is on the disk, but the recovery was stopped there; restart the agent if it does not lead";
+        const text = "recovery was persisted but interrupted; restart the agent if it does not become leader";
         log.error({ failure }, text);
-        this.#adopt(recovered);
+        this.#applyIdentity(recovered);
         failure = null;
       }
     } finally {
       ticking[Symbol.dispose]();
     }
-    const tookMs = Math.round(clock.monotonicMs() - began);
-    const doubt = unverifiedClusterWarning(action, request.credentials);
+    const tookMs = Math.round(clock.monotonicMs() - startedMs);
+    const warning = unverifiedClusterWarning(action, request.credentials);
     if (failure === null) log.info({ action, attempt, tookMs }, "bootstrap completed");
     else
       log.warn({ action, attempt, tookMs, code: failure.code, details: failure.details }, "bootstrap failed");
-    if (failure === null && doubt !== null)
-      log.warn({ action, doubt }, "the cluster's identity was not verified");
+    if (failure === null && warning !== null)
+      log.warn({ action, doubt: warning }, "the cluster's identity was not verified");
     await this.#saveOutcome({
       type: "ended",
       attempt,
       failure,
       at: clock.now(),
       steps: recorder.close(),
-      doubt,
+      doubt: warning,
     });
   }
 
@@ -300,8 +299,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     return hasRecovered(this.#state, identity?.incarnation ?? null) ? identity : null;
   }
 
-  /** Applies the uid and storage paths from this host's cluster identity. */
-  #adopt({ uid, paths }: ClusterIdentity): void {
+  #applyIdentity({ uid, paths }: ClusterIdentity): void {
     this.#uid = uid;
     if (paths !== undefined) this.#deps.inventory.setPaths(paths);
   }

@@ -58,14 +58,13 @@ export class NonMemberServer {
         return;
       }
       if (isKind(error, "access_denied")) this.#deps.onDenied?.(channel.source);
-      const { code, details } = failureOf(this.#withNames(error), log);
+      const { code, details } = failureOf(this.#withVoterNames(error), log);
       log.warn({ joiner, code, reason: details.message }, "a host was refused");
       await channel.send({ refused: { code, details } as unknown as Wire }).catch(() => undefined);
     }
   }
 
-  /** Replaces the peer ids of missing voters by the names that an operator knows. */
-  #withNames(error: unknown): unknown {
+  #withVoterNames(error: unknown): unknown {
     if (!isKind(error, "quorum_lost")) return error;
     const { state } = this.#deps.registry;
     const { leader, missing } = error.facts;

@@ -9,7 +9,6 @@ import type { Version } from "./message-schemas.ts";
 const PULL_TIMEOUT_MS = 5000;
 
 interface ReportStore {
-  /** Returns whether this version of the host's report would be stored. */
   needs(host: MemberId, version: Version): boolean;
   /** Stores the valid, newer reports from a response and returns their hosts. */
   accept(from: MemberId, response: Wire): ReadonlySet<MemberId>;

@@ -57,8 +57,8 @@ export class FactsExchange {
   readonly #pendingRounds = new Map<MemberId, number>();
   readonly #holders = new FactHolders();
   readonly #hashes = new BucketHashes();
-  readonly #disagreement = new AntiEntropyTrigger();
-  readonly #pulls: FactsFetcher;
+  readonly #antiEntropy = new AntiEntropyTrigger();
+  readonly #fetcher: FactsFetcher;
   #version: Version;
   #nextRoundMs = 0;
   #stopped = false;
@@ -77,7 +77,7 @@ export class FactsExchange {
     this.#onUpdate = options.onUpdate;
     this.#neighbors = options.near;
     this.#version = [this.#starts, 0];
-    this.#pulls = new FactsFetcher({
+    this.#fetcher = new FactsFetcher({
       ...deps,
       store: {
         needs: (host, version) => this.#needs(host, version),
@@ -137,12 +137,10 @@ export class FactsExchange {
     this.#onUpdate(transport.self);
   }
 
-  /** Whether no updates are waiting to be gossiped. */
   get quiet(): boolean {
     return this.#pendingRounds.size === 0;
   }
 
-  /** Gossips pending updates if a round is due. */
   tick(nowMs: number): void {
     if (nowMs < this.#nextRoundMs || this.#pendingRounds.size === 0) return;
     this.#nextRoundMs = nowMs + ROUND_PERIOD_MS;
@@ -157,13 +155,13 @@ export class FactsExchange {
   /** Compares a peer's report fingerprint with the local one, and starts a sync if they keep differing. */
   compare(peer: MemberId, fingerprint: number, nowMs: number): void {
     if (this.#stopped || !this.#members.has(peer)) return;
-    if (this.#disagreement.onComparison(fingerprint === this.#hashes.whole, nowMs))
+    if (this.#antiEntropy.onComparison(fingerprint === this.#hashes.whole, nowMs))
       this.#requestComparison(peer);
   }
 
   /** Starts a two-way sync of host reports with a peer that has connected or reconnected. */
   onPeerConnected(peer: MemberId, nowMs: number): void {
-    if (this.#disagreement.onPeerReturned(nowMs)) this.#requestComparison(peer);
+    if (this.#antiEntropy.onPeerReturned(nowMs)) this.#requestComparison(peer);
   }
 
   #requestComparison(peer: MemberId): void {
@@ -237,7 +235,7 @@ export class FactsExchange {
     for (const [host, version] of Object.entries(body.versions))
       if (this.#pendingRounds.has(host) || this.#needs(host, version))
         this.#holders.record(from, host, version);
-    this.#pulls.onOffer(from, body.versions);
+    this.#fetcher.onOffer(from, body.versions);
     const newer = this.#hostsIn(body.buckets).filter((host) => {
       const theirs = body.versions[host];
       const ours = this.version(host);
@@ -263,7 +261,6 @@ export class FactsExchange {
     return held === null || isNewer(version, held);
   }
 
-  /** Stores the valid, newer reports from a response and returns their hosts. */
   #accept(from: MemberId, response: Wire): ReadonlySet<MemberId> {
     const got = new Set<MemberId>();
     if (!factsBatch.Check(response)) {

@@ -1,6 +1,5 @@
 import type { Version } from "./message-schemas.ts";
 
-/** Whether the first of two versions of one host's report is the later one. */
 export function isNewer(a: Version, b: Version): boolean {
   return a[0] === b[0] ? a[1] > b[1] : a[0] > b[0];
 }

@@ -24,9 +24,7 @@ import { HostIssue } from "#shared/model/host-issues.ts";
 const Peer = Type.String({ minLength: 1, maxLength: 128 });
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 
-/**
- * Body of topic `swim`: a message plus piggybacked data. The extras are optional because probes dominate the traffic.
- */
+/** Body of topic `swim`. The piggybacked fields are optional because probes dominate the traffic. */
 const SwimFrame = Type.Object({
   message: SwimMessage,
   /** Hash of the sender's table of host report versions. Sent with pings. */
@@ -81,9 +79,7 @@ const FactsRecord = Type.Object({
   }),
 });
 export type FactsRecord = Static<typeof FactsRecord>;
-/**
- * Validates one versioned host report. Reports are checked individually so that a bad one does not discard the batch.
- */
+/** Host reports are validated individually so that a bad one does not discard the batch. */
 export const factsRecord = lazyValidator(FactsRecord);
 
 /**

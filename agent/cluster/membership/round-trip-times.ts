@@ -12,7 +12,6 @@ interface Sample {
 export interface RoundTrip {
   readonly rttMs: number;
   readonly offsetMs: number;
-  /** Number of samples behind the medians. */
   readonly samples: number;
 }
 
@@ -21,17 +20,13 @@ interface Ping {
   readonly monotonicMs: number;
 }
 
-/**
- * Estimates each peer's round-trip time and clock offset from pings and acks (four timestamps, RFC 5905, section 8).
- */
+/** Estimates each peer's round-trip time and clock offset from pings and acks (RFC 5905, section 8). */
 export class RoundTrips {
   /** The latest ping to each peer. Acks of older pings are less accurate and are ignored. */
   readonly #pendingPings = new Map<MemberId, Ping>();
   readonly #samples = new Map<MemberId, Sample[]>();
 
-  /**
-   * Records a sent ping. A resend keeps the original time: streams are ordered, so the first ack is for the first ping.
-   */
+  /** A resent ping keeps its original time: streams are ordered, so the first ack is for the first ping. */
   recordPing(peer: MemberId, ping: Ping): void {
     if (this.#pendingPings.get(peer)?.seq !== ping.seq) this.#pendingPings.set(peer, ping);
   }
@@ -53,9 +48,7 @@ export class RoundTrips {
     return true;
   }
 
-  /**
-   * Returns the peer's estimates, or null before its first ack. A positive offset means that the peer's clock is ahead.
-   */
+  /** Returns null before the peer's first ack. A positive offset means that the peer's clock is ahead. */
   of(peer: MemberId, now: { readonly monotonicMs: number; readonly wallMs: number }): RoundTrip | null {
     const samples = this.#samples.get(peer);
     if (samples === undefined) return null;

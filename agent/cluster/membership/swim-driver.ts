@@ -56,10 +56,7 @@ export class MembershipDriver implements Membership {
   #ticking: IntervalTimer | null = null;
   #stopped = false;
 
-  /**
-   * @param options.starts The agent's start count, including this run, so that a restart supersedes gossip about
-   *   earlier runs.
-   */
+  /** @param options.starts Start count including this run, so a restart supersedes earlier gossip. */
   constructor(deps: Deps, options: { readonly starts: number }) {
     this.#deps = deps;
     const { transport, random } = deps;
@@ -151,7 +148,6 @@ export class MembershipDriver implements Membership {
     }
   }
 
-  /** Returns whether the member has been seen and is alive or suspect. */
   isAlive(peer: MemberId): boolean {
     const liveness = livenessOf(this.#swim.view(peer));
     return liveness === "alive" || liveness === "suspect";
@@ -159,14 +155,14 @@ export class MembershipDriver implements Membership {
 
   view(peer: MemberId): HostView {
     const { transport, clock } = this.#deps;
-    const held = this.#swim.view(peer);
+    const member = this.#swim.view(peer);
     const version = this.#facts.version(peer);
     const isSelf = peer === transport.self;
     const roundTrip = isSelf ? { rttMs: 0, offsetMs: 0 } : this.#roundTripTo(peer);
-    const heardMs = isSelf ? clock.monotonicMs() : this.#lastContactMs(peer, held);
+    const heardMs = isSelf ? clock.monotonicMs() : this.#lastContactMs(peer, member);
     return {
       report: this.#facts.report(peer),
-      liveness: livenessOf(held),
+      liveness: livenessOf(member),
       version: version === null ? null : { incarnation: version[0], count: version[1] },
       lastSeenMsAgo: heardMs === null ? null : Math.max(0, clock.monotonicMs() - heardMs),
       rttMs: roundTrip?.rttMs ?? null,
@@ -196,13 +192,12 @@ export class MembershipDriver implements Membership {
    * Returns when the peer was last known alive. For a live non-neighbor, any neighbor's message counts, since a failure
    * would have been gossiped.
    */
-  #lastContactMs(peer: MemberId, held: MemberView | null): number | null {
-    const heardMs = held?.heardMs ?? null;
-    if (held?.status !== "alive" || heardMs === null || this.#isNeighbor(peer)) return heardMs;
+  #lastContactMs(peer: MemberId, member: MemberView | null): number | null {
+    const heardMs = member?.heardMs ?? null;
+    if (member?.status !== "alive" || heardMs === null || this.#isNeighbor(peer)) return heardMs;
     return Math.max(heardMs, this.#neighborContactMs ?? 0);
   }
 
-  /** Updates the set of peers to which the mesh maintains links. */
   #updateLinks(nowMs: number): void {
     const { transport } = this.#deps;
     const desired = this.#sources?.first ?? this.#swim.neighbourhood.links;
@@ -238,15 +233,13 @@ export class MembershipDriver implements Membership {
     if (message.type === "ack" && stamps !== undefined) {
       const [peerReceivedMs, peerSentMs] = stamps;
       const response = { seq: message.seq, monotonicMs: nowMs, peerSentMs, peerReceivedMs };
-      if (this.#roundTrips.recordAck(from, response)) this.#watchClock(from);
+      if (this.#roundTrips.recordAck(from, response)) this.#checkClockSkew(from);
     }
     this.#step({ type: "received", from, message, nowMs }, receivedMs);
     if (message.type === "ping" && facts !== undefined) this.#facts.compare(from, facts, nowMs);
   }
 
-  /**
-   * Feeds an event to SWIM and runs its effects. `receivedMs` is the wall-clock arrival time of the event's message.
-   */
+  /** Feeds an event to SWIM and runs its effects. `receivedMs` is the message's wall-clock arrival time. */
   #step(event: SwimEvent, receivedMs: number | null = null): void {
     if (this.#stopped) return;
     const { transport, clock } = this.#deps;
@@ -289,7 +282,7 @@ export class MembershipDriver implements Membership {
     return this.#roundTrips.of(peer, { monotonicMs: clock.monotonicMs(), wallMs: clock.now() });
   }
 
-  #watchClock(peer: MemberId): void {
+  #checkClockSkew(peer: MemberId): void {
     const measured = this.#roundTripTo(peer);
     if (measured !== null) this.#clockSkew.check({ peer, member: this.#names.get(peer) }, measured);
   }
@@ -305,7 +298,6 @@ export class MembershipDriver implements Membership {
     this.#notify(peer);
   }
 
-  /** Handles a new local or remote host report by waking the ticker to gossip it. */
   #onFactsUpdated(peer: MemberId): void {
     this.#ticking?.resume();
     this.#notify(peer);
@@ -317,8 +309,8 @@ export class MembershipDriver implements Membership {
 }
 
 /** Maps SWIM status to liveness. A member never seen by any peer is `unknown`, not alive or suspect. */
-function livenessOf(held: MemberView | null): Liveness {
-  if (held === null) return "unknown";
-  const unheard = held.incarnation === 0 && (held.status === "alive" || held.status === "suspect");
-  return unheard ? "unknown" : held.status;
+function livenessOf(member: MemberView | null): Liveness {
+  if (member === null) return "unknown";
+  const unheard = member.incarnation === 0 && (member.status === "alive" || member.status === "suspect");
+  return unheard ? "unknown" : member.status;
 }

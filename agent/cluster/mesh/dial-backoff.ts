@@ -1,8 +1,7 @@
 import type { Prng } from "#shared/lib/prng.ts";
 
-/** Initial and maximum delay after a failed dial. */
-const FIRST_MS = 50;
-const LONGEST_MS = 30_000;
+const DELAY_MS_MIN = 50;
+const DELAY_MS_MAX = 30_000;
 const MEDIUM_MS = 10_000;
 /** Time that one peer of a pair waits for the other to dial first; many times the duration of a handshake. */
 const HEAD_START_MS = 500;
@@ -24,14 +23,14 @@ export class DialBackoff {
    * minimum before jitter.
    */
   next(busyMs = 0): number {
-    const full = Math.min(LONGEST_MS, Math.max(busyMs, FIRST_MS * 2 ** Math.min(this.#failures, 16)));
+    const full = Math.min(DELAY_MS_MAX, Math.max(busyMs, DELAY_MS_MIN * 2 ** Math.min(this.#failures, 16)));
     this.#failures += 1;
     return this.#jitter(full);
   }
 
   /** Returns the redial delay in ms after a refusal that rarely resolves itself. */
   longest(): number {
-    return this.#jitter(LONGEST_MS);
+    return this.#jitter(DELAY_MS_MAX);
   }
 
   /** Returns the redial delay in ms after a refusal that ends as soon as its cause is noticed. */
@@ -44,7 +43,6 @@ export class DialBackoff {
     return this.#jitter(HEAD_START_MS);
   }
 
-  /** Resets the backoff after contact with the peer. */
   reset(): void {
     this.#failures = 0;
   }

@@ -5,7 +5,6 @@ import type { MemberId } from "#shared/lib/ids.ts";
 /** Matches libp2p's Noise error for a remote key that differs from the dialed peer id. */
 const OTHER_KEY = /does not match expected remote identity key/;
 
-/** Converts a libp2p dial error to `peer_unreachable`, with a readable cause if one is known. */
 export function peerUnreachableError(peer: MemberId, error: unknown): AppError<"peer_unreachable"> {
   // If several addresses failed, reaching the wrong agent is the most informative cause.
   const causes: unknown[] = error instanceof AggregateError ? error.errors : [error];

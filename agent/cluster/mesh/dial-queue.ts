@@ -57,7 +57,6 @@ export class DialSlot implements Disposable {
     this.#connectTimer.unref();
   }
 
-  /** Records that TCP has connected and the handshake is starting. */
   markConnected(): void {
     clearTimeout(this.#connectTimer);
     this.#connectedMs ??= this.#clock.monotonicMs();

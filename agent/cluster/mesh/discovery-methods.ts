@@ -28,19 +28,19 @@ export function createDiscoveryMethods(
   options: DiscoveryOptions,
 ): readonly DiscoveryMethod[] {
   const { seeds = [], beacon = false } = options;
-  const searches: DiscoveryMethod[] = [];
+  const methods: DiscoveryMethod[] = [];
   if (seeds.length > 0) {
     const dial: ConstructorParameters<typeof SeedDiscovery>[0]["dial"] = async (address, signal) => {
       const running = node();
       if (running === null) throw new AppError("peer_unreachable", { peer: address.toString() });
       return running.dial(address, { force: true, signal });
     };
-    searches.push(new SeedDiscovery({ log, dial, onFound: hint }, { seeds }));
+    methods.push(new SeedDiscovery({ log, dial, onFound: hint }, { seeds }));
   }
   if (beacon) {
     const endpoints = (): ReturnType<typeof ipv4Endpoints> =>
       ipv4Endpoints(node()?.services.listening() ?? []);
-    searches.push(new MulticastDiscovery({ log, self, endpoints, onAnnouncement: hint }));
+    methods.push(new MulticastDiscovery({ log, self, endpoints, onAnnouncement: hint }));
   }
-  return searches;
+  return methods;
 }

@@ -36,7 +36,6 @@ export class DuplicateIdentities {
     return this.#known.size > 0;
   }
 
-  /** Records a host as alive. */
   add(holder: KeyHolder): void {
     const { boot, meshAddrs, remoteAddr } = holder;
     this.#known.set(boot, { boot, meshAddrs, remoteAddr, heardMs: this.#deps.clock.monotonicMs() });

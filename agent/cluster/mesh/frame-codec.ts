@@ -21,7 +21,6 @@ export function encodeFrame(text: string, bytesMax: number): Uint8Array {
   return frame;
 }
 
-/** Returns an empty frame, which serves as the heartbeat. */
 export function heartbeatFrame(): Uint8Array {
   return new Uint8Array(FRAME_HEADER_BYTES);
 }

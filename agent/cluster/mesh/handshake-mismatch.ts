@@ -1,6 +1,5 @@
 import type { ByeReason, WireHello } from "./wire-protocol.ts";
 
-/** Returns why two peers' hello messages are incompatible, or null if they match. */
 export function helloMismatch(ours: WireHello, theirs: WireHello): ByeReason | null {
   if (ours.protocol !== theirs.protocol) return "other_protocol";
   if (ours.cluster_id !== theirs.cluster_id) return "other_cluster";

@@ -3,7 +3,6 @@ import { JOIN_EXCHANGE_MS_MAX, JOIN_CONNECTIONS_MAX } from "#shared/lib/limits.t
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 import { sourceOfConnection } from "./multiaddrs.ts";
 
-/** Time allowed for an inbound connection to open its first stream. */
 const FIRST_STREAM_TIMEOUT_MS = 5000;
 
 interface Tracked {
@@ -21,7 +20,6 @@ export class InboundLimiter {
   readonly #tracked = new Map<Connection, Tracked>();
   readonly #nonMemberSlots = new FairShareLimiter(JOIN_CONNECTIONS_MAX);
 
-  /** Returns whether another non-member connection from this source would be accepted. */
   hasCapacity(source: string): boolean {
     return this.#nonMemberSlots.hasCapacity(source);
   }

@@ -34,7 +34,6 @@ const NOOP_LOGGER: Logger = Object.assign(() => undefined, {
   newScope: () => NOOP_LOGGER,
 });
 
-/** A libp2p node with the extra service that the mesh needs. */
 export type MeshNode = Libp2p<{
   /**
    * Returns the listen multiaddrs with wildcards resolved, e.g. `/ip4/10.0.0.1/tcp/9444`. `getMultiaddrs` omits public

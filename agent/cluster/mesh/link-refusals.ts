@@ -38,7 +38,6 @@ export class LinkRefusals {
     this.#peer = options.peer;
   }
 
-  /** Resets log deduplication, so the next refusal is logged again. */
   clear(): void {
     this.#logged.clear();
   }
@@ -64,7 +63,6 @@ export class LinkRefusals {
     if (reason === "other_lineage") emit({ type: "apart", peer, incarnation });
   }
 
-  /** Handles the peer refusing or ending a link. */
   onRefusedByPeer(link: Link, reason: string): void {
     const { log, self } = this.#deps;
     const fields = { peer: this.#peer, remote: link.remoteAddr, reason };

@@ -66,8 +66,8 @@ export class Lane {
     return this.#outbox.push(encodeFrame(JSON.stringify(envelope), MESH_FRAME_BYTES_MAX));
   }
 
-  cancel(ticket: QueuedFrame): boolean {
-    return this.#outbox.cancel(ticket);
+  cancel(frame: QueuedFrame): boolean {
+    return this.#outbox.cancel(frame);
   }
 
   /** Sends a heartbeat so that the stream does not appear idle, unless other data is queued. */

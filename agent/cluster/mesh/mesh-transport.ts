@@ -54,7 +54,6 @@ interface MeshOptions extends DiscoveryOptions {
   readonly listen: readonly SocketAddress[];
   /** Addresses advertised instead of the listen addresses, for hosts behind NAT. */
   readonly advertise?: readonly SocketAddress[];
-  /** This agent's software version, for its hello. */
   readonly software: string;
   /** Maximum concurrent inbound handshakes. Defaults to `MESH_HANDSHAKES_MAX`. */
   readonly handshakesMax?: number;
@@ -152,7 +151,6 @@ export class Mesh implements Transport, JoinTransport {
     this.#discovery = this.#startDiscovery();
   }
 
-  /** Sends a `bye` to all members and stops listening. */
   async close(): Promise<void> {
     const node = this.#node;
     this.#node = null;
@@ -202,7 +200,7 @@ export class Mesh implements Transport, JoinTransport {
   }
 
   lastReceivedMsAgo(peer: MemberId): number {
-    return this.#peers.get(peer)?.link?.heardMsAgo ?? Infinity;
+    return this.#peers.get(peer)?.link?.lastReceivedMsAgo ?? Infinity;
   }
 
   async isResponsive(peer: MemberId): Promise<boolean> {
@@ -299,10 +297,7 @@ export class Mesh implements Transport, JoinTransport {
     };
   }
 
-  /**
-   * Opens a temporary link to a member that has no persistent one. Returns null on failure or timeout; rejects on
-   * abort.
-   */
+  /** For a member without a persistent link. Returns null on failure or timeout; rejects on abort. */
   async #openTemporaryLink(
     to: MemberId,
     { timeoutMs, signal }: { readonly timeoutMs: number; readonly signal?: AbortSignal },
@@ -310,16 +305,16 @@ export class Mesh implements Transport, JoinTransport {
     const peer = this.#peers.get(to);
     if (peer === undefined || peer.isMissing) return null;
     const { promise: givenUp, resolve, reject } = Promise.withResolvers<null>();
-    const over = new AbortController();
-    signal?.addEventListener("abort", () => reject(signal.reason), { signal: over.signal });
-    void this.#deps.clock.sleep(timeoutMs, over.signal).then(
+    const done = new AbortController();
+    signal?.addEventListener("abort", () => reject(signal.reason), { signal: done.signal });
+    void this.#deps.clock.sleep(timeoutMs, done.signal).then(
       () => resolve(null),
       () => undefined,
     );
     try {
       return await Promise.race([peer.connectIfNeeded(), givenUp]);
     } finally {
-      over.abort();
+      done.abort();
     }
   }
 
@@ -373,8 +368,7 @@ export class Mesh implements Transport, JoinTransport {
             onConnected?.();
           },
         });
-        // libp2p shares one connection among concurrent dials to a peer, and the first user to finish would close it
-        // for all.
+        // libp2p shares a connection among concurrent dials, and the first to finish would close it for all.
         if (this.#dialled.has(connection)) continue;
         this.#dialled.add(connection);
         return connection;

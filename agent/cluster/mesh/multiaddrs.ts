@@ -13,9 +13,7 @@ export function listenMultiaddr({ address, port }: SocketAddress): string {
   return `/ip${isIP(address)}/${address}/tcp/${port}`;
 }
 
-/**
- * Converts a peer's mesh address to a dialable multiaddr. Returns null unless it is `/ip4/…/tcp/…` or `/ip6/…/tcp/…`.
- */
+/** Returns a dialable multiaddr, or null unless the address is `/ip4/…/tcp/…` or `/ip6/…/tcp/…`. */
 export function dialMultiaddr(text: string, peer: string): Multiaddr | null {
   const match = MESH_ADDRESS.exec(text);
   if (match === null || isIP(match[2] ?? "") === 0) return null;
@@ -47,7 +45,6 @@ export function notListening(bound: readonly string[], actual: readonly string[]
   return desired.filter((host) => host !== "0.0.0.0" && host !== "::" && !listening.has(host));
 }
 
-/** Returns the address and port of each non-loopback IPv4 multiaddr. */
 export function ipv4Endpoints(
   actual: readonly string[],
 ): readonly { readonly address: string; readonly port: number }[] {

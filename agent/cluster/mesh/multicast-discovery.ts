@@ -23,7 +23,6 @@ const announcementChecker = lazyValidator(
   }),
 );
 
-/** An IPv4 address at which this agent's mesh listens. */
 export interface Ipv4Endpoint {
   readonly address: string;
   readonly port: number;

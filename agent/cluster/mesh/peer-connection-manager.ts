@@ -95,16 +95,14 @@ export class Peer implements LinkOwner {
     this.#refusals = new LinkRefusals(deps, { peer: options.id });
     this.#duplicates = new DuplicateIdentities({
       clock: deps.clock,
-      isAt: (addresses) => this.#isAt(addresses),
+      isAt: (addresses) => this.#respondsAt(addresses),
     });
   }
 
-  /** The link in use; null while there is none. */
   get link(): Link | null {
     return this.#link;
   }
 
-  /** Whether the peer should have a persistent link but is disconnected. */
   get isMissing(): boolean {
     return this.#isPersistent && this.#link === null;
   }
@@ -149,23 +147,18 @@ export class Peer implements LinkOwner {
     this.scheduleDial();
   }
 
-  /**
-   * Dials now, or after a delay if the peer dials first. Does nothing if linked, already dialing or not in a cluster.
-   */
+  /** Dials now, or later if the peer dials first. A no-op if linked, dialing or not in a cluster. */
   scheduleDial(): void {
     this.#cancelWait();
     if (this.#dialsFirst) this.#dialUnlessLinked();
     else if (this.#activeDial === null) this.#dialIn(this.#backOff.headStart());
   }
 
-  /** Returns whether the peer responds to a ping. */
   async isResponsive(): Promise<boolean> {
     return (await (await this.connectIfNeeded())?.probe(PROBE_MS)) ?? false;
   }
 
-  /**
-   * Pings a peer declared dead and drops the link on timeout, to avoid waiting out TCP backoff after a partition heals.
-   */
+  /** Drops a dead peer's link if a ping times out, to avoid TCP backoff after a partition heals. */
   async dropIfUnresponsive(): Promise<void> {
     const link = this.#link;
     if (link === null || this.#probedLink === link) return;
@@ -268,7 +261,7 @@ export class Peer implements LinkOwner {
       this.#refusals.refuse(link, reason, ours, theirs);
       return;
     }
-    const verdict = await this.#compare(link);
+    const verdict = await this.#resolveConflict(link);
     if (verdict === "take") {
       this.#chosen = link;
       link.accept(ours);
@@ -277,8 +270,7 @@ export class Peer implements LinkOwner {
     }
   }
 
-  /** Decides whether a candidate link replaces the existing one or is refused. */
-  async #compare(candidate: Link): Promise<"take" | "duplicate" | "identity_in_use"> {
+  async #resolveConflict(candidate: Link): Promise<"take" | "duplicate" | "identity_in_use"> {
     if (this.#duplicates.areKnown && (await this.#duplicates.hasOther(keyHolderOf(candidate))))
       return "identity_in_use";
     const current = this.#isArbiter ? this.#chosen : this.#link;
@@ -306,8 +298,7 @@ export class Peer implements LinkOwner {
     this.#link?.end("identity_in_use");
   }
 
-  /** Returns whether a host with the peer's key responds at one of the addresses. */
-  async #isAt(addresses: readonly string[]): Promise<boolean> {
+  async #respondsAt(addresses: readonly string[]): Promise<boolean> {
     try {
       const connection = await this.#deps.dial(
         this.id,

@@ -2,15 +2,12 @@ import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
-/** Interval between checks for disconnected members. */
 const POLL_INTERVAL_MS = 500;
 /** Fallback check interval while no member is reported disconnected. */
 const IDLE_POLL_INTERVAL_MS = 10_000;
-/** Bounds of the exponential backoff between discovery attempts. */
-const FIRST_MS = 1000;
-const LONGEST_MS = 30_000;
+const BACKOFF_MS_MIN = 1000;
+const BACKOFF_MS_MAX = 30_000;
 
-/** A way to discover members at unknown addresses. */
 export interface DiscoveryMethod {
   /** Runs one discovery attempt. Results are reported through a callback, possibly later. */
   discover(): Promise<void>;
@@ -32,14 +29,14 @@ interface Deps {
  */
 export class PeerDiscovery implements Disposable {
   readonly #deps: Deps;
-  readonly #searches: readonly DiscoveryMethod[];
+  readonly #methods: readonly DiscoveryMethod[];
   readonly #stop = new AbortController();
   #timer: IntervalTimer | null = null;
   #searching = false;
 
   constructor(deps: Deps, options: { readonly searches: readonly DiscoveryMethod[] }) {
     this.#deps = deps;
-    this.#searches = options.searches;
+    this.#methods = options.searches;
   }
 
   start(): void {
@@ -64,7 +61,7 @@ export class PeerDiscovery implements Disposable {
   [Symbol.dispose](): void {
     this.#timer?.[Symbol.dispose]();
     this.#stop.abort();
-    for (const search of this.#searches) search.suspend();
+    for (const method of this.#methods) method.suspend();
   }
 
   /** Repeats discovery until no member is missing. Never rejects. */
@@ -73,21 +70,21 @@ export class PeerDiscovery implements Disposable {
     const { signal } = this.#stop;
     // Jitter prevents hosts that power on together from announcing at the same time.
     await clock.sleep(prng.next() * POLL_INTERVAL_MS, signal).catch(() => undefined);
-    for (let waitMs = FIRST_MS; hasMissingPeers();) {
+    for (let waitMs = BACKOFF_MS_MIN; hasMissingPeers();) {
       if (signal.aborted) return;
-      for (const search of this.#searches) await this.#runMethod(search);
-      waitMs = Math.min(2 * waitMs, LONGEST_MS);
+      for (const method of this.#methods) await this.#runMethod(method);
+      waitMs = Math.min(2 * waitMs, BACKOFF_MS_MAX);
       await clock.sleep(waitMs / 2 + (prng.next() * waitMs) / 2, signal).catch(() => undefined);
     }
-    for (const search of this.#searches) search.suspend();
+    for (const method of this.#methods) method.suspend();
   }
 
-  async #runMethod(search: DiscoveryMethod): Promise<void> {
+  async #runMethod(method: DiscoveryMethod): Promise<void> {
     try {
-      await search.discover();
+      await method.discover();
     } catch (error) {
       this.#deps.log.debug({ err: error }, "discovery of missing members failed");
     }
-    if (this.#stop.signal.aborted) search.suspend();
+    if (this.#stop.signal.aborted) method.suspend();
   }
 }

@@ -16,7 +16,7 @@ const CLOSE_MS_MAX = 1000;
 /**
  * Interval at which each side sends a heartbeat if it sent nothing else, so a link is never idle for two intervals,
  * well below firewall timeouts. Only the control stream is used: both share a connection, streams may idle for a day,
- * and the cost grows with the peer count. Dead peers are detected sooner elsewhere (`Transport.doubt`).
+ * and the cost grows with the peer count. `Transport.dropIfUnresponsive` handles dead peers sooner.
  */
 const HEARTBEAT_INTERVAL_MS = 30_000;
 /**
@@ -103,7 +103,6 @@ export class Link {
     this.#connection.addEventListener("close", () => this.abort("connection lost"));
   }
 
-  /** The peer's hello, or null until it arrives. */
   get hello(): Hello | null {
     return this.#hello?.hello ?? null;
   }
@@ -118,13 +117,12 @@ export class Link {
     return this.#settled.promise;
   }
 
-  /** Time since the connection was established. */
   get ageMs(): number {
     return this.#clock.monotonicMs() - this.#sinceMs;
   }
 
   /** Time since data last arrived, or Infinity if none has. */
-  get heardMsAgo(): number {
+  get lastReceivedMsAgo(): number {
     return this.#clock.monotonicMs() - this.#receivedMs;
   }
 
@@ -161,7 +159,6 @@ export class Link {
     this.#lanes.control?.send({ hello });
   }
 
-  /** Accepts the link. `hello` is the local hello. */
   accept(hello: WireHello): void {
     if (this.#state !== "handshake") return;
     if (this.dialed) this.#lanes.control?.send({ go: 1 });
@@ -184,7 +181,6 @@ export class Link {
     }
   }
 
-  /** Sends a request over this link; behaves like `Transport.request`. */
   async request(
     kind: StreamClass,
     method: string,
@@ -197,7 +193,6 @@ export class Link {
     return this.#requests.start(lane, method, body, options);
   }
 
-  /** Pings the peer to test an existing link. Returns whether it responded in time. */
   async probe(timeoutMs: number): Promise<boolean> {
     if (this.#state === "ended") return false;
     const id = (this.#lastProbe += 1);
@@ -284,8 +279,8 @@ export class Link {
 
   #handshake(lane: Lane, envelope: Envelope): void {
     if ("hello" in envelope && this.#hello === null) {
-      const heardAt = this.#clock.now();
-      this.#hello = { wire: envelope.hello, hello: toHello(envelope.hello, heardAt) };
+      const receivedAt = this.#clock.now();
+      this.#hello = { wire: envelope.hello, hello: toHello(envelope.hello, receivedAt) };
       this.#owner.onHello(this, envelope.hello);
     } else if ("go" in envelope && !this.dialed && this.#state !== "handshake") {
       this.#goReceived = true;
@@ -360,7 +355,6 @@ export class Link {
   }
 }
 
-/** Returns whether the envelope is application traffic rather than part of the handshake. */
 function isTraffic(envelope: Envelope): boolean {
   return "t" in envelope || "q" in envelope || "a" in envelope || "c" in envelope;
 }

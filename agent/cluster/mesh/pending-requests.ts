@@ -31,7 +31,6 @@ export class PendingRequests {
     return this.#pending.size;
   }
 
-  /** Sends a request on the given stream; behaves like `Transport.request`. */
   async start(
     lane: Lane,
     method: string,
@@ -62,7 +61,6 @@ export class PendingRequests {
     }
   }
 
-  /** Settles a request with the peer's response. Drops the response if the request is no longer pending. */
   settle(
     response: { readonly a: number; readonly b: Wire } | { readonly a: number; readonly e: object },
   ): void {

@@ -5,9 +5,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { DiscoveryMethod } from "./peer-discovery.ts";
 import { lookup } from "node:dns/promises";
 
-/** Maximum IP addresses tried per seed name. */
-const ADDRESSES_MAX = 4;
-/** Timeout for connecting to and authenticating one seed address. */
+const ADDRESSES_PER_SEED_MAX = 4;
 const DIAL_TIMEOUT_MS = 5000;
 
 /** Host name or IP address, and port, at which a member may be found. */
@@ -52,7 +50,7 @@ export class SeedDiscovery implements DiscoveryMethod {
     try {
       const found = await lookup(host, { all: true });
       return found
-        .slice(0, ADDRESSES_MAX)
+        .slice(0, ADDRESSES_PER_SEED_MAX)
         .map(({ address, family }) => `/ip${family === 6 ? 6 : 4}/${address}/tcp/${port}`);
     } catch (error) {
       this.#deps.log.debug({ host, err: error }, "failed to resolve a mesh seed");

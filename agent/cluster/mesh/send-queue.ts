@@ -60,7 +60,6 @@ export class SendQueue {
     while (!this.#closed && this.#hasWork() && !this.#stream.writableNeedsDrain) this.#sendChunk();
   }
 
-  /** Stops accepting and sending frames, and discards those queued. */
   close(): void {
     this.#closed = true;
     this.#queue = [];

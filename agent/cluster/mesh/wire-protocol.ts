@@ -74,10 +74,7 @@ const Handshake = lazyValidator(
   ]),
 );
 
-/**
- * Validates a received envelope, returning null if invalid. Messages are the hot path, so they are checked first and by
- * hand.
- */
+/** Returns null for an invalid envelope. Messages are the hot path, so they are checked first, by hand. */
 export function readEnvelope(value: unknown): Envelope | null {
   if (value === null || typeof value !== "object" || Array.isArray(value)) return null;
   const fields = value as Record<string, unknown>;
@@ -98,7 +95,7 @@ function isId(value: unknown): value is number {
   return Number.isSafeInteger(value);
 }
 
-export function toHello(wire: WireHello, heardAt: EpochMs): Hello {
+export function toHello(wire: WireHello, receivedAt: EpochMs): Hello {
   return {
     clusterId: wire.cluster_id,
     incarnation: wire.incarnation,
@@ -106,7 +103,7 @@ export function toHello(wire: WireHello, heardAt: EpochMs): Hello {
     protocol: wire.protocol,
     software: wire.software,
     clockMs: wire.clock_ms,
-    heardAtMs: heardAt,
+    heardAtMs: receivedAt,
     meshAddrs: wire.mesh_addrs,
   };
 }

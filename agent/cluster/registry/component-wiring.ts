@@ -87,7 +87,7 @@ export function buildComponents(
     { ...base, applied: () => machine.index, fetchSnapshot: (from) => installer.fetch(from) },
     options,
   );
-  const startCheck = new StartupCatchUp({ ...base, fetchSnapshot: (from) => installer.fetch(from) });
+  const catchUp = new StartupCatchUp({ ...base, fetchSnapshot: (from) => installer.fetch(from) });
   const source = new LogSourceSelector({ ...base, puller }, { self });
   const isAlive = (peer: MemberId): boolean => membership.isAlive(peer);
   const tracker = new StatusTracker({ ...base, puller, isAlive });
@@ -109,11 +109,11 @@ export function buildComponents(
   const leading = createLeaderComponents({ ...base, tracker, isAlive }, options);
 
   const disk = new DiskFailover({ ...base, ...leading, tracker }, { self });
-  const guard = new ConsistencyChecker({
+  const consistency = new ConsistencyChecker({
     ...base,
     leader: () => tracker.leadership().leader,
     voters: () => loop.status.config.voters,
-    replacement: new StateRepair({ ...base, snapshotter }),
+    repair: new StateRepair({ ...base, snapshotter }),
   });
 
   return {
@@ -126,7 +126,7 @@ export function buildComponents(
     installer,
     snapshots,
     puller,
-    startCheck,
+    catchUp,
     source,
     tracker,
     pulls,
@@ -134,6 +134,6 @@ export function buildComponents(
     barriers,
     ...leading,
     disk,
-    guard,
+    consistency,
   };
 }

@@ -57,9 +57,9 @@ export class Participant {
   /** Starts consensus. Set `resumes` after an agent restart, when the disk may have been rolled back or replaced. */
   start({ resumes = false }: { readonly resumes?: boolean } = {}): void {
     const { tickMs } = this.#options;
-    const { loop, startCheck } = this.#components;
+    const { loop, catchUp } = this.#components;
     // Delaying the ticks prevents this voter from campaigning before it has caught up.
-    if (resumes) void startCheck.run().then(() => loop.start(tickMs));
+    if (resumes) void catchUp.run().then(() => loop.start(tickMs));
     else loop.start(tickMs);
     // Use a separate timer: deadlines must also expire while the loop is blocked on the disk or has stopped.
     this.#timer = this.#deps.clock.every(tickMs, (lateMs) => {
@@ -82,12 +82,12 @@ export class Participant {
   }
 
   async stop(reason: AppError): Promise<void> {
-    const { loop, installer, puller, startCheck, guard, snapshotter, controllers } = this.#components;
+    const { loop, installer, puller, catchUp, consistency, snapshotter, controllers } = this.#components;
     this.#stopped = reason;
     installer.stop(reason);
     puller.stop();
-    startCheck.stop();
-    await guard.stop(reason);
+    catchUp.stop();
+    await consistency.stop(reason);
     this.#timer?.[Symbol.dispose]();
     this.#listening?.[Symbol.dispose]();
     await loop.stop();
@@ -145,8 +145,7 @@ export class Participant {
     return waiters.wait(index, machine.index, options);
   }
 
-  /** Transfers leadership to any other voter; see `Registry.handOver`. */
-  async handOver(timeoutMs: number): Promise<void> {
+  async transferLeadership(timeoutMs: number): Promise<void> {
     await this.#components.transfer.toAny(timeoutMs);
   }
 
@@ -154,7 +153,7 @@ export class Participant {
 
   /** Handles a Raft message from an authenticated peer. */
   onMessage(from: MemberId, body: Wire): void {
-    const { loop, tracker, freshness, arrivals, installer, machine, startCheck } = this.#components;
+    const { loop, tracker, freshness, arrivals, installer, machine, catchUp } = this.#components;
     // Ignore messages once consensus has stopped: the leader's heartbeats would make the frozen registry appear fresh.
     if (loop.ended) return;
     const message = decodeMessage(from, this.#deps.transport.self, body);
@@ -162,7 +161,7 @@ export class Participant {
       this.#deps.malformed.dropped(from, "consensus", "unknown shape");
       return;
     }
-    if (startCheck.running && (message.type === "pre_vote" || message.type === "vote")) return;
+    if (catchUp.running && (message.type === "pre_vote" || message.type === "vote")) return;
     if (message.term >= loop.status.term && loop.accepts(message)) {
       const sentMs = arrivals.sentMs(this.#deps.clock.monotonicMs());
       tracker.recordMessage(from, message, sentMs);
@@ -195,7 +194,7 @@ export class Participant {
   }
 
   stateHash(body: Wire): Wire {
-    return this.#components.guard.serve(body);
+    return this.#components.consistency.serve(body);
   }
 
   // ---- Timer and loop callbacks
@@ -218,13 +217,13 @@ export class Participant {
   }
 
   #checkDeadlines(): void {
-    const { submitter, barriers, pulls, snapshots, waiters, guard, machine } = this.#components;
+    const { submitter, barriers, pulls, snapshots, waiters, consistency, machine } = this.#components;
     submitter.onTurn();
     barriers.onTurn();
     pulls.onTurn();
     snapshots.onTurn();
     waiters.expire(machine.index);
-    guard.onTick();
+    consistency.onTick();
     // Also checked on the timer because the state may be repaired before the next iteration, and an agent whose state
     // was corrupt must still give up leadership.
     if (machine.halted !== null) this.#onHalted();

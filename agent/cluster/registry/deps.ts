@@ -26,12 +26,10 @@ interface CommonDeps {
     view(peer: MemberId): Pick<HostView, "clockOffsetMs">;
   };
   /** How snapshots are compressed; zstd when left out. */
-  readonly packing?: SnapshotCompression;
-  /** Records commit latency, if provided. */
+  readonly compression?: SnapshotCompression;
   readonly timings?: Pick<Timings, "recordCommit">;
 }
 
-/** Dependencies of the registry node, supplied by the composition root. */
 export interface RegistryNodeDeps extends CommonDeps {
   /** The agent's start count, used as its session number in the registry. */
   readonly session: number;
@@ -50,6 +48,5 @@ export interface ParticipantDeps extends CommonDeps {
   readonly nextSeq: () => number;
   /** Returns why this agent, as leader, refuses new commands, or null if it accepts them. */
   readonly refusal: () => AppError | null;
-  /** Creates the error returned when a write fails because the disk is full. */
   readonly diskFull: () => AppError;
 }

@@ -5,9 +5,7 @@ import {
   SNAPSHOT_LOG_BYTES,
 } from "#shared/lib/limits.ts";
 
-/** Times (milliseconds) and sizes of the replicated registry. */
 export interface RegistryNodeOptions {
-  /** Length of one tick of the consensus core. */
   readonly tickMs: number;
   /**
    * Minimum election timeout in ticks. The margin over the heartbeat interval must cover event loop stalls (0.2 to 0.6

@@ -65,8 +65,7 @@ export class RegistryNode implements Registry, Voting {
   readonly #session: SessionNumber;
   #seq = 0;
   #cluster: ClusterIdentity | null = null;
-  /** How often `stop` was called. */
-  #stops = 0;
+  #stopCount = 0;
   #disk: { readonly space: DiskSpace; readonly monitor: DiskMonitor } | null = null;
   /** The damage found in the stores. The state in memory is still served. */
   #damage: StoreDamaged | null = null;
@@ -81,7 +80,6 @@ export class RegistryNode implements Registry, Voting {
     this.#session = new SessionNumber(deps.session, deps.random());
   }
 
-  /** Monitors the disk under the stores until disposed of; see DiskMonitor. */
   watchDisk(disk: StoreDisk, options: { readonly reserveBytes: number }): AsyncDisposable {
     const { clock, log, transport } = this.#deps;
     const space = new DiskSpace({ disk, transport, log }, options);
@@ -136,10 +134,7 @@ export class RegistryNode implements Registry, Voting {
     this.#deps.log.info({ clusterId, incarnation, applied: this.state.index }, "resumed cluster membership");
   }
 
-  /**
-   * Reads the registry from disk, even if consensus is stopped. Returns null without a cluster; rejects with
-   * `StoreDamaged`.
-   */
+  /** Reads the stored registry, even while stopped. Null without a cluster; rejects with `StoreDamaged`. */
   copy(): Promise<LocalRegistryCopy | null> {
     return readStoredCopy(this.#deps.stores);
   }
@@ -156,17 +151,17 @@ export class RegistryNode implements Registry, Voting {
       const { stores, transport } = this.#deps;
       if (this.#damage !== null) throw this.#damage; // The new cluster's data would be damaged as well.
       const former = this.#participant;
-      const stops = this.#stops;
+      const stops = this.#stopCount;
       await former?.stop(new AppError("not_in_cluster", {}));
       try {
         await stores.recover({ identity: cluster, ...recoveredStoreContents(transport.self, state) });
       } catch (error) {
-        if (former !== null && this.#stops === stops) await this.#resumeFormer(former, error);
+        if (former !== null && this.#stopCount === stops) await this.#resumeFormer(former, error);
         throw error;
       }
       onDurable();
       this.#cluster = cluster;
-      if (this.#stops !== stops) throw new AppError("not_in_cluster", {});
+      if (this.#stopCount !== stops) throw new AppError("not_in_cluster", {});
       return this.#startParticipant();
     });
     await participant.lead(SELF_ELECTION_TIMEOUT_MS);
@@ -177,7 +172,7 @@ export class RegistryNode implements Registry, Voting {
     const participant = this.#participant;
     this.#stoppedState = this.state;
     this.#participant = null;
-    this.#stops += 1;
+    this.#stopCount += 1;
     await participant?.stop(new AppError("not_in_cluster", {}));
   }
 
@@ -235,7 +230,7 @@ export class RegistryNode implements Registry, Voting {
   }
 
   async transferLeadership(timeoutMs: number): Promise<void> {
-    await this.#participant?.handOver(timeoutMs);
+    await this.#participant?.transferLeadership(timeoutMs);
   }
 
   async lead(to: MemberId | null): Promise<MemberId> {
@@ -288,7 +283,6 @@ export class RegistryNode implements Registry, Voting {
     else await this.#startParticipant(former.status().quarantined ? null : former.state);
   }
 
-  /** Creates the error returned while the stores are unusable. */
   #unavailableError(): AppError {
     const { leader, missing, halted } = this.status();
     if (this.#participant?.disk.failure?.full === true) return this.#diskFull();
@@ -302,9 +296,7 @@ export class RegistryNode implements Registry, Voting {
     return this.#disk?.space.error(host) ?? new AppError("disk_full", unknown);
   }
 
-  /**
-   * Loads the stores and starts consensus. After reopening them, pass the state applied so far; see `loadInitialState`.
-   */
+  /** After reopening the stores, pass the state applied so far; see `loadInitialState`. */
   async #startParticipant(
     previousState: Readonly<RegistryState> | null = null,
     how: { readonly resumes?: boolean } = {},

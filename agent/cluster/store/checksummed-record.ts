@@ -8,11 +8,9 @@ import { StoreDamaged } from "#agent/ports/store.ts";
 const CRC_CHARS = 8;
 const CRC_PLACEHOLDER = "0".repeat(CRC_CHARS);
 
-/** Advice for the operator when the local store is damaged; other members hold the same registry. */
 export const REJOIN_ADVICE =
   "stop this agent, move its data directory away and join it to the cluster again; the other members hold the registry";
 
-/** Prefixes the text with its checksum. */
 export function encodeRecord(text: string): Buffer {
   return encodeRecordWithHash(text).record;
 }
@@ -32,7 +30,6 @@ export function decodeRecord(record: Uint8Array): string | null {
   return bytes.toString("latin1", 0, CRC_CHARS) === hex(crc32(body)) ? body.toString("utf8") : null;
 }
 
-/** Returns the checksum stored at the start of a record. */
 export function hashOf(record: Uint8Array): string {
   return Buffer.from(record.buffer, record.byteOffset, record.byteLength).toString("latin1", 0, CRC_CHARS);
 }

@@ -11,7 +11,6 @@ const APPEND_ONLY_FILE = /^(?:\d+\.(?:ldb|sst|log)|MANIFEST-\d+|CURRENT)$/;
 /** Bytes covered by one checksum, and the size of each read. */
 const CHUNK_BYTES = 256 * 1024;
 
-/** Target number of `next` calls for one pass over all files. */
 const CALLS_PER_PASS = 5;
 /** Bounds on the bytes scrubbed per call; the maximum takes a few milliseconds. */
 const CALL_BYTES_MIN = 2 * CHUNK_BYTES;
@@ -39,7 +38,6 @@ export class FileScrub {
     this.#dir = options.dir;
   }
 
-  /** Whether all files have been read, so the next call starts a new pass. */
   get passIsOver(): boolean {
     return this.#files.length === 0;
   }

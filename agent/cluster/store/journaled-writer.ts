@@ -74,10 +74,7 @@ export class JournaledWriter implements AsyncDisposable {
     this.#journal = journal;
   }
 
-  /**
-   * Opens the journal at `path` and replays it. Requires `initBatchCounter`. Rejects with `StoreDamaged` if batches are
-   * lost.
-   */
+  /** Opens and replays the journal. Needs `initBatchCounter`; rejects with `StoreDamaged` on lost batches. */
   static async open(db: Database, path: string): Promise<JournaledWriter> {
     const generation = await readGeneration(db);
     const journal = await openJournal(path, generation);
@@ -136,7 +133,6 @@ export class JournaledWriter implements AsyncDisposable {
     });
   }
 
-  /** Resolves when no write is under way. */
   async idle(): Promise<void> {
     await this.#writeQueue;
     await this.#flushing;

@@ -14,7 +14,6 @@ export const KEYS = {
   /** This host's UUID, peer id and agent start count. */
   host: "host/identity",
   bootstrap: "bootstrap/state",
-  /** Which cluster this host is a member of. */
   cluster: "cluster/identity",
   /** Term, vote and commit index. */
   hardState: "log/hard-state",
@@ -22,10 +21,7 @@ export const KEYS = {
   anchor: "log/anchor",
   /** `log/entry/INDEX`: one log entry; see agent/cluster/store/log-entry-record.ts. */
   entry: "log/entry/",
-  /**
-   * `snapshot/head/GENERATION`: marks a snapshot as complete. Parts without a head are left over from an interrupted
-   * save.
-   */
+  /** `snapshot/head/GENERATION`: completes a snapshot. Parts without a head are from an interrupted save. */
   snapshotHead: "snapshot/head/",
   /** `snapshot/part/GENERATION/PART`: at most 1 MiB of a snapshot's compressed body. */
   snapshotPart: "snapshot/part/",
@@ -36,7 +32,6 @@ export const CLUSTER_RANGES: readonly string[] = ["cluster/", "log/", "snapshot/
 
 const DIGITS = String(Number.MAX_SAFE_INTEGER).length;
 
-/** `prefix` followed by the number, padded. */
 export function numberedKey(prefix: string, number: number): string {
   assert(Number.isSafeInteger(number) && number >= 0, "a number in a key is a safe integer");
   return prefix + String(number).padStart(DIGITS, "0");

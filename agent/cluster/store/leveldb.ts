@@ -10,9 +10,7 @@ import { errorCode } from "#shared/lib/error-code.ts";
 // schema. A torn log tail is truncated; other damage stops the agent. Older formats are migrated in idempotent steps
 // and newer ones are refused (agent/cluster/store/format-migrations.ts). Disks that ignore fsync are not tolerated.
 
-/**
- * The LevelDB database behind all stores. Values are checksummed records (agent/cluster/store/checksummed-record.ts) or snapshot chunks.
- */
+/** The LevelDB database behind all stores. Values are checksummed records or snapshot chunks. */
 export type Database = Level<string, Uint8Array>;
 
 export type BatchOperation =
@@ -40,7 +38,6 @@ interface Reader {
 
 const READS = new WeakMap<Database, ActiveReads>();
 
-/** Returns the tracker of in-progress reads for a database from `createLevelDatabase`. */
 export function readsOf(db: Database): ActiveReads {
   const reads = READS.get(db) ?? new ActiveReads();
   READS.set(db, reads);
@@ -77,10 +74,7 @@ export function createLevelDatabase(dir: string): Database {
   return db;
 }
 
-/**
- * Converts a LevelDB corruption error to `StoreDamaged`. Returns null for other errors, e.g. a full disk or too many
- * open files.
- */
+/** Returns null unless the error means corruption; a full disk or too many open files does not. */
 export function asStoreDamage(error: unknown): StoreDamaged | null {
   if (error instanceof StoreDamaged) return error;
   if (!(error instanceof Error)) return null;

@@ -13,7 +13,6 @@ export const CHAIN_START = "00000000";
 /** `INDEX TERM HASH-BEFORE KIND DATA`: the data is text already and is not encoded a second time. */
 const ENTRY = /^(\d{1,16}) (\d{1,16}) ([0-9a-f]{8}) (noop|command|config) /;
 
-/** A log entry read from disk, with its hash chain links. */
 export interface LinkedEntry {
   readonly entry: Entry;
   /** Hash of the previous record, as stored in this one. */
@@ -28,10 +27,7 @@ export function encodeEntry(
   return encodeRecordWithHash(`${index} ${term} ${before} ${kind} ${data}`);
 }
 
-/**
- * Decodes a log entry, or returns `torn` on a bad checksum. Throws `StoreDamaged` if the record is intact but not the
- * expected entry.
- */
+/** Returns `torn` on a bad checksum. Throws `StoreDamaged` for an intact record of another entry. */
 export function readEntry(index: number, record: Uint8Array): LinkedEntry | "torn" {
   const text = decodeRecord(record);
   if (text === null) return "torn";

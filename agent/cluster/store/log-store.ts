@@ -30,7 +30,6 @@ const Anchor = Type.Object({ index: Count, hash: Type.String({ pattern: "^[0-9a-
 type Anchor = Static<typeof Anchor>;
 const AnchorRecord = lazyValidator(Anchor);
 
-/** Maximum bytes and entries per read. */
 const READ_BYTES = 1024 * 1024;
 const READ_ENTRIES = 1000;
 /** Entries deleted per batch; small because a synced write may have to wait for one. */
@@ -79,7 +78,7 @@ export class LevelLogStore implements LogStore {
     await this.#writes.flush();
     const { hardState, anchor, entries, torn, hash } = await this.#scan({});
     if (anchor !== null) await this.#deleteEntries(0, anchor.index);
-    if (torn.length > 0) await this.#cutTail(torn);
+    if (torn.length > 0) await this.#truncateTornTail(torn);
     const [first] = entries;
     this.#extent =
       first === undefined ? null : { first: first.index, last: first.index + entries.length - 1, hash };
@@ -206,7 +205,6 @@ export class LevelLogStore implements LogStore {
     return hashOf(record);
   }
 
-  /** Index and record of each entry in order. */
   async *#read(from: number, view: ReadView): AsyncGenerator<[number, LinkedEntry | "torn"]> {
     const range = { ...prefixRange(KEYS.entry), gte: numberedKey(KEYS.entry, from) };
     await using records = this.#db.iterator({ ...range, ...view, highWaterMarkBytes: READ_BYTES });
@@ -232,8 +230,7 @@ export class LevelLogStore implements LogStore {
     }
   }
 
-  /** Deletes torn records from the end of the log. */
-  async #cutTail(torn: readonly number[]): Promise<void> {
+  async #truncateTornTail(torn: readonly number[]): Promise<void> {
     this.#log.warn({ from: torn[0], entries: torn.length }, "truncated a torn log tail");
     await this.#writes.write(torn.map((index) => ({ type: "del", key: numberedKey(KEYS.entry, index) })));
   }
@@ -243,7 +240,6 @@ export function hardStateStep({ term, vote, commit }: HardState): BatchOperation
   return { type: "put", key: KEYS.hardState, value: encodeRecord(JSON.stringify({ term, vote, commit })) };
 }
 
-/** Returns the operation that stores the hash chain's anchor. Also used by agent/cluster/store/migrate-to-format-2.ts. */
 export function anchorStep(anchor: Anchor): BatchOperation {
   return { type: "put", key: KEYS.anchor, value: encodeRecord(JSON.stringify(anchor)) };
 }

@@ -7,7 +7,6 @@ import { hashOf, decodeRecord, encodeRecord } from "./checksummed-record.ts";
 /** Matches a format 1 entry, `INDEX TERM KIND DATA`. Format 2 has a hash before the kind, so it never matches. */
 const ENTRY_1 = /^(\d{1,16} \d{1,16}) ((?:noop|command|config) )/;
 
-/** Entries and bytes rewritten in one batch. */
 const BATCH_ENTRIES = 1000;
 const BATCH_BYTES = 1024 * 1024;
 

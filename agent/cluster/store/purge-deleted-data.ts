@@ -21,10 +21,7 @@ export class DeletedDataPurger {
     this.#deps = deps;
   }
 
-  /**
-   * Purges deleted data; set `removed` if records were just deleted. Never rejects, since the deletion itself
-   * succeeded.
-   */
+  /** Set `removed` if records were just deleted. Never rejects, since the deletion itself succeeded. */
   async clear({ removed }: { readonly removed: boolean }): Promise<void> {
     if (this.#cleared && !removed) return;
     const { db, writes, log } = this.#deps;

@@ -21,7 +21,7 @@ const PART_BYTES = 1024 * 1024;
 const RETAINED_SNAPSHOTS = 2;
 
 /** Log message for orphaned snapshot parts, usually left by a crash during a save. */
-const UNFINISHED = "swept a snapshot that was never finished";
+const UNFINISHED = "deleted an incomplete snapshot";
 
 const Head = Type.Object({
   meta: SnapshotMeta,
@@ -66,7 +66,7 @@ export class LevelSnapshotStore implements SnapshotStore {
 
   /** Read-only variant of `load`, safe during writes. Rejects with `StoreDamaged`. */
   async read(view: ReadView): Promise<{ meta: SnapshotMeta; body: Uint8Array } | null> {
-    return this.#newest(await this.#generations(view), view);
+    return this.#newestIntact(await this.#generations(view), view);
   }
 
   /**
@@ -83,7 +83,7 @@ export class LevelSnapshotStore implements SnapshotStore {
       const { generation, head } = await this.#stage(meta, body, generations);
       const heads = generations.map((old): BatchOperation => ({ type: "del", key: headKey(old) }));
       await commit([...heads, head]);
-      await this.#sweep(new Set([generation]), "swept the snapshots of the former cluster");
+      await this.#deleteOrphanedParts(new Set([generation]), "deleted the snapshots of the former cluster");
     });
   }
 
@@ -115,12 +115,11 @@ export class LevelSnapshotStore implements SnapshotStore {
 
   async #load(): Promise<{ meta: SnapshotMeta; body: Uint8Array } | null> {
     const generations = await this.#generations();
-    await this.#sweep(new Set(generations), UNFINISHED);
-    return this.#newest(generations);
+    await this.#deleteOrphanedParts(new Set(generations), UNFINISHED);
+    return this.#newestIntact(generations);
   }
 
-  /** Returns the newest undamaged snapshot among these generations. */
-  async #newest(
+  async #newestIntact(
     generations: readonly number[],
     view: ReadView = {},
   ): Promise<{ meta: SnapshotMeta; body: Uint8Array } | null> {
@@ -157,7 +156,7 @@ export class LevelSnapshotStore implements SnapshotStore {
     generations: readonly number[],
   ): Promise<{ readonly generation: number; readonly head: BatchOperation }> {
     const generation = (generations.at(-1) ?? 0) + 1;
-    await this.#sweep(new Set(generations), UNFINISHED); // Parts left by a failed save would have the same generation number.
+    await this.#deleteOrphanedParts(new Set(generations), UNFINISHED); // Parts left by a failed save would have the same generation number.
     const packed = await compress(body);
     const parts = Math.max(1, Math.ceil(packed.length / PART_BYTES));
     const crcs: number[] = [];
@@ -178,8 +177,7 @@ export class LevelSnapshotStore implements SnapshotStore {
     return keys.map((key) => parseKeyNumber(KEYS.snapshotHead, key)).filter((number) => number !== null);
   }
 
-  /** Deletes snapshot parts that have no head record. */
-  async #sweep(complete: ReadonlySet<number>, why: string): Promise<void> {
+  async #deleteOrphanedParts(complete: ReadonlySet<number>, why: string): Promise<void> {
     const keys = await this.#db.keys(prefixRange(KEYS.snapshotPart)).all();
     const steps: BatchOperation[] = [];
     for (const key of keys) {

@@ -48,7 +48,6 @@ export class Scrub {
     this.#files = new FileScrub(options);
   }
 
-  /** Restarts the scrub after the database was reopened. */
   reset(): void {
     this.#files.reset();
     this.#cursor = null;
@@ -72,7 +71,7 @@ export class Scrub {
         finished.files = this.#files.passIsOver;
         if (!finished.files) return null;
       }
-      await this.#readEntries();
+      await this.#verifyEntries();
       finished.entries ||= this.#cursor === null;
       this.#part = (await this.#snapshots.check(this.#part)) ?? 0;
       finished.parts ||= this.#part === 0;
@@ -84,11 +83,8 @@ export class Scrub {
     }
   }
 
-  /**
-   * Verifies the next section of the log's hash chain. The entry at the cursor may since have been replaced or
-   * compacted.
-   */
-  async #readEntries(): Promise<void> {
+  /** Verifies more of the hash chain. The entry at the cursor may since have been replaced or compacted. */
+  async #verifyEntries(): Promise<void> {
     const range = { ...prefixRange(KEYS.entry), ...(this.#cursor === null ? {} : { gte: this.#cursor }) };
     await using records = this.#db.iterator({ ...range, fillCache: false, highWaterMarkBytes: ENTRY_BYTES });
     let last: { index: number; hash: string } | null = null;
@@ -102,11 +98,10 @@ export class Scrub {
     }
     const hasMore: boolean = last !== null && batch.length > 1;
     this.#cursor = hasMore && last !== null ? numberedKey(KEYS.entry, last.index) : null;
-    if (!hasMore) await this.#readSingles();
+    if (!hasMore) await this.#verifySingletons();
   }
 
-  /** Verifies the singleton records: hard state, log anchor, identities and bootstrap state. */
-  async #readSingles(): Promise<void> {
+  async #verifySingletons(): Promise<void> {
     for (const key of [KEYS.hardState, KEYS.anchor, KEYS.host, KEYS.cluster, KEYS.bootstrap]) {
       const record = await this.#db.get(key);
       if (record !== undefined && decodeRecord(record) === null) {

@@ -30,10 +30,7 @@ const VALUE_HEADER_BYTES = 4;
 const KIND = { steps: 0, note: 1 } as const;
 const OPERATION = { put: 0, del: 1 } as const;
 
-/**
- * Identifies one opening of the database. The key is random, so stored user data cannot be mistaken for a journal
- * record.
- */
+/** One opening of the database. The key is random, so user data cannot be mistaken for a journal record. */
 export interface JournalGeneration {
   /** Generation number, starting at 1. */
   readonly number: number;
@@ -103,9 +100,7 @@ export class Journal implements AsyncDisposable {
     return found.toSorted((a, b) => a.number - b.number);
   }
 
-  /**
-   * Restarts the journal with a marker record. The database must already hold all earlier records and this generation.
-   */
+  /** Restarts the journal. The database must already hold all earlier records and this generation. */
   async begin(generation: JournalGeneration, number: number): Promise<void> {
     this.#generation = generation;
     this.#half = 0;
@@ -114,17 +109,13 @@ export class Journal implements AsyncDisposable {
     await this.append(number, null);
   }
 
-  /**
-   * Zeroes the journal and continues in the same generation. All batches up to `number` must be durable in the
-   * database.
-   */
+  /** Zeroes the journal, keeping its generation. Batches up to `number` must be durable in the database. */
   async clear(number: number): Promise<void> {
     assert(this.#generation !== null, "a journal is cleared in some life");
     await this.#write(Buffer.alloc(2 * HALF_BYTES), 0);
     await this.begin(this.#generation, number);
   }
 
-  /** Highest batch number in the journal's inactive half. */
   get lastInOtherHalf(): number {
     return this.#newest[this.#half === 0 ? 1 : 0];
   }

@@ -21,7 +21,6 @@ import {
   type NewBackup,
 } from "./store-interface.ts";
 
-/** Directory name suffix of a backup that is still being written. */
 const UNFINISHED_SUFFIX = ".unfinished";
 const CHUNK_BYTES = 1024 * 1024;
 /** Fraction of the backup disk to leave free, because the agent's own data may be on it. */
@@ -46,9 +45,9 @@ export class DirectoryStore implements BackupStore {
       names.map(async (name) => {
         if (name.endsWith(UNFINISHED_SUFFIX)) return null;
         const text = await readFile(join(this.location, name, MANIFEST_FILE), "utf8").catch(() => null);
-        const about = text === null ? null : parseManifest(text);
+        const manifest = text === null ? null : parseManifest(text);
         // A copy under another name cannot be read by its id, and retention would count the backup twice.
-        return about?.id === name ? about : null;
+        return manifest?.id === name ? manifest : null;
       }),
     );
     return found.flatMap((one) => one ?? []);
@@ -113,7 +112,6 @@ export class DirectoryStore implements BackupStore {
   }
 }
 
-/** Copies and syncs a file, and returns its size and checksum. */
 async function copyHashed(
   from: string,
   to: string,

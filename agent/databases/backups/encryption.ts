@@ -14,7 +14,6 @@ import type { NewBackup } from "./store-interface.ts";
 
 const SETTING = "database.backup_encryption_key_file";
 const SUFFIX = ".age";
-/** Timeout for encrypting or decrypting one file. */
 const FILE_MS_MAX = 7_200_000;
 
 /** Reads the encryption keys. Called for each backup and restore, so a new key needs no restart. */

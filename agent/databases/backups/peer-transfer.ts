@@ -10,7 +10,6 @@ import type { BackupSource } from "./store-interface.ts";
 
 const LIST_METHOD = "databases.backups";
 const CHUNK_METHOD = "databases.backups.piece";
-/** Timeout for fetching one file chunk from a peer. */
 const CHUNK_MS_MAX = 60_000;
 const RESPONSE_MS_MAX = 4000;
 /** Only this many of the newest backups are listed, so that they fit into one response. */
@@ -29,12 +28,10 @@ const chunkRequestChecker = lazyValidator(
 const chunkResponseChecker = lazyValidator(Type.Object({ piece: Type.String() }));
 
 interface BackupProvider {
-  /** Lists all backups that this host can access. */
   readonly list: () => Promise<readonly DatabaseBackup[]>;
   readonly source: BackupSource;
   /** Returns the backup status of each replica set with a node on this host. */
   readonly statuses: () => ReadonlyMap<string, SetBackupStatus>;
-  /** Whether this host lists its backups when another host requests them. */
   readonly listsForPeers: () => boolean;
 }
 
@@ -57,7 +54,6 @@ export class MeshDatabaseBackups implements DatabaseBackups {
     });
   }
 
-  /** Serves this host's backups until the result is disposed. */
   serve(provider: BackupProvider): Disposable {
     this.#provider = provider;
     return { [Symbol.dispose]: () => void (this.#provider = null) };
@@ -67,7 +63,6 @@ export class MeshDatabaseBackups implements DatabaseBackups {
     return this.#provider?.statuses() ?? new Map();
   }
 
-  /** Returns a reader for the backups that `peer` can access. */
   sourceAt(peer: MemberId): BackupSource {
     if (peer === this.#transport.self) return this.#source();
     return {
@@ -107,7 +102,7 @@ export class MeshDatabaseBackups implements DatabaseBackups {
       selfLast.map(async (peer) => ({ peer, heads: await this.#listAt(peer) })),
     );
     for (const { peer, heads } of results)
-      for (const head of heads ?? []) found.set(head.id, { ...head, peer });
+      for (const summary of heads ?? []) found.set(summary.id, { ...summary, peer });
     return {
       backups: [...found.values()].toSorted((a, b) => b.at - a.at),
       silent: results.filter(({ heads }) => heads === null).map(({ peer }) => peer),
@@ -127,6 +122,6 @@ export class MeshDatabaseBackups implements DatabaseBackups {
     const newestFirst = ((await this.#provider?.list()) ?? [])
       .toSorted((a, b) => b.at - a.at)
       .slice(0, BACKUPS_MAX);
-    return newestFirst.map(({ files: _files, ...head }) => head);
+    return newestFirst.map(({ files: _files, ...summary }) => summary);
   }
 }

@@ -11,13 +11,10 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { BucketSetting } from "#agent/ports/database-backups.ts";
 import { parseS3Credentials, type S3Credentials } from "#shared/lib/s3-credentials.ts";
 
-/** Total timeout and idle timeout of an S3 request. */
 const REQUEST_MS_MAX = 900_000;
 const IDLE_MS_MAX = 30_000;
 const RESPONSE_BYTES_MAX = 8 * 2 ** 20;
-/** Delays before each retry of a request after a transient failure. */
 const RETRY_DELAYS_MS = [500, 2000, 8000] as const;
-/** HTTP statuses to retry: throttling and server errors. */
 const TRANSIENT_STATUSES = new Set([429, 500, 502, 503, 504]);
 /** Error codes of transient failures, which may come with status 200 or 400. */
 const TRANSIENT_CODES = new Set(["InternalError", "RequestTimeout", "ServiceUnavailable", "SlowDown"]);
@@ -36,7 +33,6 @@ interface BucketResponse {
   readonly body: Buffer;
 }
 
-/** An error response from the S3 server. */
 export class BucketError extends Error {
   override readonly name = "BucketError";
   readonly status: number;

@@ -24,8 +24,7 @@ const PARTS_MAX = 9000;
 const CHUNK_BYTES = 2 * 2 ** 20;
 /** Timeout for cleaning up a failed upload. Any remainder is deleted later. */
 const CLEANUP_MS_MAX = 5000;
-/** Maximum number of backup manifests read concurrently. */
-const READS_MAX = 8;
+const CONCURRENT_READS_MAX = 8;
 
 interface Upload {
   /** The object key without the configured prefix. */
@@ -55,9 +54,9 @@ export class BucketStore implements BackupStore {
   async list(signal: AbortSignal): Promise<readonly DatabaseBackup[]> {
     const found: DatabaseBackup[] = [];
     const ids = await this.#listIds(signal);
-    for (let from = 0; from < ids.length; from += READS_MAX) {
+    for (let from = 0; from < ids.length; from += CONCURRENT_READS_MAX) {
       const batch = await Promise.all(
-        ids.slice(from, from + READS_MAX).map((id) => this.#readManifest(id, signal)),
+        ids.slice(from, from + CONCURRENT_READS_MAX).map((id) => this.#readManifest(id, signal)),
       );
       found.push(...batch.flatMap((one) => one ?? []));
     }
@@ -135,10 +134,10 @@ export class BucketStore implements BackupStore {
       if (error instanceof BucketError && error.status === 403) return null;
       throw error;
     }
-    const about = parseManifest(Buffer.concat(chunks).toString("utf8"));
-    if (about?.id !== id) return null;
-    this.#manifestCache.set(id, about);
-    return about;
+    const manifest = parseManifest(Buffer.concat(chunks).toString("utf8"));
+    if (manifest?.id !== id) return null;
+    this.#manifestCache.set(id, manifest);
+    return manifest;
   }
 
   /** Names of all directories under the prefix, including those of other programs. */
@@ -186,7 +185,6 @@ export class BucketStore implements BackupStore {
     return pages;
   }
 
-  /** Uploads a file, in parts if it is large, and verifies the stored checksum. */
   async #upload(
     path: string,
     name: string,

@@ -36,17 +36,12 @@ import type { BackupStore } from "./store-interface.ts";
 // Databases outside a replica set are not backed up. An unmanaged database's files must be readable by the agent's
 // user.
 
-/** Interval between checks for due backups. */
 const CHECK_INTERVAL_MS = 60_000;
 /** Shorter check interval while a replica set has no healthy database, as at startup. */
 const UNHEALTHY_CHECK_INTERVAL_MS = 5000;
-/** Interval between refreshes of the cached backup list. */
 const LIST_INTERVAL_MS = 600_000;
-/** Delay before retrying a failed backup. */
 const RETRY_MS = 900_000;
-/** How long another host's last report of its newest backup stays valid. */
 const PEER_REPORT_TTL_MS = 3_600_000;
-/** Poll interval and timeout while waiting for an engine to finish its dump. */
 const DUMP_POLL_INTERVAL_MS = 200;
 const DUMP_MS_MAX = 3_600_000;
 /** Time allowed for a replica to reach the position its primary had when the backup started. */
@@ -56,7 +51,6 @@ const SWEEP_MS_MAX = 60_000;
 /** How long agent shutdown waits for a running backup to abort. */
 const STOP_MS_MAX = 500;
 
-/** A local database to back up. */
 export interface BackupDatabase extends StagingSource {
   readonly uuid: string;
   readonly name: string;
@@ -93,7 +87,6 @@ export class BackupScheduler implements AsyncDisposable {
   #queue: Promise<unknown> = Promise.resolve();
   #cachedBackups: readonly DatabaseBackup[] = [];
   #listedMs = -Infinity;
-  /** Whether the last check found a replica set without a healthy database. */
   #hasUnhealthySet = false;
   /** By remote node: the time of its host's newest backup, and when that report was received. */
   readonly #peerReports = new Map<string, { readonly newestMs: number | null; readonly atMs: number }>();
@@ -131,17 +124,15 @@ export class BackupScheduler implements AsyncDisposable {
     return this.#statuses.get(node);
   }
 
-  /** Backup status of each replica set with a node on this host. */
   get setStatuses(): ReadonlyMap<string, BackupStatus> {
     return new Map(
       this.#sources.flatMap(({ uuid }) => {
-        const [set, backupStatus] = [appliedSetOf(this.#deps.registry.state, uuid), this.#statuses.get(uuid)];
-        return set === undefined || backupStatus === undefined ? [] : [[set.uuid, backupStatus] as const];
+        const [set, status] = [appliedSetOf(this.#deps.registry.state, uuid), this.#statuses.get(uuid)];
+        return set === undefined || status === undefined ? [] : [[set.uuid, status] as const];
       }),
     );
   }
 
-  /** Lists all backups in this host's store and refreshes the cache. */
   async list(): Promise<readonly DatabaseBackup[]> {
     this.#cachedBackups = await this.#deps.store.list(this.#stop.signal);
     this.#listedMs = this.#deps.clock.monotonicMs();
@@ -184,12 +175,12 @@ export class BackupScheduler implements AsyncDisposable {
         const error = err instanceof Error ? err.message : String(err);
         log.warn({ err, node: source.name }, "failed to back up a replica set");
         this.#failedMs.set(source.uuid, clock.monotonicMs());
-        const backupStatus = this.#statuses.get(source.uuid) ?? {
+        const status = this.#statuses.get(source.uuid) ?? {
           newestMs: null,
           ownMs: null,
           isLate: false,
         };
-        this.#statuses.set(source.uuid, { ...backupStatus, error, failedMs: clock.now() });
+        this.#statuses.set(source.uuid, { ...status, error, failedMs: clock.now() });
       }
     }
   }
@@ -204,8 +195,8 @@ export class BackupScheduler implements AsyncDisposable {
       return false;
     }
     const nodes = set.nodes.filter(({ off }) => !off);
-    const setMembers = await Promise.all(nodes.map((node) => this.#setMemberOf(node.uuid, set.uuid)));
-    if (!setMembers.some(({ isHealthy }) => isHealthy)) {
+    const candidates = await Promise.all(nodes.map((node) => this.#candidateOf(node.uuid, set.uuid)));
+    if (!candidates.some(({ isHealthy }) => isHealthy)) {
       this.#hasUnhealthySet = true;
       return false;
     }
@@ -228,11 +219,11 @@ export class BackupScheduler implements AsyncDisposable {
     this.#statuses.set(uuid, { newestMs, ownMs, isLate, ...failure });
     const failedMs = this.#failedMs.get(uuid) ?? -Infinity;
     if (clock.monotonicMs() - failedMs < RETRY_MS) return false;
-    if (!setMembers.some((setMember) => setMember.node === uuid && setMember.isHealthy)) return false;
-    return nowMs >= (newestMs === null ? sinceMs : newestMs + intervalMs) + backupDelayMs(setMembers, uuid);
+    if (!candidates.some((candidate) => candidate.node === uuid && candidate.isHealthy)) return false;
+    return nowMs >= (newestMs === null ? sinceMs : newestMs + intervalMs) + backupDelayMs(candidates, uuid);
   }
 
-  async #setMemberOf(node: string, replicaset: string): Promise<BackupCandidate> {
+  async #candidateOf(node: string, replicaset: string): Promise<BackupCandidate> {
     const { statusOf, registry, clock } = this.#deps;
     const status = await statusOf(node);
     if (status !== null && !this.#sources.some(({ uuid }) => uuid === node))
@@ -276,12 +267,21 @@ export class BackupScheduler implements AsyncDisposable {
         { at, host, node: name },
         new Set(this.#cachedBackups.map((one) => one.id)),
       );
-      const about = { version: 1, id, node: name, host, engine: kind, engineVersion, at, position } as const;
+      const metadata = {
+        version: 1,
+        id,
+        node: name,
+        host,
+        engine: kind,
+        engineVersion,
+        at,
+        position,
+      } as const;
       const settings = settingsOf(registry.state, uuid, kind);
       const plain = {
         directory,
         files,
-        manifest: { ...about, ...of, memoryBytes, checked, ...(settings && { settings }) },
+        manifest: { ...metadata, ...of, memoryBytes, checked, ...(settings && { settings }) },
       };
       const final =
         keys === null ? plain : await encrypt(plain, { keys, into: join(directory, "encrypted") }, signal);
@@ -291,8 +291,8 @@ export class BackupScheduler implements AsyncDisposable {
       const tookMs = clock.monotonicMs() - fromMs;
       log.info({ id, bytes: backup.bytes, place: store.location, tookMs }, "backed up a replica set");
       await this.#prune(of.replicaset, 0);
-      const backupStatus = this.#statuses.get(uuid);
-      if (backupStatus !== undefined)
+      const status = this.#statuses.get(uuid);
+      if (status !== undefined)
         this.#statuses.set(uuid, { newestMs: at, ownMs: at, isLate: false, error: null });
       return backup;
     } finally {

@@ -4,7 +4,6 @@ import { Value } from "typebox/value";
 
 import { DatabaseBackup } from "#shared/model/database-backups.ts";
 
-/** The files and metadata of a backup that is ready to be stored. */
 export interface NewBackup {
   readonly directory: string;
   /** File paths relative to the backup's directory. */
@@ -15,7 +14,6 @@ export interface NewBackup {
 /** The file that describes a backup. It is written last. */
 export const MANIFEST_FILE = "backup.json";
 
-/** Read access to the files of stored backups. */
 export interface BackupSource {
   /** Reads a chunk of unspecified size at offset `at`. Returns an empty chunk at the end of the file. */
   readChunk(id: string, file: string, at: number, signal: AbortSignal): Promise<Uint8Array>;
@@ -25,7 +23,6 @@ export interface BackupSource {
 export interface BackupStore extends BackupSource {
   /** The store's path or URL, for messages. */
   readonly location: string;
-  /** Lists all readable backups. */
   list(signal: AbortSignal): Promise<readonly DatabaseBackup[]>;
   /** Uploads a backup and resolves once it is durable. Rejects if the store is full. */
   save(backup: NewBackup, signal: AbortSignal): Promise<DatabaseBackup>;

@@ -7,7 +7,6 @@ import { isLinkable } from "#agent/host/supervision/sandbox.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 
-/** Host memory that must stay free while a dump is loaded for verification. */
 const MEMORY_RESERVE_BYTES = 256 * 1024 ** 2;
 /** Loading a dump takes this multiple of its data size, and at least `MEMORY_BYTES_MIN`. */
 const MEMORY_OVERHEAD_FACTOR = 1.3;
@@ -30,7 +29,7 @@ export async function verifyDump(
   dump: Dump,
   { scratch, signal }: { readonly scratch: string; readonly signal: AbortSignal },
 ): Promise<DatabaseBackup["checked"]> {
-  const memory = memoryToLoad(dump.memoryBytes);
+  const memory = memoryBytesToLoad(dump.memoryBytes);
   const fitsInMemory = process.availableMemory() - memory > MEMORY_RESERVE_BYTES;
   await rm(scratch, { recursive: true, force: true });
   try {
@@ -59,7 +58,6 @@ async function linkOrCopy(from: string, to: string): Promise<void> {
   await link(from, to).catch(() => copyFile(from, to));
 }
 
-/** Returns the memory, in bytes, that an engine needs to load `dataBytes` of data. */
-export function memoryToLoad(dataBytes: number): number {
+export function memoryBytesToLoad(dataBytes: number): number {
   return Math.max(MEMORY_BYTES_MIN, Math.ceil(dataBytes * MEMORY_OVERHEAD_FACTOR));
 }

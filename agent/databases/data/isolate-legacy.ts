@@ -7,7 +7,6 @@ import { appliedSetOf } from "#shared/registry/queries/configuration.ts";
 import { nextToIsolate } from "#shared/databases/plans/isolate-legacy.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
 
-/** Interval between checks of whether the replica set can tolerate this database's restart. */
 const CHECK_INTERVAL_MS = 2000;
 /** Loop interval when there is nothing to isolate before the agent's next start. */
 const IDLE_MS = 3_600_000;
@@ -25,7 +24,6 @@ interface Deps {
   readonly needsIsolation: () => boolean;
   readonly whyNotIsolated: () => string | null;
   readonly restart: () => Promise<void>;
-  /** Hands the primary role to an in-sync replica. */
   readonly switchOver: (reason: string, signal: AbortSignal) => Promise<unknown>;
 }
 
@@ -49,7 +47,6 @@ export class LegacyIsolator implements AsyncDisposable {
     return this.#deps.needsIsolation();
   }
 
-  /** A warning for the operator if the database is not isolated, otherwise null. */
   get warning(): string | null {
     const why = this.#deps.whyNotIsolated();
     if (why !== null) return `it runs as the agent's user, and can do all that the agent can: ${why}`;

@@ -4,10 +4,8 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { whyObsolete } from "#shared/databases/obsolete-nodes.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
 
-/** Delay before retrying a failed database removal. */
 const RETRY_MS = 10_000;
-/** Timeout of the registry read barrier. */
-const BARRIER_MS = 5000;
+const BARRIER_TIMEOUT_MS = 5000;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "watch" | "readBarrier">;
@@ -15,9 +13,7 @@ interface Deps {
   readonly log: Log;
 }
 
-/** The operations on this host's databases that orphan cleanup needs. */
 interface Host {
-  /** Lists the databases that the cluster has provisioned on this host. */
   listProvisioned(): Promise<readonly { readonly name: string; readonly localState: LocalStateStore }[]>;
   /** Removes a database. Returns the path of its retained data, if any. */
   drop(uuid: string, options: { readonly keeps: boolean }): Promise<string | null>;
@@ -67,18 +63,18 @@ export class OrphanCleaner implements Disposable {
 
   async #dropOrphans(): Promise<void> {
     const { registry, log } = this.#deps;
-    const endOf = ({ current }: LocalStateStore) => whyObsolete(registry.state, current);
+    const reasonOf = ({ current }: LocalStateStore) => whyObsolete(registry.state, current);
     const candidates = (await this.#host.listProvisioned()).filter(
-      ({ localState }) => endOf(localState) !== null,
+      ({ localState }) => reasonOf(localState) !== null,
     );
     if (candidates.length === 0) return;
     // A host that has just started may have a stale registry.
-    await registry.readBarrier({ timeoutMs: BARRIER_MS, signal: this.#ended.signal });
+    await registry.readBarrier({ timeoutMs: BARRIER_TIMEOUT_MS, signal: this.#ended.signal });
     for (const { name, localState } of candidates) {
-      const end = endOf(localState);
-      if (end === null) continue;
-      const kept = await this.#host.drop(localState.current.uuid, { keeps: end !== "unused" });
-      const why = end === "deleted" ? "its replica set is no more" : "its replica set goes on without it";
+      const reason = reasonOf(localState);
+      if (reason === null) continue;
+      const kept = await this.#host.drop(localState.current.uuid, { keeps: reason !== "unused" });
+      const why = reason === "deleted" ? "its replica set is no more" : "its replica set goes on without it";
       if (kept !== null)
         log.warn({ database: name, kept, why }, "stopped an orphaned database and retained its data");
     }

@@ -23,18 +23,12 @@ import { RetainedCopies, type CopyOnDisk } from "./retained-copies.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
 import { StagedBackup } from "./restore-staging.ts";
 
-/** Interval between checks for retained data copies to delete. */
 const CLEANUP_INTERVAL_MS = 60_000;
 const RETRY_MS = 15_000;
-/** Poll interval and timeout while a database flushes its data to disk. */
 const FLUSH_POLL_INTERVAL_MS = 200;
 const FLUSH_MS_MAX = 3_600_000;
-/**
- * Stop timeout for a flushed process. The signal is repeated, because Redis ignores it while creating an append-only
- * file.
- */
+/** SIGTERM is repeated, because Redis ignores it while creating an append-only file. */
 const STOP_OPTIONS = { timeoutMs: 60_000, sigtermIntervalMs: 1000 };
-/** Interval between checks of whether a database to be restored has released the primary role. */
 const RELEASE_POLL_INTERVAL_MS = 100;
 /** The reason recorded with data that is retained because of a restore. */
 export const RESTORE_REASON = "a backup took its place";
@@ -43,7 +37,6 @@ const RESERVE = { part: 0.05, bytesMax: 1024 ** 3 };
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "readBarrier">;
-  /** This host's member id. */
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
@@ -78,13 +71,11 @@ export class Reinitializer implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #setting: EngineSetting;
   readonly #copies: RetainedCopies;
-  /** The backup staged to replace the data. */
   readonly staged: StagedBackup;
   readonly #loop: Loop;
   #queue: Promise<unknown> = Promise.resolve();
   #isRunning = false;
   pendingRequest: ReinitializeRequest | null = null;
-  /** Whether a reinitialization or restore is in progress. */
   isBusy = false;
   /** Retained copies of earlier data, oldest first. */
   copies: readonly CopyOnDisk[] = [];
@@ -128,12 +119,10 @@ export class Reinitializer implements AsyncDisposable {
     return this.#deps.run !== null;
   }
 
-  /** Whether the database has no data on disk. */
   async isEmpty(): Promise<boolean> {
     return (await this.#copies.dataBytes()) === 0;
   }
 
-  /** Restarts the process gracefully, keeping its data. */
   restart(): Promise<void> {
     return this.#enqueue(async () => {
       await this.#deps.supervisor.end(this.#setting.workDir, STOP_OPTIONS);
@@ -141,9 +130,7 @@ export class Reinitializer implements AsyncDisposable {
     });
   }
 
-  /**
-   * Replaces the data with the job's staged backup, retaining the old data. Resolves with null or the failure reason.
-   */
+  /** Replaces the data with the staged backup, retaining the old data. Returns the failure reason or null. */
   restore(job: number, generation: Generation, signal: AbortSignal): Promise<string | null> {
     return this.#enqueue(async () => {
       this.isBusy = true;
@@ -238,19 +225,19 @@ export class Reinitializer implements AsyncDisposable {
     const { spaceFactor } = await this.#deps.data();
     const ownBytes = await this.#copies.dataBytes();
     const keeps = this.pendingRequest?.keeps ?? true;
-    const lack = await this.#checkSpace(
+    const shortage = await this.#checkSpace(
       Math.max(ownBytes, primaryBytes) * spaceFactor - (keeps ? 0 : ownBytes),
     );
     return (
-      lack &&
-      `its data stays, as ${lack} to keep a copy of it: make room, or do without (muster databases renew NODE --discard)`
+      shortage &&
+      `its data stays, as ${shortage} to keep a copy of it: make room, or do without (muster databases renew NODE --discard)`
     );
   }
 
   /** Rejects if the disk cannot hold a backup in addition to the current data. */
   async requireSpaceFor(backupBytes: number): Promise<void> {
-    const lack = await this.#checkSpace(backupBytes * (await this.#deps.data()).spaceFactor);
-    if (lack !== null) throw new Error(`${lack} for it beside the data that it has: make room`);
+    const shortage = await this.#checkSpace(backupBytes * (await this.#deps.data()).spaceFactor);
+    if (shortage !== null) throw new Error(`${shortage} for it beside the data that it has: make room`);
   }
 
   /** Frees space by deleting old retained copies if that helps. Returns a message if space is still short. */
@@ -258,9 +245,10 @@ export class Reinitializer implements AsyncDisposable {
     const directory = (await this.#deps.data()).directory.text;
     const { totalBytes } = await readDiskSpace(directory);
     const neededBytes = bytes + Math.min(totalBytes * RESERVE.part, RESERVE.bytesMax);
-    const lacks = async (): Promise<number> => neededBytes - (await readDiskSpace(directory)).freeBytes;
-    await this.#pruneCopies(await lacks());
-    if ((await lacks()) <= 0) return null;
+    const missingBytes = async (): Promise<number> =>
+      neededBytes - (await readDiskSpace(directory)).freeBytes;
+    await this.#pruneCopies(await missingBytes());
+    if ((await missingBytes()) <= 0) return null;
     const [free, needed] = [(await readDiskSpace(directory)).freeBytes, neededBytes].map(mib);
     return `${directory} has ${free} left and needs ${needed}`;
   }
@@ -367,7 +355,6 @@ export class Reinitializer implements AsyncDisposable {
   }
 }
 
-/** Waits for `work`, but rejects as soon as the signal aborts. */
 async function raceAbort(signal: AbortSignal, work: Promise<void>): Promise<void> {
   const cleanup = new AbortController();
   const stopped = once(signal, "abort", { signal: cleanup.signal }).then(() => signal.throwIfAborted());

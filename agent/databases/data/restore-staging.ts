@@ -5,7 +5,7 @@ import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import { Generation } from "#shared/model/engine-status.ts";
 
-/** Inside the data directory, so that files of any size can be moved by renaming. */
+/** Staging is inside the data directory, so that files of any size can be moved by renaming. */
 const DIRECTORY = "muster-restore";
 const FILES = "files";
 /** Records the restore's progress. Written only once all files are staged. */
@@ -13,7 +13,6 @@ const METADATA_FILE = "about.json";
 
 const Metadata = Type.Object({
   version: Type.Literal(1),
-  /** The job that requested the restore. */
   job: Type.Integer(),
   /** Set once the restore is committed: the generation that the restored data will have. */
   generation: Type.Optional(Generation),
@@ -60,16 +59,11 @@ export class StagedBackup {
     }
   }
 
-  /** Commits to replacing the database's data with the staged files. */
   async commit(metadata: Metadata, generation: Generation): Promise<void> {
     await this.#writeMetadata({ ...metadata, generation });
   }
 
-  /**
-   * Moves the staged files into place.
-   *
-   * @param clear Moves the old data aside. Not called again once it has succeeded.
-   */
+  /** Moves the staged files into place. `clear` moves the old data aside, and is not repeated after success. */
   async moveIn(metadata: Metadata, clear: () => Promise<void>): Promise<void> {
     if (metadata.isClear !== true) {
       await clear();

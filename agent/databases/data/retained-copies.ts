@@ -10,9 +10,8 @@ import type { RetainedData } from "#shared/databases/plans/old-data-retention.ts
 // `redis-server --port 0 --unixsocket /tmp/look.sock --dir COPY` (with `--appendonly yes` if it has an appendonlydir),
 // or `tarantool -i -e 'box.cfg{read_only = true}'`. To remove it, delete its directory.
 
-/** Inside the data directory, so that files of any size can be moved by renaming. */
+/** Copies are inside the data directory, so that files of any size can be moved by renaming. */
 const DIRECTORY = "muster-copies";
-/** Directory name suffix while files are still being moved into a retained copy. */
 const UNFINISHED_SUFFIX = ".unfinished";
 const METADATA_FILE = "about.json";
 
@@ -20,7 +19,6 @@ const Metadata = Type.Object({
   version: Type.Literal(1),
   /** When the data was set aside, in Unix milliseconds. */
   at: Type.Integer(),
-  /** Why the database's data was replaced. */
   reason: Type.String(),
   engine: Type.String(),
   uuid: Type.String(),
@@ -41,7 +39,6 @@ export class RetainedCopies {
     this.#data = options.data;
   }
 
-  /** Lists the retained copies, oldest first. */
   async list(): Promise<readonly CopyOnDisk[]> {
     const directory = await this.#directory();
     const names = (await directory.list()).filter((name) => !name.endsWith(UNFINISHED_SUFFIX));
@@ -49,7 +46,6 @@ export class RetainedCopies {
     return found.flatMap((copy) => copy ?? []).toSorted((a, b) => a.atMs - b.atMs);
   }
 
-  /** Returns the disk usage of the database's current data. */
   async dataBytes(): Promise<number> {
     const { directory, names } = await this.#data();
     const sizes = await Promise.all(names.map((name) => bytesBelow(directory.below(name))));

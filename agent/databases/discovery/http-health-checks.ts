@@ -23,15 +23,11 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import { findSetByName, advertisedSets } from "#shared/databases/discovery/advertised-sets.ts";
 import { DiscoveryListener, type Certificate } from "./tcp-listener.ts";
 
-/** Interval between database polls while health checks are being requested. */
 const POLL_INTERVAL_MS = 500;
-/** How long a cached database status stays valid. */
 const STATUS_TTL_MS = 3000;
 /** Polling stops after this long without a health check request. */
 const POLL_IDLE_TIMEOUT_MS = 60_000;
-/** Interval between attempts to bind ports that were in use. */
 const BIND_RETRY_MS = 30_000;
-/** Time and size limits of a health check request. */
 const REQUEST_MS_MAX = 10_000;
 const REQUEST_BYTES_MAX = 8192;
 /** A client that does not read its response is disconnected after this long. */
@@ -41,16 +37,12 @@ interface Deps {
   readonly registry: Registry;
   readonly membership: Pick<Membership, "isAlive">;
   readonly reports: EngineReports;
-  /** This host's member id. */
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
 }
 
-/**
- * Serves HTTP health checks of this host's databases for load balancers. Responds from a cache, so busy databases cause
- * no delay.
- */
+/** Serves database health checks to load balancers from a cache, so that busy databases cause no delay. */
 export class HealthChecks implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #listener: DiscoveryListener;
@@ -70,8 +62,7 @@ export class HealthChecks implements AsyncDisposable {
     statuses: [],
     atMs: -Infinity,
   };
-  /** The last reported position of each replica set's primary. */
-  readonly #positions = new Map<string, string>();
+  readonly #primaryPositions = new Map<string, string>();
   #pendingRefresh: Promise<void> | null = null;
 
   constructor(deps: Deps, { listen }: { readonly listen: readonly SocketAddress[] }) {
@@ -82,7 +73,7 @@ export class HealthChecks implements AsyncDisposable {
         listen,
         connectionsMax: HEALTH_CONNECTIONS_MAX,
         bindFailureMessage:
-          "load balancers cannot ask here how databases are; free the port, or set database.health_listen",
+          "cannot listen for database health checks; free the port, or set database.health_listen",
       },
     );
   }
@@ -191,7 +182,7 @@ export class HealthChecks implements AsyncDisposable {
         if (node === null || host === null) return;
         const statuses = await reports.of(host).catch(() => []);
         const position = statuses.find(({ uuid }) => uuid === node)?.report?.position;
-        if (position !== undefined) this.#positions.set(replicaset, position);
+        if (position !== undefined) this.#primaryPositions.set(replicaset, position);
       }),
     );
   }
@@ -228,14 +219,13 @@ export class HealthChecks implements AsyncDisposable {
   }
 
   #lagOf(engine: EngineKind, replicaset: string, report: EngineReport | null): number | null {
-    const primary = this.#positions.get(replicaset);
+    const primary = this.#primaryPositions.get(replicaset);
     if (primary === undefined || report === null) return null;
-    const { progress } = ENGINES[engine].measure;
+    const { progress } = ENGINES[engine].comparator;
     return Math.max(0, progress(primary) - progress(report.position));
   }
 }
 
-/** Percent-decodes a path segment, leaving a malformed one unchanged. */
 function decode(part: string): string {
   try {
     return decodeURIComponent(part);

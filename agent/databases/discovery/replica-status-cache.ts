@@ -7,7 +7,6 @@ import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { isStreaming, type EngineStatus } from "#shared/model/engine-status.ts";
 import type { ReplicaCondition } from "#shared/databases/discovery/sentinel-command.ts";
 
-/** Ages at which a host's cached status is refreshed, and at which it is ignored. */
 const REFRESH_AFTER_MS = 5000;
 const EXPIRE_AFTER_MS = 60_000;
 
@@ -41,13 +40,11 @@ export class ReplicaStatusCache {
     if (report === null) return { isLinked: false, offset: 0 };
     return {
       isLinked: report.replication.some(isStreaming),
-      offset: ENGINES[placement.engine].measure.progress(report.position),
+      offset: ENGINES[placement.engine].comparator.progress(report.position),
     };
   }
 
-  /**
-   * Caches a failure as an empty status, so that a dead host is not polled more often and its old status is dropped.
-   */
+  /** Caches a failure as an empty status, so a dead host loses its old status and is not polled more often. */
   async #refresh(peer: MemberId): Promise<void> {
     if (this.#refreshing.has(peer)) return;
     this.#refreshing.add(peer);

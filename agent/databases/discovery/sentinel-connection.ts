@@ -60,7 +60,6 @@ export class SentinelConnection {
     socket.on("close", () => this.#clearDeadline());
   }
 
-  /** Queues an event for a subscriber, and disconnects it if it falls too far behind. */
   publish(event: SentinelEvent): void {
     if (!isSubscribed(this.#session)) return;
     if (this.#events.push(event) > EVENTS_MAX) this.#socket.destroy();

@@ -27,10 +27,8 @@ import { SentinelConnection } from "./sentinel-connection.ts";
 import { DiscoveryListener, type Certificate } from "./tcp-listener.ts";
 import { ReplicaStatusCache } from "./replica-status-cache.ts";
 
-/** The registry topics that determine replica sets and their primaries. */
 const TOPICS: readonly Topic[] = ["configVersions", "masters", "members"];
-/** Interval between checks that this agent still has a quorum. */
-const CHECK_INTERVAL_MS = 1000;
+const QUORUM_CHECK_INTERVAL_MS = 1000;
 /** Check interval while there are no Redis replica sets. A registry change triggers a check earlier. */
 const IDLE_INTERVAL_MS = 60_000;
 /** If the local registry is staler than this, the agent is considered cut off from the cluster. */
@@ -42,7 +40,6 @@ interface Deps {
   readonly registry: Registry;
   readonly membership: Membership;
   readonly reports: EngineReports;
-  /** This host's member id. */
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
@@ -66,7 +63,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
   readonly #connections = new Set<SentinelConnection>();
   readonly #changeListeners = new Set<() => void>();
   readonly #stack = new DisposableStack();
-  readonly #conditions: ReplicaStatusCache;
+  readonly #replicaStatuses: ReplicaStatusCache;
   readonly #throttle = new PasswordThrottle();
   readonly #refusedLogins: RefusedLogins;
   #timer: IntervalTimer | null = null;
@@ -84,11 +81,11 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
   constructor(deps: Deps, options: Options) {
     this.#deps = deps;
     this.#options = options;
-    this.#conditions = new ReplicaStatusCache(deps);
+    this.#replicaStatuses = new ReplicaStatusCache(deps);
     this.#refusedLogins = this.#stack.use(new RefusedLogins(deps, { api: "sentinel" }));
     const connectionDeps = {
       work: new WorkQueue(deps),
-      clusterView: (source: string) => this.#clusterViewFor(source),
+      clusterView: (source: string) => this.#contextFor(source),
     };
     this.#listener = new DiscoveryListener(
       {
@@ -103,13 +100,11 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
       {
         listen: options.listen,
         connectionsMax: SENTINEL_CONNECTIONS_MAX,
-        bindFailureMessage:
-          "clients of Redis cannot ask here who takes writes; free the port, or set sentinel.listen",
+        bindFailureMessage: "cannot listen for Redis Sentinel clients; free the port, or set sentinel.listen",
       },
     );
   }
 
-  /** Sets the certificate for TLS clients. */
   secure(certificate: Certificate): void {
     this.#listener.secure(certificate);
   }
@@ -132,7 +127,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
     };
     this.#stack.use(registry.watch(TOPICS, invalidate));
     this.#stack.use(membership.onChange(invalidate));
-    this.#timer = this.#stack.use(clock.every(CHECK_INTERVAL_MS, () => this.#scheduleReconcile()));
+    this.#timer = this.#stack.use(clock.every(QUORUM_CHECK_INTERVAL_MS, () => this.#scheduleReconcile()));
     invalidate();
   }
 
@@ -208,7 +203,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
     return verdict;
   }
 
-  #clusterViewFor(source: string): SentinelContext {
+  #contextFor(source: string): SentinelContext {
     const expected = this.#passwordDigest;
     const { registry, membership, self } = this.#deps;
     const { members } = registry.state;
@@ -224,7 +219,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
       sets: this.#sets,
       self: { id: members.get(self)?.uuid ?? self, ...own },
       others,
-      conditionOf: (uuid) => this.#conditions.of(uuid),
+      conditionOf: (uuid) => this.#replicaStatuses.of(uuid),
       quorum: Math.floor(registry.status().config.voters.length / 2) + 1,
       version: SOFTWARE_VERSION,
       checkPassword: expected === null ? null : (text) => this.#checkPassword(text, expected, source),

@@ -8,9 +8,7 @@ import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 import { rateLimitKeyOf } from "#shared/lib/rate-limit-key.ts";
 
-/** How long a new client may take to send its first byte. */
 const FIRST_BYTE_MS_MAX = 10_000;
-/** TCP keepalive interval for idle clients. */
 const KEEP_ALIVE_MS = 60_000;
 /** The first byte of a TLS handshake. No Redis command or HTTP request starts with it. */
 const TLS_HANDSHAKE_BYTE = 0x16;
@@ -29,7 +27,6 @@ interface Deps {
 interface Options {
   readonly listen: readonly SocketAddress[];
   readonly connectionsMax: number;
-  /** The warning to log if a port cannot be bound. */
   readonly bindFailureMessage: string;
 }
 
@@ -60,7 +57,6 @@ export class DiscoveryListener {
     this.#hasCertificate = true;
   }
 
-  /** The addresses currently bound. */
   get addresses(): readonly SocketAddress[] {
     return this.#options.listen.filter((at) => this.#open.has(at));
   }
@@ -87,7 +83,6 @@ export class DiscoveryListener {
       await listenAt(server, at);
     } catch (error) {
       const code = errorCode(error);
-      // Do not warn on a host without IPv6.
       const lacksIPv6 = at.address === "::" && (code === "EAFNOSUPPORT" || code === "EADDRNOTAVAIL");
       if (!lacksIPv6 && !this.#failed.has(at)) {
         const endpoint = `${hostInUrl(at.address)}:${at.port}`;

@@ -18,9 +18,7 @@ export interface EngineDump {
   readonly directory: string;
   /** File paths relative to the dump's directory. */
   readonly files: readonly string[];
-  /** The replication position of the dumped data. */
   readonly position: Position;
-  /** The engine version. */
   readonly version: string;
   /** Approximate memory use of the data once loaded. */
   readonly memoryBytes: number;
@@ -46,10 +44,7 @@ export interface Engine extends AsyncDisposable {
   configure(desired: DesiredEngineState, outdated?: AbortSignal): Promise<readonly string[]>;
   /** Throws `CfgRefused` for invalid operator options, as far as detectable without applying them. */
   validateOptions(cfg: DesiredEngineState["cfg"]): Promise<void>;
-  /**
-   * Loads existing data so that the database can report on it. Does not create data, join a replica set or accept
-   * writes.
-   */
+  /** Loads existing data for reporting. Does not create data, join a replica set or accept writes. */
   load(desired: DesiredEngineState): Promise<void>;
   /**
    * Makes the database read-only for all clients, even across agent restarts. Resolves with its final position, or null
@@ -83,7 +78,6 @@ export interface Engine extends AsyncDisposable {
   flush(): Promise<boolean>;
   /** Dumps all data to files. Returns null while in progress; call again. Rejects on a disk error. */
   dump(): Promise<EngineDump | null>;
-  /** Signals that the last dump's files are no longer needed. */
   releaseDump(): Promise<void>;
   /** Discards the driver's state about data files that are being removed. The process must be stopped. */
   resetDataState(): Promise<void>;
@@ -106,7 +100,6 @@ export function rethrowIfUnreachable(error: unknown): void {
   if (error instanceof EngineUnreachable) throw error;
 }
 
-/** The engine rejected a configuration option. */
 export class CfgRefused extends Error {
   override readonly name = "CfgRefused";
   readonly option: string;
@@ -125,7 +118,6 @@ export class Diverged extends Error {
   override readonly name = "Diverged";
 }
 
-/** The database has not reached the required replication position. */
 export class NotCaughtUp extends Error {
   override readonly name = "NotCaughtUp";
 }

@@ -9,16 +9,12 @@ import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
-/**
- * Persists the agent's state for a database as one JSON record. Only the agent can read the file, because it may hold
- * passwords.
- */
+/** Persists a database's local state as JSON, readable only by the agent because it may hold passwords. */
 export class StateFile<S extends TObject> {
   readonly #path: string;
   readonly #schema: S;
   readonly #defaults: Readonly<Static<S>>;
   #current: Readonly<Static<S>> | null = null;
-  /** The last record that was written. */
   #stored: Readonly<Static<S>> | null = null;
   #pendingSave: Promise<void> = Promise.resolve();
 
@@ -57,7 +53,6 @@ export class StateFile<S extends TObject> {
     await this.#pendingSave;
   }
 
-  /** Resolves once all pending writes have finished. */
   async flushed(): Promise<void> {
     await this.#pendingSave.catch(() => {});
   }

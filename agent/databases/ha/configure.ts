@@ -22,15 +22,11 @@ import { Loop } from "#agent/lib/loop.ts";
 // `repl_user`. If another program holds a managed Redis's port, it is not touched. A managed database that is removed
 // from the settings keeps running.
 
-/** Interval between checks for configuration drift when nothing has changed. */
 const RECONCILE_INTERVAL_MS = 30_000;
-/** Interval between checks of whether a replica's new primary is ready. */
 const PRIMARY_POLL_INTERVAL_MS = 300;
-/** Interval between checks of whether conflicting data still prevents a replica set from starting. */
 const DIVERGENCE_POLL_INTERVAL_MS = 3000;
 /** After this many starts without a successful `configure`, the configuration is assumed to crash the process. */
 const STARTS_MAX = 3;
-/** Retry delay after the first failure. Doubles up to the maximum. */
 const BACKOFF_MS_MIN = 250;
 const BACKOFF_MS_MAX = 15_000;
 
@@ -72,7 +68,6 @@ export class Configurator implements AsyncDisposable {
   applied: number | null = null;
   /** Why the newest configuration version is not applied. */
   error: string | null = null;
-  /** Whether the database is known to have diverged from its primary. */
   hasDiverged = false;
 
   constructor(deps: Deps) {
@@ -89,7 +84,6 @@ export class Configurator implements AsyncDisposable {
     this.#loop.start();
   }
 
-  /** Triggers a reconcile because the database's state may have changed. */
   wake(): void {
     this.#configured = null;
     this.#wakes += 1;

@@ -33,7 +33,6 @@ export class FailsafeLeaseRpc {
     }));
   }
 
-  /** Passes incoming failsafe lease requests to `handler` until the result is disposed. */
   serve(handler: (request: FailsafeLeaseRequest) => Promise<boolean>): Disposable {
     this.#handler = handler;
     return { [Symbol.dispose]: () => void (this.#handler = async () => false) };

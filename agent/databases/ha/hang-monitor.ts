@@ -5,7 +5,7 @@ import { EngineUnreachable, type Engine } from "#agent/databases/engines/engine-
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { Loop } from "#agent/lib/loop.ts";
 
-/** Drivers also rely on this poll to record the replication position. */
+/** Drivers also rely on the hang monitor's poll to record the replication position. */
 const POLL_INTERVAL_MS = 1000;
 /** A database counts as hung after this long without a response or CPU use. */
 const HANG_TIMEOUT_MS = 20_000;
@@ -16,7 +16,6 @@ interface Deps {
   readonly log: Log;
   readonly engine: Pick<Engine, "report">;
   readonly supervisor: Pick<Supervisor, "activityOf" | "kill">;
-  /** Called when the database process has restarted since the last poll. */
   readonly restarted: () => void;
   /** Called when the database first reports that it has diverged from its primary. */
   readonly diverged: () => void;

@@ -13,11 +13,8 @@ import { startPositionToRecord, hasCaughtUp, InSyncReplicas } from "#shared/data
 import { appliedSetMembers } from "#shared/databases/ha/set-members.ts";
 import type { SetMember } from "#shared/databases/ha/replica-set-view.ts";
 
-/** Interval between queries of the replicas' positions. */
 const POLL_INTERVAL_MS = 2000;
-/** Poll interval while a replica is lagging. */
 const LAGGING_POLL_INTERVAL_MS = 1000;
-/** Poll interval while a switchover waits for a replica to catch up. */
 const CATCH_UP_POLL_INTERVAL_MS = 50;
 /** Poll interval while this database is not the primary. A registry change wakes the loop earlier. */
 const IDLE_MS = 60_000;
@@ -29,7 +26,6 @@ type Held = Extract<PrimaryRole, { type: "holds" }>;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit">;
-  /** This host's member id. */
   readonly self: MemberId;
   /** Returns a node's report from its host's agent, or null if there is no response. */
   readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
@@ -61,7 +57,6 @@ export class InSyncMonitor implements AsyncDisposable {
     this.#loop.start();
   }
 
-  /** Triggers a check after a registry or database change. */
   wake(): void {
     this.#loop.wake();
   }
@@ -75,11 +70,7 @@ export class InSyncMonitor implements AsyncDisposable {
     return this.#tracking?.reported ?? new Set();
   }
 
-  /**
-   * Returns the best replica that can be promoted immediately, or null.
-   *
-   * @param waitMs How long to wait for a reachable replica to catch up.
-   */
+  /** Returns the best promotable replica, or null. Waits up to `waitMs` for a reachable one to catch up. */
   async bestCandidate(waitMs = 0): Promise<string | null> {
     const { clock, engine, registry, reportOf } = this.#deps;
     const held = this.#held();
@@ -88,12 +79,12 @@ export class InSyncMonitor implements AsyncDisposable {
     const primary = { node: this.#uuid, report: await engine.report() };
     const set = appliedSetMembers(registry.state, held.replicaset);
     const others = set.setMembers.filter(
-      (setMember) => setMember.node !== this.#uuid && whyExcluded(setMember) === null,
+      (member) => member.node !== this.#uuid && whyExcluded(member) === null,
     );
     for (;;) {
-      const pendingReports = others.map(async (setMember) => ({
-        ...setMember,
-        report: await reportOf(setMember.node),
+      const pendingReports = others.map(async (member) => ({
+        ...member,
+        report: await reportOf(member.node),
       }));
       const choices = handoverChoices(await Promise.all(pendingReports), set, primary);
       const best = choices.find(({ obstacle }) => obstacle === null);
@@ -129,10 +120,9 @@ export class InSyncMonitor implements AsyncDisposable {
         };
       const { tracker } = this.#tracking;
       await Promise.all(
-        others.map(async (setMember) => {
-          const report = await this.#deps.reportOf(setMember.node);
-          if (hasCaughtUp(setMember.engine, report, own))
-            tracker.markInSync(setMember.node, clock.monotonicMs());
+        others.map(async (member) => {
+          const report = await this.#deps.reportOf(member.node);
+          if (hasCaughtUp(member.engine, report, own)) tracker.markInSync(member.node, clock.monotonicMs());
         }),
       );
       const synced = tracker.inSyncAmong(nodes, clock.monotonicMs());
@@ -165,7 +155,6 @@ export class InSyncMonitor implements AsyncDisposable {
     return now.type === "holds" ? now : null;
   }
 
-  /** Returns the replica set's other active members. */
   #others(replicaset: string): readonly SetMember[] {
     const { setMembers } = appliedSetMembers(this.#deps.registry.state, replicaset);
     return setMembers.filter(({ node }) => node !== this.#uuid);

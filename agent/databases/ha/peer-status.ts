@@ -15,7 +15,6 @@ export const DUPLICATE_UUID_HINT =
 interface Deps {
   readonly registry: Pick<Registry, "state">;
   readonly reports: Pick<MeshEngineReports, "of">;
-  /** This host's member id. */
   readonly self: MemberId;
 }
 
@@ -27,7 +26,6 @@ export class PeerDatabases {
     this.#deps = deps;
   }
 
-  /** Describes which two databases in the node's replica set have diverged; null if none have. */
   async describeDivergence(uuid: string): Promise<string | null> {
     const { registry, reports } = this.#deps;
     const applied = appliedConfiguration(registry.state);
@@ -45,7 +43,6 @@ export class PeerDatabases {
     return `${one} and ${other} have different data: take one of them out of the set, or end it and empty its folder`;
   }
 
-  /** Explains why the node belongs to another host; null if it belongs to this host. */
   describeOtherOwner(uuid: string): string | null {
     const { registry, self } = this.#deps;
     const found = detectedNode(registry.state, uuid);
@@ -62,7 +59,6 @@ export class PeerDatabases {
     return currentGenerationReport(set && state.masters.get(set.uuid), report);
   }
 
-  /** Returns a node's full status from its host's agent, or null. */
   async statusOf(uuid: string): Promise<EngineStatus | null> {
     const { registry, reports } = this.#deps;
     const peer = detectedNode(registry.state, uuid)?.peer;

@@ -52,7 +52,6 @@ export class PrimaryLease {
     }
   }
 
-  /** Requests approval from all other set members, and returns the failsafe lease's expiry. */
   async #requestFailsafeLease({ replicaset, term }: ServingTerm): Promise<number> {
     const { failsafeLeases, registry, reportedReplicas, uptimeMs } = this.#deps;
     const fromMs = uptimeMs();

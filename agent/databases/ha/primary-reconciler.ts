@@ -34,7 +34,6 @@ type Held = Extract<PrimaryRole, { type: "holds" }>;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit">;
-  /** This host's member id. */
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
@@ -53,7 +52,6 @@ interface Deps {
   readonly willRestart: () => Promise<boolean>;
   /** Whether the process has used CPU since the last call or is waiting for the disk. */
   readonly isActive: () => Promise<boolean>;
-  /** How long a busy primary may stay unresponsive. */
   readonly busyTimeoutMs: number;
   /** Whether the primary's process has definitely exited. */
   readonly hasEnded: () => Promise<boolean>;
@@ -63,10 +61,7 @@ interface Deps {
   readonly onPromoted: () => void;
 }
 
-/**
- * Keeps a database writable while the registry names it primary and this host holds the lease, and fences it when the
- * role is released.
- */
+/** Keeps a database writable while it has the primary role and the lease, and fences it on release. */
 export class PrimaryRoleReconciler implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #loop: Loop;
@@ -75,7 +70,6 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
   #startedMs = 0;
   readonly #record: PrimaryRoleRecord;
   readonly #unresponsiveness: UnresponsivenessTracker;
-  /** Why and since when the primary has been rejecting writes. */
   #writeError: { readonly reason: string; readonly sinceMs: number } | null = null;
   /** The last iteration's error, so that it is logged only once. */
   #failure: string | null = null;
@@ -103,7 +97,6 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
     this.#loop.wake();
   }
 
-  /** Records why the database rejects writes. Null clears the error. */
   setWriteError(reason: string | null): void {
     if (reason === null) this.#writeError = null;
     else this.#writeError = { reason, sinceMs: this.#writeError?.sinceMs ?? this.#deps.uptimeMs() };
@@ -121,7 +114,6 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
     cancellation.abort();
   }
 
-  /** Switches over or takes a long lease, until the shutdown deadline aborts the signal. */
   async #prepareShutdown(cancellation: AbortSignal): Promise<void> {
     const { willRestart } = this.#deps;
     const hasSwitchedOver =
@@ -145,7 +137,6 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
     return true;
   }
 
-  /** Takes a long lease, so that the primary stays writable while the agent is down. */
   async #takeShutdownLease(cancellation: AbortSignal): Promise<void> {
     const { engine, localState, leases } = this.#deps;
     const { promoted } = localState.current;
@@ -274,10 +265,7 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
     return this.#stepDown(held, this.#positionNeeded(held.replicaset, position), reason, signal);
   }
 
-  /**
-   * Switches over if writes keep failing. A full disk or memory is not a crash, so the primary steps down only if a
-   * replica can take over.
-   */
+  /** Switches over if writes keep failing. A full disk or memory is no crash, so a replica must be ready. */
   async #switchOverOnWriteError(signal: AbortSignal): Promise<boolean> {
     const writeError = this.#writeError;
     if (writeError === null || this.#deps.uptimeMs() - writeError.sinceMs < WRITE_ERROR_MS_MAX) return false;
@@ -306,10 +294,7 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
     }
   }
 
-  /**
-   * Returns the position that the next primary must reach: this node's, or its catch-up target if it never accepted
-   * writes.
-   */
+  /** Returns the position the next primary must reach: this node's, or its catch-up target if never promoted. */
   #positionNeeded(replicaset: string, own: Position | null): Position | null {
     const attempt = this.#attempt;
     return attempt?.held.replicaset === replicaset && !attempt.mayHaveSucceeded ? attempt.held.position : own;

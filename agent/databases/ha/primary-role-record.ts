@@ -13,7 +13,6 @@ type SetTerm = Pick<Held, "replicaset" | "term">;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit">;
-  /** This host's member id. */
   readonly self: MemberId;
   readonly localState: LocalStateStore;
 }
@@ -27,7 +26,6 @@ export class PrimaryRoleRecord {
     this.#deps = deps;
   }
 
-  /** The role that the registry currently assigns to this database. */
   get current(): PrimaryRole {
     const { registry, localState, self } = this.#deps;
     return primaryRoleOf(registry.state, localState.current.uuid, self);
@@ -64,10 +62,7 @@ export class PrimaryRoleRecord {
     return (await this.#deps.registry.submit(command, this.#options(signal))).result.ok;
   }
 
-  /**
-   * Records that the primary has stopped writes. A rejection means that the record has changed, which the next
-   * iteration handles.
-   */
+  /** Records that the primary has stopped writes. If the record has changed, the next iteration handles it. */
   async confirmRelease(
     { replicaset, term }: SetTerm,
     position: Position | null,

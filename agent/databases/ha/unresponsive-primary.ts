@@ -7,11 +7,9 @@ export const PROMOTION_MS_MAX = 10_000;
 
 interface Deps {
   readonly uptimeMs: () => number;
-  /** Whether the primary's process has definitely exited. */
   readonly hasEnded: () => Promise<boolean>;
   /** Whether the process has used CPU since the last call or is waiting for the disk. */
   readonly isActive: () => Promise<boolean>;
-  /** How long a busy primary may stay unresponsive. */
   readonly busyTimeoutMs: number;
 }
 
@@ -19,7 +17,6 @@ interface Deps {
 export class UnresponsivenessTracker {
   readonly #deps: Deps;
   #sinceMs: number | null = null;
-  /** Whether the primary is busy, so that failover is deferred. */
   isBusy = false;
 
   constructor(deps: Deps) {

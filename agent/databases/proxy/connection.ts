@@ -10,14 +10,11 @@ import type { WriteConfirmer } from "./write-confirmer.ts";
 
 /** Maximum time that a client waits for a primary. Covers a switchover and most failovers. */
 const WAIT_MS_MAX = 15_000;
-/** Timeout and retry delay for connecting to the database. */
 const CONNECT_MS_MAX = 2000;
 const RETRY_MS = 100;
 /** Buffer limit for client data sent before a database is connected, and for unconfirmed responses. */
 const HELD_BYTES_MAX = 64 * 1024;
-/** TCP keep-alive delay for idle connections. */
 const KEEP_ALIVE_MS = 60_000;
-/** Idle timeout of a half-closed connection. */
 const HALF_OPEN_MS_MAX = 60_000;
 /**
  * Time limit for a connection's first request, normally its login. Starts at the first byte, because pools may open
@@ -69,7 +66,7 @@ export class ProxyConnection {
     return this.#client.bytesRead;
   }
 
-  get got(): number {
+  get received(): number {
     return this.#client.bytesWritten;
   }
 
@@ -84,7 +81,6 @@ export class ProxyConnection {
     this.#connect();
   }
 
-  /** Buffers client data until a database is connected. */
   readonly #bufferEarlyData = (bytes: Buffer): void => {
     this.#early.push(bytes);
     this.#earlyBytes += bytes.length;
@@ -185,7 +181,6 @@ function limitFirstRequest(client: Socket): void {
   client.on("data", read).on("close", stop);
 }
 
-/** Relays data from one socket to another, with backpressure. */
 function relay(from: Socket, to: Socket, send = (bytes: Buffer) => to.write(bytes)): void {
   from.on("data", (bytes: Buffer) => {
     if (!send(bytes)) from.pause();
@@ -222,7 +217,6 @@ function relayAfterConfirmation(
   server.once("end", flush);
 }
 
-/** Like `server.write`, with the client's requests filtered. */
 function filteredWriter(server: Socket, filter: RequestFilter): (bytes: Buffer) => boolean {
   return (bytes) => {
     if (server.writableEnded) return true;

@@ -1,8 +1,6 @@
 import { StringDecoder } from "node:string_decoder";
 
-/** Socket file name within the proxy's directory. */
 export const CONTROL_SOCKET = "control.sock";
-/** Interval at which the proxy reports its traffic counters. */
 export const REPORT_EVERY_MS = 10_000;
 
 export class LineSplitter {

@@ -16,11 +16,9 @@ import { ReplicaSetPort } from "./replica-set-port.ts";
 // The database proxy process. It relays traffic between clients and databases and survives agent restarts. The agent
 // sends it routes over a control socket in its directory.
 
-/** Interval between attempts to bind ports that were in use. */
 const BIND_RETRY_MS = 5000;
 /** After this long without an agent, the proxy refuses new connections: the primary may have changed. */
 const ORPHANED_MS_MAX = 600_000;
-/** Interval at which a proxy without an agent checks whether it should exit. */
 const ORPHAN_CHECK_INTERVAL_MS = 5000;
 /** File descriptors reserved for uses other than connections, which take two each. */
 const RESERVED_FDS = 100;
@@ -64,7 +62,7 @@ function applyConfig(next: ProxyConfig): void {
   const routes = new Map(next.routes.map((route) => [`${route.replicaset} ${route.port}`, route]));
   for (const [key, port] of ports) {
     if (routes.has(key)) continue;
-    port.close({ hangsUp: true });
+    port.close({ disconnectClients: true });
     ports.delete(key);
   }
   for (const [key, route] of routes) {
@@ -113,6 +111,6 @@ setInterval(() => {
   // The proxy's directory was removed or moved, so no agent can reconnect.
   if (socketNow() !== ownSocket) process.exit(0);
   if (performance.now() - orphanedSince < ORPHANED_MS_MAX) return;
-  for (const port of ports.values()) port.close({ hangsUp: false });
+  for (const port of ports.values()) port.close({ disconnectClients: false });
   if (slots.taken === 0) process.exit(0);
 }, ORPHAN_CHECK_INTERVAL_MS);

@@ -29,21 +29,15 @@ import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 
 import { CONTROL_SOCKET, LineSplitter } from "./control-socket.ts";
 
-/** Entry point of the proxy process. */
-const CHILD = fileURLToPath(new URL("./forwarder-child.ts", import.meta.url));
+const PROXY_SCRIPT = fileURLToPath(new URL("./forwarder-child.ts", import.meta.url));
 /** Routes depend on the level, the replica sets, their primaries and their hosts. */
 const TOPICS: readonly Topic[] = ["cluster", "configVersions", "masters", "members"];
-/** Delay between a membership change and rechecking whether a host that serves reads has failed. */
 const MEMBERSHIP_DEBOUNCE_MS = 500;
-/** Delay between attempts to connect to the proxy process. */
-const RETRY_MS = 50;
-/** Timeouts for the read barrier and for stopping the proxy process, respectively. */
-const BARRIER_MS = 2500;
-const END_MS_MAX = 2000;
+const RECONNECT_DELAY_MS = 50;
+const BARRIER_TIMEOUT_MS = 2500;
+const STOP_TIMEOUT_MS = 2000;
 const GONE: readonly Liveness[] = ["dead", "left"];
-/** Startup timeout of the proxy process. */
 const START_MS_MAX = 20_000;
-/** How much of the proxy process's output is logged when it fails. */
 const OUTPUT_CHARS_MAX = 500;
 const NO_PROCESS = "the process that has it does not answer; the log of the agent says why";
 const SWITCHED_OFF = "database.port_listen of this host is empty";
@@ -82,7 +76,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
   #sendConfig: ((config: ProxyConfig) => void) | null = null;
   /** Serializes starts and stops of the proxy process. */
   #lifecycleQueue: Promise<void> = Promise.resolve();
-  #link: { readonly over: AbortController; readonly kept: Promise<void> } | null = null;
+  #link: { readonly controller: AbortController; readonly done: Promise<void> } | null = null;
   #ports: readonly PortReport[] = [];
   #closed: readonly ClosedPort[] = [];
   readonly #listeners = new Set<() => void>();
@@ -124,7 +118,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
 
   async #begin(): Promise<void> {
     const { registry, membership } = this.#deps;
-    await registry.readBarrier({ timeoutMs: BARRIER_MS }).catch(() => undefined);
+    await registry.readBarrier({ timeoutMs: BARRIER_TIMEOUT_MS }).catch(() => undefined);
     if (this.#stop.signal.aborted) return;
     this.#stack.use(registry.watch(TOPICS, () => this.#debouncer.schedule()));
     this.#stack.use(membership.onChange(() => this.#debouncer.schedule(MEMBERSHIP_DEBOUNCE_MS)));
@@ -164,7 +158,6 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     });
   }
 
-  /** Starts or stops the proxy process, depending on whether there are routes. */
   async #reconcileProcess({ routes }: ProxyConfig): Promise<void> {
     if (this.#stop.signal.aborted) return;
     if (routes.length === 0) {
@@ -172,19 +165,19 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
       await this.#stopProcess();
       this.#updatePorts([]);
     } else if (this.#link === null) {
-      this.#supervisor.run({ command: [process.execPath, CHILD], workDir: this.#options.directory });
-      const over = new AbortController();
-      this.#link = { over, kept: this.#maintainLink(over.signal) };
+      this.#supervisor.run({ command: [process.execPath, PROXY_SCRIPT], workDir: this.#options.directory });
+      const controller = new AbortController();
+      this.#link = { controller, done: this.#maintainLink(controller.signal) };
     }
   }
 
   async #stopProcess(): Promise<void> {
-    await this.#supervisor.end(this.#options.directory, { timeoutMs: END_MS_MAX });
+    await this.#supervisor.end(this.#options.directory, { timeoutMs: STOP_TIMEOUT_MS });
   }
 
   async #unlink(): Promise<void> {
-    this.#link?.over.abort();
-    await this.#link?.kept;
+    this.#link?.controller.abort();
+    await this.#link?.done;
     this.#link = null;
   }
 
@@ -205,7 +198,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
         const routes = this.#config?.routes ?? [];
         this.#setClosedPorts(routes.map(({ port }) => ({ port, reason: NO_PROCESS })));
       }
-      await clock.sleep(RETRY_MS, signal).catch(() => undefined);
+      await clock.sleep(RECONNECT_DELAY_MS, signal).catch(() => undefined);
     }
   }
 
@@ -214,20 +207,20 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     return new Promise((resolve) => {
       let failure: Error | null = null;
       const socket = connect(join(this.#options.directory, CONTROL_SOCKET));
-      const hangUp = (): void => void socket.destroy();
-      signal.addEventListener("abort", hangUp, { once: true });
+      const disconnect = (): void => void socket.destroy();
+      signal.addEventListener("abort", disconnect, { once: true });
       const lines = new LineSplitter((line) => this.#handleReport(line));
       socket.on("data", (bytes) => lines.push(bytes));
       socket.on("error", (error) => {
         if (this.#sendConfig === null) failure = error;
-        hangUp();
+        disconnect();
       });
       socket.once("connect", () => {
         this.#sendConfig = (config) => void socket.write(`${JSON.stringify(config)}\n`);
         if (this.#config !== null) this.#sendConfig(this.#config);
       });
       socket.once("close", () => {
-        signal.removeEventListener("abort", hangUp);
+        signal.removeEventListener("abort", disconnect);
         this.#sendConfig = null;
         resolve(failure);
       });
@@ -240,7 +233,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     const { version, ports } = JSON.parse(line) as ProxyReport;
     if (version !== SOFTWARE_VERSION) {
       // The supervisor restarts the proxy from the installed version, and its clients reconnect.
-      void this.#supervisor.kill(directory, { timeoutMs: END_MS_MAX }).catch((err: unknown) => {
+      void this.#supervisor.kill(directory, { timeoutMs: STOP_TIMEOUT_MS }).catch((err: unknown) => {
         log.warn({ err }, "failed to stop the outdated proxy process");
       });
       return;

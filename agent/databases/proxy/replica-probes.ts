@@ -16,7 +16,7 @@ interface Probe {
   nextMs: number;
 }
 
-/** Queries the replicas of one primary process for the offset they have on disk. See durability.ts. */
+/** Queries the replicas of one primary process for the offset they have on disk. See replica-durability.ts. */
 export class ReplicaProbes {
   #probes: readonly Probe[] = [];
   #wake = (): void => {};

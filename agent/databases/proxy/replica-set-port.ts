@@ -11,9 +11,7 @@ import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { WriteConfirmer } from "./write-confirmer.ts";
 import { ProxyConnection, type Upstream } from "./connection.ts";
 
-/** Delay before reconnecting the write confirmer to the primary. */
-const RETRY_MS = 200;
-/** How long write confirmation must keep failing before the failure is reported. */
+const RECONNECT_DELAY_MS = 200;
 const REPORT_FAILURE_AFTER_MS = 15_000;
 /** Key for errors about the primary. All other errors are keyed by listen address. */
 const PRIMARY_ERROR_KEY = "master";
@@ -61,7 +59,7 @@ export class ReplicaSetPort {
       taken: this.#accepted,
       refused: this.#refused,
       sent: open.reduce((sum, { sent }) => sum + sent, this.#sent),
-      got: open.reduce((sum, { got }) => sum + got, this.#received),
+      got: open.reduce((sum, { received }) => sum + received, this.#received),
     };
   }
 
@@ -85,13 +83,11 @@ export class ReplicaSetPort {
     for (const address of addresses) if (!this.#servers.has(address)) this.#open(address);
   }
 
-  /** Stops listening. Existing connections stay open unless `hangsUp` is set. */
-  close({ hangsUp }: { readonly hangsUp: boolean }): void {
+  close({ disconnectClients }: { readonly disconnectClients: boolean }): void {
     this.listen([]);
-    if (hangsUp) this.setRoute({ ...this.#route, target: null });
+    if (disconnectClients) this.setRoute({ ...this.#route, target: null });
   }
 
-  /** Routes all connections to the current target. */
   #reroute(): void {
     clearTimeout(this.#retry);
     this.#confirmer?.close();
@@ -124,7 +120,7 @@ export class ReplicaSetPort {
             PRIMARY_ERROR_KEY,
             `its master cannot be asked whether others have its writes: ${reason}`,
           );
-        this.#retry = setTimeout(() => this.#reroute(), RETRY_MS);
+        this.#retry = setTimeout(() => this.#reroute(), RECONNECT_DELAY_MS);
       },
     });
     confirmer.setPeers(peers);
@@ -171,7 +167,7 @@ export class ReplicaSetPort {
       release();
       this.#connections.delete(connection);
       this.#sent += connection.sent;
-      this.#received += connection.got;
+      this.#received += connection.received;
       if (!hadServer) this.#refused += 1;
     });
     this.#connections.add(connection);

@@ -119,12 +119,12 @@ export class WriteConfirmer {
   async #isConfirmed(): Promise<boolean> {
     const client = this.#client;
     if (client === null) return false;
-    if (!this.#checksDisks) return this.#wait(client);
+    if (!this.#checksDisks) return this.#waitForReplicas(client);
     this.#isPrimaryDurable ||= (await readState(client, "persistence")).hasCompleteAof;
     const needed = this.#replicas + (this.#isPrimaryDurable ? 0 : 1);
     const [before, isReplicated, { syncs }] = await Promise.all([
       readState(client, "replication"),
-      this.#wait(client),
+      this.#waitForReplicas(client),
       readState(client, "stats"),
     ]);
     if (!isReplicated) return false;
@@ -144,8 +144,7 @@ export class WriteConfirmer {
     return replicas >= (own === 1 ? this.#replicas : needed);
   }
 
-  /** Whether enough replicas have received everything. */
-  async #wait(client: RedisClient): Promise<boolean> {
+  async #waitForReplicas(client: RedisClient): Promise<boolean> {
     // Since Redis 7.2, WAIT covers only writes made on the same connection.
     const [, replicas] = await Promise.all([
       client.sendCommand(["PUBLISH", CHANNEL, ""]),

@@ -22,9 +22,7 @@ interface Deps {
   readonly shard: (sharding: Sharding) => Promise<boolean>;
 }
 
-/**
- * Applies the cluster's sharding configuration to a Tarantool. Without vshard, writes it to a file for the application.
- */
+/** Applies the sharding configuration to a Tarantool or, without vshard, to a file for the application. */
 export class Sharder implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #uuid: string;
@@ -45,7 +43,6 @@ export class Sharder implements AsyncDisposable {
     this.#loop.start();
   }
 
-  /** Triggers a reconcile after a registry or database change. */
   wake(): void {
     this.#loop.wake();
   }

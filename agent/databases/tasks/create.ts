@@ -17,9 +17,7 @@ import { commitSet, type TransactionDeps } from "./replica-set-transaction.ts";
 import { waitForRegistry } from "./wait-for.ts";
 
 const REPLICATION_USER = "replicator";
-/** The zone for hosts that were not assigned one. */
 const DEFAULT_ZONE = "default";
-/** Interval between polls of a starting engine. */
 const POLL_MS = 100;
 
 interface Deps extends TransactionDeps {
@@ -115,10 +113,7 @@ export class ReplicaSetCreator {
       }));
   }
 
-  /**
-   * Returns the backup's options that all new replicas accept, since their engine version may differ. The restore
-   * reports the rest.
-   */
+  /** Returns the backup's options that every new replica's engine version accepts. The restore reports the rest. */
   async #acceptedOptions(
     options: Readonly<Record<string, unknown>>,
     nodes: JoinTaskParams["nodes"],
@@ -145,7 +140,6 @@ export class ReplicaSetCreator {
     return sets.find(({ uuid }) => uuid === replicaset);
   }
 
-  /** Returns the id of the first zone, creating one if there is none. */
   async #ensureZone(signal: AbortSignal): Promise<number> {
     const { registry } = this.#deps;
     if (registry.state.zones.size === 0) {

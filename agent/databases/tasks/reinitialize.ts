@@ -8,7 +8,6 @@ import type { LocalStateStore } from "#agent/databases/local-state.ts";
 import type { Reinitializer, ReinitializeRequest } from "#agent/databases/data/reinitializer.ts";
 
 const FIND_PRIMARY_TIMEOUT_MS = 60_000;
-/** Interval between checks of whether the replica has synced from its primary. */
 const POLL_INTERVAL_MS = 500;
 
 interface Parts {

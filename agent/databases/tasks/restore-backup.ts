@@ -17,7 +17,7 @@ import { whyNotRestorable } from "#shared/databases/backup-policy.ts";
 import type { RestoreParams } from "#shared/databases/plans/data-copy-jobs.ts";
 import { decrypt, readKeys } from "#agent/databases/backups/encryption.ts";
 import { fetchBackup } from "#agent/databases/backups/download.ts";
-import { memoryToLoad, verifyDump } from "#agent/databases/backups/verify-dump.ts";
+import { memoryBytesToLoad, verifyDump } from "#agent/databases/backups/verify-dump.ts";
 import { MANIFEST_FILE, type BackupSource } from "#agent/databases/backups/store-interface.ts";
 import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
@@ -25,7 +25,6 @@ import type { Configurator } from "#agent/databases/ha/configure.ts";
 import { RESTORE_REASON, type Reinitializer } from "#agent/databases/data/reinitializer.ts";
 
 const SUBMIT_MS = 10_000;
-/** Interval between checks of whether the restored database accepts writes. */
 const POLL_INTERVAL_MS = 500;
 const MANIFEST_BYTES_MAX = 64 * 2 ** 20;
 const VERIFY_DIRECTORY = "open";
@@ -138,7 +137,7 @@ async function stageBackup(
   const { memoryBytes } = backup;
   const scratch = join(directory, "..", VERIFY_DIRECTORY);
   await verifyDump({ engine: kind, directory, files, memoryBytes }, { scratch, signal });
-  const loaded = { directory, files, memoryBytes: memoryToLoad(memoryBytes), signal };
+  const loaded = { directory, files, memoryBytes: memoryBytesToLoad(memoryBytes), signal };
   await DRIVERS[kind].rewriteIdentity(loaded, { uuid, replicaset });
   const [file = ""] = files;
   const staged = new WorkloadPath(directory);
@@ -148,7 +147,6 @@ async function stageBackup(
   if (settings !== null) for (const line of settingDifferences(backup.settings, settings)) appendLog(line);
 }
 
-/** Reads a backup's manifest. Rejects if it is missing or was written by a newer version. */
 async function readManifest(source: BackupSource, id: string, signal: AbortSignal): Promise<DatabaseBackup> {
   const chunks: Uint8Array[] = [];
   for (let at = 0; at < MANIFEST_BYTES_MAX;) {

@@ -16,7 +16,6 @@ import { waitForRegistry } from "./wait-for.ts";
 const SUBMIT_MS = 5000;
 /** Time allowed for a replica to reach a position just sampled from the primary. */
 const CATCH_UP_MS = 2000;
-/** Total time to search for an in-sync replica. */
 const SEARCH_TIMEOUT_MS = 10_000;
 const POLL_INTERVAL_MS = 100;
 
@@ -90,14 +89,14 @@ async function findCandidate(
     const primary = { node, report: await report() };
     if (primary.report === null) throw new Error("the one that takes them does not answer");
     const set = appliedSetMembers(registry.state, replicaset);
-    const setMembers = set.setMembers.filter((setMember) => to.includes(setMember.node));
-    if (setMembers.length === 0) throw new Error("no such copy replicates in the applied configuration");
+    const members = set.setMembers.filter((member) => to.includes(member.node));
+    if (members.length === 0) throw new Error("no such copy replicates in the applied configuration");
     const untilMs = clock.monotonicMs() + CATCH_UP_MS;
     let choices: ReturnType<typeof handoverChoices>;
     do {
-      const pendingReports = setMembers.map(async (setMember) => ({
-        ...setMember,
-        report: await neighbours.reportOf(setMember.node),
+      const pendingReports = members.map(async (member) => ({
+        ...member,
+        report: await neighbours.reportOf(member.node),
       }));
       choices = handoverChoices(await Promise.all(pendingReports), set, primary);
       const best = choices.find(({ obstacle }) => obstacle === null);

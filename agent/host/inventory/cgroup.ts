@@ -59,7 +59,6 @@ export interface MemoryLimit {
   readonly free: number;
 }
 
-/** Returns this process's cgroup memory limit and headroom; null if no level has a limit. */
 export async function memoryLimit(machine: Machine): Promise<MemoryLimit | null> {
   const cgroups = parseCgroups((await machine.text("/proc/self/cgroup")) ?? "");
   const found: MemoryLimit[] = [];
@@ -93,11 +92,11 @@ const NO_LIMIT_BYTES = 2 ** 60;
  * The cgroup v2 mount in systemd's hybrid layout. A lone v1 controller mounted by some program does not imply that
  * layout.
  */
-const HYBRID = "/sys/fs/cgroup/unified";
+const HYBRID_MOUNT = "/sys/fs/cgroup/unified";
 
 async function unifiedDirectories(machine: Machine, cgroups: Cgroups): Promise<readonly string[]> {
   if (cgroups.unified === null) return [];
-  const mount = cgroups.v1.size > 0 && (await machine.exists(HYBRID)) ? HYBRID : "/sys/fs/cgroup";
+  const mount = cgroups.v1.size > 0 && (await machine.exists(HYBRID_MOUNT)) ? HYBRID_MOUNT : "/sys/fs/cgroup";
   return cgroupAncestors(cgroups.unified).map((level) => `${mount}${level}`);
 }
 

@@ -59,9 +59,7 @@ function classifyChange(before: number, now: number): "halved" | "moved" | "near
   return Math.abs(now - before) > Math.max(FREE_BYTES_MIN, before * FREE_RATIO_MIN) ? "moved" : "near";
 }
 
-/**
- * Returns free memory, then free space per storage path. Unknown is 0; `steadyPart` distinguishes unknown from zero.
- */
+/** Returns free memory, then free space per storage path. Unknown is 0; `steadyPart` keeps the distinction. */
 function freeOf({ live }: HostFacts): readonly number[] {
   return [live.memory_free, ...live.storage.map(({ free }) => free ?? 0)];
 }

@@ -22,7 +22,6 @@ import { readSlowFacts, type SlowFacts } from "./slow-facts.ts";
 /** How long agent startup waits for the first host facts. They usually take a few milliseconds. */
 const FIRST_FACTS_MS = 250;
 const LIVE_PERIOD_MS = 10_000;
-/** Polling interval for host facts that rarely change. */
 const STATIC_PERIOD_MS = 60_000;
 const PROBE_DEADLINE_MS = 5000;
 /** Delays the slow probe so that the rest of the agent can start first. */
@@ -33,9 +32,7 @@ const SLOW_PROBE_TIMEOUT_MS = 30_000;
 interface Deps {
   readonly log: Log;
   readonly clock: Clock;
-  /** The machine to inspect; defaults to the real one. */
   readonly machine?: Machine;
-  /** Reads the expensive host facts; defaults to using a child process. */
   readonly slow?: () => Promise<SlowFacts>;
 }
 

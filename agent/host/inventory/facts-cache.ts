@@ -8,7 +8,6 @@ import { validOrNull } from "#shared/contract/validate.ts";
 import type { Machine } from "./system-reader.ts";
 import type { SlowFacts } from "./slow-facts.ts";
 
-/** The kernel generates a new boot ID at every boot. */
 const BOOT_ID = "/proc/sys/kernel/random/boot_id";
 
 const CachedFacts = Type.Object({

@@ -39,10 +39,7 @@ export function parseMountInfo(text: string): readonly Mount[] {
   return mounts;
 }
 
-/**
- * Returns the mount with the longest mount point that contains `path`. A later mount shadows an earlier one at the same
- * point.
- */
+/** Returns the deepest mount containing `path`. A later mount shadows an earlier one at the same point. */
 export function mountOf(path: string, mounts: readonly Mount[]): Mount | null {
   let best: Mount | null = null;
   for (const mount of mounts) {

@@ -34,7 +34,6 @@ export class Probe<T> {
     this.#onLate = options.onLate ?? (() => undefined);
   }
 
-  /** The result of the last successful read. */
   get value(): T {
     return this.#value;
   }

@@ -14,7 +14,6 @@ export interface SlowFacts {
 
 const CHILD = fileURLToPath(new URL("./slow-child.ts", import.meta.url));
 
-/** Runs the child process once. Rejects if it fails, or kills it and rejects on timeout. */
 export async function readSlowFacts(clock: Clock, deadlineMs: number): Promise<SlowFacts> {
   const done = new AbortController();
   const deadline = clock.sleep(deadlineMs, done.signal).then(
@@ -22,14 +21,14 @@ export async function readSlowFacts(clock: Clock, deadlineMs: number): Promise<S
     () => undefined, // The child finished before the deadline.
   );
   try {
-    return JSON.parse(await output(done.signal)) as SlowFacts;
+    return JSON.parse(await runChild(done.signal)) as SlowFacts;
   } finally {
     done.abort();
     await deadline;
   }
 }
 
-async function output(signal: AbortSignal): Promise<string> {
+async function runChild(signal: AbortSignal): Promise<string> {
   try {
     return (await runTool([process.execPath, CHILD], { signal, killSignal: "SIGKILL" })).stdout;
   } catch (error) {

@@ -9,7 +9,6 @@ const VARIABLES = {
   tool: { passedOn: ["PATH"], set: { LC_ALL: "C" } },
 } as const;
 
-/** Limits on retained program output. */
 export const OUTPUT_BYTES_MAX = {
   /** Log size at which a long-running program's output is rotated. One rotated file is kept. */
   hosted: 16 * 1024 * 1024,
@@ -21,7 +20,6 @@ export const OUTPUT_BYTES_MAX = {
   tool: 1024 * 1024,
 } as const;
 
-/** Returns the complete environment for a child process, including its `extra` variables. */
 export function childEnvironment(
   kind: keyof typeof VARIABLES,
   extra: Readonly<Record<string, string>> = {},

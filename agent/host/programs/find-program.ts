@@ -6,7 +6,6 @@ export async function hasProgram(program: string): Promise<boolean> {
   return (await findProgram(program)) !== null;
 }
 
-/** Returns the executable's path, or null if it is not installed. */
 async function findProgram(program: string): Promise<string | null> {
   const directories = program.includes("/") ? [""] : (process.env["PATH"] ?? "").split(delimiter);
   for (const directory of directories) {
@@ -20,7 +19,6 @@ async function findProgram(program: string): Promise<string | null> {
   return null;
 }
 
-/** Returns the name and path of the first of these programs that is installed, or null. */
 export async function firstProgram(
   names: readonly string[],
 ): Promise<{ readonly name: string; readonly path: string } | null> {

@@ -23,7 +23,6 @@ export function runTool(
   });
 }
 
-/** Returns a failed tool's stderr, falling back to the error message. */
 export function toolErrorMessage(error: unknown): string {
   const { stderr = "", message } = error as { readonly stderr?: string; readonly message: string };
   return stderr.trim() || message;

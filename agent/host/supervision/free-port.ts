@@ -1,9 +1,6 @@
 import { createServer } from "node:net";
 
-/**
- * Tries to bind the port and returns the error code or message, or null if it is free. `address` defaults to all
- * interfaces.
- */
+/** Test-binds a port, by default on all interfaces. Returns the error code or message, or null if it is free. */
 export function portBindError(port: number, address?: string): Promise<string | null> {
   return new Promise((resolve) => {
     const server = createServer();

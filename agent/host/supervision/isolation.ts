@@ -25,7 +25,6 @@ export async function whyNotShareable(directories: readonly SharedDirectory[]): 
 interface TrialOptions {
   /** A file out of the program's reach, which records that it has run isolated. */
   readonly marker: string;
-  /** Where the agent connects to the program. */
   readonly endpoint: NetConnectOpts;
   /** What would go wrong in a unit although the program starts; null if nothing is known. */
   readonly obstacle: () => Promise<string | null>;
@@ -48,7 +47,7 @@ export class IsolationTrial {
     this.#options = options;
   }
 
-  /** Why the next start is not to be isolated; null if it is. */
+  /** Returns why the program's next start must skip isolation, or null to isolate it. */
   async obstacle(): Promise<string | null> {
     if (existsSync(this.#options.marker)) return null;
     if (this.#isUnreachable) return "the agent could not connect to it in a unit of its own";
@@ -60,7 +59,7 @@ export class IsolationTrial {
     this.#exit = wasIsolated ? reason : null;
   }
 
-  /** Watches an isolated process. False: it has failed the trial, and must be stopped. */
+  /** Monitors an isolated process. Returns false if it fails the trial and must be stopped. */
   async passes(signal: AbortSignal): Promise<boolean> {
     const { marker, endpoint } = this.#options;
     if (existsSync(marker)) return true;

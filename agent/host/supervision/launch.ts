@@ -46,10 +46,7 @@ const POLL_INTERVAL_MS = 250;
 /** The root helper sets this bit on a directory while a unit has its files. */
 const STICKY = 0o1000;
 
-/**
- * Adopts the process that an earlier agent started in a directory, or returns null if it has exited. `ended` rejects on
- * abort.
- */
+/** Adopts the process that an earlier agent started; null if it has exited. `ended` rejects on abort. */
 export async function adopt(
   directory: string,
   deps: Deps,
@@ -134,7 +131,7 @@ async function startIsolated(
   const begin = async (): Promise<PrivilegedResponse> => {
     const extraArgs = await prepare();
     signal.throwIfAborted();
-    const order = {
+    const request = {
       do: "start",
       unit,
       command: [...command, ...extraArgs],
@@ -142,7 +139,7 @@ async function startIsolated(
       folders: directories,
       lowPorts,
     } as const;
-    return privileged({ ...order, variables: childEnvironment("hosted", { HOME: workDir }) });
+    return privileged({ ...request, variables: childEnvironment("hosted", { HOME: workDir }) });
   };
   // Reuse a unit that is still running after a previous agent lost track of it.
   const { pid = (await begin()).pid ?? 0 } = await privileged({ do: "take", unit, folders: directories });
@@ -153,7 +150,6 @@ async function startIsolated(
   return { pid, isIsolated: true, ended: waitForExit(workDir, known, deps, signal) };
 }
 
-/** Starts the process as the agent's user, in its own process group. */
 async function startAsAgentUser(
   { command, workDir, prepare = async () => [] }: Command,
   signal: AbortSignal,

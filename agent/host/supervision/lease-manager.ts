@@ -15,7 +15,6 @@ const EARLY_MS = 20;
 
 interface Deps {
   readonly registry: Pick<Registry, "readBarrier" | "state" | "status">;
-  /** Returns the time since host boot. */
   readonly uptimeMs: () => number;
 }
 

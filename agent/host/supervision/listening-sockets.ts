@@ -39,7 +39,6 @@ export function listenerFor(listeners: readonly Listener[], address: string): Li
   return null;
 }
 
-/** Returns a listener that prevents binding `address`, or null. */
 export function conflictingListener(listeners: readonly Listener[], address: string): Listener | null {
   const isWildcard = WILDCARDS.includes(normalizeAddress(address));
   return (isWildcard ? listeners[0] : undefined) ?? listenerFor(listeners, address);
@@ -86,14 +85,14 @@ async function listenersIn(path: string, port: number): Promise<readonly Listene
   await using file = await open(path).catch(() => null); // A host may have no IPv6.
   if (file === null) return [];
   const found: Listener[] = [];
-  let isHeading = true;
+  let isHeader = true;
   for await (const line of file.readLines()) {
     const [, local = "", , state, , , , uid, , inode = ""] = line.trim().split(/\s+/);
-    if (!isHeading && state !== LISTENING) break;
+    if (!isHeader && state !== LISTENING) break;
     const [address = "", at = ""] = local.split(":");
-    if (!isHeading && Number.parseInt(at, 16) === port)
+    if (!isHeader && Number.parseInt(at, 16) === port)
       found.push({ address: parseHexAddress(address), uid: Number(uid), inode });
-    isHeading = false;
+    isHeader = false;
   }
   return found;
 }

@@ -16,7 +16,6 @@ export async function openOutput(directory: string): Promise<FileHandle> {
   return path.open("append");
 }
 
-/** Returns the tail of a process's output log, or an empty string if there is none. */
 export async function readOutputTail(directory: string): Promise<string> {
   try {
     await using file = await WorkloadPath.entry(outputLogPath(directory)).open();
@@ -28,9 +27,7 @@ export async function readOutputTail(directory: string): Promise<string> {
   }
 }
 
-/**
- * If the log exceeds `bytesMax`, copies its tail over `output.log.1` and truncates it. The process may keep writing.
- */
+/** Copies an oversized log's tail over `output.log.1` and truncates the log. The process may keep writing. */
 export async function rotateOutput(directory: string, bytesMax: number = BYTES_MAX): Promise<void> {
   const path = WorkloadPath.entry(outputLogPath(directory));
   const found = await path.stat().catch(() => null);

@@ -10,10 +10,7 @@ export interface ProcessIdentity {
   readonly unit?: string;
 }
 
-/**
- * Parses the start time from `/proc/PID/stat` (proc(5)), whose name field may contain any character. Returns null for a
- * zombie.
- */
+/** Parses the start time in `/proc/PID/stat` (proc(5)); null for a zombie. The name may hold any character. */
 export function startTicksIn(stat: string): string | null {
   const [state, ...fields] = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
   return state === "Z" || state === "X" ? null : (fields[18] ?? null);
@@ -62,13 +59,11 @@ export function ownUserOf({ pid, unit }: ProcessIdentity): number | null {
 }
 
 export interface Activity {
-  /** CPU time used, in clock ticks. */
   readonly cpuTicks: number;
   /** Whether the process is in uninterruptible disk wait. */
   readonly waitsForDisk: boolean;
 }
 
-/** Returns a process's CPU and disk activity, or null if it does not exist. */
 export function activityOf(pid: number): Activity | null {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");

@@ -9,17 +9,16 @@ interface Relation {
 /** Returns the pids of a session leader, the other processes in its session, and all their descendants. */
 export async function processTreeOf(pid: number): Promise<ReadonlySet<number>> {
   const relations = await Promise.all((await listPids()).map(relationOf));
-  const family = new Set([pid]);
+  const tree = new Set([pid]);
   let before = 0;
-  while (family.size > before) {
-    before = family.size;
+  while (tree.size > before) {
+    before = tree.size;
     for (const one of relations)
-      if (one !== null && (one.session === pid || family.has(one.parent))) family.add(one.pid);
+      if (one !== null && (one.session === pid || tree.has(one.parent))) tree.add(one.pid);
   }
-  return family;
+  return tree;
 }
 
-/** Returns the ids of all visible processes. */
 export async function listPids(): Promise<readonly number[]> {
   return (await readdir("/proc")).map(Number).filter(Number.isInteger);
 }

@@ -23,16 +23,16 @@ const RETRYING_MS_MAX = 15_000;
 /** Executes a request as root. Rejects with the reason if it fails. */
 export type Privileged = (request: PrivilegedRequest) => Promise<PrivilegedResponse>;
 
-/** One client per process. It is kept while the socket is away, so that nothing falls back to the agent's user then. */
+/** Shared root helper client. Retained if the socket disappears, so nothing falls back to the agent's user. */
 let client: Privileged | null = null;
 
 /** Null where there is no root helper: programs then run as the agent's own user. */
 export async function findPrivileged(): Promise<Privileged | null> {
-  const isThere = await access(SOCKET, constants.W_OK).then(
+  const isAvailable = await access(SOCKET, constants.W_OK).then(
     () => process.getuid?.() !== 0,
     () => false,
   );
-  if (isThere) client ??= privilegedClient(SOCKET);
+  if (isAvailable) client ??= privilegedClient(SOCKET);
   return client;
 }
 

@@ -61,7 +61,7 @@ async function runAsUnit(
   command: readonly string[],
   { cwd, signal }: SandboxOptions,
 ): Promise<Result> {
-  // Named after the directory, so that the next attempt finds a unit that a killed agent left running.
+  // The unit is named after the directory, so the next attempt finds one that a killed agent left running.
   const unit = `sandbox-${createHash("sha256").update(cwd).digest("hex").slice(0, 16)}`;
   const directories = [{ path: cwd }];
   const stop = async (): Promise<void> => {
@@ -73,7 +73,7 @@ async function runAsUnit(
     }
   };
   await stop();
-  // Opened before the program runs, which can replace the name.
+  // Open the log first, because the sandboxed program can replace the file at that path.
   await using log = await open(join(cwd, OUTPUT), "wx+", 0o600);
   try {
     const { pid = 0 } = await privileged({

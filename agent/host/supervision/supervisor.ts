@@ -29,11 +29,9 @@ export interface StopOptions {
   readonly sigtermIntervalMs?: number;
 }
 
-/** Lifecycle callbacks for a supervised process. */
 export interface ProcessWatcher {
   /** Called when a process is started or adopted. */
   readonly started?: () => void;
-  /** Called with a human-readable exit reason. */
   readonly ended?: (reason: string) => void;
 }
 
@@ -59,7 +57,6 @@ export class Supervisor implements AsyncDisposable {
     }
   }
 
-  /** The id of a process; null while it does not run. */
   pidOf(workDir: string): number | null {
     return this.#processes.get(workDir)?.pid ?? null;
   }
@@ -69,10 +66,7 @@ export class Supervisor implements AsyncDisposable {
     return this.#processes.get(workDir)?.isLegacyUnisolated ?? false;
   }
 
-  /**
-   * Returns why a process is not isolated on a host that supports it. Null if it is, or if `isLegacyUnisolated`
-   * applies.
-   */
+  /** Why a process is not isolated on a host that supports it. Null if isolated or `isLegacyUnisolated`. */
   whyNotIsolated(workDir: string): string | null {
     return this.#processes.get(workDir)?.whyNotIsolated ?? null;
   }
@@ -83,7 +77,6 @@ export class Supervisor implements AsyncDisposable {
     return identity !== null && !isAlive(identity);
   }
 
-  /** Returns the CPU and disk activity of the directory's process, or null if none is running. */
   async activityOf(workDir: string): Promise<Activity | null> {
     const identity = await readOwnPidFile(workDir);
     return identity === null || !isAlive(identity) ? null : activityOf(identity.pid);
@@ -167,7 +160,7 @@ class SupervisedProcess implements AsyncDisposable {
 
   async #supervise(detached: AbortSignal): Promise<void> {
     using _check = this.#deps.clock.every(OUTPUT_CHECK_MS, () => void this.#rotateOutput());
-    let ends = 0;
+    let exits = 0;
     while (!detached.aborted) {
       const fromMs = this.#deps.clock.monotonicMs();
       const reason = await this.#runOnce(detached);
@@ -175,8 +168,8 @@ class SupervisedProcess implements AsyncDisposable {
       if (detached.aborted) return;
       this.command.trial?.ended(reason, { wasIsolated: this.whyNotIsolated === null });
       this.#watcher.ended?.(reason);
-      ends = consecutiveExits(ends, this.#deps.clock.monotonicMs() - fromMs);
-      const delayMs = restartDelayMs(ends);
+      exits = consecutiveExits(exits, this.#deps.clock.monotonicMs() - fromMs);
+      const delayMs = restartDelayMs(exits);
       this.#log.warn({ reason, delayMs }, "process exited and will be restarted");
       await this.#deps.clock.sleep(delayMs, detached).catch(() => {});
     }
@@ -243,7 +236,6 @@ async function aborted(signal: AbortSignal, over: AbortSignal): Promise<string> 
   return "left";
 }
 
-/** Waits up to `timeoutMs` for a process to exit, and returns whether it did. */
 async function hasEnded(identity: ProcessIdentity, timeoutMs: number, clock: Clock): Promise<boolean> {
   const deadlineMs = clock.monotonicMs() + timeoutMs;
   while (isAlive(identity) && clock.monotonicMs() < deadlineMs) await clock.sleep(EXIT_POLL_MS);

@@ -1,6 +1,5 @@
 import type { Clock } from "#agent/ports/clock.ts";
 
-/** A completed method call and its duration. */
 export interface TimedCall {
   /** The method's name. */
   readonly call: string;

@@ -2,7 +2,6 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { runTool } from "#agent/host/programs/run-tool.ts";
 
-/** systemd's notification socket and watchdog timeout. */
 export interface NotifySettings {
   /** Path of a unix datagram socket, or `@name` for an abstract one. */
   readonly socket: string;
@@ -93,7 +92,6 @@ export async function notifyFailure(settings: NotifySettings | null, reason: str
   if (settings !== null) await send(settings.socket, [`STATUS=${reason.replaceAll(/\s+/g, " ")}`]);
 }
 
-/** Runs `systemd-notify` and returns its error, or null on success. Never rejects. */
 async function send(socket: string, variables: readonly string[]): Promise<Error | null> {
   const options = { env: { NOTIFY_SOCKET: socket }, timeout: MESSAGE_MS_MAX };
   return runTool(["systemd-notify", ...variables], options).then(

@@ -2,17 +2,14 @@ import { readFile } from "node:fs/promises";
 
 import { runTool } from "#agent/host/programs/run-tool.ts";
 
-/** Timeout for querying systemd while the service is shutting down. */
-const RESPONSE_MS_MAX = 300;
+const QUERY_TIMEOUT_MS = 300;
 
 /** Extracts the service name from `/proc/self/cgroup` content such as `0::/system.slice/muster.service`. */
 export function unitFromCgroups(cgroups: string): string | null {
   return /\/([^/\n]+\.service)(?:\/|$)/m.exec(cgroups)?.[1] ?? null;
 }
 
-/**
- * Returns whether `systemctl list-jobs` output has a restart job for the unit: `1234 muster.service restart running`.
- */
+/** Searches `systemctl list-jobs` output for a line such as `1234 muster.service restart running`. */
 export function hasRestartJob(jobs: string, unit: string): boolean {
   return jobs.split("\n").some((line) => {
     const [, name, type] = line.trim().split(/\s+/);
@@ -26,7 +23,7 @@ export async function isRestarting(): Promise<boolean> {
     const unit = unitFromCgroups(await readFile("/proc/self/cgroup", "utf8"));
     if (unit === null) return false;
     const command = ["systemctl", "list-jobs", "--plain", "--no-legend", "--no-pager"] as const;
-    const { stdout } = await runTool(command, { timeout: RESPONSE_MS_MAX });
+    const { stdout } = await runTool(command, { timeout: QUERY_TIMEOUT_MS });
     return hasRestartJob(stdout, unit);
   } catch {
     return false;

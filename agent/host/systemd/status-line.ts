@@ -1,9 +1,6 @@
 import type { RegistryStatus } from "#agent/ports/registry.ts";
 
-/**
- * Formats the agent's one-line status for `systemctl status`. `cluster` is the cluster's name, or null for a
- * non-member.
- */
+/** Formats the agent's line in `systemctl status`. `cluster` is the cluster's name, or null for a non-member. */
 export function systemdStatusLine(
   urls: readonly string[],
   cluster: string | null,

@@ -107,8 +107,8 @@ export class Balancer implements AsyncDisposable {
 
   #spec(): ReturnType<typeof balancerSpecFor> {
     const { registry, membership, self } = this.#deps;
-    const clusterView = { registry: registry.state, membership };
-    return balancerSpecFor(clusterView, self, registry.state.elasticClusters.get(this.#cluster));
+    const view = { registry: registry.state, membership };
+    return balancerSpecFor(view, self, registry.state.elasticClusters.get(this.#cluster));
   }
 
   /** Waits until the local registry is current. Rejects without quorum, unless the host has left its cluster. */

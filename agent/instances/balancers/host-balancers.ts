@@ -19,10 +19,7 @@ interface Deps extends Omit<BalancerDeps, "supervisor" | "registry" | "membershi
   readonly membership: Membership;
 }
 
-/**
- * Manages this host's load balancers: one per elastic cluster that has a load-balancing policy. Each host reconciles
- * its own from the registry.
- */
+/** Reconciles this host's load balancers: one per elastic cluster that has a load-balancing policy. */
 export class Balancers implements AsyncDisposable {
   readonly #deps: Deps & Pick<BalancerDeps, "supervisor">;
   readonly #options: BalancerOptions;
@@ -46,7 +43,6 @@ export class Balancers implements AsyncDisposable {
     return null;
   }
 
-  /** The address that the balancers listen on. */
   get listen(): string {
     return this.#options.listen;
   }
@@ -69,9 +65,9 @@ export class Balancers implements AsyncDisposable {
 
   #reconcile(): void {
     const { registry, membership, self } = this.#deps;
-    const clusterView = { registry: registry.state, membership };
+    const view = { registry: registry.state, membership };
     for (const cluster of registry.state.elasticClusters.values())
-      if (!this.#balancers.has(cluster.id) && balancerSpecFor(clusterView, self, cluster) !== null)
+      if (!this.#balancers.has(cluster.id) && balancerSpecFor(view, self, cluster) !== null)
         this.#ensureBalancer(cluster.id);
     this.#wake();
   }

@@ -6,9 +6,7 @@ import type { InstallOsRequest, PrivilegedResponse } from "#agent/ports/privileg
 import { installationOf } from "#agent/privileged/os-definitions.ts";
 import { sendPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 
-/** Longer lines of script output are truncated. */
 const LINE_CHARS_MAX = 400;
-/** Time limit for the root helper to clean up after the scripts. */
 const CLEANUP_TIMEOUT_MS = 60_000;
 /** Matches the JSON result that definition.sh prints as its last line. */
 const RESPONSE_LINE = /^\{"(?:error|ended)":/;
@@ -23,7 +21,6 @@ interface Options {
   /** Whether the root helper is available. If not, the agent itself runs as root. */
   readonly isService: boolean;
   readonly signal: AbortSignal;
-  /** Called with each line of script output. */
   readonly logLine: (line: string) => void;
 }
 
@@ -92,7 +89,6 @@ function parseResponse(line: string): PrivilegedResponse {
   }
 }
 
-/** Yields the non-empty output lines as plain text. */
 async function* linesOf(output: Readable): AsyncGenerator<string> {
   let rest = "";
   for await (const chunk of output.setEncoding("utf8")) {

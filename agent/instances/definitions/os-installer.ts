@@ -42,7 +42,6 @@ interface Options {
   readonly isService: boolean;
 }
 
-/** The latest attempt to install an OS on an instance's disks. */
 interface Attempt {
   /** The installation inputs as JSON, used to detect changes. */
   readonly spec: string;
@@ -64,9 +63,7 @@ export class OsInstaller {
     this.#options = options;
   }
 
-  /**
-   * Installs the instance's OS on these empty disks and syncs them. Does nothing if the system is not an OS definition.
-   */
+  /** Installs the OS on empty disks and syncs them. Does nothing if the system is not an OS definition. */
   async install(
     instance: Instance,
     {
@@ -109,10 +106,7 @@ export class OsInstaller {
     }
   }
 
-  /**
-   * Forwards an instance's install script output to a waiting task until disposed. Canceling the task stops the
-   * scripts.
-   */
+  /** Forwards install script output to a task until disposed. Canceling the task stops the scripts. */
   follow(uuid: string, { signal, appendLog }: Pick<HostTask, "signal" | "appendLog">): Disposable {
     const flush = (): void => {
       for (const line of this.#attempts.get(uuid)?.lines.splice(0) ?? []) appendLog(line);

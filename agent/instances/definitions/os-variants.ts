@@ -8,7 +8,6 @@ import { systemsOfDefinition } from "#shared/instances/os-definitions.ts";
 import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instances.ts";
 import { INSTANCE_FIELDS } from "#shared/registry/records/instance.ts";
 
-/** One variant of an OS definition. */
 export interface OsVariant extends DefinitionSetting {
   readonly variant: string;
   /** If false, VMs already installed with this variant still start, but no new ones are placed on this host. */

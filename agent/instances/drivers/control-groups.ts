@@ -5,8 +5,7 @@ import { AGENT_LEAF_CGROUP, delegateControllers } from "./cgroup-delegation.ts";
 import type { Limits } from "./driver.ts";
 
 const MIB = 1024 * 1024;
-/** The period over which the CPU quota is enforced. */
-const PERIOD_US = 100_000;
+const CPU_QUOTA_PERIOD_US = 100_000;
 const NAME = "muster-instances";
 
 /** The cgroup mount point and this process's own cgroup. Overridden in tests. */
@@ -43,11 +42,11 @@ export class ControlGroups {
     for (const directory of directories) {
       await mkdir(directory, { recursive: true });
       const files = await readdir(directory);
-      const quota = Math.round(vcpus * PERIOD_US);
+      const quota = Math.round(vcpus * CPU_QUOTA_PERIOD_US);
       const limits: Readonly<Record<string, string>> = {
         "memory.max": String(memory * MIB),
         "memory.limit_in_bytes": String(memory * MIB),
-        "cpu.max": `${quota} ${PERIOD_US}`,
+        "cpu.max": `${quota} ${CPU_QUOTA_PERIOD_US}`,
         "cpu.cfs_quota_us": String(quota),
       };
       for (const [file, text] of Object.entries(limits))
@@ -107,7 +106,6 @@ export async function cgroupDiskIo(
   return null;
 }
 
-/** Returns whether the OOM killer has killed a process in these cgroups. */
 export async function hasOomKill(directories: readonly string[]): Promise<boolean> {
   for (const directory of directories)
     for (const file of ["memory.events", "memory.oom_control"])
@@ -140,10 +138,7 @@ export async function removeGroups(directories: readonly string[]): Promise<void
   for (const directory of directories) await rmdir(directory).catch(() => undefined);
 }
 
-/**
- * Returns where cgroups might be created: below this process's own v2 cgroup, or in v1, which may coexist with an
- * unused v2.
- */
+/** Returns possible cgroup parents: this process's v2 cgroup, or v1, which may coexist with an unused v2. */
 function candidateDirectories(mount: string, own: string): readonly (readonly string[])[] {
   const paths = new Map(
     own.split("\n").flatMap((line) => {
@@ -156,8 +151,8 @@ function candidateDirectories(mount: string, own: string): readonly (readonly st
     // An earlier agent run in this process may have moved it into the agent's leaf cgroup.
     return path === undefined ? [] : [join(mount, name, path.replace(`/${AGENT_LEAF_CGROUP}`, ""), NAME)];
   };
-  const first = [...at("memory"), ...at("cpu")];
-  return paths.has("memory") ? [first] : [at("")];
+  const v1Directories = [...at("memory"), ...at("cpu")];
+  return paths.has("memory") ? [v1Directories] : [at("")];
 }
 
 async function exists(path: string): Promise<boolean> {

@@ -1,6 +1,5 @@
 import { runTool } from "#agent/host/programs/run-tool.ts";
 
-/** Returns the disk space that a directory tree occupies. */
 export async function directorySizeBytes(directory: string): Promise<number> {
   const command = ["du", "--summarize", "--one-file-system", "--block-size=1", "--", directory] as const;
   // `du` fails if files disappear while it runs, but still prints the total.

@@ -11,7 +11,6 @@ export interface Limits {
   readonly vcpus: number;
 }
 
-/** Locations of an instance's files on its host. */
 export interface InstancePaths {
   /** The instance's working directory. */
   readonly home: string;
@@ -39,11 +38,9 @@ interface Program {
   readonly user: string | null;
   /** Set if the program needs access to the virtualization devices. */
   readonly isMachine?: true;
-  /** The container to run the program in. */
   readonly container?: Container;
 }
 
-/** Everything a driver needs to start an instance. */
 export interface LaunchSpec extends DesiredInstance, InstancePaths {
   /** Defaults to the program configured for the instance's system. */
   readonly program?: Program;
@@ -106,7 +103,6 @@ export interface Driver extends AsyncDisposable {
   diskUsageBytes(uuid: string, directory: string): Promise<number>;
   /** Returns false if the new limits only take effect at the next start. */
   setLimits(uuid: string, limits: Limits): Promise<boolean>;
-  /** Returns the available usage figures of the running instances. */
   usage(): Promise<readonly InstanceUsage[]>;
   /** Removes the driver's recorded state of a stopped instance. */
   clearState(uuid: string): Promise<void>;
@@ -125,7 +121,7 @@ export interface Driver extends AsyncDisposable {
   hotPlug?(desired: DesiredInstance, disks: Instance["disks"], hooks: HotPlugHooks): Promise<void>;
   /** Resumes a VM on this host after its migration has ended with this host as the owner. */
   finishMigration?(uuid: string): Promise<void>;
-  /** See `QemuDriver` for the implementation. */
+  /** Waits for in-flight writes to the instance's disk replica on this host. */
   drainReplica?(uuid: string): Promise<void>;
 }
 
@@ -146,10 +142,8 @@ export interface Runner extends Driver {
   readOutput(uuid: string, after: string | null): Promise<OutputChunk>;
 }
 
-/** One driver per instance kind. */
 export type Drivers = Readonly<Record<InstanceKind, Driver>>;
 
-/** Callbacks that the reconciler provides to a driver that hot-plugs devices. */
 export interface HotPlugHooks {
   /** Brings the instance's disks on this host in line with the registry. */
   readonly ensureDisks: () => Promise<InstancePaths>;

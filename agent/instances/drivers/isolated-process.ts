@@ -68,10 +68,7 @@ interface Options {
   readonly homeMb?: number;
 }
 
-/**
- * Runs programs as systemd units, each under its own user, with access to its own directory and none of the agent's
- * files.
- */
+/** Runs programs as systemd units, each with its own user and directory and no access to agent files. */
 export class IsolatedDriver implements Runner {
   readonly kind = "process";
   readonly #deps: Deps;
@@ -95,13 +92,13 @@ export class IsolatedDriver implements Runner {
   }
 
   async inspect(uuid: string): Promise<DriverStatus> {
-    const started = await this.#loadRecord(uuid);
-    if (started === null) return this.#deps.unisolated.inspect(uuid);
-    const { run, memory, vcpus, port } = started;
-    if (isAlive(started)) return { state: "up", run, memory, vcpus, port };
+    const record = await this.#loadRecord(uuid);
+    if (record === null) return this.#deps.unisolated.inspect(uuid);
+    const { run, memory, vcpus, port } = record;
+    if (isAlive(record)) return { state: "up", run, memory, vcpus, port };
     const known = this.#ended.get(uuid);
     if (known !== undefined) return known;
-    const ended: ExitedStatus = { state: "ended", run, ...(await this.#exitStatusOf(uuid, started)) };
+    const ended: ExitedStatus = { state: "ended", run, ...(await this.#exitStatusOf(uuid, record)) };
     this.#ended.set(uuid, ended);
     return ended;
   }
@@ -141,9 +138,9 @@ export class IsolatedDriver implements Runner {
     const boot = currentBoot();
     const identity = identify(pid) ?? { pid, startTicks: "", bootId: boot };
     // Never reclaim shared directories: by then the instance may be running on another host as the same user.
-    const started = { run, memory, vcpus, port, ...identity, boot, folders: isLocal ? directories : [] };
-    await this.#saveRecord(uuid, started);
-    this.#watch(uuid, started);
+    const record = { run, memory, vcpus, port, ...identity, boot, folders: isLocal ? directories : [] };
+    await this.#saveRecord(uuid, record);
+    this.#watch(uuid, record);
     return { state: "up", run, memory, vcpus, port };
   }
 
@@ -176,25 +173,25 @@ export class IsolatedDriver implements Runner {
   }
 
   async requestStop(uuid: string): Promise<void> {
-    const started = await this.#loadRecord(uuid);
-    if (started === null) return this.#deps.unisolated.requestStop(uuid);
-    if (!isAlive(started)) return;
+    const record = await this.#loadRecord(uuid);
+    if (record === null) return this.#deps.unisolated.requestStop(uuid);
+    if (!isAlive(record)) return;
     writeStopMarker(this.#path(uuid, "asked"));
     await this.#deps.privileged({ do: "signal", unit: unitOf(uuid), signal: "SIGTERM" });
   }
 
   async kill(uuid: string): Promise<void> {
     const { privileged, unisolated } = this.#deps;
-    const started = await this.#loadRecord(uuid);
-    if (started === null) return unisolated.kill(uuid);
+    const record = await this.#loadRecord(uuid);
+    if (record === null) return unisolated.kill(uuid);
     if (this.#reclaimed.has(uuid)) return;
     // Record the exit status first, because cleaning up the unit discards it.
-    if (isAlive(started)) writeStopMarker(this.#path(uuid, "asked"));
+    if (isAlive(record)) writeStopMarker(this.#path(uuid, "asked"));
     else await this.inspect(uuid);
     const unit = unitOf(uuid);
     await privileged({ do: "signal", unit, signal: "SIGKILL" });
     const deadlineMs = performance.now() + KILL_TIMEOUT_MS;
-    while ((await privileged({ do: "take", unit, folders: started.folders })).pid !== undefined) {
+    while ((await privileged({ do: "take", unit, folders: record.folders })).pid !== undefined) {
       if (performance.now() > deadlineMs) throw new Error("its processes do not end");
       await sleep(KILL_POLL_MS);
     }
@@ -202,38 +199,38 @@ export class IsolatedDriver implements Runner {
   }
 
   async killAndKeepStopped(uuid: string, why: string): Promise<void> {
-    const started = await this.#loadRecord(uuid);
-    if (started === null) return this.#deps.unisolated.killAndKeepStopped(uuid, why);
-    if (!isAlive(started)) return;
+    const record = await this.#loadRecord(uuid);
+    if (record === null) return this.#deps.unisolated.killAndKeepStopped(uuid, why);
+    if (!isAlive(record)) return;
     writeStopMarker(this.#path(uuid, "reason"), why);
     await this.#deps.privileged({ do: "signal", unit: unitOf(uuid), signal: "SIGKILL" });
   }
 
   async diskUsageBytes(uuid: string, directory: string): Promise<number> {
-    const started = await this.#loadRecord(uuid);
-    if (started === null) return this.#deps.unisolated.diskUsageBytes(uuid, directory);
-    const { folders: directories } = started;
+    const record = await this.#loadRecord(uuid);
+    if (record === null) return this.#deps.unisolated.diskUsageBytes(uuid, directory);
+    const { folders: directories } = record;
     return (
       (await this.#deps.privileged({ do: "weigh", unit: unitOf(uuid), folders: directories })).bytes ?? 0
     );
   }
 
   async setLimits(uuid: string, limits: Limits): Promise<boolean> {
-    const started = await this.#loadRecord(uuid);
-    if (started === null) return this.#deps.unisolated.setLimits(uuid, limits);
+    const record = await this.#loadRecord(uuid);
+    if (record === null) return this.#deps.unisolated.setLimits(uuid, limits);
     const { memory, vcpus } = limits;
     await this.#deps.privileged({ do: "limit", unit: unitOf(uuid), limits: { memory, vcpus } });
-    await this.#saveRecord(uuid, { ...started, memory, vcpus });
+    await this.#saveRecord(uuid, { ...record, memory, vcpus });
     return true;
   }
 
   async usage(): Promise<readonly InstanceUsage[]> {
     const running: UsageTarget[] = [];
-    for (const [uuid, started] of this.#records) {
-      if (!isAlive(started)) continue;
-      const cgroupText = await readFile(`/proc/${started.pid}/cgroup`, "utf8").catch(() => "");
+    for (const [uuid, record] of this.#records) {
+      if (!isAlive(record)) continue;
+      const cgroupText = await readFile(`/proc/${record.pid}/cgroup`, "utf8").catch(() => "");
       const [, group = ""] = /^0::(\/.+)$/m.exec(cgroupText) ?? [];
-      running.push({ uuid, pid: started.pid, groups: group === "" ? [] : [join(CGROUP_ROOT, group)] });
+      running.push({ uuid, pid: record.pid, groups: group === "" ? [] : [join(CGROUP_ROOT, group)] });
     }
     const traffic = await this.#traffic.of(running.map(({ uuid }) => serviceOf(uuid)));
     const own = (await usageOf(running)).map((one) => ({ ...one, ...traffic.get(serviceOf(one.uuid)) }));
@@ -241,9 +238,9 @@ export class IsolatedDriver implements Runner {
   }
 
   async clearState(uuid: string): Promise<void> {
-    const started = await this.#loadRecord(uuid);
-    if (started !== null)
-      await this.#deps.privileged({ do: "take", unit: unitOf(uuid), folders: started.folders, forget: true });
+    const record = await this.#loadRecord(uuid);
+    if (record !== null)
+      await this.#deps.privileged({ do: "take", unit: unitOf(uuid), folders: record.folders, forget: true });
     await this.#drop(uuid);
   }
 
@@ -271,9 +268,9 @@ export class IsolatedDriver implements Runner {
     return join(this.#options.directory, uuid, name);
   }
 
-  async #saveRecord(uuid: string, started: StartRecord): Promise<void> {
-    await writeFileAtomic(this.#path(uuid, "apart.json"), JSON.stringify(started), 0o600);
-    this.#records.set(uuid, started);
+  async #saveRecord(uuid: string, record: StartRecord): Promise<void> {
+    await writeFileAtomic(this.#path(uuid, "apart.json"), JSON.stringify(record), 0o600);
+    this.#records.set(uuid, record);
   }
 
   async #loadRecord(uuid: string): Promise<StartRecord | null> {
@@ -293,8 +290,8 @@ export class IsolatedDriver implements Runner {
     }
   }
 
-  async #exitStatusOf(uuid: string, started: StartRecord): Promise<Omit<ExitedStatus, "state" | "run">> {
-    if (!isThisBoot(started.boot)) return { well: false, why: "its host was restarted" };
+  async #exitStatusOf(uuid: string, record: StartRecord): Promise<Omit<ExitedStatus, "state" | "run">> {
+    if (!isThisBoot(record.boot)) return { well: false, why: "its host was restarted" };
     const directory = join(this.#options.directory, uuid);
     const exitCause = await collectUnitExit(directory, unitOf(uuid), this.#deps.privileged);
     const wasStopRequested = await access(this.#path(uuid, "asked")).then(
@@ -312,10 +309,10 @@ export class IsolatedDriver implements Runner {
   }
 
   /** Polls for the process's exit. It is not a child of the agent, so there is no exit event. */
-  #watch(uuid: string, started: StartRecord): void {
+  #watch(uuid: string, record: StartRecord): void {
     const { signal } = this.#shutdown;
     const watch = async (): Promise<void> => {
-      while (isAlive(started)) await sleep(LIVENESS_POLL_MS, undefined, { signal, ref: false });
+      while (isAlive(record)) await sleep(LIVENESS_POLL_MS, undefined, { signal, ref: false });
       this.#deps.onEnd(uuid);
     };
     watch().catch(() => undefined); // Aborted at agent shutdown.

@@ -12,7 +12,7 @@ read -r now _ </proc/uptime
 { echo 0 >/proc/self/oom_score_adj; } 2>/dev/null
 exec 5<> <(:) # An empty pipe: a timed read from it acts as a sleep.
 exec > >(exec "$BASH" "${0%/*}/keep-output.sh" "$3" "$4" 3>&- 5>&-) 2>/dev/null
-keeper=$!
+output_writer=$!
 shift 4
 # The program receives these signals too; wait for it to exit.
 asked=
@@ -22,7 +22,7 @@ code=$?
 exec >&-
 # Let the output be flushed before reporting the exit. The wait is bounded because orphans may keep writing.
 for _ in {1..100}; do
-	kill -0 "$keeper" || break
+	kill -0 "$output_writer" || break
 	read -r -t 0.01 -u 5
 done
 echo $code >&3

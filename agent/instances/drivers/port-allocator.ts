@@ -18,7 +18,6 @@ export class InstancePortAllocator {
     this.#allocated.delete(uuid);
   }
 
-  /** Rejects if no port is free. */
   async allocate(uuid: string): Promise<number> {
     this.#allocated.delete(uuid);
     const from = fnv1a52(uuid) % PORT_COUNT;

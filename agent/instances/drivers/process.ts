@@ -48,7 +48,6 @@ import { usageOf } from "./resource-usage.ts";
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
 const OUTPUT_SCRIPT = "keep-output.sh";
 const MIB = 1024 * 1024;
-/** Interval between memory checks of instances that have no cgroup. */
 const MEMORY_POLL_MS = 1000;
 /**
  * Memory that a process without a cgroup may reserve beyond its limit, e.g. for 500 thread stacks. The kernel refuses
@@ -111,35 +110,35 @@ export class ProcessDriver implements Runner {
 
   async list(): Promise<readonly string[]> {
     const names = await readdir(this.#options.directory).catch(() => []);
-    const known = await Promise.all(names.map(async (uuid) => ((await this.#find(uuid)) ? [uuid] : [])));
-    return known.flat();
+    const tracked = await Promise.all(names.map(async (uuid) => ((await this.#find(uuid)) ? [uuid] : [])));
+    return tracked.flat();
   }
 
   async inspect(uuid: string): Promise<DriverStatus> {
-    const known = await this.#find(uuid);
-    if (known === null) return { state: "absent" };
-    const { run: ran, memory, vcpus, port, boot = known.identity.bootId } = known.started;
-    if (isAlive(known.identity)) return { state: "up", run: ran, memory, vcpus, port };
+    const tracked = await this.#find(uuid);
+    if (tracked === null) return { state: "absent" };
+    const { run, memory, vcpus, port, boot = tracked.identity.bootId } = tracked.started;
+    if (isAlive(tracked.identity)) return { state: "up", run, memory, vcpus, port };
     // Ignore the exit code after a reboot: a host shutdown stops all programs, and most then exit with 0.
-    if (!isThisBoot(boot)) return { state: "ended", run: ran, well: false, why: "its host was restarted" };
+    if (!isThisBoot(boot)) return { state: "ended", run, well: false, why: "its host was restarted" };
     const code = (await readFile(this.#path(uuid, "exit"), "utf8").catch(() => "")).trim();
     const wasStopRequested = await access(this.#path(uuid, "asked")).then(
       () => true,
       () => false,
     );
-    if (wasStopRequested) return { state: "ended", run: ran, well: false, why: "it was asked to end" };
+    if (wasStopRequested) return { state: "ended", run, well: false, why: "it was asked to end" };
     const outputTail = await readOutputTail(join(this.#options.directory, uuid));
     const reason = await readFile(this.#path(uuid, "reason"), "utf8").catch(() => null);
     if (reason !== null)
-      return { state: "ended", run: ran, well: true, why: reason || "it was ended", outputTail };
-    if (code === "") return { state: "ended", run: ran, well: false, why: "it was killed", outputTail };
+      return { state: "ended", run, well: true, why: reason || "it was ended", outputTail };
+    if (code === "") return { state: "ended", run, well: false, why: "it was killed", outputTail };
     const at = Math.round((await stat(this.#path(uuid, "exit"))).mtimeMs);
     const end = describeExit(Number(code));
     const isOutOfMemory =
       end.code === undefined &&
-      (existsSync(this.#path(uuid, "greedy")) || (await hasOomKill(known.started.groups)));
+      (existsSync(this.#path(uuid, "greedy")) || (await hasOomKill(tracked.started.groups)));
     const why = isOutOfMemory ? `it took more than ${memory} MiB of memory` : end.why;
-    return { state: "ended", run: ran, well: code === "0", ...end, why, at, outputTail };
+    return { state: "ended", run, well: code === "0", ...end, why, at, outputTail };
   }
 
   async start(launch: LaunchSpec): Promise<RunningStatus> {
@@ -211,27 +210,27 @@ export class ProcessDriver implements Runner {
   }
 
   async requestStop(uuid: string): Promise<void> {
-    const known = await this.#find(uuid);
-    if (known === null || !isAlive(known.identity)) return;
+    const tracked = await this.#find(uuid);
+    if (tracked === null || !isAlive(tracked.identity)) return;
     writeStopMarker(this.#path(uuid, "asked"));
-    await waitForExec(known.identity.pid);
+    await waitForExec(tracked.identity.pid);
     try {
-      process.kill(-known.identity.pid, "SIGTERM");
+      process.kill(-tracked.identity.pid, "SIGTERM");
     } catch {
       // The process has already exited.
     }
   }
 
   async kill(uuid: string): Promise<void> {
-    const known = await this.#find(uuid);
-    if (known === null) return;
-    if (isAlive(known.identity)) writeStopMarker(this.#path(uuid, "asked"));
+    const tracked = await this.#find(uuid);
+    if (tracked === null) return;
+    if (isAlive(tracked.identity)) writeStopMarker(this.#path(uuid, "asked"));
     await this.#deps.end(uuid);
   }
 
   async killAndKeepStopped(uuid: string, why: string): Promise<void> {
-    const known = await this.#find(uuid);
-    if (known === null || !isAlive(known.identity)) return;
+    const tracked = await this.#find(uuid);
+    if (tracked === null || !isAlive(tracked.identity)) return;
     writeStopMarker(this.#path(uuid, "reason"), why);
     await this.#deps.end(uuid);
   }
@@ -241,14 +240,14 @@ export class ProcessDriver implements Runner {
   }
 
   async setLimits(uuid: string, { memory, vcpus }: Limits): Promise<boolean> {
-    const known = await this.#find(uuid);
+    const tracked = await this.#find(uuid);
     const { groups } = this.#options;
-    const [group] = known?.started.groups ?? [];
-    if (known === null || groups === null || group === undefined) return false;
+    const [group] = tracked?.started.groups ?? [];
+    if (tracked === null || groups === null || group === undefined) return false;
     await groups.ensure(basename(group), { memory, vcpus });
-    const started = { ...known.started, memory, vcpus };
+    const started = { ...tracked.started, memory, vcpus };
     writeFileSync(this.#path(uuid, "started.json"), JSON.stringify(started), { mode: 0o600 });
-    this.#tracked.set(uuid, { ...known, started });
+    this.#tracked.set(uuid, { ...tracked, started });
     return true;
   }
 
@@ -265,10 +264,10 @@ export class ProcessDriver implements Runner {
   }
 
   async clearState(uuid: string): Promise<void> {
-    const known = await this.#find(uuid);
+    const tracked = await this.#find(uuid);
     this.#tracked.delete(uuid);
     this.#ports.release(uuid);
-    if (known !== null) await removeGroups(known.started.groups);
+    if (tracked !== null) await removeGroups(tracked.started.groups);
     for (const name of ["muster.pid", "started.json", "asked", "exit", "groups", "greedy", "reason"])
       await rm(this.#path(uuid, name), { force: true });
   }
@@ -283,7 +282,6 @@ export class ProcessDriver implements Runner {
     if (this.#memoryTimer !== null) clearInterval(this.#memoryTimer);
   }
 
-  /** Starts polling memory usage if the instance has no cgroup to enforce its limit. */
   #monitorMemory({ groups }: StartRecord): void {
     if (groups.length === 0)
       this.#memoryTimer ??= setInterval(
@@ -311,8 +309,8 @@ export class ProcessDriver implements Runner {
   }
 
   async #find(uuid: string): Promise<TrackedProcess | null> {
-    const known = this.#tracked.get(uuid);
-    if (known !== undefined) return known;
+    const tracked = this.#tracked.get(uuid);
+    if (tracked !== undefined) return tracked;
     const identity = await readPidFile(join(this.#options.directory, uuid)).catch(() => null);
     if (identity === null) return null;
     try {
@@ -342,7 +340,6 @@ async function waitForExec(pid: number): Promise<void> {
   }
 }
 
-/** Rejects with the spawn error if the process could not be started. */
 async function identityOf(child: ChildProcess): Promise<ProcessIdentity> {
   if (child.pid === undefined) {
     const [error] = (await once(child, "error")) as [Error];
@@ -353,7 +350,6 @@ async function identityOf(child: ChildProcess): Promise<ProcessIdentity> {
   return identity;
 }
 
-/** Gives the user ownership of the instance's home and disks. Rejects if the user cannot write to the home. */
 async function chownToUser(user: SystemUser, name: string, { home, disks }: LaunchSpec): Promise<void> {
   for (const path of [home, ...disks.map((disk) => disk.path)]) await chown(path, user.uid, user.gid);
   await runTool([...asUser(user), "test", "-w", home]).catch(() => {

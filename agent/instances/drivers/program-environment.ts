@@ -6,7 +6,6 @@ import type { LaunchSpec } from "./driver.ts";
 
 type ResolvedProgram = Pick<NonNullable<LaunchSpec["program"]>, "command" | "user">;
 
-/** Returns the command and user for an instance. Rejects if this host cannot run its system. */
 export async function resolveProgram(
   { system: desired, program: given }: LaunchSpec,
   systems: readonly SystemSetting[],
@@ -28,7 +27,6 @@ function withPort(arg: string, port: number): string {
   return /\s/.test(arg) ? arg : arg.replaceAll(/^\$PORT$|\$\{PORT\}/g, String(port));
 }
 
-/** Returns the fixed port from the instance's `port` parameter, or null if it has no valid one. */
 export function requestedPort({ params }: LaunchSpec): number | null {
   const port = Number(params["port"] ?? "");
   return Number.isInteger(port) && port > 0 && port <= 65_535 ? port : null;

@@ -2,7 +2,6 @@ import type { InstanceUsage } from "#agent/ports/instances.ts";
 import { cgroupDiskIo, cgroupMemoryBytes, cgroupPids, cgroupCpuSeconds } from "./control-groups.ts";
 import { processDiskIo, sessionProcesses } from "./process-stats.ts";
 
-/** A program to measure, identified by its main PID and cgroup directories. */
 export interface UsageTarget {
   readonly uuid: string;
   readonly pid: number;

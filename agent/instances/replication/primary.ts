@@ -23,8 +23,7 @@ import { OPEN, OpenResponse } from "./protocol.ts";
 const QUORUM_TIMEOUT_MS = 2500;
 const REQUEST_TIMEOUT_MS = 120_000;
 const PROBE_INTERVAL_MS = 1000;
-/** Bounds of the exponential backoff after a failed resync. */
-const RETRY_MS = { first: 250, most: 10_000 };
+const RESYNC_BACKOFF_MS = { first: 250, most: 10_000 };
 /** Number of failed resync attempts after which a waiting caller gets the error. */
 const ATTEMPTS = 4;
 const POLL_INTERVAL_MS = 25;
@@ -98,7 +97,7 @@ export class ReplicationPrimary implements AsyncDisposable {
     if ((isDetached || isAttached) && !guest.isBroken) return;
     await this.#cancelResync();
     await this.#detachReplica(guest).catch((error: unknown) => {
-      this.#wakeIn(RETRY_MS.first);
+      this.#wakeIn(RESYNC_BACKOFF_MS.first);
       throw error;
     });
   }
@@ -154,7 +153,6 @@ export class ReplicationPrimary implements AsyncDisposable {
     return this.release();
   }
 
-  /** Null if the instance belongs to another host. */
   get #ownedInstance(): Instance | null {
     const instance = this.#deps.registry.state.instances.get(this.#uuid);
     return instance !== undefined && diskOwnerOf(instance) === this.#deps.transport.self ? instance : null;
@@ -236,10 +234,7 @@ export class ReplicationPrimary implements AsyncDisposable {
       log.warn({ name: instance.name }, "instance lost its disk replica and continues unreplicated");
   }
 
-  /**
-   * Marks the replica as equal after a clean power-off. No writes were in flight, so the next start needs no
-   * comparison.
-   */
+  /** Marks the replica equal after a clean power-off: no writes were in flight, so no comparison is needed. */
   async #handleGuestExit({ isOff, isBroken, attached }: Guest): Promise<void> {
     const [isEqual, instance] = [isOff && !isBroken && this.#isInSync, this.#ownedInstance];
     await this.release();
@@ -311,7 +306,7 @@ export class ReplicationPrimary implements AsyncDisposable {
     const last = signal.aborted ? "its replica has not taken a write" : (error as Error).message;
     if (last !== this.#failures.last) log.warn({ reason: last }, "failed to resync a disk replica; retrying");
     const { count } = this.#failures;
-    const waitMs = Math.min(RETRY_MS.most, RETRY_MS.first * 2 ** count);
+    const waitMs = Math.min(RESYNC_BACKOFF_MS.most, RESYNC_BACKOFF_MS.first * 2 ** count);
     this.#failures = { count: count + 1, last, untilMs: clock.monotonicMs() + waitMs };
     this.#wakeIn(waitMs + POLL_INTERVAL_MS);
   }

@@ -11,7 +11,6 @@ export const COMPARE = "instances.replica.compare";
 export const WRITE = "instances.replica.write";
 export const FINISH = "instances.replica.finish";
 
-/** Maximum number of blocks per request. */
 export const COMPARE_BLOCKS_MAX = 64;
 export const WRITE_BLOCKS_MAX = 4;
 

@@ -38,7 +38,6 @@ interface ResyncContext {
   readonly opened: Static<typeof OpenResponse>;
   /** The running guest's disk mirror, or null if the guest is stopped. */
   readonly mirror: Guest | null;
-  /** Sends a request to the replica's host within this resync session. */
   readonly request: (method: string, body: Readonly<Record<string, Wire>>) => Promise<Wire>;
   readonly progress: Progress;
 }
@@ -58,8 +57,8 @@ export async function catchUp(context: ResyncContext): Promise<void> {
     const { uuid } = disk;
     const file = files.use(await DiskFile.open(disk, "read"));
     const changed = opened.wasWhole ? await mirror?.changesOf(uuid) : null;
-    const runs = changed ?? mergeRanges([...(await file.written()), ...(opened.written[uuid] ?? [])]);
-    all.push({ uuid, file, runs: runs.map(([from, to]) => [from, Math.min(to, file.blocks)]) });
+    const ranges = changed ?? mergeRanges([...(await file.written()), ...(opened.written[uuid] ?? [])]);
+    all.push({ uuid, file, runs: ranges.map(([from, to]) => [from, Math.min(to, file.blocks)]) });
   }
   const copied = await copyDiffering(all, context);
   if (mirror === null) for (const { file } of all) await file.sync();
@@ -90,9 +89,9 @@ async function copyDiffering(
 ): Promise<SuspectBlocks[]> {
   progress.all += sizeOf(suspects);
   const copied: SuspectBlocks[] = [];
-  for (const { uuid: disk, file, runs } of suspects) {
+  for (const { uuid: disk, file, runs: ranges } of suspects) {
     const sent: BlockRange[] = [];
-    for (const blocks of blockBatches(runs, COMPARE_BLOCKS_MAX)) {
+    for (const blocks of blockBatches(ranges, COMPARE_BLOCKS_MAX)) {
       const response = await request(COMPARE, { disk, blocks, hashes: await file.hashes(blocks) });
       const differing = mergeRanges(
         parseOrBadRequest(CompareResponse, response).map((block) => [block, block + 1]),
@@ -112,5 +111,5 @@ async function copyDiffering(
 }
 
 function sizeOf(suspects: readonly SuspectBlocks[]): number {
-  return suspects.reduce((sum, { runs }) => sum + countBlocks(runs), 0);
+  return suspects.reduce((sum, { runs: ranges }) => sum + countBlocks(ranges), 0);
 }

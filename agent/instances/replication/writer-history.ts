@@ -26,7 +26,6 @@ export type WriterHistory = Readonly<Static<typeof WriterHistory>>;
 
 class NewerFormatError extends Error {}
 
-/** Returns null if the instance has no history file. */
 export async function readHistory(directory: string, uuid: string): Promise<WriterHistory | null> {
   const path = join(directory, FILE);
   const text = await WorkloadPath.entry(path)
@@ -61,9 +60,7 @@ export function writeHistory(directory: string, history: WriterHistory): Promise
   return writeFileAtomic(join(directory, FILE), `${JSON.stringify({ format: FORMAT, ...history })}\n`, 0o600);
 }
 
-/**
- * Records the instance's host as the disks' writer. Rejects if the history has a writer newer than the local registry.
- */
+/** Records the instance's host as the disks' writer. Rejects if a writer is newer than the local registry. */
 export async function claimDisks(
   directory: string,
   { uuid, term, host }: Instance,

@@ -45,10 +45,7 @@ export async function onePathPerDevice(directories: readonly string[]): Promise<
   return [...disks.values()];
 }
 
-/**
- * Prevents instances from filling a disk that the agent and databases need, by killing the instance that consumes the
- * reserve.
- */
+/** Kills an instance that consumes the reserve of a disk that the agent and databases need. */
 export class DiskSpaceMonitor implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #path: string;

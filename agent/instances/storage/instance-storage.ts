@@ -33,7 +33,6 @@ interface Options {
   readonly shared: string | null;
   /** Omitted if this host has no volume group. */
   readonly volumes?: DiskStore | undefined;
-  /** Aborts long-running operations. */
   readonly stopped?: AbortSignal;
 }
 
@@ -54,7 +53,6 @@ interface InstallMarker {
   readonly disks: ReadonlySet<string>;
 }
 
-/** Thrown when previously created disks are missing. */
 export class DisksLostError extends Error {
   /** UUIDs of the missing disks. */
   readonly disks: readonly string[];
@@ -114,7 +112,6 @@ export class InstanceStorage {
     await retire(dirname(directory), instance, paths);
   }
 
-  /** Deletes the files retained from an instance's earlier reinstalls. */
   async removeRetired(instance: InstanceRef): Promise<void> {
     for (const entry of await retiredEntries(dirname(this.directoryOf(instance))))
       if (basename(entry).startsWith(`${instance.uuid}.`)) await WorkloadPath.entry(entry).remove();
@@ -130,7 +127,6 @@ export class InstanceStorage {
         .finally(() => (this.#pruningShared = null));
   }
 
-  /** Like `ensure`, but for a running instance. */
   async ensureWhileRunning(instance: StoredInstance, confirm?: Confirm): Promise<InstancePaths> {
     const marker = await readMarker(this.directoryOf(instance));
     if (marker !== null && marker.installed < instance.installed)
@@ -213,8 +209,7 @@ export class InstanceStorage {
     );
   }
 
-  /** Removes an instance's partially received disks. */
-  async discard(uuid: string): Promise<void> {
+  async discardArriving(uuid: string): Promise<void> {
     await WorkloadPath.entry(join(this.local, `${requirePlainUuid(uuid)}${ARRIVING_SUFFIX}`)).remove();
   }
 
@@ -299,7 +294,6 @@ export class InstanceStorage {
     }
   }
 
-  /** Reconciles the disks of an instance that is already installed. */
   async #ensureExisting(
     instance: StoredInstance,
     marker: InstallMarker | null,
@@ -344,11 +338,7 @@ export class InstanceStorage {
     return this.pathsOf(instance);
   }
 
-  /**
-   * Without a marker file, all disks count as lost unless they were never created.
-   *
-   * @param existing The disks in the instance's store.
-   */
+  /** Without a marker file, all disks count as lost unless they were never created. */
   async #findLostDisks(
     instance: StoredInstance,
     marker: InstallMarker | null,
@@ -368,10 +358,7 @@ function pathsIn(store: DiskStore, owner: DiskOwner, disks: Instance["disks"]): 
   };
 }
 
-/**
- * Converts installed or received raw files into disks and returns their UUIDs. Each file is kept until its disk is
- * complete.
- */
+/** Converts raw files into disks and returns their UUIDs. Each file is kept until its disk is complete. */
 async function importRawFiles(
   store: DiskStore,
   owner: DiskOwner,

@@ -27,11 +27,9 @@ import { ImportListener } from "./import-listener.ts";
 import { DomainSecret } from "./domain-secret.ts";
 
 const QUORUM_TIMEOUT_MS = 10_000;
-/** Time limit for turning the received files into an instance. */
 const ADOPT_TIMEOUT_MS = 120_000;
 const RETRY_MS = 1000;
-/** Longer paths are truncated in the job log. */
-const PATH_CHARS_MAX = 100;
+const LOGGED_PATH_CHARS_MAX = 100;
 
 type Create = CommandOf<"instance.create">;
 
@@ -199,7 +197,7 @@ export class RemoteReceiver implements AsyncDisposable {
 }
 
 function namesOf(paths: readonly string[]): string {
-  const names = paths.slice(0, REFUSAL_NAMES_MAX).map((path) => path.slice(0, PATH_CHARS_MAX));
+  const names = paths.slice(0, REFUSAL_NAMES_MAX).map((path) => path.slice(0, LOGGED_PATH_CHARS_MAX));
   return paths.length > names.length
     ? `${names.join(", ")} and ${paths.length - names.length} more`
     : names.join(", ");

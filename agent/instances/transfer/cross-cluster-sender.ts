@@ -43,7 +43,6 @@ interface Deps {
   readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
 }
 
-/** The receiver's endpoint and the credentials for mutual TLS. */
 interface Peer extends TransferEndpoint, TlsIdentity {
   readonly ca: string;
 }

@@ -24,7 +24,6 @@ const METHOD = "instances.disks";
 const CHUNK_BYTES = 512 * 1024;
 const REQUEST_TIMEOUT_MS = 30_000;
 const ARCHIVE_WAIT_MS = REQUEST_TIMEOUT_MS / 2;
-/** How long this host waits for its registry to catch up before refusing a request. */
 const READ_BARRIER_TIMEOUT_MS = 5000;
 /** Attempts per chunk before the whole transfer has to restart. */
 const TRIES = 10;
@@ -55,7 +54,6 @@ interface Deps {
   readonly registry: Pick<Registry, "state" | "readBarrier">;
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
   readonly clock: Clock;
-  /** Returns an instance's directory on this host. */
   readonly directoryOf: (uuid: string) => string;
   /** Streams an instance's directory as an archive. May be slow to start. */
   readonly pack: (uuid: string, signal: AbortSignal) => Promise<ArchiveStream>;
@@ -77,8 +75,7 @@ interface DownloadOptions {
   readonly check?: () => void;
 }
 
-/** An archive being sent to another host. */
-interface Outgoing {
+interface OutgoingTransfer {
   readonly transfer: string;
   readonly archive: Promise<Archive>;
   readonly controller: AbortController;
@@ -100,7 +97,7 @@ type Chunk = Static<typeof ChunkResponse>;
 /** Copies instance disks between hosts as sparse archives, chunk by chunk. */
 export class DiskTransfers implements Disposable {
   readonly #deps: Deps;
-  readonly #outgoing = new Map<string, Outgoing>();
+  readonly #outgoing = new Map<string, OutgoingTransfer>();
   #idleTimer: Disposable | null = null;
 
   constructor(deps: Deps) {
@@ -108,10 +105,7 @@ export class DiskTransfers implements Disposable {
     deps.transport.onRequest(METHOD, (from, body) => this.#serve(from, body));
   }
 
-  /**
-   * Fetches a moved instance's disks from its source host. Rejects on failure, on abort, or if the instance is
-   * reassigned meanwhile.
-   */
+  /** Fetches a moved instance's disks from its source host. Rejects if the instance is reassigned meanwhile. */
   async fetch(
     { uuid, term, source, disks, system }: Pick<Instance, "uuid" | "term" | "source" | "disks" | "system">,
     signal: AbortSignal,
@@ -242,13 +236,20 @@ export class DiskTransfers implements Disposable {
     });
   }
 
-  #begin(key: string, { kind, of, transfer }: Static<typeof ChunkRequest>): Outgoing {
+  #begin(key: string, { kind, of, transfer }: Static<typeof ChunkRequest>): OutgoingTransfer {
     this.#drop(key);
     const controller = new AbortController();
     const archive = this.#open({ kind, of }, controller.signal);
     archive.catch(() => undefined); // Opening the archive may fail while no request is awaiting it.
     const lastResponse = Promise.resolve({ data: "", last: false });
-    const outgoing: Outgoing = { transfer, archive, controller, piece: -1, lastResponse, isActive: true };
+    const outgoing: OutgoingTransfer = {
+      transfer,
+      archive,
+      controller,
+      piece: -1,
+      lastResponse,
+      isActive: true,
+    };
     this.#outgoing.set(key, outgoing);
     this.#idleTimer ??= this.#deps.clock.every(IDLE_MS, () => this.#dropIdle());
     return outgoing;

@@ -44,9 +44,7 @@ export interface TransferEndpoint {
   readonly magic: string;
 }
 
-/**
- * The secret shared by clusters that may exchange instances. Failed checks throw `bad_request` with Ganeti's messages.
- */
+/** The secret of clusters that may exchange instances. Failed checks throw `bad_request` in Ganeti's words. */
 export class DomainSecret {
   readonly #secret: string;
 
@@ -106,7 +104,6 @@ export class DomainSecret {
     return name;
   }
 
-  /** Derives the TLS key and certificate for a key name. */
   identityOf(name: string): TlsIdentity {
     const createdMs = Number(name.split("-")[1]) * 1000;
     const times = {

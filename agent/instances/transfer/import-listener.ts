@@ -73,7 +73,6 @@ export class ImportListener implements AsyncDisposable {
     return this.#completion.promise;
   }
 
-  /** Starts listening and returns the port. */
   async open(address: string): Promise<number> {
     this.#server.listen(0, address);
     await once(this.#server, "listening");

@@ -40,7 +40,7 @@ function certificateOf(key: KeyObject, name: string, from: Date, until: Date): s
     der(TAG.integer, Buffer.from([1])),
     ED25519,
     subject,
-    der(TAG.list, timeOf(from), timeOf(until)),
+    der(TAG.list, derTime(from), derTime(until)),
     subject,
     createPublicKey(key).export({ format: "der", type: "spki" }),
   );
@@ -50,8 +50,7 @@ function certificateOf(key: KeyObject, name: string, from: Date, until: Date): s
   return ["-----BEGIN CERTIFICATE-----", ...lines, "-----END CERTIFICATE-----", ""].join("\n");
 }
 
-/** Encodes a time in DER, to whole seconds. */
-function timeOf(date: Date): Buffer {
+function derTime(date: Date): Buffer {
   const digits = `${date.toISOString().slice(0, 19).replaceAll(/\D/g, "")}Z`;
   return date.getUTCFullYear() < LONG_YEARS_FROM
     ? der(TAG.shortTime, Buffer.from(digits.slice(2)))

@@ -21,7 +21,7 @@ export function withFairScheduling(
   clock: Pick<Clock, "monotonicMs">,
   serve: RequestListener,
 ): RequestListener {
-  const work = new WorkQueue({ clock });
+  const queue = new WorkQueue({ clock });
   const slots = new FairShareLimiter(HTTP_PIPELINED_MAX);
   const connections = new WeakMap<Socket, Connection>();
   const track = (socket: Socket): Connection => {
@@ -37,7 +37,7 @@ export function withFairScheduling(
     if (socket.destroyed) return;
     const { source, pipelined } = connections.get(socket) ?? track(socket);
     const start = (): void =>
-      work.run(source, () => {
+      queue.run(source, () => {
         if (!socket.destroyed) serve(request, response);
       });
     // A response gets its socket once the previous response has been sent.

@@ -13,7 +13,7 @@ export class Debouncer implements Disposable {
   readonly #action: () => void;
   readonly #timing: DebounceTiming;
   #lastRunMs = -Infinity;
-  #pending: { readonly atMs: number; readonly over: AbortController } | null = null;
+  #pending: { readonly atMs: number; readonly controller: AbortController } | null = null;
   #isDisposed = false;
 
   constructor(
@@ -26,11 +26,7 @@ export class Debouncer implements Disposable {
     this.#timing = timing;
   }
 
-  /**
-   * Schedules the debounced action.
-   *
-   * @param afterMs Overrides the default delay. The earliest scheduled time wins.
-   */
+  /** Schedules the debounced action. If a run is already pending, the earlier time wins. */
   schedule(afterMs = this.#timing.afterMs): void {
     if (this.#isDisposed) return;
     const nowMs = this.#clock.monotonicMs();
@@ -42,9 +38,9 @@ export class Debouncer implements Disposable {
     const waitMs = Math.max(afterMs ?? 0, cooldownMs);
     if (this.#pending !== null && this.#pending.atMs <= nowMs + waitMs) return;
     this.cancel();
-    const pending = { atMs: nowMs + waitMs, over: new AbortController() };
+    const pending = { atMs: nowMs + waitMs, controller: new AbortController() };
     this.#pending = pending;
-    this.#clock.sleep(waitMs, pending.over.signal).then(
+    this.#clock.sleep(waitMs, pending.controller.signal).then(
       () => {
         if (this.#pending === pending) this.runNow();
         return null;
@@ -53,16 +49,14 @@ export class Debouncer implements Disposable {
     );
   }
 
-  /** Runs the action immediately, replacing any pending run. */
   runNow(): void {
     this.cancel();
     this.#lastRunMs = this.#clock.monotonicMs();
     this.#action();
   }
 
-  /** Cancels the pending run, if any. */
   cancel(): void {
-    this.#pending?.over.abort();
+    this.#pending?.controller.abort();
     this.#pending = null;
   }
 

@@ -33,9 +33,9 @@ export class Ticker {
     this.#intervals.add(interval);
     this.#arm();
     return {
-      pause: (restMs, slackMs = 0) => {
+      pause: (pauseMs, slackMs = 0) => {
         const now = this.#nowMs();
-        const latestMs = Math.ceil((now + restMs - TIMER_TOLERANCE_MS) / ms) * ms;
+        const latestMs = Math.ceil((now + pauseMs - TIMER_TOLERANCE_MS) / ms) * ms;
         const aligned = ALIGNMENTS_MS.map((shared) => Math.floor(latestMs / shared) * shared);
         const requestedMs = aligned.find((at) => latestMs - at <= slackMs && at % ms === 0) ?? latestMs;
         interval.dueMs = Math.max(nextMultiple(ms, now), requestedMs);

@@ -1,10 +1,7 @@
 import { constants, open, rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 
-/**
- * Creates or replaces a file atomically and durably, even across a crash or power loss. Its permissions are never wider
- * than `mode`.
- */
+/** Writes a file atomically and durably, even across a power loss. Its permissions never exceed `mode`. */
 export async function writeFileAtomic(
   path: string,
   content: string | Uint8Array,

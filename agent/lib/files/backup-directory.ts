@@ -50,7 +50,6 @@ export class BackupDirectory {
       await writeFileAtomic(this.#mountRecordFile, point, 0o600);
   }
 
-  /** Returns the backup directory if it exists, otherwise its nearest existing ancestor. */
   async nearestExisting(): Promise<string> {
     return (await resolvePath(this.#path)).existing;
   }
@@ -84,9 +83,7 @@ function mountPointsIn(fstab: string): readonly string[] {
   });
 }
 
-/**
- * Finds a path's mount point by device number, which ignores the bind mounts that systemd makes for `ReadWritePaths`.
- */
+/** Finds a mount point by device number, which ignores systemd's bind mounts for `ReadWritePaths`. */
 async function mountPointOf(path: string): Promise<string> {
   let { existing: point } = await resolvePath(path);
   const { dev } = await stat(point);

@@ -17,7 +17,6 @@ export interface DiskSpace {
   readonly freeBytes: number;
 }
 
-/** Returns the space of the file system that contains `path`. Rejects if `statfs` fails. */
 export async function readDiskSpace(path: string): Promise<DiskSpace & { readonly hasFreeFiles: boolean }> {
   const found = await statfs(path);
   return { ...spaceOf(found), hasFreeFiles: found.files === 0 || found.ffree > 0 };

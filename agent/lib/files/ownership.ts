@@ -30,10 +30,6 @@ export async function findOwnershipProblem(
   return null;
 }
 
-/**
- * Returns the owner's name if another user owns the path and this process cannot read it (or write to it, for a
- * directory).
- */
 async function foreignOwnerOf(path: string, { uid, canAccess }: Actor): Promise<string | null> {
   const found = await stat(path).catch(() => null);
   if (found === null || found.uid === uid) return null;

@@ -126,12 +126,10 @@ export class WorkloadPath {
     return this.#withPinnedParent((path) => writeFileAtomic(path, content, mode));
   }
 
-  /** Returns the `lstat` result, without following symlinks, or null if the path does not exist. */
   stat(): Promise<Stats | null> {
     return this.#withPinnedParent((path) => lstat(path)).catch(ifMissing(null));
   }
 
-  /** Lists this directory's entries; empty if the directory is missing. */
   list(): Promise<string[]> {
     return this.#withOpenDirectory((path) => readdir(path)).catch(ifMissing([]));
   }
@@ -145,7 +143,6 @@ export class WorkloadPath {
     for (const name of await this.list()) yield* this.below(name).files();
   }
 
-  /** Fsyncs every regular file at or under this path. */
   async syncFiles(): Promise<void> {
     for await (const { path } of this.files()) {
       await using file = await path.open();
@@ -153,7 +150,6 @@ export class WorkloadPath {
     }
   }
 
-  /** Flushes this directory's entries. */
   syncDirectory(): Promise<void> {
     return this.#withOpenDirectory(async (path) => {
       await using directory = await open(path);
@@ -161,7 +157,6 @@ export class WorkloadPath {
     });
   }
 
-  /** Creates this directory unless it exists. */
   async makeDirectory(mode = 0o700): Promise<void> {
     if ((await this.stat())?.isDirectory() === true) return;
     await this.#withPinnedParent((path) => mkdir(path, mode));

@@ -1,6 +1,5 @@
 import { BlockList, isIPv4 } from "node:net";
 
-/** An IP subnet in CIDR form. */
 export interface Network {
   readonly family: "ipv4" | "ipv6";
   readonly address: string;

@@ -1,7 +1,6 @@
 import { lookup } from "node:dns";
 import { isIP, type LookupFunction } from "node:net";
 
-/** An outbound request targets an address that the agent may not connect to. */
 export class BlockedAddressError extends Error {}
 
 /**

@@ -5,14 +5,14 @@ import { fail } from "./check.ts";
 /** Holds a service's self-reported status until it expires. */
 export class Heartbeat {
   readonly #clock: Clock;
-  readonly #silentMs: number;
+  readonly #timeoutMs: number;
   /** Time of the last heartbeat. Agent startup counts as one, so that a restart fails no service. */
   #receivedMs: number;
   #lastVerdict: Verdict;
 
   constructor(clock: Clock, { silentMs, before }: { readonly silentMs: number; readonly before: Verdict }) {
     this.#clock = clock;
-    this.#silentMs = silentMs;
+    this.#timeoutMs = silentMs;
     this.#receivedMs = clock.monotonicMs();
     this.#lastVerdict = before;
   }
@@ -23,9 +23,9 @@ export class Heartbeat {
   }
 
   check(): Promise<Verdict> {
-    const isExpired = this.#clock.monotonicMs() - this.#receivedMs >= this.#silentMs;
+    const isExpired = this.#clock.monotonicMs() - this.#receivedMs >= this.#timeoutMs;
     const verdict = isExpired
-      ? fail(`has not reported itself for ${this.#silentMs / 1000} s`)
+      ? fail(`has not reported itself for ${this.#timeoutMs / 1000} s`)
       : this.#lastVerdict;
     return Promise.resolve(verdict);
   }

@@ -19,7 +19,6 @@ export function httpCheck({ url, insecure, method, headers: own, body, expected 
         .on("error", reject)
         .end(body ?? undefined);
     });
-    // Discard the response body.
     response.on("error", () => undefined).destroy();
     const { statusCode = 0, statusMessage = "" } = response;
     const statusLine = `HTTP ${statusCode} ${statusMessage}`;

@@ -28,7 +28,6 @@ export class ProcessTable {
     return this.#last.processes;
   }
 
-  /** Whether the system shows this agent the processes of other users. */
   async seesOtherUsers(): Promise<boolean> {
     return access("/proc/1").then(
       () => true,

@@ -10,8 +10,8 @@ interface Script {
 
 /** Runs a script with Nagios exit codes: 0 passes, 1 warns, anything else fails. */
 export function scriptCheck(commands: Pick<CommandRunner, "run">, { command, ...limits }: Script): Check {
-  return async (turn) => {
-    const { code, signal: killedBy, output } = await commands.run(command, turn, limits);
+  return async (context) => {
+    const { code, signal: killedBy, output } = await commands.run(command, context, limits);
     if (code === 0 || code === 1) return { state: code === 0 ? "pass" : "warning", output };
     return fail(`${code === null ? `ended by ${killedBy}` : `exit code ${code}`}: ${output}`);
   };

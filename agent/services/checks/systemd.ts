@@ -11,8 +11,8 @@ const STATES: Readonly<Record<string, ServiceState>> = {
   activating: "warning",
 };
 /** A unit that restarts this often within the window is crash-looping, even if it is briefly active. */
-const RESTARTS = 2;
-const RESTARTS_MS = 60_000;
+const CRASH_LOOP_RESTARTS = 2;
+const CRASH_LOOP_WINDOW_MS = 60_000;
 
 interface Deps {
   readonly clock: Clock;
@@ -21,11 +21,10 @@ interface Deps {
 
 /** Passes if a systemd unit is active and not crash-looping. */
 export function systemdCheck({ clock, commands }: Deps, unit: string): Check {
-  /** The unit's restart count at each check in the last minute. */
   let samples: readonly { readonly atMs: number; readonly restarts: number }[] = [];
-  return async (turn) => {
+  return async (context) => {
     const propertyArg = "--property=LoadState,ActiveState,SubState,NRestarts";
-    const { code, output } = await commands.run(["systemctl", "show", propertyArg, "--", unit], turn);
+    const { code, output } = await commands.run(["systemctl", "show", propertyArg, "--", unit], context);
     if (code !== 0) return fail(output);
     const properties = new Map(output.split("\n").map((line) => line.split("=", 2) as [string, string]));
     const [active = "", sub = ""] = [properties.get("ActiveState"), properties.get("SubState")];
@@ -34,12 +33,14 @@ export function systemdCheck({ clock, commands }: Deps, unit: string): Check {
     const atMs = clock.monotonicMs();
     const restarts = Number(properties.get("NRestarts") ?? 0); // Sockets and targets have no restart count.
     // A manual start resets systemd's restart counter.
-    samples = samples.filter((sample) => sample.restarts <= restarts && atMs - sample.atMs <= RESTARTS_MS);
+    samples = samples.filter(
+      (sample) => sample.restarts <= restarts && atMs - sample.atMs <= CRASH_LOOP_WINDOW_MS,
+    );
     samples = [...samples, { atMs, restarts }];
     const recent = restarts - (samples[0]?.restarts ?? restarts);
     const summary = `${unit} is ${active} (${sub})`;
     const hasFailed = sub === "auto-restart" || (active === "activating" && restarts > 0);
-    if (hasFailed || recent >= RESTARTS)
+    if (hasFailed || recent >= CRASH_LOOP_RESTARTS)
       return fail(restarts === 0 ? summary : `${summary}, and was restarted ${restarts} times`);
     return { state: STATES[active] ?? "fail", output: summary };
   };

@@ -7,8 +7,7 @@ import { userOf } from "#agent/host/supervision/system-users.ts";
 
 /** Limit on concurrent commands, so that checks do not starve the host's services. */
 const CONCURRENCY_MAX = 8;
-/** Default memory limit, used for system tools. */
-const MEMORY_BYTES = 256 * 1024 * 1024;
+const DEFAULT_MEMORY_BYTES = 256 * 1024 * 1024;
 
 /** Cancellation and start notification for one run of a check or hook. */
 export interface RunContext {
@@ -42,7 +41,12 @@ export class CommandRunner implements Disposable {
     { signal, begin }: RunContext,
     commandOptions: CommandOptions = {},
   ): Promise<CommandExit> {
-    const { user = null, memoryBytes = MEMORY_BYTES, env = {}, keepsChildren = false } = commandOptions;
+    const {
+      user = null,
+      memoryBytes = DEFAULT_MEMORY_BYTES,
+      env = {},
+      keepsChildren = false,
+    } = commandOptions;
     using _slot = await this.#acquireSlot(signal);
     using mark = this.#reaper.mark();
     begin();

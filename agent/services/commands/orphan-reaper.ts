@@ -3,7 +3,6 @@ import { readdir, readFile } from "node:fs/promises";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 
-/** Environment variable that marks all processes of a check. */
 export const CHECK_MARKER_VARIABLE = "MUSTER_CHECK";
 const SWEEP_EVERY_MS = 10_000;
 

@@ -16,7 +16,6 @@ export interface CommandExit {
 }
 
 export interface RunOptions {
-  /** Kills the command when aborted. */
   readonly signal: AbortSignal;
   /** User to run as. Null means the agent's user. */
   readonly user: SystemUser | null;

@@ -1,9 +1,6 @@
 import { AUDIT_WINDOW_MS, recordEvent, type AuditDeps } from "./events.ts";
 
-/**
- * Maximum user/address pairs in one summary of refused logins. The journal gets all of them, the registry the most
- * frequent.
- */
+/** User/address pairs per summary of refused logins. The journal gets all, the registry the most frequent. */
 const CALLERS_MAX = 256;
 
 /**

@@ -54,12 +54,12 @@ export class MeshAgentLogs implements AgentLogs {
     });
   }
 
-  async read(host: MemberId, part: LogRange): Promise<LogText> {
+  async read(host: MemberId, range: LogRange): Promise<LogText> {
     const { transport, registry, logBuffer } = this.#deps;
-    if (host === transport.self) return logBuffer?.read(part) ?? { text: "", cursor: "" };
+    if (host === transport.self) return logBuffer?.read(range) ?? { text: "", cursor: "" };
     const response = validOrNull(
       ReadResponse,
-      await this.#request(host, "host.log", part, { timeoutMs: RESPONSE_MS_MAX }),
+      await this.#request(host, "host.log", range, { timeoutMs: RESPONSE_MS_MAX }),
     );
     if (response !== null) return response;
     const peer = nameOf(registry.state, host);
@@ -79,8 +79,8 @@ export class MeshAgentLogs implements AgentLogs {
     }
     const done = new AbortController();
     const over = AbortSignal.any([signal, done.signal]);
-    const quiet = clock.sleep(LONG_POLL_MS, over).catch(() => undefined);
-    await Promise.race([quiet, logBuffer?.waitForMore(cursor, over) ?? quiet]);
+    const timeout = clock.sleep(LONG_POLL_MS, over).catch(() => undefined);
+    await Promise.race([timeout, logBuffer?.waitForMore(cursor, over) ?? timeout]);
     done.abort();
   }
 

@@ -21,7 +21,6 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 import { probeMemberPorts, measureSyncLatency } from "./port-and-disk-probes.ts";
 import { readOutput, type OutputChunk } from "./workload-output.ts";
 
-/** Response timeout of each mesh method. */
 const TIMEOUTS_MS = { "host.applied": 1000, "host.knock": 4000, "host.output": 10_000 } as const;
 const SYNC_MS_MAX = 10_000;
 
@@ -95,8 +94,8 @@ export class MeshDiagnostics implements Diagnostics {
     return this.#request(host, "host.output", Output, query).catch((error: unknown) => {
       if (isKind(error, "peer_refused"))
         throw new AppError("peer_refused", { peer, reason: "its agent is too old to send logs" });
-      const isSilent = isKind(error, "peer_unreachable") || isKind(error, "peer_timeout");
-      throw isSilent ? new AppError("peer_unreachable", { peer }) : error;
+      const isUnreachable = isKind(error, "peer_unreachable") || isKind(error, "peer_timeout");
+      throw isUnreachable ? new AppError("peer_unreachable", { peer }) : error;
     });
   }
 
@@ -104,8 +103,8 @@ export class MeshDiagnostics implements Diagnostics {
     const { transport, registry, membership, inventory, clock, certificate } = this.#deps;
     const { name: host, dataDir: directory } = this.#options;
     const { state } = registry;
-    const silent = [...state.members.keys()].filter((peer) => !membership.isAlive(peer));
-    const members = this.#selectPeers([...silent, ...state.members.keys()]).flatMap(
+    const unresponsive = [...state.members.keys()].filter((peer) => !membership.isAlive(peer));
+    const members = this.#selectPeers([...unresponsive, ...state.members.keys()]).flatMap(
       (peer) => state.members.get(peer) ?? [],
     );
     const others = members.map(async (member) => {
@@ -134,7 +133,6 @@ export class MeshDiagnostics implements Diagnostics {
     });
   }
 
-  /** Returns the voters, followed by as many of `peers` as the limit allows. */
   #selectPeers(peers: readonly MemberId[]): MemberId[] {
     const { transport, registry } = this.#deps;
     const all = new Set([...registry.status().config.voters, ...peers]);
@@ -173,11 +171,10 @@ export class MeshDiagnostics implements Diagnostics {
     return { path, fault: await this.#withTimeout(this.#backupProbe, `${path} does not respond`) };
   }
 
-  /** The probe's result, or `timedOut` if the disk hangs. */
   async #withTimeout<T>(probe: Promise<T>, timedOut: T): Promise<T> {
     const over = new AbortController();
-    const late = this.#deps.clock.sleep(SYNC_MS_MAX, over.signal).catch(() => undefined);
-    const found = await Promise.race([probe, late.then(() => timedOut)]);
+    const deadline = this.#deps.clock.sleep(SYNC_MS_MAX, over.signal).catch(() => undefined);
+    const found = await Promise.race([probe, deadline.then(() => timedOut)]);
     over.abort();
     return found;
   }

@@ -186,8 +186,8 @@ export class HistoryRecorder implements RecentHistory, Disposable {
       const nodes = members.get(id)?.length ?? 0;
       const known = this.#sizes.get(id) ?? [];
       const all = known.at(-1)?.nodes === nodes ? known : [...known, { ms, nodes }];
-      const ofTheDay = all.filter((_size, at) => (all[at + 1]?.ms ?? ms) > ms - DAY_MS);
-      return [id, ofTheDay.slice(-SIZE_CHANGES_MAX)] as const;
+      const recent = all.filter((_size, at) => (all[at + 1]?.ms ?? ms) > ms - DAY_MS);
+      return [id, recent.slice(-SIZE_CHANGES_MAX)] as const;
     });
     this.#sizes = new Map(sizes);
   }

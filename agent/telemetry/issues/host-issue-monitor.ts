@@ -46,11 +46,9 @@ interface Deps {
  */
 export class HostIssueMonitor implements LocalHostIssues, Disposable {
   readonly #deps: Deps;
-  /** Whether this host has automatic database backups enabled. */
-  readonly #backsUp: boolean;
+  readonly #hasAutomaticBackups: boolean;
   readonly #listeners = new Set<() => void>();
   #timer: IntervalTimer | null = null;
-  /** Time of the last scheduled poll, and the jobs topic version at the last tick. */
   #lastPollMs = 0;
   #jobsVersion = 0;
   #isPolling = false;
@@ -67,7 +65,7 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
 
   constructor(deps: Deps, options: { readonly backsUp: boolean }) {
     this.#deps = deps;
-    this.#backsUp = options.backsUp;
+    this.#hasAutomaticBackups = options.backsUp;
   }
 
   start(): void {
@@ -122,7 +120,8 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
     const { self, registry, engines, instances, clock, log } = this.#deps;
     try {
       const statuses = await engines.of(self);
-      const manualBackups = this.#backsUp || statuses.length === 0 ? null : await this.#latestManualBackups();
+      const manualBackups =
+        this.#hasAutomaticBackups || statuses.length === 0 ? null : await this.#latestManualBackups();
       const [before, now] = [isDue ? this.#seen : this.#persistent, clock.now()];
       const seen = [
         ...detectDatabaseIssues(registry.state, statuses, { manualBackups, now }),

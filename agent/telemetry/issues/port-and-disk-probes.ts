@@ -8,8 +8,7 @@ import { errorCode } from "#shared/lib/error-code.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 const CONNECT_TIMEOUT_MS = 2000;
-/** Maximum number of a member's addresses probed per kind (API, mesh). */
-const ADDRESSES_TRIED = 4;
+const ADDRESSES_PER_KIND_MAX = 4;
 const SYNCS = 5;
 
 /** Tests a TCP connection to a member's registered addresses. Never rejects. */
@@ -23,8 +22,8 @@ export function probeMemberPorts({ api_urls, mesh_addrs }: Member): Promise<Port
     const [, host, port] = /^\/\w+\/([^/]+)\/tcp\/(\d{1,5})/.exec(text) ?? [];
     return host === undefined || Number(port) > 65_535 ? [] : [{ what: "mesh", host, port: Number(port) }];
   });
-  const places = [...api.slice(0, ADDRESSES_TRIED), ...mesh.slice(0, ADDRESSES_TRIED)];
-  return Promise.all(places.map(async (place) => ({ ...place, error: await probePort(place) })));
+  const targets = [...api.slice(0, ADDRESSES_PER_KIND_MAX), ...mesh.slice(0, ADDRESSES_PER_KIND_MAX)];
+  return Promise.all(targets.map(async (target) => ({ ...target, error: await probePort(target) })));
 }
 
 function probePort({ host, port }: { readonly host: string; readonly port: number }): Promise<string | null> {

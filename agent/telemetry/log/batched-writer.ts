@@ -2,9 +2,7 @@ import type { DestinationStream, LogFn, Logger } from "pino";
 
 import { isPlainObject } from "./mask-secrets.ts";
 
-/** Maximum time that a log line waits to be batched with others. */
 const BATCH_DELAY_MS = 50;
-/** A batch of log lines is flushed as soon as it reaches this size. */
 const BATCH_CHARS_MAX = 32 * 1024;
 /** Approximate length of a log line, excluding its string fields. */
 const LINE_OVERHEAD_CHARS = 200;

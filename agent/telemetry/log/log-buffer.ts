@@ -7,8 +7,7 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 const LINE_END = 0x0a;
 /** Longer log lines are truncated. Each character takes at most three bytes. */
 const LINE_CHARS_MAX = 8 * 1024;
-/** Matches log field values that can be printed without quotes. */
-const BARE = /^[\w./:@+-]+$/;
+const UNQUOTED_VALUE = /^[\w./:@+-]+$/;
 
 /**
  * In-memory buffer of the agent's latest log lines, with secrets already masked. When full it drops the older half, so
@@ -17,8 +16,7 @@ const BARE = /^[\w./:@+-]+$/;
 export class LogLineBuffer implements RecentLog {
   readonly #bytes = Buffer.alloc(LOG_BYTES_MAX);
   #length = 0;
-  /** Total bytes evicted from the buffer. */
-  #dropped = 0;
+  #evictedBytes = 0;
   /** Distinguishes this process's log cursors from those issued before a restart. */
   readonly #runId = randomBytes(4).toString("hex");
   readonly #waiters = new Set<() => void>();
@@ -36,7 +34,7 @@ export class LogLineBuffer implements RecentLog {
       const from = this.#bytes.indexOf(LINE_END, this.#length >> 1) + 1;
       this.#bytes.copyWithin(0, from, this.#length);
       this.#length -= from;
-      this.#dropped += from;
+      this.#evictedBytes += from;
     }
     this.#length += this.#bytes.write(truncated, this.#length);
     for (const wake of this.#waiters) wake();
@@ -44,7 +42,7 @@ export class LogLineBuffer implements RecentLog {
 
   read({ lines, cursor }: LogRange): LogText {
     const [runId, offset] = cursor.split(".");
-    const from = runId === this.#runId ? Math.max(0, Number(offset) - this.#dropped) : 0;
+    const from = runId === this.#runId ? Math.max(0, Number(offset) - this.#evictedBytes) : 0;
     const all = this.#bytes.toString("utf8", from, this.#length).split("\n").slice(0, -1);
     const text = (cursor === "" ? all.slice(-lines) : all).map(
       (line) => `${escapeControls(formatLine(line, this.#host))}\n`,
@@ -66,14 +64,11 @@ export class LogLineBuffer implements RecentLog {
   }
 
   get #cursor(): string {
-    return `${this.#runId}.${this.#dropped + this.#length}`;
+    return `${this.#runId}.${this.#evictedBytes + this.#length}`;
   }
 }
 
-/**
- * Formats a JSON log line as `2026-01-01T00:00:00.000Z INFO api: request status=201`. Truncated lines are returned
- * unchanged.
- */
+/** Formats JSON as `2026-01-01T00:00:00.000Z INFO api: request status=201`. Truncated lines pass through. */
 function formatLine(line: string, host: string): string {
   let fields: Record<string, unknown>;
   try {
@@ -83,7 +78,7 @@ function formatLine(line: string, host: string): string {
   }
   const { time, level, part, msg, pid: _pid, ...rest } = fields;
   const formatValue = (value: unknown): string =>
-    typeof value === "string" && BARE.test(value) ? value : JSON.stringify(value);
+    typeof value === "string" && UNQUOTED_VALUE.test(value) ? value : JSON.stringify(value);
   const others = Object.entries(rest).filter(([name, value]) => name !== "host" || value !== host);
   return [
     formatValue(time),

@@ -11,7 +11,6 @@ import { isoTime } from "./timestamp.ts";
 
 /** The agent's log: one event per line on stdout, which systemd hands to the journal. */
 export interface RootLog extends Log {
-  /** Logs a fatal error just before the process exits. */
   fatal(fields: object, text: string): void;
   readonly recent: RecentLog;
 }
@@ -71,9 +70,7 @@ export async function createLog(options: LogOptions, destination?: DestinationSt
 /** Maximum characters buffered while stdout is not writable; further lines are dropped. */
 const WAITING_CHARS_MAX = 1024 * 1024;
 
-/**
- * Returns a stdout destination that ignores write errors, such as a full disk. A failed line is retried with the next.
- */
+/** Write errors on stdout, such as a full disk, are ignored. A failed log line is retried with the next. */
 function toStdout(): DestinationStream {
   const stdout = pino.destination({ dest: 1, sync: true, maxLength: WAITING_CHARS_MAX });
   stdout.on("error", () => undefined);

@@ -31,9 +31,7 @@ const TOKEN_PREFIX = "muster1.";
 /** Log fields nested deeper than this are omitted, so that nothing is logged unchecked. */
 const DEPTH_MAX = 6;
 
-/**
- * Returns the log fields with all secrets masked. Detection is by field name, so never log a secret under another name.
- */
+/** Masks secrets in log fields. Detection is by field name, so never log a secret under another name. */
 export function maskSecrets(fields: object): Record<string, unknown> {
   return masked(fields, 0) as Record<string, unknown>;
 }

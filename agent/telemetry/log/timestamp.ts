@@ -1,4 +1,3 @@
-/** The most recently formatted second, in epoch milliseconds, and its cached timestamp prefix. */
 let cachedSecondMs = -1;
 let cachedPrefix = "";
 

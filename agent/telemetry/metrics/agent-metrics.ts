@@ -19,7 +19,6 @@ import { membersBlockingLevel } from "#shared/registry/queries/level-blockers.ts
 const SECONDS_BUCKETS = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 /** Per-route histograms use few buckets, because there are hundreds of routes. */
 const ROUTE_BUCKETS = [0.005, 0.025, 0.1, 0.5, 2.5];
-/** Number of completed requests buffered before the metrics are updated. */
 const REQUEST_BATCH_SIZE = 100;
 const BOOTSTRAP_STATES = ["idle", "initiated", "running", "error", "completed"] as const;
 const JOB_STATUSES = ["queued", "waiting", "running", "canceling"] as const;
@@ -225,7 +224,6 @@ export class AgentMetrics implements Metrics {
     gauge("nodes", "Registered nodes.", () => registry.state.nodes.size);
   }
 
-  /** Registers a gauge with one series per member that still needs an upgrade. */
   #heldBack(): void {
     const { registry } = this.#deps;
     this.#all.registerMetric(
@@ -265,7 +263,6 @@ export class AgentMetrics implements Metrics {
     );
   }
 
-  /** Registers backup gauges for each replica set on this host that has backups enabled. */
   #databaseBackups(): void {
     const { databaseBackups } = this.#deps;
     const each = (name: string, help: string, value: (status: SetBackupStatus) => number | null): void =>
@@ -358,7 +355,6 @@ export class AgentMetrics implements Metrics {
     );
   }
 
-  /** Registers gauges for every other member, labelled by host name. */
   #peers(): void {
     const each = (name: string, help: string, value: (peer: MemberId) => number | null): void => {
       const { registry, transport } = this.#deps;

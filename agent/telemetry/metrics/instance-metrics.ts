@@ -14,10 +14,7 @@ const METRICS: Readonly<Record<UsageField, readonly [name: string, help: string]
   sent: ["muster_instance_network_sent_bytes_total", "What it has sent to the network."],
 };
 
-/**
- * Returns metrics for the last measured usage of this host's instances. The label is `name` because Prometheus reserves
- * `instance`.
- */
+/** Exports local instances' last measured usage. The label is `name` because Prometheus reserves `instance`. */
 export function instanceMetrics(
   usage: () => readonly (InstanceUsage & { readonly name: string })[],
 ): readonly Metric[] {

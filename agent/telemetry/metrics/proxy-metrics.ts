@@ -5,7 +5,7 @@ import type { LocalPorts } from "#agent/ports/database-proxy.ts";
 /** Returns traffic metrics for replica set ports, as last reported by the proxy. A proxy restart resets them. */
 export function proxyMetrics(local: Pick<LocalPorts, "ports">): readonly Metric[] {
   const labelNames = ["replicaset", "port"] as const;
-  const now = new Gauge({
+  const connections = new Gauge({
     name: "muster_forwarded_connections",
     help: "Connections of applications to the port of a replica set on this host.",
     labelNames,
@@ -28,7 +28,7 @@ export function proxyMetrics(local: Pick<LocalPorts, "ports">): readonly Metric[
       },
     });
   return [
-    now,
+    connections,
     counter("muster_forwarded_connections_taken_total", "Connections that have come to this port.", "taken"),
     counter(
       "muster_forwarded_connections_refused_total",

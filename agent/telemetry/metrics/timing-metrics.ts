@@ -93,7 +93,6 @@ export class TimingMetrics implements Timings {
     return [this.#commits, this.#syncs, ...own, ...this.#others];
   }
 
-  /** Adds metrics maintained by another component. */
   add(metrics: readonly Metric[]): void {
     this.#others.push(...metrics);
   }
@@ -111,7 +110,6 @@ export class TimingMetrics implements Timings {
     });
   }
 
-  /** Wraps a log store to time its synced appends. */
   timedLog(log: LogStore, clock: Pick<Clock, "monotonicMs">): LogStore {
     return {
       load: () => log.load(),

@@ -52,10 +52,7 @@ const INSTANCE_STATES = {
   ERROR_nodeoffline: "host_down",
 } as const satisfies Record<InstanceView["status"], string>;
 
-/**
- * Returns metrics for databases, instances and services. Series labelled by name cover only this host, which bounds
- * their cardinality.
- */
+/** Database, instance and service metrics. Per-name series cover only this host, to bound cardinality. */
 export function workloadMetrics(deps: Deps): readonly Metric[] {
   const { registry, membership, clock, services } = deps;
   return [

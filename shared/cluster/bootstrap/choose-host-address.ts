@@ -8,7 +8,6 @@ export interface AddressCandidate {
   readonly bridge: boolean;
 }
 
-/** Inputs for choosing a host's internal address. */
 export interface AddressChoice {
   /** The requested address (`node.identity.addr`), in canonical form. */
   readonly requested: string | null;
@@ -22,7 +21,6 @@ export interface AddressChoice {
 
 export type ChosenAddress =
   | { readonly ok: true; readonly address: string }
-  /** On failure, `allowed` lists the acceptable addresses. */
   | { readonly ok: false; readonly allowed: readonly string[] };
 
 /**

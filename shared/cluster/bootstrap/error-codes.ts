@@ -41,7 +41,6 @@ const EXCEPTIONS: Partial<Record<ErrorKind, BootstrapErrorCode>> = {
   upgrade_required: "node_config_mismatch",
 };
 
-/** Returns whether the error kind is itself a bootstrap API error code. */
 export function isBootstrapError(kind: ErrorKind): kind is BootstrapErrorCode {
   return (BOOTSTRAP_ERROR_CODES as readonly string[]).includes(kind);
 }
@@ -50,7 +49,6 @@ function codeOf(kind: ErrorKind): BootstrapErrorCode {
   return isBootstrapError(kind) ? kind : (EXCEPTIONS[kind] ?? CODES[classOf(kind)]);
 }
 
-/** Converts an `AppError` to a bootstrap failure with its code, message and details. */
 export function toFailure(error: AppError): BootstrapFailure {
   const code = codeOf(error.kind);
   if (!isKind(error, "member_name_exists"))

@@ -29,7 +29,6 @@ export interface OwnMemberFacts {
  */
 const SIZE_NOISE = 1 / 64;
 
-/** Extracts the memory and flash sizes from the host facts. */
 export function sizesOf({
   static: { memory_total },
   live,
@@ -90,10 +89,7 @@ export function nextMemberUpdate(
 /** Matches the temporary host name used during boot, which must not become a member name. */
 const PLACEHOLDER_NAME = /^localhost(?:\.|$)/i;
 
-/**
- * Returns a rename command if the host name has changed, `taken` if another member has that name, or null if there is
- * nothing to do.
- */
+/** Returns the rename command, `taken` if another member has the name, or null if nothing is to be done. */
 export function planMemberRename(
   state: Readonly<RegistryState>,
   { peer, name }: Pick<OwnMemberFacts, "peer" | "name">,

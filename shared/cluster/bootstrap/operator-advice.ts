@@ -4,6 +4,5 @@
 export const NEW_KEY_ADVICE =
   "stop the agent here, move its data folder away (data_dir; /var/lib/muster unless set otherwise) and start it again";
 
-/** Advice for dissolving a cluster from its last member. */
 export const DISSOLVE_CLUSTER_ADVICE =
   "to give the cluster up, run `muster leave --force` here, which leaves a backup in its data folder";

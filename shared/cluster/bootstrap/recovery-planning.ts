@@ -54,7 +54,6 @@ export interface AgentClusterStatus {
   readonly incarnation: number;
   /** Whether the agent currently has a leader. */
   readonly leader: boolean;
-  /** Whether the agent is itself running a recovery. */
   readonly recovering: boolean;
 }
 
@@ -75,7 +74,6 @@ export interface Survey {
   readonly unseen: readonly UnavailableCopy[];
 }
 
-/** The registry copy chosen for a recovery, with the alternatives. */
 export interface CopyChoice {
   readonly chosen: CopyInfo;
   /** Eligible copies, best first, including the chosen one. */
@@ -153,10 +151,7 @@ function onlyCluster(copies: readonly CopyInfo[]): string | null {
   throw new AppError("config_error", { field: "cluster.nodes", rule });
 }
 
-/**
- * Selects the copies that share one cluster and lineage. Terms and indexes of independent recoveries are not
- * comparable.
- */
+/** Selects copies of one lineage: terms and indexes of independent recoveries are not comparable. */
 function filterByLineage(
   first: CopyInfo,
   copies: readonly CopyInfo[],
@@ -183,10 +178,7 @@ function hasOtherLineage(a: CopyInfo, b: CopyInfo): boolean {
   return known && a.incarnation === b.incarnation && a.lineage !== b.lineage;
 }
 
-/**
- * Throws if an agent has a leader or is recovering. Checked first, since such agents withhold their copies and "no copy
- * found" would mislead.
- */
+/** Checked first: agents with a leader or in recovery withhold copies, so "no copy found" would mislead. */
 function refuseWhileAlive(members: readonly AgentClusterStatus[]): void {
   for (const { where, leader, recovering } of members) {
     if (leader) throw refused(`${where} knows a leader of the cluster; it is not lost: join it`);

@@ -1,6 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** A member's response to a host's query about its own membership. */
 export interface MembershipResponse {
   /** The responding peer, authenticated by the channel. */
   readonly peer: MemberId;
@@ -10,7 +9,6 @@ export interface MembershipResponse {
   readonly removedAt: number | null;
 }
 
-/** The querying host's local view of its membership. */
 export interface OwnMembership {
   readonly clusterId: string;
   readonly incarnation: number;
@@ -22,9 +20,7 @@ export interface OwnMembership {
   readonly lostForMs: number;
 }
 
-/**
- * Members that must confirm a removal, if that many exist, so that one faulty or malicious member cannot evict a host.
- */
+/** Members that must confirm a removal, so that a single faulty or malicious one cannot evict a host. */
 const WITNESSES_MIN = 2;
 /**
  * Time after which one confirmation of a removal suffices, as the other known members may be gone. An attacker able to

@@ -7,10 +7,7 @@ export interface JoinCredentials {
   readonly password: string;
   /** A join token as text: see agent/cluster/bootstrap/protocol/join-token-encoding.ts. */
   readonly token?: string;
-  /**
-   * PEM client certificate and key. The common name must be an administrator's, and the issuer in the cluster's
-   * `trusted_ca`.
-   */
+  /** PEM certificate and key. The CN must name an administrator, and the issuer be in `trusted_ca`. */
   readonly clientCert?: string;
   readonly clientKey?: string;
   /** PEM CA that must have issued the remote API's certificate, which makes the peer id it reports trustworthy. */

@@ -44,10 +44,7 @@ export type SplitDecision = "stands" | "waits" | "gives_way";
 /** Time within which restarted or reconnected members find each other and elect a leader. */
 export const ELECTION_MS = 10_000;
 
-/**
- * Decides whether a member stays, waits or leaves on detecting a newer incarnation. Compares only durations, so clock
- * skew is harmless.
- */
+/** Decides how to react to a newer incarnation. Compares only durations, so clock skew is harmless. */
 export function decideOnSplit(own: LeaderEvidence, later: LaterIncarnation): SplitDecision {
   if (own.led || later.knowsSplit || hadLeaderAfterRecovery(own.ledMsAgo, later.recoveredMsAgo))
     return "stands";

@@ -92,10 +92,7 @@ export type BootstrapState =
   /** `recovery` is set if the last attempt was a failed recovery; the host is still a member. */
   | ({ readonly name: "completed"; readonly recovery?: FailedRecovery } & Completed);
 
-/**
- * Inputs of the bootstrap state machine. `at` is wall-clock time for display; durations are passed separately because
- * wall clocks jump.
- */
+/** State machine inputs. `at` is for display; durations are passed separately because wall clocks jump. */
 export type BootstrapEvent =
   /**
    * A POST requests an attempt. `lost` is this member's cluster incarnation if it has no leader; only then may a member
@@ -119,20 +116,15 @@ export type BootstrapEvent =
       /** Warning that the join succeeded without verifying the cluster's identity. */
       readonly doubt?: string | null;
     }
-  /** Timer tick: the attempt has run for `elapsedMs` of its allowed `limitMs`. */
   | {
       readonly type: "ticked";
       readonly attempt: number;
       readonly elapsedMs: number;
       readonly limitMs: number;
     }
-  /**
-   * First event after each agent start. `incarnation` comes from the stored cluster identity, or is null without one.
-   */
+  /** First event after each agent start. `incarnation` is null if no cluster identity is stored. */
   | { readonly type: "restarted"; readonly incarnation: number | null; readonly at: EpochMs }
-  /**
-   * This host and its peer id were permanently removed, or its cluster was dissolved or discarded after a split brain.
-   */
+  /** This host was permanently removed, or its cluster was dissolved or discarded after a split brain. */
   | {
       readonly type: "removed";
       readonly reason: string;

@@ -2,10 +2,7 @@ import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.t
 import type { Rule } from "#shared/cluster/bootstrap/validation-rule.ts";
 import { DNS_SUFFIXES_MAX } from "#shared/registry/limits.ts";
 
-/**
- * Host name syntax (RFC 952; RFC 1123, section 2.1), which Redis Enterprise requires of cluster names. One label
- * suffices.
- */
+/** Host name syntax (RFC 952; RFC 1123 §2.1), which Redis Enterprise requires. One label suffices. */
 const DNS_NAME = /^[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?(\.[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?)*\.?$/;
 const DNS_NAME_CHARS_MAX = 253;
 const CLUSTER_NAME_CHARS_MAX = 64;
@@ -16,7 +13,6 @@ export function isDnsName(name: string): boolean {
   return name.length <= DNS_NAME_CHARS_MAX && DNS_NAME.test(name);
 }
 
-/** Returns the validation rules for the request's cluster name and DNS suffixes. */
 export function rulesOfCluster({ clusterName, dnsSuffixes }: BootstrapRequest): Rule[] {
   const names = dnsSuffixes.map(({ name }) => name.toLowerCase());
   const slaves = dnsSuffixes.flatMap((suffix) => suffix.slaves ?? []);

@@ -14,7 +14,6 @@ const RACK_RULE =
   "must have at most 63 letters, digits, - or _, start with a letter and end with a letter or digit";
 const PATH_CHARS_MAX = 4096;
 const PATH_RULE = `must be an absolute path of at most ${PATH_CHARS_MAX} characters`;
-/** Allowed values of `bigstore_driver` in the bootstrap API. */
 const BIGSTORE_DRIVERS: readonly string[] = ["rocksdb", "speedb"];
 const RETRY_TIME_S_MAX = 3600;
 
@@ -31,7 +30,6 @@ export function attemptMsMax(request: BootstrapRequest): number {
   return ATTEMPT_MS_MAX + request.maxRetries * (ATTEMPT_MS_MAX + request.retryTimeS * 1000);
 }
 
-/** State of the receiving host that affects request validation. */
 export interface TargetHost {
   /** Whether the host is a cluster member and thus has its own registry copy. */
   readonly member: boolean;

@@ -62,7 +62,6 @@ export class Progress {
     }
   }
 
-  /** Records that an append with these entries was sent. */
   sent(entries: readonly Entry[]): void {
     this.forceAppend = false;
     if (this.#state === "probe") {
@@ -77,7 +76,6 @@ export class Progress {
     this.#inFlightBytes += bytes;
   }
 
-  /** Removes the oldest appends, acknowledged or abandoned, from the in-flight window. */
   #releaseInFlight(count: number): void {
     for (const { bytes } of this.#inFlight.splice(0, count)) this.#inFlightBytes -= bytes;
   }
@@ -124,7 +122,6 @@ export class Progress {
     if (this.match < last) this.forceAppend = true;
   }
 
-  /** Returns to the `probe` state at the given index. */
   probe(next: number): void {
     this.#state = "probe";
     this.#probeSent = false;
@@ -133,9 +130,7 @@ export class Progress {
     this.forceAppend = true;
   }
 
-  /**
-   * Pauses appends until the next heartbeat response, after the follower was unreachable or failed to fetch a snapshot.
-   */
+  /** Pauses appends until the next heartbeat response. Also used after a failed snapshot fetch. */
   unreachable(): void {
     if (this.#state === "probe") return;
     this.probe(this.match + 1);

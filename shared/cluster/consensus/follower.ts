@@ -49,9 +49,6 @@ function merge(state: CoreState, entries: readonly Entry[]): boolean {
   return true;
 }
 
-/**
- * Returns whether the entries have consecutive indexes, non-decreasing terms up to `maxTerm`, and valid configurations.
- */
 function wellFormed(entries: readonly Entry[], from: number, fromTerm: number, maxTerm: number): boolean {
   let term = fromTerm;
   return entries.every((entry, i) => {
@@ -66,9 +63,7 @@ function acknowledge(state: CoreState, to: MemberId, index: number): void {
   state.sendAfter.push({ type: "append_answer", from: id, to, term, ok: true, index, hintTerm: 0 });
 }
 
-/**
- * Rejects an append with a hint of where the logs may match, skipping terms that the leader cannot have there (§3.3).
- */
+/** The rejection hints where the logs may match, skipping terms that the leader cannot have there (§3.3). */
 function rejectAppend(state: CoreState, to: MemberId, prevIndex: number, prevTerm: number): void {
   const { id, term, log } = state;
   const index = log.lastWithTermAtMost(prevIndex, prevTerm, log.commit);
@@ -164,10 +159,7 @@ function contradicts(log: RaftLog, { index, term, kind, data }: Entry): boolean 
   return own.kind !== kind || own.data !== data;
 }
 
-/**
- * Accepts a fetched snapshot. Returns false if the log already covers it, in which case at most the commit index
- * advances.
- */
+/** Returns false if the log already covers the snapshot; then at most the commit index advances. */
 export function installSnapshot(state: CoreState, meta: SnapshotMeta): boolean {
   const { log } = state;
   if (meta.index <= log.commit) return false;

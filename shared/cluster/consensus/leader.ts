@@ -35,7 +35,6 @@ function appendOwn(state: CoreState, kind: Entry["kind"], data: readonly string[
   state.append(data.map((text, i): Entry => ({ index: log.last + 1 + i, term, kind, data: text })));
 }
 
-/** Maintains one `Progress` for each other member of the latest configuration. */
 function syncProgressWithConfig(state: CoreState, lead: LeaderState, active: boolean): void {
   const { voters, outgoing, learners } = state.config;
   const members = new Set([...voters, ...outgoing, ...learners]);

@@ -3,14 +3,10 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 interface Followers {
   readonly config: Pick<VoterConfig, "voters">;
-  /** Match index and recent activity of each other voter. */
   readonly progress: ReadonlyMap<MemberId, { readonly match: number; readonly active: boolean }>;
 }
 
-/**
- * Returns the responsive voter with the most up-to-date log as the next leader (dissertation §3.10), or null. `among`
- * restricts the candidates.
- */
+/** Returns the responsive voter with the most up-to-date log (dissertation §3.10), or null. */
 export function chooseTransferee(
   { config, progress }: Followers,
   among?: ReadonlySet<MemberId>,

@@ -3,17 +3,14 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 // Majorities. During a joint change (dissertation §4.3) both the new and the old set of voters must agree, each by itself.
 
-/** Whether the member votes under this configuration, in the new set or in the outgoing one. */
 export function isVoter(config: VoterConfig, member: MemberId): boolean {
   return config.voters.includes(member) || config.outgoing.includes(member);
 }
 
-/** Returns whether this is a joint configuration, which requires two majorities. */
 export function isJoint(config: VoterConfig): boolean {
   return config.outgoing.length > 0;
 }
 
-/** Whether this member alone is a majority. */
 export function isSoleVoter(config: VoterConfig, member: MemberId): boolean {
   return !isJoint(config) && config.voters.length === 1 && config.voters[0] === member;
 }

@@ -10,7 +10,6 @@ export interface HardState {
 
 export type Role = "follower" | "pre_candidate" | "candidate" | "leader";
 
-/** Read-only status of the Raft core. */
 export interface CoreStatus {
   readonly id: MemberId;
   readonly role: Role;
@@ -131,10 +130,7 @@ export interface Consensus {
   }): ConfigChangeResult;
   /** Leader only: hands leadership to a voter that is caught up or soon will be (§3.10). False if it cannot begin. */
   transferTo(member: MemberId): boolean;
-  /**
-   * Leader only: requests a read index, delivered in `Ready.reads` under this context. Returns false if not leader or
-   * too many are pending.
-   */
+  /** Leader only: requests a read index, delivered in `Ready.reads`. False if not leader or overloaded. */
   readIndex(context: string): boolean;
   /**
    * Adds committed entries pulled from any member, replacing a conflicting uncommitted tail. They must be in order and

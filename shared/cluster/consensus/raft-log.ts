@@ -86,12 +86,10 @@ export class RaftLog {
     return this.#durable;
   }
 
-  /** About how many bytes of entries are not committed yet. */
   get uncommittedBytes(): number {
     return this.#uncommittedBytes;
   }
 
-  /** About how many bytes the entries from one index to another take. */
   #bytes(from: number, to: number): number {
     return this.slice(from, to).reduce((sum, entry) => sum + entryBytes(entry), 0);
   }
@@ -111,15 +109,11 @@ export class RaftLog {
     return this.#entries[index - this.#base - 1]?.term ?? null;
   }
 
-  /**
-   * Returns whether a log with this last index and term is at least as up to date as the local one (Raft paper §5.4.1,
-   * dissertation §3.6.1).
-   */
+  /** Whether the given log is at least as up to date as this one (Raft paper §5.4.1, dissertation §3.6.1). */
   isUpToDate(lastIndex: number, lastTerm: number): boolean {
     return lastTerm > this.lastTerm || (lastTerm === this.lastTerm && lastIndex >= this.last);
   }
 
-  /** Adds entries at the end; they must continue the log. */
   append(entries: readonly Entry[]): void {
     for (const entry of entries) {
       assert(entry.index === this.last + 1, "entries are appended without a gap");
@@ -238,7 +232,6 @@ export class RaftLog {
     return entries;
   }
 
-  /** The state machine has everything up to this index. */
   appliedTo(index: number): void {
     assert(index <= this.#delivered, "only what was handed out can have been applied");
     this.#applied = Math.max(this.#applied, index);

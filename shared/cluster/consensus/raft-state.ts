@@ -10,7 +10,6 @@ import { isVoter } from "./quorum.ts";
 import type { ReadQueue } from "./read-index-queue.ts";
 import type { CoreOptions, CoreStart, HardState, ReadState } from "./raft-interface.ts";
 
-/** State specific to a candidate or pre-candidate. */
 export interface Campaign {
   readonly name: "pre_candidate" | "candidate";
   readonly votes: Map<MemberId, boolean>;

@@ -15,12 +15,10 @@ export class ReadQueue {
   #round = 0;
   #size = 0;
 
-  /** Number of the newest heartbeat round. */
   get round(): number {
     return this.#round;
   }
 
-  /** Number of pending reads. */
   get size(): number {
     return this.#size;
   }

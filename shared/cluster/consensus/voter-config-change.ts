@@ -24,7 +24,6 @@ export function decodeConfig(data: string): VoterConfig | null {
   }
 }
 
-/** The desired voters and learners. */
 export interface ConfigTarget {
   readonly voters: readonly MemberId[];
   readonly learners: readonly MemberId[];
@@ -51,7 +50,6 @@ export function planChange(
   return { voters, outgoing, learners };
 }
 
-/** The configuration that ends a joint change. */
 export function leaveJointConfig(joint: VoterConfig): VoterConfig {
   return { voters: joint.voters, outgoing: [], learners: joint.learners };
 }
@@ -76,7 +74,6 @@ interface ConfigAt {
 export class ConfigHistory {
   #history: ConfigAt[] = [{ index: 0, config: EMPTY_CONFIG }];
 
-  /** The newest configuration in the log. */
   get current(): VoterConfig {
     return this.#newest.config;
   }
@@ -92,14 +89,11 @@ export class ConfigHistory {
     return newest;
   }
 
-  /**
-   * Records a snapshot's configuration. Earlier committed configurations are retained until the snapshot is installed.
-   */
+  /** Records a snapshot's configuration, retaining earlier committed ones until the snapshot is installed. */
   restored(index: number, config: VoterConfig): void {
     this.#history.push({ index, config });
   }
 
-  /** Records an appended entry if it is a configuration. */
   appended(entry: Entry): void {
     if (entry.kind !== "config") return;
     const config = decodeConfig(entry.data);
@@ -107,7 +101,6 @@ export class ConfigHistory {
     this.#history.push({ index: entry.index, config });
   }
 
-  /** Drops the configurations at or after a truncated log index. */
   truncated(from: number): void {
     while (this.#history.length > 1 && this.currentIndex >= from) this.#history.pop();
   }

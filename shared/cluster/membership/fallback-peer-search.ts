@@ -26,7 +26,6 @@ export class FallbackPeerSearch {
   #count = 0;
   #found: { readonly desired: ReadonlySet<MemberId>; readonly links: ReadonlySet<MemberId> } | null = null;
 
-  /** `random` gives numbers in [0, 1). */
   constructor(random: () => number) {
     this.#random = random;
   }

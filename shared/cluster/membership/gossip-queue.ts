@@ -2,9 +2,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 import type { GossipUpdate } from "./swim-messages.ts";
 
-/**
- * Retransmissions of a gossip update per factor of ten in cluster size. Source: memberlist `RetransmitMult` on a LAN.
- */
+/** Gossip retransmissions per factor of ten in cluster size (memberlist's `RetransmitMult` on a LAN). */
 const REPEATS_FACTOR = 4;
 
 /** Returns how often each agent retransmits an update so that it reaches all members with high probability. */
@@ -27,7 +25,6 @@ export class GossipQueue {
   readonly #levels: Map<string, QueuedUpdate>[] = [];
   readonly #byPeer = new Map<MemberId, QueuedUpdate[]>();
 
-  /** Whether any updates are queued. */
   get waiting(): boolean {
     return this.#byPeer.size > 0;
   }
@@ -42,7 +39,6 @@ export class GossipQueue {
     this.#level(0).set(key, queued);
   }
 
-  /** Drops all queued updates about this member. */
   forget(peer: MemberId): void {
     for (const { key, transmits } of this.#byPeer.get(peer) ?? []) this.#levels[transmits]?.delete(key);
     this.#byPeer.delete(peer);
@@ -79,7 +75,6 @@ export class GossipQueue {
   }
 }
 
-/** Two updates about a member coexist only if both are suspicions of the same incarnation. */
 function canCoexist(update: GossipUpdate, other: GossipUpdate): boolean {
   return (
     update.status === "suspect" && other.status === "suspect" && other.incarnation === update.incarnation

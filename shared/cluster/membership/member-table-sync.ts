@@ -9,7 +9,6 @@ import type { MemberTable } from "./member-table.ts";
 interface ExchangeHost {
   readonly self: MemberId;
   send(to: MemberId, body: SwimBody): void;
-  /** Returns this agent's own status as a gossip update. */
   own(): GossipUpdate;
   /** Merges an entry from a peer's member table. */
   apply(update: GossipUpdate): void;
@@ -30,13 +29,11 @@ export class TableExchange {
     this.#table = table;
   }
 
-  /** Checks the member table hash carried by a peer's probe. */
   onFingerprint(from: MemberId, fingerprint: number, nowMs: number): void {
     const same = fingerprint === this.#table.hashes.whole;
     if (this.#trigger.onComparison(same, nowMs)) this.#compare(from);
   }
 
-  /** Considers a sync with a reconnected member, which may have many updates. */
   onPeerReturned(peer: MemberId, nowMs: number): void {
     if (this.#trigger.onPeerReturned(nowMs)) this.#compare(peer);
   }

@@ -15,10 +15,7 @@ export interface MemberEntry {
   readonly incarnation: number;
   /** When the member was last known alive, directly or by gossip; null if never. */
   readonly heardMs: number | null;
-  /**
-   * When the member last acknowledged a probe, or null. Its own probes do not count, as only a round trip measures its
-   * clock.
-   */
+  /** Time of the member's last ack, or null. Its own pings do not count: only round trips measure clocks. */
   readonly probedMs: number | null;
   /** Set only while the member is suspect. */
   readonly suspicion: Suspicion | null;
@@ -69,12 +66,10 @@ export class MemberTable {
     return this.#hashes;
   }
 
-  /** Updates this agent's own entry in the table hashes. */
   putSelf(status: Status, incarnation: number): void {
     this.#hashes.set(this.#self, `${status} ${incarnation}`);
   }
 
-  /** Stores a status update for a known member. */
   put(update: GossipUpdate, nowMs: number): void {
     const { peer, status, incarnation } = update;
     const entry = this.#members.get(peer);
@@ -92,7 +87,6 @@ export class MemberTable {
     if (entry !== undefined) entry.heardMs = nowMs;
   }
 
-  /** Records when the member last acknowledged a probe. */
   recordAck(peer: MemberId, nowMs: number): void {
     const entry = this.#members.get(peer);
     if (entry !== undefined) entry.probedMs = nowMs;
@@ -134,7 +128,6 @@ export class MemberTable {
     return gone;
   }
 
-  /** Returns the other members' entries in these buckets as gossip updates. */
   updatesIn(buckets: readonly number[]): GossipUpdate[] {
     const desired = new Set(buckets);
     const out: GossipUpdate[] = [];
@@ -168,7 +161,6 @@ export class MemberTable {
     return this.#reachable.sample(count, except);
   }
 
-  /** Returns up to `count` random reachable neighbors to gossip to. */
   gossipTargets(count: number): readonly MemberId[] {
     const { near } = this.neighbourhood;
     return near === null ? this.pick(count, null) : this.#sampleReachable(count, [...near]);

@@ -18,10 +18,7 @@ export const RINGS = 5;
 export class Rings {
   readonly #positions = new Map<MemberId, readonly number[]>();
 
-  /**
-   * Returns the peer's successor on each ring, then its predecessor on each. May contain duplicates; empty if it is
-   * alone.
-   */
+  /** Returns the peer's successors, then predecessors, one per ring. May repeat; empty if it is alone. */
   neighborsOf(peer: MemberId, among: Iterable<MemberId>): readonly MemberId[] {
     const own = this.#positionsOf(peer);
     const nearest: MemberId[] = [];

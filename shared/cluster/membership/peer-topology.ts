@@ -68,10 +68,7 @@ export class Neighbourhood {
     return otherVoters[Math.floor(turn / (length + 1)) % otherVoters.length] ?? this.#probeOrder[0] ?? null;
   }
 
-  /**
-   * Returns the candidates for an indirect probe: members linked to both this agent and the target. Null means any
-   * member.
-   */
+  /** Indirect probe candidates: members linked to both this agent and the target. Null means any member. */
   helpersFor(target: MemberId): readonly MemberId[] | null {
     const { near } = this;
     if (near === null) return null;
@@ -82,10 +79,7 @@ export class Neighbourhood {
   }
 }
 
-/**
- * Returns the other members in a globally agreed order, starting after this agent (round-robin probing, SWIM section
- * 4.3).
- */
+/** Round-robin probe order (SWIM, section 4.3): the same on all agents, but starting after this one. */
 function probeOrderOf(self: MemberId, live: readonly MemberId[]): readonly MemberId[] {
   const ring = live.toSorted(byText);
   const position = ring.indexOf(self);

@@ -20,7 +20,6 @@ export class SampleSet {
   readonly #items: MemberId[] = [];
   readonly #positions = new Map<MemberId, number>();
 
-  /** `random` gives numbers in [0, 1). */
   constructor(random: () => number) {
     this.#random = random;
   }
@@ -52,7 +51,6 @@ export class SampleSet {
     return true;
   }
 
-  /** Returns up to `count` distinct random members, excluding `except`. */
   sample(count: number, except: MemberId | null): readonly MemberId[] {
     const sampled: MemberId[] = [];
     for (let i = 0; i < this.#items.length && sampled.length < count; i += 1) {

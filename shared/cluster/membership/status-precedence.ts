@@ -3,7 +3,6 @@ import type { MemberId } from "#shared/lib/ids.ts";
 /** A member's SWIM status. `left` is a voluntary departure, not a failure. */
 export type Status = "alive" | "suspect" | "dead" | "left";
 
-/** A member's status at a given incarnation number. */
 export interface StatusUpdate {
   readonly peer: MemberId;
   readonly status: Status;

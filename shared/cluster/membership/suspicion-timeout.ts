@@ -1,6 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** How often each agent probes some member. Milliseconds. */
 export const PROBE_PERIOD_MS = 1000;
 
 /**
@@ -14,13 +13,9 @@ const PAUSE_MS = 3000;
  * four probe periods per factor of ten in total: 8 s for 100 members, versus 5 s here.
  */
 const GOSSIP_MS_PER_DECADE = 1000;
-/**
- * Ratio of maximum to minimum suspicion timeout: β in Lifeguard (Dadgar, Phillips, Currey, DSN-W 2018), section IV-B.
- */
+/** Maximum over minimum suspicion timeout: β in Lifeguard (Dadgar et al., DSN-W 2018), section IV-B. */
 const CEILING_FACTOR = 6;
-/**
- * Independent confirmations that reduce the suspicion timeout to its minimum. Source: memberlist, `SuspicionMult - 2`.
- */
+/** Independent confirmations that minimize the suspicion timeout (memberlist's `SuspicionMult - 2`). */
 const CONFIRMATIONS = 2;
 
 /** Returns how many confirmations of a suspicion to expect; 0 if the cluster is too small to provide them. */

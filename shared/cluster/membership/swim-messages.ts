@@ -15,7 +15,6 @@ const Seq = Type.Integer({ minimum: 0, maximum: 2 ** 52 });
 
 /** Hash of a table or of one bucket. */
 export const Fingerprint = Type.Integer({ minimum: 0, maximum: 2 ** 32 - 1 });
-/** Hashes of all buckets of a table. */
 export const Fingerprints = Type.Array(Fingerprint, { minItems: BUCKETS, maxItems: BUCKETS });
 export const BucketNumbers = Type.Array(Type.Integer({ minimum: 0, maximum: BUCKETS - 1 }), {
   maxItems: BUCKETS,
@@ -28,7 +27,6 @@ const GossipUpdate = Type.Union([
 ]);
 export type GossipUpdate = Static<typeof GossipUpdate>;
 
-/** Fields of every SWIM message: the sender's incarnation and any piggybacked gossip updates. */
 const common = {
   incarnation: Incarnation,
   rumours: Type.Optional(Type.Array(GossipUpdate, { maxItems: UPDATES_PER_MESSAGE + 1 })),
@@ -45,10 +43,7 @@ export const SwimMessage = Type.Union([
   Type.Object({ type: Type.Literal("gossip"), ...common }),
   /** Starts a member table sync by sending the sender's bucket hashes. */
   Type.Object({ type: Type.Literal("compare"), table: Fingerprints, ...common }),
-  /**
-   * All of the sender's entries in these buckets; the receiver replies with its newer ones. Empty `buckets` marks that
-   * reply.
-   */
+  /** The sender's entries in these buckets. The reply has empty `buckets` and the receiver's newer entries. */
   Type.Object({
     type: Type.Literal("sync"),
     buckets: BucketNumbers,
@@ -58,7 +53,6 @@ export const SwimMessage = Type.Union([
 ]);
 export type SwimMessage = Static<typeof SwimMessage>;
 
-/** A SWIM message without the common fields. */
 export type SwimBody = SwimMessage extends infer M
   ? M extends SwimMessage
     ? Omit<M, "incarnation" | "rumours">

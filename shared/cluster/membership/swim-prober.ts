@@ -16,9 +16,7 @@ const RESEND_MS = 250;
 const RELAY_RESEND_MS = 200;
 /** Members used for each indirect probe. Source: SWIM, section 4.1; memberlist `IndirectChecks`. */
 const HELPERS = 3;
-/**
- * Delay before an indirect prober sends a nack, early enough to arrive in time. Source: Lifeguard, 80% of the timeout.
- */
+/** Delay before an indirect prober sends a nack: 80% of the timeout (Lifeguard), so it arrives in time. */
 const NACK_AFTER_MS = 400;
 
 export interface ProberHost {
@@ -69,7 +67,6 @@ export class Prober {
     this.#host = host;
   }
 
-  /** Whether any probe is awaiting an ack. */
   get busy(): boolean {
     return this.#probes.size > 0 || this.#relayed.size > 0;
   }
@@ -92,7 +89,6 @@ export class Prober {
     if (this.#host.isLost(target)) this.#probeIndirectly(seq, probe);
   }
 
-  /** Pings a member on behalf of another agent (`ping_req`). */
   relayProbe(origin: MemberId, originSeq: number, target: MemberId, nowMs: number): void {
     if (this.#host.isLost(target)) {
       this.#host.send(origin, { type: "nack", seq: originSeq });
@@ -196,10 +192,7 @@ export class Prober {
       this.#host.send(helper, { type: "ping_req", seq, target: probe.target });
   }
 
-  /**
-   * Fails a probe. Missing nacks suggest that this agent is slow, so they degrade local health (Lifeguard, section
-   * IV-A).
-   */
+  /** Missing nacks suggest that this agent is slow, so they degrade local health (Lifeguard, section IV-A). */
   #fail(seq: number, probe: Probe): void {
     this.#probes.delete(seq);
     const missedNacks = probe.helpers.length - probe.nacks.size;

@@ -20,9 +20,7 @@ const GOSSIP_FANOUT = 3;
 const DEAD_PING_PERIOD_MS = 5000;
 /** A member that sent any traffic this recently needs no probe. Covers one Raft heartbeat interval plus latency. */
 const RECENT_CONTACT_MS = 1100;
-/**
- * Longest time for which a member's probes may be skipped; they also compare tables, carry gossip and measure clocks.
- */
+/** Limit on skipping a member's probes, which also compare tables, carry gossip and measure clocks. */
 const UNPROBED_MS_MAX = 10_000;
 /** Tick delay from which pending timeouts are extended by that delay, because this agent itself was slow. */
 const LATE_MS = 20;
@@ -135,7 +133,6 @@ export class Swim {
     return this.#incarnation;
   }
 
-  /** Local health score, from 0 (healthy) to 8 (very slow). */
   get health(): number {
     return this.#prober.health.score;
   }
@@ -373,10 +370,7 @@ export class Swim {
     this.#send(to, { type: "ping", seq, table: this.#members.hashes.whole });
   }
 
-  /**
-   * Sends a message with piggybacked gossip, always including any suspicion of the recipient (Lifeguard, section IV-C:
-   * buddy system).
-   */
+  /** Piggybacks gossip, always including any suspicion of the recipient (Lifeguard IV-C, buddy system). */
   #send(to: MemberId, body: SwimBody): void {
     const entry = this.#members.get(to);
     const rumours = [...this.#gossip.take(UPDATES_PER_MESSAGE, this.#members.liveCount())];

@@ -1,7 +1,4 @@
-/**
- * Number of hash buckets for comparing tables. Syncing one difference among 1,000 members then takes 64 hashes and
- * about 16 entries.
- */
+/** Syncing one difference among 1,000 members takes 64 bucket hashes and about 16 entries. */
 export const BUCKETS = 64;
 
 /**
@@ -31,12 +28,10 @@ export class BucketHashes {
     return this.#whole;
   }
 
-  /** Hash of each bucket. */
   get buckets(): number[] {
     return [...this.#buckets];
   }
 
-  /** Returns the indexes of the buckets whose hashes differ from the peer's. */
   differing(theirs: readonly number[]): number[] {
     const out: number[] = [];
     for (let bucket = 0; bucket < BUCKETS; bucket += 1) {

@@ -2,13 +2,11 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/canonical-order.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-/** The member fields that voter selection uses. */
 export type VoterCandidate = Pick<
   Member,
   "peer" | "uid" | "status" | "failedAt" | "rack_id" | "tookOverAt" | "outOfService" | "candidacy"
 >;
 
-/** Returns whether a member may be a voter or standby: it is active, not failed and not barred. */
 export function isEligible(member: VoterCandidate): boolean {
   return member.status === "active" && member.failedAt === null && !isBarred(member);
 }

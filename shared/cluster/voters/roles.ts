@@ -7,7 +7,6 @@ import type { MemberId } from "#shared/lib/ids.ts";
  */
 export type MemberRole = "leader" | "voter" | "standby" | "learner";
 
-/** Inputs for computing member roles. */
 export interface RoleView {
   readonly members: readonly VoterCandidate[];
   /** The voter configuration from the log. `learners` are catching up to become voters. */

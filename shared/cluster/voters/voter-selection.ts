@@ -155,7 +155,6 @@ function isCaughtUp({ progress, lastIndex }: VoterView, peer: MemberId): boolean
   return known?.active === true && lastIndex - known.match <= LAG_MAX;
 }
 
-/** Returns whether more than half of these voters respond. */
 export function hasLiveMajority(voters: readonly MemberId[], alive: ReadonlySet<MemberId>): boolean {
   return voters.filter((peer) => alive.has(peer)).length > voters.length / 2;
 }

@@ -5,7 +5,6 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import type { Primary } from "#shared/registry/records/primary.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** A database node's address and status, as advertised to clients. */
 export interface AdvertisedNode {
   readonly uuid: string;
   /** The address exactly as registered, since clients compare addresses as strings. */
@@ -20,7 +19,6 @@ export interface AdvertisedNode {
 /** A replica set as advertised to Sentinel clients. */
 export interface AdvertisedSet {
   readonly uuid: string;
-  /** The name by which clients look up the replica set. */
   readonly name: string;
   /** The current primary or, while there is none, the last one. */
   readonly master: AdvertisedNode;
@@ -37,14 +35,14 @@ export function advertisedSets(
   engines: readonly EngineKind[] = ["redis"],
 ): readonly AdvertisedSet[] {
   const { replicaSets = [], nodes = [] } = appliedConfiguration(state) ?? {};
-  const places = nodeLocationsOf(state);
+  const locations = nodeLocationsOf(state);
   const known = new Map(nodes.map((node) => [node.uuid, node]));
   const sets = replicaSets.flatMap((set): AdvertisedSet[] => {
-    const kinds = set.nodes.flatMap(({ uuid }) => places.get(uuid)?.engine ?? []);
+    const kinds = set.nodes.flatMap(({ uuid }) => locations.get(uuid)?.engine ?? []);
     if (!kinds.some((engine) => engines.includes(engine))) return [];
     const serving = set.nodes.flatMap(({ uuid, off }): AdvertisedNode[] => {
-      const address = addressOf(known.get(uuid)?.uri ?? "");
-      const peer = places.get(uuid)?.peer;
+      const address = parseAddress(known.get(uuid)?.uri ?? "");
+      const peer = locations.get(uuid)?.peer;
       const isUp = peer !== undefined && isAlive(peer);
       const priority = priorityOf(known.get(uuid)?.cfg ?? {});
       return off || address === null ? [] : [{ uuid, ...address, isUp, priority }];
@@ -86,8 +84,7 @@ function writerOf(
   return last === null ? null : { node: last, isCurrent: node !== null && begun };
 }
 
-/** Parses `HOST:PORT`. Returns null if it is malformed. */
-function addressOf(uri: string): { readonly host: string; readonly port: string } | null {
+function parseAddress(uri: string): { readonly host: string; readonly port: string } | null {
   const found = /^(?:\[([^\]]+)\]|([^:]+)):(\d+)$/.exec(uri);
   const host = found?.[1] ?? found?.[2];
   return host === undefined ? null : { host, port: found?.[3] ?? "" };

@@ -28,25 +28,26 @@ interface Attempt {
  */
 export class PasswordThrottle {
   /** Failed attempts by address, least recent first. */
-  readonly #wrong = new Map<
+  readonly #failuresBySource = new Map<
     string,
-    { readonly guesses: FailedLogins; readonly digests: readonly string[] }
+    { readonly failures: FailedLogins; readonly digests: readonly string[] }
   >();
 
   check({ source, digest, isRight }: Attempt, nowMs: number): Verdict {
-    const { guesses = NO_FAILED_LOGINS, digests = [] } = this.#wrong.get(source) ?? {};
+    const { failures = NO_FAILED_LOGINS, digests = [] } = this.#failuresBySource.get(source) ?? {};
     if (digests.includes(digest)) return "wrong";
     // The right password is refused too: otherwise the reply would still confirm a guess.
-    if (failureCountAt(guesses, nowMs) >= FREE_ATTEMPTS && nowMs - guesses.lastMs < BLOCKED_MS)
+    if (failureCountAt(failures, nowMs) >= FREE_ATTEMPTS && nowMs - failures.lastMs < BLOCKED_MS)
       return "throttled";
     if (isRight) return "right";
-    this.#wrong.delete(source);
-    this.#wrong.set(source, {
-      guesses: addFailure(guesses, nowMs),
+    this.#failuresBySource.delete(source);
+    this.#failuresBySource.set(source, {
+      failures: addFailure(failures, nowMs),
       digests: [...digests, digest].slice(-DIGESTS_MAX),
     });
-    const [oldest] = this.#wrong.keys();
-    if (this.#wrong.size > FAILED_LOGIN_SOURCES_MAX && oldest !== undefined) this.#wrong.delete(oldest);
+    const [oldest] = this.#failuresBySource.keys();
+    if (this.#failuresBySource.size > FAILED_LOGIN_SOURCES_MAX && oldest !== undefined)
+      this.#failuresBySource.delete(oldest);
     return "wrong";
   }
 }

@@ -14,12 +14,12 @@ export function withProxyPorts(
   state: Readonly<RegistryState>,
 ): readonly AdvertisedSet[] {
   const applied = new Map(appliedConfiguration(state)?.replicaSets.map((set) => [set.uuid, set]));
-  const places = nodeLocationsOf(state);
-  return sets.map((watched) => {
-    const set = applied.get(watched.uuid);
-    const engine = places.get(watched.master.uuid)?.engine;
-    if (set?.port === undefined || set.promise !== "safe" || engine === undefined) return watched;
-    if (ENGINES[engine].hasQuorum) return watched;
-    return { ...watched, master: { ...watched.master, port: String(set.port) } };
+  const locations = nodeLocationsOf(state);
+  return sets.map((advertised) => {
+    const set = applied.get(advertised.uuid);
+    const engine = locations.get(advertised.master.uuid)?.engine;
+    if (set?.port === undefined || set.promise !== "safe" || engine === undefined) return advertised;
+    if (ENGINES[engine].hasQuorum) return advertised;
+    return { ...advertised, master: { ...advertised.master, port: String(set.port) } };
   });
 }

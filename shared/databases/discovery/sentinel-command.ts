@@ -9,7 +9,6 @@ export interface SentinelNode {
   readonly port: string;
 }
 
-/** A replica's replication status. */
 export interface ReplicaCondition {
   /** Whether the replica is receiving data from its primary. */
   readonly isLinked: boolean;
@@ -63,7 +62,6 @@ export function sentinelCommand([word = "", name]: readonly string[], view: Sent
   return subcommand === "get-master-addr-by-name" ? null : { error: "ERR No such master with that name" };
 }
 
-/** Returns the lines of the Sentinel section of `INFO`. */
 export function sentinelInfoLines({ sets, others }: SentinelView): readonly string[] {
   return [
     `sentinel_masters:${sets.length}`,

@@ -1,6 +1,5 @@
 import type { AdvertisedNode, AdvertisedSet } from "./advertised-sets.ts";
 
-/** A Sentinel pub/sub message. */
 export interface SentinelEvent {
   readonly channel: string;
   readonly message: string;
@@ -9,10 +8,7 @@ export interface SentinelEvent {
 /** Each replica set as last published to clients, by uuid. */
 export type PublishedSets = ReadonlyMap<string, AdvertisedSet>;
 
-/**
- * Returns the events since the last published state, ignoring transient changes. A new primary is announced only once
- * it accepts writes.
- */
+/** Returns the net changes since the last published state. A new primary is announced once it accepts writes. */
 export function eventsSince(
   published: PublishedSets,
   sets: readonly AdvertisedSet[],

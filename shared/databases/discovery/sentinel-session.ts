@@ -4,14 +4,12 @@ import { BLOCKED_MS, FREE_ATTEMPTS, type Verdict } from "./password-throttle.ts"
 import { OK, type Fields, type Protocol, type Reply } from "./resp-encoder.ts";
 import { sentinelInfoLines, sentinelCommand, type SentinelView } from "./sentinel-command.ts";
 
-/** The Redis Sentinel version that is emulated. */
 const EMULATED_VERSION = "7.2.0";
 /** Limit on one connection's channel subscriptions, and on its pattern subscriptions. */
 const SUBSCRIPTIONS_MAX = 64;
 /** Total length of the channels, or of the patterns. Every event is matched against all of them. */
 const SUBSCRIBED_CHARS_MAX = 2048;
 
-/** The state of one client connection. */
 export interface Session {
   readonly id: number;
   readonly protocol: Protocol;
@@ -43,7 +41,6 @@ const replying =
   (reply: (session: Session, parts: readonly string[], context: SentinelContext) => Reply): Command =>
   (session, parts, context) => ({ session, replies: [reply(session, parts, context)] });
 
-/** Handlers for the commands that clients send to a Sentinel. */
 const COMMANDS: Readonly<Record<string, Command>> = {
   hello,
   auth: (session, parts, context) => {
@@ -98,7 +95,6 @@ export function handleCommand(
   return command(session, parts, context);
 }
 
-/** Returns a connection's messages for an event: one for a subscribed channel and one per matching pattern. */
 export function messagesFor(
   { channels, patterns }: Session,
   { channel, message }: SentinelEvent,
@@ -147,7 +143,6 @@ function hello(session: Session, parts: readonly string[], context: SentinelCont
   return { session: next, replies: [serverInfo] };
 }
 
-/** Returns the error reply for a password, or null if it is accepted. */
 function loginError(password: string, { checkPassword }: SentinelContext): string | null {
   return LOGIN_ERRORS[checkPassword?.(password) ?? "right"];
 }

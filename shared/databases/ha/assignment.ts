@@ -11,7 +11,6 @@ type State = Readonly<RegistryState>;
 /** What the applied configuration requires of a database node. */
 export interface Assignment {
   readonly version: number;
-  /** The replica set's uuid. */
   readonly replicaset: string;
   /** The current or most recent primary, which may not accept writes yet. Null if none was ever chosen. */
   readonly master: string | null;
@@ -25,14 +24,12 @@ export interface Assignment {
 
 /**
  * Returns null if the node is in no applied replica set and should be left alone. A node that is `off` is its own
- * primary, without peers.
- *
- * @param open Decrypts logins. Its errors propagate from `desiredState`.
+ * primary, without peers. Errors of `decryptLogins` propagate from `desiredState`.
  */
 export function assignmentOf(
   state: State,
   uuid: string,
-  open: DecryptLogins = inClearText,
+  decryptLogins: DecryptLogins = inClearText,
 ): Assignment | null {
   const applied = appliedConfiguration(state);
   const set = applied?.replicaSets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid));
@@ -56,7 +53,7 @@ export function assignmentOf(
       if (master === undefined) return null;
       const before = older === null ? undefined : state.configVersions.get(older);
       return {
-        ...optionsOf(open(before?.nodes.find((node) => node.uuid === uuid) ?? self)),
+        ...optionsOf(decryptLogins(before?.nodes.find((node) => node.uuid === uuid) ?? self)),
         replicaSet: {
           uuid: set.uuid,
           master,

@@ -41,7 +41,7 @@ export function describeBlockedElection(
     const enough = `${present - quorum + 1} of its ${present} nodes`;
     const last = primary.writer?.node ?? primary.former;
     const losesPositionOnCrash =
-      engine !== undefined && !ENGINES[engine].measure.survivesCrash && last !== null;
+      engine !== undefined && !ENGINES[engine].comparator.survivesCrash && last !== null;
     const awaited = losesPositionOnCrash
       ? `for ${nameOf(last)}, or until ${enough} that have not restarted`
       : `until ${enough}`;

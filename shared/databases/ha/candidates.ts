@@ -3,7 +3,7 @@ import { isStreaming, type EngineReport } from "#shared/model/engine-status.ts";
 import { hasCaughtUp } from "./in-sync-replicas.ts";
 import { compareRanks, holdsData, type SetMember, type SetView } from "./replica-set-view.ts";
 
-// Which replica may become the primary, and which is preferred: for a failover, a switchover, a drain and an agent that stops.
+// Eligibility and ranking of replicas for a failover, switchover, drain or agent shutdown.
 
 /** How far a replica may lag and still take over from a drained host. */
 const DRAIN_LAG_S_MAX = 2;
@@ -14,7 +14,7 @@ interface Candidate extends SetMember {
 }
 
 /** A change of the primary that can wait for a good replica. */
-interface Planned {
+interface PlannedChange {
   /**
    * `handover`: the primary's agent decides, from reports taken after the primary's. `drain`: the leader decides, from reports that may be
    * seconds old. `version`: the same, and a configuration version names the candidate.
@@ -24,7 +24,7 @@ interface Planned {
 }
 
 /** With `isForced`, an operator has named the candidate since the primary was lost. */
-type Occasion = Planned | { readonly type: "failover"; readonly isForced: boolean };
+type PrimaryChange = PlannedChange | { readonly type: "failover"; readonly isForced: boolean };
 
 interface Ineligible {
   /** Follows the replica's name in a sentence. */
@@ -37,22 +37,22 @@ interface Ineligible {
  * Null: the candidate may take over. In a failover, null means that its data counts: even a member that is full, drained or of priority 0 may hold
  * the only copy of a write. The election then chooses by data, among the members that `isFailoverCandidate` allows.
  */
-export function whyIneligible(candidate: Candidate, occasion: Occasion): Ineligible | null {
+export function whyIneligible(candidate: Candidate, change: PrimaryChange): Ineligible | null {
   const { report } = candidate;
   if (report === null) return { reason: "does not answer" };
   if (report.stuck === true) return { reason: "cannot take writes before another copy has" };
-  const isForced = occasion.type === "failover" && occasion.isForced;
+  const isForced = change.type === "failover" && change.isForced;
   if (report.diverged === true && !isForced) return { reason: "has diverged from its master" };
-  if (occasion.type === "failover") return null;
-  const excluded = occasion.type === "version" ? null : whyExcluded(candidate);
+  if (change.type === "failover") return null;
+  const excluded = change.type === "version" ? null : whyExcluded(candidate);
   if (excluded !== null) return { reason: excluded };
   // Without a working primary, a replica that is full is better than none.
-  if (report.refuses !== undefined && occasion.primary.report !== null)
+  if (report.refuses !== undefined && change.primary.report !== null)
     return { reason: `would refuse writes: ${report.refuses}` };
-  if (isCaughtUp(candidate, report, occasion)) return null;
-  const { measure, unit } = ENGINES[candidate.engine];
+  if (isCaughtUp(candidate, report, change)) return null;
+  const { comparator, unit } = ENGINES[candidate.engine];
   const behind =
-    measure.progress((occasion.primary.report ?? report).position) - measure.progress(report.position);
+    comparator.progress((change.primary.report ?? report).position) - comparator.progress(report.position);
   return {
     reason: behind > 0 ? `lags ${behind} ${unit} behind` : "does not have its master's data",
     isBehind: true,
@@ -69,7 +69,7 @@ export function whyExcluded({
 }
 
 /** Whether the replica will get all of the primary's writes. If not, the set takes no writes while the replica waits for them. */
-function isCaughtUp({ engine }: SetMember, report: EngineReport, { type, primary }: Planned): boolean {
+function isCaughtUp({ engine }: SetMember, report: EngineReport, { type, primary }: PlannedChange): boolean {
   const isComplete = primary.report !== null && hasCaughtUp(engine, report, primary.report);
   if (type === "handover") return isComplete;
   const link = report.replication.find(({ uuid }) => uuid === primary.node);
@@ -79,7 +79,6 @@ function isCaughtUp({ engine }: SetMember, report: EngineReport, { type, primary
   return holdsData(report, engine) ? isComplete || isStreaming(link) : !holdsData(primary.report, engine);
 }
 
-/** What the ranking needs of a replica set. */
 type RankedSet = Pick<SetView, "setMembers" | "configuredPrimary">;
 
 /**
@@ -108,7 +107,7 @@ export function rank<C extends Candidate>(
 export function handoverChoices(
   candidates: readonly Candidate[],
   set: RankedSet,
-  primary: Planned["primary"],
+  primary: PlannedChange["primary"],
 ): readonly { readonly node: string; readonly obstacle: Ineligible | null }[] {
   return rank(candidates, set, primary.node).map((one) => ({
     node: one.node,

@@ -48,15 +48,15 @@ export function electPrimary(view: SetView): PrimaryStep {
 
 function runElection(view: SetView): PrimaryStep {
   const { master, setMembers } = view;
-  const unreported = setMembers.filter((setMember) => lacksReport(view, setMember));
+  const unreported = setMembers.filter((member) => lacksReport(view, member));
   const queryAll: PrimaryStep = { type: "ask", nodes: setMembers.map(({ node }) => node) };
   const queryUnreported: PrimaryStep = { type: "ask", nodes: unreported.map(({ node }) => node) };
   const isExpected = (awaited: readonly SetMember[]): boolean =>
-    view.vacantMs < REPORTS_MS_MAX && awaited.some((setMember) => isAwaited(view, setMember));
+    view.vacantMs < REPORTS_MS_MAX && awaited.some((member) => isAwaited(view, member));
   if (hasActiveFailsafeLease(view)) return queryAll;
   if (master?.begun !== true)
     return isExpected(unreported) ? queryUnreported : electFirstPrimary(view, unreported, queryUnreported);
-  if (isExpected(unreported.filter((setMember) => isFailoverCandidate(view, master, setMember))))
+  if (isExpected(unreported.filter((member) => isFailoverCandidate(view, master, member))))
     return queryUnreported;
   if (!view.failover && waitsForFormer(view, master)) return queryUnreported;
   const responders = respondersOf(view, master);
@@ -64,8 +64,7 @@ function runElection(view: SetView): PrimaryStep {
   if (chosen === undefined) return queryAll;
   // After a power loss, the chosen node may lack writes held by the former primary or an unreachable replica.
   const mayBeOutdone =
-    mayHaveLostTail(view, chosen) &&
-    unreported.some((setMember) => isFailoverCandidate(view, master, setMember));
+    mayHaveLostTail(view, chosen) && unreported.some((member) => isFailoverCandidate(view, master, member));
   if (mayBeOutdone && view.vacantMs < RETURN_MS_MAX && !isSwitchoverRequested(view, master)) return queryAll;
   // The former primary's last writes may still be in flight.
   if (!chosen.isCaughtUp && master.position !== null && view.vacantMs < CATCH_UP_MS_MAX) return queryAll;
@@ -98,9 +97,9 @@ function grantWithAcknowledgedWrites(
   if (!coversAll(view, primary, responders)) return null;
   // Too many nodes restarted to determine which has the last writes. The primary that acknowledged them had each on
   // disk first.
-  const setMember = view.setMembers.find(({ node }) => node === (primary.writer?.node ?? primary.former));
-  if (setMember !== undefined && lacksReport(view, setMember)) return null;
-  const last = responders.find(({ node }) => node === setMember?.node);
+  const member = view.setMembers.find(({ node }) => node === (primary.writer?.node ?? primary.former));
+  if (member !== undefined && lacksReport(view, member)) return null;
+  const last = responders.find(({ node }) => node === member?.node);
   const hasAll =
     last !== undefined &&
     hasData(last) &&
@@ -110,29 +109,24 @@ function grantWithAcknowledgedWrites(
 }
 
 function hasExactPosition(one: Candidate): boolean {
-  return ENGINES[one.engine].measure.survivesCrash || isUninterrupted(one) || one.report.isAll === true;
+  return ENGINES[one.engine].comparator.survivesCrash || isUninterrupted(one) || one.report.isAll === true;
 }
 
 /** Returns whether the last primary came back with an older state of its disk. */
 function isOutdated(last: Candidate, responders: readonly Candidate[]): boolean {
-  const { progress } = ENGINES[last.engine].measure;
+  const { progress } = ENGINES[last.engine].comparator;
   const { position, atMost } = last.report;
   const beyond = atMost === undefined ? Infinity : progress(atMost) - progress(position);
   const end = progress(position) + CONFIRMATION_OVERHEAD_MAX * beyond;
   return isOlder(last, responders) || responders.some((one) => one.progress > end);
 }
 
-/**
- * Returns whether a node's data is clearly older than another's. A node that ran only briefly may have no timestamp.
- */
+/** Whether a node's data is clearly older than another's. A node that ran briefly may have no timestamp. */
 function isOlder({ report: { dataAt: own = Infinity } }: Candidate, others: readonly Candidate[]): boolean {
   return others.some(({ report: { dataAt = 0 } }) => dataAt - own > SAME_TIME_MS);
 }
 
-/**
- * Returns whether the nodes together hold every acknowledged write, under both the current membership and the last
- * primary's.
- */
+/** Whether the nodes together hold every acknowledged write, under the current and last primary's membership. */
 function coversAll(
   { setMembers, quorum }: SetView,
   primary: Primary,
@@ -168,12 +162,12 @@ function electFirstPrimary(
   queryUnreported: PrimaryStep,
 ): PrimaryStep {
   const { master, setMembers, configuredPrimary, failover, reportOf } = view;
-  const responsive = setMembers.filter((setMember) => !unreported.includes(setMember));
-  const candidates = responsive.flatMap((setMember) => {
-    const { node, engine } = setMember;
+  const responsive = setMembers.filter((member) => !unreported.includes(member));
+  const candidates = responsive.flatMap((member) => {
+    const { node, engine } = member;
     const { position = "", history = [] } = reportOf(node) ?? {};
-    if (history.length === 0 && !canBecomePrimary(view, setMember)) return [];
-    return [{ node, history, progress: ENGINES[engine].measure.progress(position) }];
+    if (history.length === 0 && !canBecomePrimary(view, member)) return [];
+    return [{ node, history, progress: ENGINES[engine].comparator.progress(position) }];
   });
   const first = firstPrimary(candidates, configuredPrimary);
   if (first.type === "rivals") return first;
@@ -194,12 +188,11 @@ function lacksReport({ reportOf }: SetView, { node }: SetMember): boolean {
  * Returns whether to wait for a node's report. The former primary is awaited only if it confirmed its release and its
  * position survives a crash.
  */
-function isAwaited(view: SetView, setMember: SetMember): boolean {
+function isAwaited(view: SetView, member: SetMember): boolean {
   const { master } = view;
-  const isFormer = setMember.node === master?.former;
+  const isFormer = member.node === master?.former;
   return (
-    isUp(view, setMember) &&
-    !(isFormer && !(master.released && ENGINES[setMember.engine].measure.survivesCrash))
+    isUp(view, member) && !(isFormer && !(master.released && ENGINES[member.engine].comparator.survivesCrash))
   );
 }
 
@@ -216,10 +209,7 @@ function grant(view: SetView, node: string, position: Position | null): PrimaryC
   };
 }
 
-/**
- * Without automatic failover, the election waits for the former primary's position unless an operator has named another
- * node.
- */
+/** Without automatic failover, waits for the former primary's position unless an operator names another node. */
 function waitsForFormer(view: SetView, primary: Primary): boolean {
   const { former } = primary;
   return former !== null && view.reportOf(former) === null && !isSwitchoverRequested(view, primary);
@@ -249,28 +239,28 @@ interface Candidate extends SetMember {
 /** Returns the nodes that have reported, except diverged or stuck ones. */
 function respondersOf(view: SetView, primary: Primary): readonly Candidate[] {
   const { position: desired, began } = primary;
-  return view.setMembers.flatMap((setMember): Candidate[] => {
-    const report = view.reportOf(setMember.node);
+  return view.setMembers.flatMap((member): Candidate[] => {
+    const report = view.reportOf(member.node);
     const occasion = {
       type: "failover",
-      isForced: isNamedByOperator(view, primary, setMember.node),
+      isForced: isNamedByOperator(view, primary, member.node),
     } as const;
-    if (report === null || whyIneligible({ ...setMember, report }, occasion) !== null) return [];
-    const { measure } = ENGINES[setMember.engine];
-    const isCaughtUp = desired !== null && measure.reaches(report.position, desired);
+    if (report === null || whyIneligible({ ...member, report }, occasion) !== null) return [];
+    const { comparator } = ENGINES[member.engine];
+    const isCaughtUp = desired !== null && comparator.reaches(report.position, desired);
     const own = {
-      ...setMember,
+      ...member,
       report,
       isCaughtUp,
       hasFollowed: null,
-      progress: measure.progress(report.position),
+      progress: comparator.progress(report.position),
     };
     if (began === undefined) return [own];
-    if (shareHistory(measure, report.position, began.at)) return [{ ...own, hasFollowed: true }];
+    if (shareHistory(comparator, report.position, began.at)) return [{ ...own, hasFollowed: true }];
     // A position recorded before a restart may predate the last primary.
-    if (!isUninterrupted(own) && (setMember.node !== began.after || setMember.node === primary.former))
+    if (!isUninterrupted(own) && (member.node !== began.after || member.node === primary.former))
       return [own];
-    return [{ ...own, hasFollowed: false, progress: Math.min(own.progress, measure.progress(began.at)) }];
+    return [{ ...own, hasFollowed: false, progress: Math.min(own.progress, comparator.progress(began.at)) }];
   });
 }
 
@@ -281,7 +271,7 @@ function dataRankOf({ engine, report, isCaughtUp, hasFollowed }: Candidate): rea
     report.generation?.index ?? 0,
     Number(isCaughtUp),
     report.turn ?? Number(hasFollowed),
-    ENGINES[engine].measure.progress(report.position),
+    ENGINES[engine].comparator.progress(report.position),
   ];
 }
 
@@ -341,45 +331,42 @@ function preferUninterrupted(all: readonly Candidate[], former: string | null): 
   const others = eligible.filter(isUninterrupted);
   if (others.length === 0) return eligible;
   const hasAll = ({ engine, report }: Candidate): boolean =>
-    others.every((one) => ENGINES[engine].measure.reaches(report.position, one.report.position));
+    others.every((one) => ENGINES[engine].comparator.reaches(report.position, one.report.position));
   return eligible.filter((one) => others.includes(one) || hasAll(one));
 }
 
 /** Returns whether a restarted node certainly has writes on disk that a lagging or deposed `other` lacks. */
 function isAheadOnDisk(one: Candidate, other: Candidate, former: string | null): boolean {
-  const { measure } = ENGINES[one.engine];
-  if (measure.survivesCrash || one.report.restored !== true || one.hasFollowed === false) return false;
+  const { comparator } = ENGINES[one.engine];
+  if (comparator.survivesCrash || one.report.restored !== true || one.hasFollowed === false) return false;
   const isComparable =
     one.node === former ||
     other.hasFollowed === false ||
-    shareHistory(measure, one.report.position, other.report.position);
+    shareHistory(comparator, one.report.position, other.report.position);
   return (
     isComparable &&
     Math.max(one.progress, estimatedEndOf(one) - UNWRITTEN_BYTES - UNSENT_BYTES) > other.progress
   );
 }
 
-/**
- * Returns whether the node has not restarted since its last write. A node that lost its position in a restart reports
- * zero progress.
- */
+/** Whether the node has not restarted since its last write. Zero progress means a restart lost its position. */
 function isUninterrupted({ engine, report }: Candidate): boolean {
-  return report.restored !== true && ENGINES[engine].measure.progress(report.position) > 0;
+  return report.restored !== true && ENGINES[engine].comparator.progress(report.position) > 0;
 }
 
 function isStrictlyAhead({ engine, report }: Candidate, { report: other }: Candidate): boolean {
-  const { reaches } = ENGINES[engine].measure;
+  const { reaches } = ENGINES[engine].comparator;
   const most = other.atMost ?? (other.restored === true ? null : other.position);
   return most !== null && reaches(report.position, most) && !reaches(most, report.position);
 }
 
 /** Estimates where a node's data ends. The estimate is comparable across restarted nodes, unlike positions. */
 function estimatedEndOf({ engine, report: { atMost } }: Candidate): number {
-  return atMost === undefined ? 0 : ENGINES[engine].measure.progress(atMost);
+  return atMost === undefined ? 0 : ENGINES[engine].comparator.progress(atMost);
 }
 
 function endsLater({ engine, report: { atMost } }: Candidate, { report: other }: Candidate): boolean {
-  const { reaches } = ENGINES[engine].measure;
+  const { reaches } = ENGINES[engine].comparator;
   if (atMost === undefined || other.atMost === undefined) return false;
   return reaches(atMost, other.atMost) && !reaches(other.atMost, atMost);
 }

@@ -13,7 +13,6 @@ import { nodeLocationsOf } from "./set-members.ts";
 /** How long a grantor blocks writes on its own database: the lease duration plus clock drift. */
 export const FAILSAFE_LEASE_MS = ENGINE_LEASE_MS + 100;
 
-/** A set member whose host must grant the failsafe lease. */
 export interface FailsafeGrantor {
   readonly node: string;
   readonly peer: MemberId;
@@ -36,21 +35,18 @@ export function failsafeGrantorsOf(
   const set = appliedConfiguration(state)?.replicaSets.find(({ uuid }) => uuid === replicaset);
   if (among === undefined || set === undefined) return null;
   const present = set.nodes.filter(({ off }) => !off).map(({ uuid }) => uuid);
-  const places = nodeLocationsOf(state);
+  const locations = nodeLocationsOf(state);
   const grantors: FailsafeGrantor[] = [];
   for (const other of new Set([...among, ...present, ...announced])) {
     if (other === node) continue;
-    const peer = places.get(other)?.peer;
+    const peer = locations.get(other)?.peer;
     if (peer === undefined) return null;
     grantors.push({ node: other, peer });
   }
   return grantors;
 }
 
-/**
- * A failsafe lease granted by one database. Until it expires, that database accepts no writes, regardless of the
- * registry.
- */
+/** A failsafe lease granted by one database, which accepts no writes meanwhile, regardless of the registry. */
 export class FailsafeGrant {
   #untilMs: number;
 

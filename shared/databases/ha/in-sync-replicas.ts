@@ -11,7 +11,7 @@ export function hasCaughtUp(
   replica: EngineReport | null,
   primary: EngineReport,
 ): boolean {
-  return replica !== null && ENGINES[engine].measure.reaches(replica.position, primary.position);
+  return replica !== null && ENGINES[engine].comparator.reaches(replica.position, primary.position);
 }
 
 /**
@@ -23,9 +23,9 @@ export function startPositionToRecord(
   { position }: EngineReport,
   known?: Position,
 ): Position | undefined {
-  const { measure } = ENGINES[engine];
-  if (measure.survivesCrash || measure.progress(position) === 0) return undefined;
-  return known !== undefined && shareHistory(measure, position, known) ? undefined : position;
+  const { comparator } = ENGINES[engine];
+  if (comparator.survivesCrash || comparator.progress(position) === 0) return undefined;
+  return known !== undefined && shareHistory(comparator, position, known) ? undefined : position;
 }
 
 /** Tracks the replicas that were caught up with the primary within `BEHIND_MS_MAX`. */
@@ -42,7 +42,6 @@ export class InSyncReplicas {
     this.#seenMs.set(node, nowMs);
   }
 
-  /** Returns those of `nodes` that are in sync, in the given order. */
   inSyncAmong(nodes: readonly string[], nowMs: number): readonly string[] {
     return nodes.filter((node) => nowMs - (this.#seenMs.get(node) ?? -Infinity) <= BEHIND_MS_MAX);
   }

@@ -45,12 +45,12 @@ function reviewPrimary(view: SetView, master: Primary, node: string): PrimarySte
     next,
     version: followed,
   });
-  const setMember = setMemberOf(view, node);
+  const member = setMemberOf(view, node);
   // The primary was removed from the set or moved to another host.
-  const isGone = setMember === undefined || (setMember.peer !== null && setMember.peer !== master.host);
+  const isGone = member === undefined || (member.peer !== null && member.peer !== master.host);
   if (isGone) return release(null, version);
   // An agent that stopped deliberately does not count as dead. Its extended lease sets the grace period.
-  const isLost = setMember.peer === null || (master.leaseMs === undefined && view.isDown(setMember.peer));
+  const isLost = member.peer === null || (master.leaseMs === undefined && view.isDown(member.peer));
   // A version that names this primary counts as fulfilled. One that names another node stays pending.
   const isLapsed = view.isLeaseExpired && hasLiveCandidate(view, master);
   const isReplaced = view.failover && (isLost || isLapsed || isStuck(view, master, node));
@@ -72,18 +72,16 @@ function reviewPrimary(view: SetView, master: Primary, node: string): PrimarySte
       ? release(configuredPrimary, view.version)
       : { type: "ask", nodes: [configuredPrimary, node] };
   }
-  const isOutOfService = isUp(view, setMember) && !canBecomePrimary(view, setMember);
+  const isOutOfService = isUp(view, member) && !canBecomePrimary(view, member);
   return isOutOfService && view.recordAgeMs >= DRAIN_AFTER_MS ? drain(view, master, node) : null;
 }
 
 /** Moves the primary off a host that is out of service. */
 function drain(view: SetView, master: Primary, node: string): PrimaryStep {
-  const others = view.setMembers.filter(
-    (setMember) => isUp(view, setMember) && whyExcluded(setMember) === null,
-  );
+  const others = view.setMembers.filter((member) => isUp(view, member) && whyExcluded(member) === null);
   if (others.length === 0) return null;
   const ranked = rank(
-    others.map((setMember) => ({ ...setMember, report: view.reportOf(setMember.node) })),
+    others.map((member) => ({ ...member, report: view.reportOf(member.node) })),
     view,
     node,
   );
@@ -105,20 +103,14 @@ function isStuck(view: SetView, primary: Primary, node: string): boolean {
   return hasWritten && hasLiveCandidate(view, primary);
 }
 
-/** Returns whether another failover candidate's host is up. */
 function hasLiveCandidate(view: SetView, primary: Primary): boolean {
   return view.setMembers.some(
-    (setMember) =>
-      setMember.node !== primary.node &&
-      isUp(view, setMember) &&
-      isFailoverCandidate(view, primary, setMember),
+    (member) =>
+      member.node !== primary.node && isUp(view, member) && isFailoverCandidate(view, primary, member),
   );
 }
 
-/**
- * Returns whether the primary has all of the set's earlier data. Until then it cannot give a successor the position to
- * wait for.
- */
+/** Whether the primary has all of the set's earlier data, and so can give a successor a position to wait for. */
 function hasBegun(view: SetView, primary: Primary, node: string): boolean {
   const isFirst = primary.begun !== true || primary.former === null;
   return isFirst || view.reportOf(node)?.takesWrites === true;
@@ -126,7 +118,7 @@ function hasBegun(view: SetView, primary: Primary, node: string): boolean {
 
 /** Returns whether the node has data, or null if it is unresponsive. */
 function hasData(view: SetView, node: string): boolean | null {
-  const setMember = setMemberOf(view, node);
+  const member = setMemberOf(view, node);
   const report = view.reportOf(node);
-  return setMember === undefined || report === null ? null : holdsData(report, setMember.engine);
+  return member === undefined || report === null ? null : holdsData(report, member.engine);
 }

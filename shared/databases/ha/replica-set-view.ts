@@ -22,7 +22,6 @@ export interface SetView {
   readonly replicaset: string;
   /** Version of the applied configuration. */
   readonly version: number;
-  /** The primary that the configuration names. */
   readonly configuredPrimary: string;
   readonly setMembers: readonly SetMember[];
   readonly master: Primary | null;
@@ -34,7 +33,6 @@ export interface SetView {
   readonly recordAgeMs: number;
   /** Whether the primary's lease has definitely expired because its host did not renew it. */
   readonly isLeaseExpired: boolean;
-  /** Whether a host appears healthy. */
   readonly isUp: (peer: MemberId) => boolean;
   /** Whether a host has failed for certain. Some hosts are neither up nor down. */
   readonly isDown: (peer: MemberId) => boolean;
@@ -62,21 +60,21 @@ export type PrimaryStep =
   | null;
 
 export function setMemberOf({ setMembers }: SetView, node: string): SetMember | undefined {
-  return setMembers.find((setMember) => setMember.node === node);
+  return setMembers.find((member) => member.node === node);
 }
 
-export function isUp(view: SetView, setMember: SetMember | undefined): boolean {
-  return setMember !== undefined && setMember.peer !== null && view.isUp(setMember.peer);
+export function isUp(view: SetView, member: SetMember | undefined): boolean {
+  return member !== undefined && member.peer !== null && view.isUp(member.peer);
 }
 
 /**
  * Returns whether the member's host is up and in service. Being out of service is tolerated if no live host is in
  * service or automatic failover is off.
  */
-export function canBecomePrimary(view: SetView, setMember: SetMember | undefined): boolean {
-  if (setMember === undefined || !isUp(view, setMember)) return false;
+export function canBecomePrimary(view: SetView, member: SetMember | undefined): boolean {
+  if (member === undefined || !isUp(view, member)) return false;
   return (
-    setMember.inService || !view.failover || !view.setMembers.some((one) => one.inService && isUp(view, one))
+    member.inService || !view.failover || !view.setMembers.some((one) => one.inService && isUp(view, one))
   );
 }
 
@@ -107,7 +105,7 @@ export function isNamedByOperator(
 
 /** Also checks the history, since a Redis replica's initial full sync does not advance its position. */
 export function holdsData({ position, history = [] }: EngineReport, engine: EngineKind): boolean {
-  return history.length > 0 || ENGINES[engine].measure.progress(position) > 0;
+  return history.length > 0 || ENGINES[engine].comparator.progress(position) > 0;
 }
 
 export function compareRanks(a: readonly number[], b: readonly number[]): number {

@@ -4,7 +4,6 @@ import type { Primary } from "#shared/registry/records/primary.ts";
 // After a restore, hosts that were down still hold pre-restore data, which may be ahead of the set. Each database
 // therefore records which restore its data derives from, and older generations are ignored.
 
-/** Returns whether data predates the replica set's latest restore. */
 export function predatesRestore(
   primary: Primary | null | undefined,
   generation: Generation | undefined,
@@ -13,7 +12,6 @@ export function predatesRestore(
   return generation?.replicaset !== primary.replicaset || generation.index < primary.restore.index;
 }
 
-/** Returns the report, or null if the database's data predates the latest restore. */
 export function currentGenerationReport<R extends { readonly generation?: Generation }>(
   primary: Primary | null | undefined,
   report: R | null,

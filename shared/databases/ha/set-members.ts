@@ -7,7 +7,6 @@ import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { SetMember, SetView } from "./replica-set-view.ts";
 
-/** The host on which a database node runs. */
 export interface NodeLocation {
   readonly peer: MemberId;
   readonly engine: EngineKind;

@@ -24,10 +24,7 @@ import { supportsWriteQuorum, majorityOf } from "#shared/databases/ha/write-quor
 
 // Plans changes to an existing database, applied to all of its replicas at once.
 
-/**
- * Host tasks that validate options on a replica, update the set in the registry, and wait for a replica to apply the
- * update.
- */
+/** Host tasks that validate options, update the set in the registry, and wait for a replica to apply that. */
 export const VALIDATE_TASK = "databases.judge";
 export const CHANGE_TASK = "databases.change";
 export const FOLLOW_TASK = "databases.follow";
@@ -55,7 +52,6 @@ export type SetChange = Readonly<Static<typeof SetChange>>;
 
 type Cfg = RegisteredNode["cfg"];
 
-/** Returns a replica's options after the change. */
 export function cfgAfter(cfg: Cfg, { memory, options }: SetChange, engine: EngineKind): Cfg {
   const limit = memory === undefined ? {} : { [ENGINES[engine].memory.option]: memory };
   const changes = { ...options, ...limit };
@@ -76,21 +72,16 @@ export function loginCommands(
   return { type: "node.update", uuid, user: text, ...(isSame ? { repl_user: text } : {}) };
 }
 
-/** Timeout for updating the registry, and for a replica to apply the update. */
 const CHANGE_MS_MAX = 120_000;
 
 /** Plans a change to all replicas. Nothing changes if any replica would reject it. */
-export function changeSteps(
-  clusterView: ClusterView,
-  { set, places }: PlacedSet,
-  requested: SetChange,
-): Plan {
-  const { registry } = clusterView;
-  const copies = set.nodes.flatMap(({ uuid }) => {
+export function changeSteps(view: ClusterView, { set, places }: PlacedSet, requested: SetChange): Plan {
+  const { registry } = view;
+  const replicas = set.nodes.flatMap(({ uuid }) => {
     const [node, place] = [registry.nodes.get(uuid), places.get(uuid)];
     return node === undefined || place === undefined ? [] : [{ uuid, node, place }];
   });
-  const [first] = copies;
+  const [first] = replicas;
   const name = set.name ?? set.uuid;
   const what = `change the database ${name}`;
   if (first === undefined) return refused(what, "no host has it");
@@ -106,24 +97,22 @@ export function changeSteps(
     return refused(what, `the port ${reads} is in use`);
   // A set that is named for the first time gets a proxy port, like other named databases.
   const isAdopted = requested.name !== undefined && set.port === undefined;
-  const port = requested.port ?? (isAdopted ? portFor(clusterView, SET_PORTS) : null);
+  const port = requested.port ?? (isAdopted ? portFor(view, SET_PORTS) : null);
   if (requested.promise === "safe" && !supportsWriteQuorum(engine, port === null ? set : { port }))
     return refused(what, `writes to ${engine} are safe only at the port of a database: give it one as well`);
   const unsafe = whyUnsafe(set, requested, { engine, cfg: first.node.cfg });
   if (unsafe !== null) return refused(what, unsafe);
-  const reachable = copies.filter(({ place }) => liveReportOf(clusterView, place.peer) !== null);
-  const unreachable = copies.filter((copy) => !reachable.includes(copy));
+  const reachable = replicas.filter(({ place }) => liveReportOf(view, place.peer) !== null);
+  const unreachable = replicas.filter((replica) => !reachable.includes(replica));
   const [at] = reachable;
   if (at === undefined) return refused(what, "none of its hosts answers");
   for (const { node, place } of reachable) {
     const before = memoryOf(node.cfg, engine);
     const more = typeof requested.memory === "number" && before !== null ? requested.memory - before : 0;
     if (more <= 0) continue;
-    const free = liveReportOf(clusterView, place.peer)?.facts.live.memory_free ?? 0;
+    const free = liveReportOf(view, place.peer)?.facts.live.memory_free ?? 0;
     const why =
-      free < more * MEMORY_FACTOR
-        ? "has too little free memory"
-        : whyOverbooked(clusterView, place.peer, more);
+      free < more * MEMORY_FACTOR ? "has too little free memory" : whyOverbooked(view, place.peer, more);
     if (why !== null) return refused(what, `${node.hostname} ${why}`);
   }
   const change: SetChange = { ...requested, ...(port === null ? {} : { port }) };
@@ -149,7 +138,7 @@ export function changeSteps(
   };
 }
 
-/** Why a change would give a `safe` database options that void the promise; null: it would not. Options that it had already do not count. */
+/** Returns why a change's options would break `safe` mode, or null. Options that a safe set already has pass. */
 function whyUnsafe(
   set: PlacedSet["set"],
   change: SetChange,

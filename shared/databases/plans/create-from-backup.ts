@@ -20,10 +20,7 @@ const HEADROOM = 1.5;
 /** Options that count replicas: a smaller set could never acknowledge a write. */
 const COUNTS_REPLICAS = /^(?:min-(?:replicas|slaves)-to-write|replication_synchro_quorum)$/i;
 
-/**
- * Returns the job that creates a database from a backup, whose settings serve as defaults. Throws `bad_request` if the
- * data does not fit.
- */
+/** Plans a database from a backup, with its settings as defaults. Throws `bad_request` if it does not fit. */
 export function createFromBackup(state: Readonly<RegistryState>, request: SetSpec, backup: Backup): JobSpec {
   const { replicaset, name } = request;
   const set = {

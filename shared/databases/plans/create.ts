@@ -38,10 +38,7 @@ export type HostedDatabase = Readonly<Static<typeof HostedDatabase>>;
 /** The replica set's proxy port, or null if it has none. See `ReplicaSet`. */
 const SetPort = Type.Union([Port, Type.Null()]);
 
-/**
- * Parameters of the task that forms a replica set from running databases. The executing agent generates a new set's
- * logins.
- */
+/** Parameters for forming a replica set from running databases. The executing agent generates new logins. */
 export const JoinTaskParams = Type.Object({
   replicaset: Uuid,
   name: Type.String({ pattern: SET_NAME }),
@@ -94,20 +91,20 @@ export type Plan = Pick<InstancePlan, "steps" | "log">;
  * @param restore The step that fills the new set from a backup.
  */
 export function createDatabaseSteps(
-  clusterView: ClusterView,
+  view: ClusterView,
   { copies, apart: distinctRacks = false, ...spec }: SetSpec,
   restore?: StepSpec,
 ): Plan {
   const { name, engine, replicaset } = spec;
   const what = `make the database ${name}`;
-  if (clusterView.registry.shardings.size > 0 && ENGINES[engine].shards)
+  if (view.registry.shardings.size > 0 && ENGINES[engine].shards)
     return refused(what, "data is spread over all sets of this engine, and it would become a part of that");
-  const used = usedPorts(clusterView.registry);
+  const used = usedPorts(view.registry);
   if (spec.port !== null && used.has(spec.port)) return refused(what, `the port ${spec.port} is in use`);
-  const port = spec.port ?? portFor(clusterView, SET_PORTS);
-  const own = portFor(clusterView, NODE_PORTS);
+  const port = spec.port ?? portFor(view, SET_PORTS);
+  const own = portFor(view, NODE_PORTS);
   if (port === null || own === null || own === port) return refused(what, "no port is free");
-  const found = hostsFor(clusterView, { ...spec, count: copies.length });
+  const found = hostsFor(view, { ...spec, count: copies.length });
   if ("reasons" in found) return refused(what, found.reasons.join("; "));
   const racks = new Set(found.hosts.map((host) => host.rack_id)).size;
   if (distinctRacks && racks < copies.length)
@@ -122,7 +119,7 @@ export function createDatabaseSteps(
     { do: "answer", result: { replicaset, name } },
     ...(restore === undefined ? [] : [restore]),
   ];
-  if (clusterView.registry.level >= ROLLBACK_SINCE) {
+  if (view.registry.level >= ROLLBACK_SINCE) {
     const abandon = {
       type: "replicaset.abandon",
       uuid: replicaset,
@@ -136,18 +133,14 @@ export function createDatabaseSteps(
   return { steps, log: [`${name} gets ${found.hosts.map((host) => host.name).join(", ")}`] };
 }
 
-/** An existing replica set and the current locations of its nodes. */
 export interface PlacedSet {
   readonly set: ReplicaSet;
   readonly places: ReadonlyMap<string, NodeLocation>;
 }
 
-/**
- * Plans scaling a set to `count` replicas. The primary stays; replicas on lost or out-of-service hosts are removed
- * first.
- */
+/** Plans scaling to `count` replicas. The primary stays; those on lost or out-of-service hosts go first. */
 export function scaleSteps(
-  clusterView: ClusterView,
+  view: ClusterView,
   { set, places }: PlacedSet,
   {
     count,
@@ -155,7 +148,7 @@ export function scaleSteps(
     lost = [],
   }: { readonly count: number; readonly uuids: readonly string[]; readonly lost?: readonly string[] },
 ): Plan {
-  const { registry } = clusterView;
+  const { registry } = view;
   const { uuid: replicaset } = set;
   const promise = set.promise ?? ("fast" as const);
   const nodes = set.nodes.flatMap(({ uuid }) => {
@@ -171,7 +164,7 @@ export function scaleSteps(
   const rankOf = ({ uuid, place }: (typeof nodes)[number]): number => {
     if (uuid === primary) return 0;
     const host = registry.members.get(place?.peer ?? "");
-    return host === undefined || whyUnschedulable(clusterView, host) !== null ? 2 : 1;
+    return host === undefined || whyUnschedulable(view, host) !== null ? 2 : 1;
   };
   const retained = nodes
     .filter(({ uuid }) => !lost.includes(uuid))
@@ -180,11 +173,11 @@ export function scaleSteps(
   const gone = nodes.filter((one) => !retained.includes(one));
   const ports = new Set(nodes.map(({ node }) => portOf(node)));
   const [same = 0] = ports;
-  const own = ports.size === 1 ? same : portFor(clusterView, NODE_PORTS);
+  const own = ports.size === 1 ? same : portFor(view, NODE_PORTS);
   if (own === null) return refused(what, "no port is free");
   const memory = parseMemorySize(first?.node.cfg[ENGINES[engine].memory.option]) || null;
   const spec = { replicaset, name, engine, promise, memory, port: set.port ?? null };
-  const found = hostsFor(clusterView, {
+  const found = hostsFor(view, {
     ...spec,
     count: count - retained.length,
     without: new Set(retained.flatMap(({ place }) => place?.peer ?? [])),
@@ -192,9 +185,9 @@ export function scaleSteps(
   if ("reasons" in found) return refused(what, found.reasons.join("; "));
   const added = found.hosts.map(({ peer }, i) => ({ uuid: uuids[i] ?? "", peer, port: own }));
   const stay = retained.map(({ uuid, place }) => ({ uuid, peer: place?.peer ?? "-", port: own }));
-  const [at] = [...stay, ...added].filter(({ peer }) => liveReportOf(clusterView, peer) !== null);
+  const [at] = [...stay, ...added].filter(({ peer }) => liveReportOf(view, peer) !== null);
   if (at === undefined) return refused(what, "none of its hosts answers");
-  const left = gone.filter(({ place }) => liveReportOf(clusterView, place?.peer ?? "") !== null);
+  const left = gone.filter(({ place }) => liveReportOf(view, place?.peer ?? "") !== null);
   return {
     steps: [
       ...(added.length === 0 ? [] : [hostStep({ name, engine }, added)]),
@@ -210,18 +203,17 @@ export function scaleSteps(
   };
 }
 
-/** Plans the permanent deletion of a replica set. */
-export function deleteDatabaseSteps(clusterView: ClusterView, { set, places }: PlacedSet): Plan {
+export function deleteDatabaseSteps(view: ClusterView, { set, places }: PlacedSet): Plan {
   const nodes = set.nodes.flatMap(({ uuid }) => {
     const place = places.get(uuid);
-    return place === undefined || liveReportOf(clusterView, place.peer) === null ? [] : [{ uuid, ...place }];
+    return place === undefined || liveReportOf(view, place.peer) === null ? [] : [{ uuid, ...place }];
   });
   const [first] = nodes;
   const name = set.name ?? set.uuid;
   if (first === undefined) return refused(`delete the database ${name}`, "none of its hosts answers");
   const of = { replicaset: set.uuid, name, engine: first.engine, promise: "fast" } as const;
   const none = { ...of, memory: null, port: null, nodes: [] };
-  const keeps = hasFinalBackupFailed(clusterView.registry, set);
+  const keeps = hasFinalBackupFailed(view.registry, set);
   return {
     steps: [joinStep(none, first.peer), dropStep(nodes, keeps ? { keeps } : {})],
     log: keeps ? ["The final backup has failed, so the replicas' files are kept."] : [],
@@ -272,13 +264,13 @@ interface PlacementRequest extends Omit<JoinTaskParams, "nodes"> {
 
 /** Chooses hosts for `count` replicas or, if too few qualify, returns each host's reason. */
 function hostsFor(
-  clusterView: ClusterView,
+  view: ClusterView,
   { count, without = new Set(), ...set }: PlacementRequest,
 ): { readonly hosts: readonly Member[] } | { readonly reasons: readonly string[] } {
-  const others = membersByUid(clusterView.registry).filter(({ peer }) => !without.has(peer));
-  const checkedHosts = others.map((host) => ({ host, reason: whyHostIneligible(clusterView, host, set) }));
+  const others = membersByUid(view.registry).filter(({ peer }) => !without.has(peer));
+  const checkedHosts = others.map((host) => ({ host, reason: whyHostIneligible(view, host, set) }));
   const fit = checkedHosts.flatMap(({ host, reason }) => (reason === null ? [host] : []));
-  if (fit.length >= count) return { hosts: spread(clusterView, fit, count, [...without]) };
+  if (fit.length >= count) return { hosts: spread(view, fit, count, [...without]) };
   const why = checkedHosts.flatMap(({ host, reason }) => (reason === null ? [] : [`${host.name} ${reason}`]));
   const more = without.size === 0 ? "" : " more";
   return { reasons: [`${count}${more} hosts are needed, and ${fit.length} can take a copy`, ...why] };
@@ -286,38 +278,38 @@ function hostsFor(
 
 /** Returns why a host cannot take a replica, phrased to follow its name, or null if it can. */
 function whyHostIneligible(
-  clusterView: ClusterView,
+  view: ClusterView,
   host: Member,
   { engine, name, memory }: Omit<JoinTaskParams, "nodes">,
 ): string | null {
-  const unfit = whyUnschedulable(clusterView, host);
+  const unfit = whyUnschedulable(view, host);
   if (unfit !== null) return unfit;
-  const report = liveReportOf(clusterView, host.peer);
+  const report = liveReportOf(view, host.peer);
   if (report?.engines?.includes(engine) !== true)
     return `has no ${engine}: install ${ENGINES[engine].package}`;
   if (host.engines?.some((one) => one.name === name) === true) return `has a database ${name} already`;
   const free = report.facts.live.memory_free;
   if (memory === null) return null;
   if (free < memory * MEMORY_FACTOR) return `has too little memory: ${Math.floor(free / MIB)} MiB are free`;
-  return whyOverbooked(clusterView, host.peer, memory);
+  return whyOverbooked(view, host.peer, memory);
 }
 
 /**
  * Returns why a host cannot reserve `more` bytes, phrased to follow its name, or null. Compares memory limits, since
  * databases grow into them only later.
  */
-export function whyOverbooked(clusterView: ClusterView, peer: MemberId, more: number): string | null {
-  const { registry } = clusterView;
+export function whyOverbooked(view: ClusterView, peer: MemberId, more: number): string | null {
+  const { registry } = view;
   const limits = (registry.members.get(peer)?.engines ?? []).map(({ uuid, engine }) => {
     const node = registry.nodes.get(uuid);
     return node === undefined ? 0 : (memoryOf(node.cfg, engine) ?? 0);
   });
-  const pending = tasksOf(registry, [JOIN_TASK]).map(({ params }) => {
+  const pending = unfinishedTasks(registry, [JOIN_TASK]).map(({ params }) => {
     const { memory, nodes } = params as JoinTaskParams;
     return nodes.some((node) => node.peer === peer && !registry.nodes.has(node.uuid)) ? (memory ?? 0) : 0;
   });
   const reserved = [...limits, ...pending].reduce((sum, bytes) => sum + bytes, 0);
-  const total = liveReportOf(clusterView, peer)?.facts.static.memory_total ?? Infinity;
+  const total = liveReportOf(view, peer)?.facts.static.memory_total ?? Infinity;
   return reserved > 0 && reserved + more > total
     ? `has too little memory: its databases may take ${Math.ceil(reserved / MIB)} of ${Math.floor(total / MIB)} MiB`
     : null;
@@ -331,19 +323,19 @@ export function memoryOf(cfg: RegisteredNode["cfg"], engine: EngineKind): number
 
 /** Picks hosts, preferring unused racks, then the fewest databases, then the most free memory. */
 function spread(
-  clusterView: ClusterView,
+  view: ClusterView,
   hosts: readonly Member[],
   count: number,
   taken: readonly MemberId[],
 ): readonly Member[] {
   const chosen: Member[] = [];
-  const before = taken.flatMap((peer) => clusterView.registry.members.get(peer) ?? []);
+  const before = taken.flatMap((peer) => view.registry.members.get(peer) ?? []);
   // Databases that are about to start.
-  const pending = tasksOf(clusterView.registry, [HOST_TASK]).map(({ peer }) => peer);
+  const pending = unfinishedTasks(view.registry, [HOST_TASK]).map(({ peer }) => peer);
   const scoreOf = (host: Member): readonly number[] => [
     [...before, ...chosen].filter((one) => (one.rack_id ?? one.peer) === (host.rack_id ?? host.peer)).length,
     (host.engines?.length ?? 0) + pending.filter((peer) => peer === host.peer).length,
-    -(liveReportOf(clusterView, host.peer)?.facts.live.memory_free ?? 0),
+    -(liveReportOf(view, host.peer)?.facts.live.memory_free ?? 0),
     host.uid,
   ];
   while (chosen.length < count) {
@@ -362,21 +354,23 @@ function compare(a: readonly number[], b: readonly number[]): number {
   return at === -1 ? 0 : (a[at] ?? 0) - (b[at] ?? 0);
 }
 
-/** Returns the ports used by nodes and replica sets anywhere in the cluster. */
 export function usedPorts(registry: Readonly<RegistryState>): ReadonlySet<number> {
   const used = new Set<number>();
   for (const node of registry.nodes.values()) used.add(portOf(node));
   for (const { port, readPort } of registry.replicaSets.values())
     for (const one of [port, readPort]) if (one !== undefined) used.add(one);
   // Include the ports of databases that are still being created.
-  for (const { params } of tasksOf(registry, [HOST_TASK, JOIN_TASK])) used.add(Number(params["port"]));
+  for (const { params } of unfinishedTasks(registry, [HOST_TASK, JOIN_TASK]))
+    used.add(Number(params["port"]));
   return used;
 }
 
-/** Returns the host tasks of these types from all unfinished jobs. */
-function tasksOf(registry: Readonly<RegistryState>, works: readonly string[]): HostsStep["tasks"] {
+function unfinishedTasks(
+  registry: Readonly<RegistryState>,
+  taskNames: readonly string[],
+): HostsStep["tasks"] {
   const steps = liveJobs(registry).flatMap(({ ops }) => ops.flatMap((op) => op.steps));
-  return steps.flatMap((step) => (step.do === "hosts" && works.includes(step.work) ? step.tasks : []));
+  return steps.flatMap((step) => (step.do === "hosts" && taskNames.includes(step.work) ? step.tasks : []));
 }
 
 interface PortRange {
@@ -385,16 +379,13 @@ interface PortRange {
 }
 
 /** Returns the first port that is neither allocated nor used by another program on any host. */
-export function portFor(clusterView: ClusterView, range: PortRange): number | null {
-  const { registry } = clusterView;
-  const taken = [...registry.members.keys()].flatMap(
-    (peer) => liveReportOf(clusterView, peer)?.takenPorts ?? [],
-  );
+export function portFor(view: ClusterView, range: PortRange): number | null {
+  const { registry } = view;
+  const taken = [...registry.members.keys()].flatMap((peer) => liveReportOf(view, peer)?.takenPorts ?? []);
   const [port = null] = freePorts(new Set([...usedPorts(registry), ...taken]), range);
   return port;
 }
 
-/** Yields the unused ports in allocation order. */
 export function* freePorts(used: ReadonlySet<number>, { first, last }: PortRange): Generator<number> {
   for (let port = first; port <= last; port += 1) if (!used.has(port)) yield port;
 }

@@ -5,13 +5,10 @@ import { Peer, Uuid } from "#shared/registry/records/fields.ts";
 
 // Jobs that reinitialize, back up and restore databases.
 
-/** Host task that reinitializes a replica from its primary. */
 export const REINITIALIZE_TASK = "databases.renew";
 
-/** Host task that backs up a replica set from one of its nodes. */
 export const BACKUP_TASK = "databases.backup";
 
-/** Host task that restores a backup into a node's replica set. */
 export const RESTORE_TASK = "databases.restore";
 
 export interface RestoreParams {
@@ -23,7 +20,6 @@ export interface RestoreParams {
 }
 
 export interface ReinitializeParams {
-  /** Uuid of the node. */
   readonly node: string;
   /** Whether to retain a copy of the node's current data. */
   readonly keeps: boolean;
@@ -36,10 +32,8 @@ export const RestoreSpec = Type.Object({
   from: Peer,
 });
 
-/** Timeout for copying a database's data. */
 const COPY_MS_MAX = 6 * 3_600_000;
 
-/** @param peer the host of the node */
 export function reinitializeJobSpec(peer: string, params: ReinitializeParams): JobSpec {
   return singleTaskJob("DATABASE_RENEW", REINITIALIZE_TASK, peer, { ...params });
 }

@@ -12,7 +12,8 @@ type Statuses = readonly (EngineStatus | null)[];
 export function nextToIsolate(engine: EngineKind, before: Statuses, now: Statuses): string | null {
   const primary = before.find((one) => one?.report?.takesWrites === true)?.report;
   const areAllCaughtUp = now.every(
-    (one) => primary && one?.report && ENGINES[engine].measure.reaches(one.report.position, primary.position),
+    (one) =>
+      primary && one?.report && ENGINES[engine].comparator.reaches(one.report.position, primary.position),
   );
   if (!areAllCaughtUp || now.length < 2) return null;
   const waiting = now.flatMap((one) => (one?.beside === true ? [one] : []));

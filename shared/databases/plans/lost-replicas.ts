@@ -19,10 +19,10 @@ export function findLostReplicas(state: Readonly<RegistryState>, now: EpochMs): 
   const managedSets = [...state.replicaSets.values()].filter(({ copies }) => copies !== undefined);
   if (managedSets.length === 0) return [];
   const afterMs = state.cluster?.settings.copyAfterMs ?? COPY_AFTER_MS_DEFAULT;
-  const places = nodeLocationsOf(state);
+  const locations = nodeLocationsOf(state);
   const applied = new Set(appliedConfiguration(state)?.replicaSets.map(({ uuid }) => uuid));
   const isLost = (node: string): boolean => {
-    const member = state.members.get(places.get(node)?.peer ?? "");
+    const member = state.members.get(locations.get(node)?.peer ?? "");
     return member === undefined || (member.failedAt !== null && now - member.failedAt >= afterMs);
   };
   return managedSets.flatMap((set) => {

@@ -1,7 +1,6 @@
 /** A copy of a database's data from before it was reinitialized. */
 export interface RetainedData {
   readonly name: string;
-  /** When the data was set aside. */
   readonly atMs: number;
   readonly bytes: number;
 }
@@ -21,14 +20,14 @@ export function retainedDataToRemove(
 ): readonly string[] {
   const oldestFirst = copies.toSorted((a, b) => a.atMs - b.atMs);
   const newest = oldestFirst.at(-1);
-  let lacks = lacksBytes;
+  let missingBytes = lacksBytes;
   return oldestFirst
     .filter((copy, index) => {
       const isOld = nowMs - copy.atMs >= RETENTION_MS;
       const isNewest = copy === newest;
       const isOneTooMany = index < oldestFirst.length - COPIES_MAX;
-      const isRemoved = isNewest ? lacks > 0 && isOld : isOld || isOneTooMany || lacks > 0;
-      if (isRemoved) lacks -= copy.bytes;
+      const isRemoved = isNewest ? missingBytes > 0 && isOld : isOld || isOneTooMany || missingBytes > 0;
+      if (isRemoved) missingBytes -= copy.bytes;
       return isRemoved;
     })
     .map(({ name }) => name);

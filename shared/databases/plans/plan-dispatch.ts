@@ -48,7 +48,6 @@ export type DatabaseOrder = {
 
 type Steps = JobSpec["ops"][number]["steps"];
 
-/** Returns the job for a database order, with optional steps before and after it. */
 export function databaseJobSpec(
   order: DatabaseOrder,
   name: string,
@@ -70,36 +69,33 @@ export function orderStep(order: DatabaseOrder): Steps[number] {
   return { do: "plan", order, timeout_ms: PLAN_MS_MAX };
 }
 
-export function databaseSteps(
-  clusterView: ClusterView,
-  order: DatabaseOrder,
-): Pick<InstancePlan, "steps" | "log"> {
+export function databaseSteps(view: ClusterView, order: DatabaseOrder): Pick<InstancePlan, "steps" | "log"> {
   if (order.what === "create_database")
     return createDatabaseSteps(
-      clusterView,
+      view,
       order.set,
       order.restore && orderStep({ what: "restore_database", ...order.restore }),
     );
-  const { registry } = clusterView;
+  const { registry } = view;
   const set = registry.replicaSets.get(order.replicaset);
   if (set === undefined)
     return failedPlan({ kind: "replicaset_not_found", facts: { replicaset: order.replicaset } });
-  const known = { set, places: nodeLocationsOf(registry) };
+  const placed = { set, places: nodeLocationsOf(registry) };
   switch (order.what) {
     case "scale_database":
-      return scaleSteps(clusterView, known, order);
+      return scaleSteps(view, placed, order);
     case "change_database": {
       const { what: _what, ...change } = order;
-      return changeSteps(clusterView, known, change);
+      return changeSteps(view, placed, change);
     }
     case "switch_database":
-      return switchoverSteps(clusterView, known, order);
+      return switchoverSteps(view, placed, order);
     case "upgrade_database":
-      return upgradeSteps(clusterView, known, order);
+      return upgradeSteps(view, placed, order);
     case "restore_database":
-      return restoreSteps(clusterView, known, order);
+      return restoreSteps(view, placed, order);
     case "delete_database":
-      return deleteDatabaseSteps(clusterView, known);
+      return deleteDatabaseSteps(view, placed);
   }
 }
 
@@ -109,7 +105,7 @@ function restoreSteps(
   { backup, from }: Static<typeof RestoreSpec>,
 ): Pick<InstancePlan, "steps" | "log"> {
   const node = registry.masters.get(set.uuid)?.node ?? set.master;
-  const place = places.get(node);
-  const steps = place === undefined ? [] : [restoreStep(place.peer, { node, backup, from })];
+  const location = places.get(node);
+  const steps = location === undefined ? [] : [restoreStep(location.peer, { node, backup, from })];
   return steps.length > 0 ? { steps, log: [] } : refused(`restore ${backup}`, "no host has the database");
 }

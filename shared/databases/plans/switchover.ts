@@ -51,15 +51,15 @@ export function placedReplicasOf(
 }
 
 export function switchoverSteps(
-  clusterView: ClusterView,
-  known: PlacedSet,
+  view: ClusterView,
+  placed: PlacedSet,
   { to, force }: Static<typeof SwitchoverRequest>,
 ): Plan {
-  const { set } = known;
+  const { set } = placed;
   const name = set.name ?? set.uuid;
   const what = `switch ${name} to another copy`;
-  const allReplicas = placedReplicasOf(clusterView, known);
-  const writer = clusterView.registry.masters.get(set.uuid)?.node ?? null;
+  const allReplicas = placedReplicasOf(view, placed);
+  const writer = view.registry.masters.get(set.uuid)?.node ?? null;
   const primary = allReplicas.find(({ uuid }) => uuid === writer);
   const host = primary?.node.hostname ?? "";
   const named = to === undefined ? null : allReplicas.filter((replica) => matchesName(replica, to));
@@ -70,7 +70,7 @@ export function switchoverSteps(
     );
   if (primary === undefined) {
     const [chosen] = named ?? [];
-    if (chosen !== undefined && force === true) return forcedPromotionSteps(clusterView, set.uuid, chosen);
+    if (chosen !== undefined && force === true) return forcedPromotionSteps(view, set.uuid, chosen);
     return refused(
       what,
       `nobody takes its writes now; to go on with what one copy has, and lose what it lacks: muster databases switch ${name} --to HOST --force`,
@@ -79,25 +79,23 @@ export function switchoverSteps(
   if (named?.includes(primary) === true)
     return { steps: [{ do: "answer", result: { host } }], log: [`${host} takes the writes already`] };
   const candidates = (named ?? allReplicas.filter((replica) => replica !== primary)).map((replica) => ({
-    copy: replica,
-    reason: whyNotPromotable(clusterView, replica),
+    replica,
+    reason: whyNotPromotable(view, replica),
   }));
   if (candidates.length === 0) return refused(what, "it has no other copy");
-  const eligible = candidates.flatMap(({ copy: replica, reason }) => (reason === null ? [replica] : []));
+  const eligible = candidates.flatMap(({ replica, reason }) => (reason === null ? [replica] : []));
   if (eligible.length === 0)
     return refused(
       what,
-      candidates
-        .map(({ copy: replica, reason }) => `the copy on ${replica.node.hostname} ${reason}`)
-        .join("; "),
+      candidates.map(({ replica, reason }) => `the copy on ${replica.node.hostname} ${reason}`).join("; "),
     );
   const peer = primary.place?.peer ?? "";
-  if (liveReportOf(clusterView, peer) === null)
-    return refused(what, `${host}, which takes the writes, does not answer: ${failoverHint(clusterView)}`);
+  if (liveReportOf(view, peer) === null)
+    return refused(what, `${host}, which takes the writes, does not answer: ${failoverHint(view)}`);
   // The primary's agent ranks again, with reports; older agents keep this order.
-  const applied = appliedSetMembers(clusterView.registry, set.uuid);
+  const applied = appliedSetMembers(view.registry, set.uuid);
   const order = rank(
-    applied.setMembers.map((setMember) => ({ ...setMember, report: null })),
+    applied.setMembers.map((member) => ({ ...member, report: null })),
     applied,
     primary.uuid,
   ).map(({ node }) => node);
@@ -122,18 +120,18 @@ function failoverHint({ registry }: ClusterView): string {
     : "another copy takes them soon by itself";
 }
 
-export function isPromotable(clusterView: ClusterView, replica: PlacedReplica): boolean {
-  return whyNotPromotable(clusterView, replica) === null;
+export function isPromotable(view: ClusterView, replica: PlacedReplica): boolean {
+  return whyNotPromotable(view, replica) === null;
 }
 
 /** Plans the promotion of an operator-chosen replica. The leader grants it once no other node can write. */
 function forcedPromotionSteps(
-  clusterView: ClusterView,
+  view: ClusterView,
   replicaset: string,
   { uuid, node, place }: PlacedReplica,
 ): Plan {
   const { hostname: host } = node;
-  if (liveReportOf(clusterView, place?.peer ?? "") === null)
+  if (liveReportOf(view, place?.peer ?? "") === null)
     return refused(`let the copy on ${host} take the writes`, "its host does not answer");
   const commands = [
     { type: "replicaset.set_master", uuid: replicaset, node: uuid } as const,
@@ -151,11 +149,11 @@ function forcedPromotionSteps(
 }
 
 /** Returns why a replica cannot be promoted, phrased to follow its name, or null if it can. */
-function whyNotPromotable(clusterView: ClusterView, { off, node, place }: PlacedReplica): string | null {
+function whyNotPromotable(view: ClusterView, { off, node, place }: PlacedReplica): string | null {
   if (off) return "is off";
-  const host = clusterView.registry.members.get(place?.peer ?? "");
+  const host = view.registry.members.get(place?.peer ?? "");
   if (place === undefined || host === undefined) return "is on no host";
-  return whyUnschedulable(clusterView, host) ?? whyExcluded({ ...place, priority: priorityOf(node.cfg) });
+  return whyUnschedulable(view, host) ?? whyExcluded({ ...place, priority: priorityOf(node.cfg) });
 }
 
 function matchesName({ uuid, node: { hostname, name } }: PlacedReplica, text: string): boolean {

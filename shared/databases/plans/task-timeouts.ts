@@ -14,7 +14,7 @@ import { SWITCHOVER_TASK } from "./switchover.ts";
 
 type State = Readonly<RegistryState>;
 
-/** Work that a busy host may be slow at. A switchover is not among them: its lock would block a forced one. */
+/** Tasks that may be slow on a busy host. Excludes the switchover, whose lock would block a forced one. */
 const SLOW_WHEN_BUSY: ReadonlySet<string> = new Set([
   HOST_TASK,
   JOIN_TASK,
@@ -73,10 +73,7 @@ export function overdueOutcome(
   }
 }
 
-/**
- * Returns whether the join task is complete: the set has the requested members and, unless it is being deleted, has had
- * a primary.
- */
+/** Whether the set has the requested members and, unless it is being deleted, has had a primary. */
 export function isJoined(state: State, set: Pick<JoinTaskParams, "replicaset" | "nodes">): boolean {
   return (
     hasMembers(state, set) &&

@@ -41,25 +41,25 @@ export type ReplicaUpgradeParams = Readonly<Static<typeof ReplicaUpgradeParams>>
 const LOAD_MS_MAX = 3_600_000;
 
 export function upgradeSteps(
-  clusterView: ClusterView,
-  known: PlacedSet,
+  view: ClusterView,
+  placed: PlacedSet,
   { restart, done = [] }: UpgradeSpec,
 ): Plan {
-  const { uuid: replicaset, name = replicaset } = known.set;
-  const all = placedReplicasOf(clusterView, known);
-  const writer = clusterView.registry.masters.get(replicaset)?.node ?? null;
+  const { uuid: replicaset, name = replicaset } = placed.set;
+  const all = placedReplicasOf(view, placed);
+  const writer = view.registry.masters.get(replicaset)?.node ?? null;
   const reachable = all.flatMap((replica) => {
     const peer = replica.place?.peer ?? "";
-    return liveReportOf(clusterView, peer) === null ? [] : [{ ...replica, peer }];
+    return liveReportOf(view, peer) === null ? [] : [{ ...replica, peer }];
   });
   if (reachable.length === 0) return refused(`upgrade the database ${name}`, "none of its hosts answers");
   const left = reachable.filter(({ uuid }) => !done.includes(uuid));
   const replicas = left.filter(({ uuid }) => uuid !== writer);
   const next = replicas.length > 0 ? replicas : left;
-  const warning = whyWritesStop(clusterView, known, reachable);
+  const warning = whyWritesStop(view, placed, reachable);
   const steps = next.map(({ uuid: node, peer }): StepSpec => {
     const to = all
-      .filter((replica) => replica.uuid !== node && isPromotable(clusterView, replica))
+      .filter((replica) => replica.uuid !== node && isPromotable(view, replica))
       .map(({ uuid }) => uuid);
     const params: ReplicaUpgradeParams = {
       replicaset,
@@ -99,19 +99,18 @@ export function upgradeSteps(
   };
 }
 
-/** Why the database takes no writes while one of the reachable replicas restarts; null: it takes them. */
+/** Returns why writes stop while a reachable replica restarts, or null if they continue. */
 function whyWritesStop(
-  clusterView: ClusterView,
+  view: ClusterView,
   { set }: PlacedSet,
   reachable: ReturnType<typeof placedReplicasOf>,
 ): string | null {
   const head = `Database ${set.name ?? set.uuid} takes no writes while`;
-  const primary = clusterView.registry.masters.get(set.uuid)?.node ?? set.master;
+  const primary = view.registry.masters.get(set.uuid)?.node ?? set.master;
   const available = reachable.filter(({ off }) => !off).length;
   const quorum = majorityOf(set.nodes.filter(({ off }) => !off).length);
   if (set.promise === "safe" && quorum > 1 && available <= quorum)
     return `${head} a replica restarts and loads its data: safe needs ${quorum} replicas, and ${available} are available. Add a replica first to avoid this.`;
-  if (reachable.some((replica) => replica.uuid !== primary && isPromotable(clusterView, replica)))
-    return null;
+  if (reachable.some((replica) => replica.uuid !== primary && isPromotable(view, replica))) return null;
   return `${head} its primary restarts and loads its data: no replica can take over.`;
 }

@@ -17,7 +17,6 @@ const ConfirmationConfig = Type.Object({
 });
 export type ConfirmationConfig = Readonly<Static<typeof ConfirmationConfig>>;
 
-/** The proxy's route for one replica set port. */
 const Route = Type.Object({
   replicaset: Type.String(),
   port: Port,
@@ -50,7 +49,6 @@ export interface ProxyConfig {
 
 const Count = Type.Integer({ minimum: 0 });
 
-/** Status of a replica set's port on this host. */
 const PortReport = Type.Object({
   replicaset: Type.String(),
   port: Port,
@@ -68,7 +66,6 @@ export type PortReport = Readonly<Static<typeof PortReport>>;
 
 /** The proxy's status report to its agent, as one line of JSON. */
 export const ProxyReport = Type.Object({
-  /** The proxy's software version. */
   version: Type.String(),
   ports: Type.Array(PortReport),
 });

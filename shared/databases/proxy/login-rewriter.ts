@@ -94,7 +94,6 @@ export function implicitLogin({ login, role }: PortLogin): Uint8Array | null {
   return isOpen(login) ? encode(["AUTH", portUser(login.name, role), ""]) : null;
 }
 
-/** Returns the command's words, or null if it is malformed. */
 function decode(pieces: readonly Uint8Array[]): readonly string[] | null {
   const reader = new ArgumentReader();
   for (const chunk of pieces) reader.push(String.fromCharCode(...chunk));

@@ -29,9 +29,8 @@ const TLS_HANDSHAKE = 0x16;
 
 const UTF8 = new TextEncoder();
 
-/** @param first the first bytes of a connection */
-export function isTls(first: Uint8Array | undefined): boolean {
-  return first?.[0] === TLS_HANDSHAKE;
+export function isTls(firstChunk: Uint8Array | undefined): boolean {
+  return firstChunk?.[0] === TLS_HANDSHAKE;
 }
 
 /**

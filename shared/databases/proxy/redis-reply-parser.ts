@@ -22,8 +22,7 @@ const QUEUED = "+QUEUED";
 export class ReplyReader {
   /** Values remaining in the current reply. At 0, the next byte starts a new reply. */
   #values = 0;
-  /** Bytes remaining in the current bulk string. */
-  #bytes = 0;
+  #bulkBytesLeft = 0;
   /** Parser state of the current line: its type byte (0 before the line starts) and its number so far. */
   #lineType = 0;
   #number = 0;
@@ -63,11 +62,11 @@ export class ReplyReader {
       this.type = bytes[at] ?? 0;
     }
     while (at < bytes.length && this.#values > 0) {
-      if (this.#bytes > 0) {
-        const passed = Math.min(this.#bytes, bytes.length - at);
-        this.#bytes -= passed;
+      if (this.#bulkBytesLeft > 0) {
+        const passed = Math.min(this.#bulkBytesLeft, bytes.length - at);
+        this.#bulkBytesLeft -= passed;
         at += passed;
-        if (this.#bytes === 0) this.#values -= 1;
+        if (this.#bulkBytesLeft === 0) this.#values -= 1;
         continue;
       }
       const byte = bytes[at] ?? 0;
@@ -94,7 +93,7 @@ export class ReplyReader {
     this.#lineType = 0;
     const number = this.#isNegative ? -1 : this.#number;
     if (BULK_TYPES.has(sign)) {
-      if (number >= 0) this.#bytes = number + 2;
+      if (number >= 0) this.#bulkBytesLeft = number + 2;
       else this.#values -= 1;
     } else if (ARRAY_TYPES.has(sign)) this.#values += Math.max(0, number) - 1;
     else if (MAP_TYPES.has(sign)) this.#values += 2 * Math.max(0, number) - (sign === ATTRIBUTE ? 0 : 1);

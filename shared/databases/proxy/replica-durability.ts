@@ -37,11 +37,7 @@ export interface Durable {
   readonly offset: number;
 }
 
-/**
- * Returns a replica's durable offset, or null if it may lose acknowledged writes.
- *
- * @param primary Must be read before `replica`.
- */
+/** Returns a replica's durable offset, or null if it may lose acknowledged writes. Read `primary` first. */
 export function durableAfter(
   before: Durable | null,
   primary: ServerState,

@@ -39,7 +39,6 @@ export class ReplyBuffer {
   readonly #mayWrite: (command: string) => boolean;
   readonly #commands = new CommandReader();
   readonly #replies = new ReplyReader();
-  /** The names of the commands that have no reply yet. */
   #pendingCommands: string[] = [];
   /** Whether Redis is certainly queueing commands: every reply since MULTI was `+QUEUED`. */
   #isQueueing = false;
@@ -58,7 +57,6 @@ export class ReplyBuffer {
     this.#mayWrite = mayWrite;
   }
 
-  /** Number of bytes held back. */
   get bytes(): number {
     return this.#heldBytes;
   }
@@ -175,7 +173,6 @@ export class ReplyBuffer {
   }
 }
 
-/** Merges two adjacent views of the same buffer. Returns null if they are not adjacent. */
 function mergeAdjacent(one: Uint8Array, next: Uint8Array): Uint8Array | null {
   const { buffer, byteOffset, length } = one;
   if (buffer !== next.buffer || byteOffset + length !== next.byteOffset) return null;

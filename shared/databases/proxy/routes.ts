@@ -26,10 +26,7 @@ interface RoutingContext {
   readonly userOf: (node: RegisteredNode) => string | undefined;
 }
 
-/**
- * Returns the proxy routes of all applied replica sets. Skips ports on which a database listens itself, since a host
- * would proxy to itself.
- */
+/** Returns all applied sets' routes. Skips ports that a database listens on, as a host would proxy to itself. */
 export function routesOf(state: Readonly<RegistryState>, context: RoutingContext): readonly Route[] {
   const applied = appliedConfiguration(state);
   if (applied === null) return [];
@@ -37,29 +34,29 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
   const isProxied = ({ port, readPort }: ReplicaSet): boolean => port !== undefined || readPort !== undefined;
   const sets = new Map(replicaSets.filter(isProxied).map((set) => [set.uuid, set]));
   if (sets.size === 0) return [];
-  const places = nodeLocationsOf(state);
+  const locations = nodeLocationsOf(state);
   const hasPortUsers = state.level >= PORT_USERS_LEVEL;
   const loginAt = ({ uuid }: AdvertisedNode): Server["login"] => {
     const node = nodes.find((one) => one.uuid === uuid);
     return node === undefined ? null : loginOf(context.userOf(node));
   };
-  const routes = advertisedSets(state, context.isAlive, EngineKind.enum).flatMap((watched): Route[] => {
-    const { uuid: replicaset, master, takesWrites, epoch: term } = watched;
+  const routes = advertisedSets(state, context.isAlive, EngineKind.enum).flatMap((advertised): Route[] => {
+    const { uuid: replicaset, master, takesWrites, epoch: term } = advertised;
     const set = sets.get(replicaset);
     if (set === undefined) return [];
     const { port, readPort } = set;
-    const isRedis = places.get(master.uuid)?.engine === "redis";
+    const isRedis = locations.get(master.uuid)?.engine === "redis";
     const primary = takesWrites ? targetOf(master) : null;
     const writes = (): Pick<Route, "safe" | "peers"> => {
       if (!isRedis || !confirmsAtPort(applied, set)) return { safe: null };
       const replicas = majorityOf(set.nodes.filter(({ off }) => !off).length) - 1;
-      const peers = watched.replicas.map((node) => ({ ...targetOf(node), login: loginAt(node) }));
+      const peers = advertised.replicas.map((node) => ({ ...targetOf(node), login: loginAt(node) }));
       return { safe: { replicas, login: loginAt(master) }, ...(hasPortUsers && { peers }) };
     };
     const reads = (): Pick<Route, "target" | "readOnly"> => {
-      const reader = readReplicaOf(watched, {
+      const reader = readReplicaOf(advertised, {
         record: state.masters.get(replicaset),
-        isHere: ({ uuid }) => places.get(uuid)?.peer === context.self,
+        isHere: ({ uuid }) => locations.get(uuid)?.peer === context.self,
         self: context.self,
       });
       if (reader !== undefined) return { target: targetOf(reader) };

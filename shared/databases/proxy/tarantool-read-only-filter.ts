@@ -21,14 +21,13 @@ const UTF8 = new TextEncoder();
  * holds: Tarantool itself waits for the quorum.
  */
 export class IprotoFilter implements RequestFilter {
-  readonly #application: string | null;
+  readonly #applicationUser: string | null;
   #pending: Uint8Array = new Uint8Array();
   /** The bytes of the current request that follow its head. */
   #rest = { bytes: 0, passes: true };
 
-  /** @param application the name of the registered login */
-  constructor(application: string | null) {
-    this.#application = application;
+  constructor(applicationUser: string | null) {
+    this.#applicationUser = applicationUser;
   }
 
   push(chunk: Uint8Array): Filtered {
@@ -56,8 +55,8 @@ export class IprotoFilter implements RequestFilter {
   #decide(head: Uint8Array): "pass" | "malformed" | Uint8Array {
     const header = headerOf(head);
     if (header === null) return "malformed";
-    if (header.type === AUTH && this.#application !== null)
-      return rename(head, header.end, this.#application) ?? "pass";
+    if (header.type === AUTH && this.#applicationUser !== null)
+      return rename(head, header.end, this.#applicationUser) ?? "pass";
     if (!WRITES.has(header.type)) return "pass";
     const body = concat([0x82, KEY.tuple, 0x90, KEY.function], text(REFUSED));
     return concat([0x82, KEY.type, CALL, KEY.sync], header.sync, body);

@@ -9,7 +9,6 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 // Builds the steps of elastic actions. An action makes its registry changes in one log entry, then waits until the
 // leader sees the instances in their desired state.
 
-/** The inputs for planning an action. */
 export interface PlanContext {
   readonly clusterView: ClusterView;
   /** The action's ID. */
@@ -17,10 +16,8 @@ export interface PlanContext {
   readonly random: Prng;
 }
 
-/** Time limit for an action on a single node. */
 export const NODE_TIMEOUT_S = 3600;
 
-/** Returns steps that fail the action with this reason. */
 export function failureSteps(reason: string): readonly StepSpec[] {
   return [{ do: "fail", error: { kind: "elastic_refused", facts: { reason } } }];
 }

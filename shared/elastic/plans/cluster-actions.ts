@@ -188,7 +188,6 @@ export function checkPlan(context: PlanContext, cluster: ElasticCluster): readon
   return clusterSteps(context, cluster, begin, [[checkResultCommand(context.clusterView, nodes)]]);
 }
 
-/** Returns a command that records each node's status as currently reported by its host. */
 export function checkResultCommand(
   clusterView: ClusterView,
   nodes: readonly ElasticNode[],
@@ -275,7 +274,6 @@ export function operateCommand(
   return { type: "elasticnode.operate", nodes: [...nodes], action, ...what };
 }
 
-/** Plans the `CLUSTER_OPERATION` action. */
 export function operatePlan(
   context: PlanContext,
   cluster: ElasticCluster,

@@ -136,7 +136,6 @@ export function updateNodePlan(
   return recreations.length === 0 ? [commands(set)] : nodeSteps(node.id, NODE_TIMEOUT_S, set, ...recreations);
 }
 
-/** Plans the `NODE_CHECK` action. */
 export function checkNodePlan(context: PlanContext, node: ElasticNode): readonly StepSpec[] {
   return [commands(checkResultCommand(context.clusterView, [node]))];
 }
@@ -153,7 +152,6 @@ export function recoverNodePlan(
   return nodeSteps(node.id, NODE_TIMEOUT_S, ...recoveryCommands(context, [node], operation));
 }
 
-/** Plans the `NODE_OPERATION` action. */
 export function operateNodePlan(
   context: PlanContext,
   node: ElasticNode,

@@ -25,7 +25,6 @@ import { growCommand, planNewInstances } from "./scale-out.ts";
 
 type Sizes = Pick<ElasticCluster, "minSize" | "maxSize" | "desired">;
 
-/** Plans the `CLUSTER_RESIZE` action. */
 export function resizePlan(
   context: PlanContext,
   cluster: ElasticCluster,
@@ -52,7 +51,7 @@ export function scalePlan(
   const { scaling } = effectivePolicies(context.clusterView.registry, cluster);
   const grows = event === "CLUSTER_SCALE_OUT";
   const policy = scaling.find((one) => one.event === event) ?? null;
-  const step = stepOf(policy, nodes.length, count);
+  const step = scalingStepOf(policy, nodes.length, count);
   const requested = nodes.length + (grows ? step : -step);
   const invalid = `Count (${step}) invalid for action ${event}.`;
   const refusal = step <= 0 ? invalid : checkScalingLimits(context, cluster, policy, requested);
@@ -91,8 +90,7 @@ function checkScalingLimits(
   return violation === null ? null : policyFailure(`Failed policy '${name}': ${violation}`);
 }
 
-/** Returns how many nodes to scale by. The request's count overrides the policy. */
-function stepOf(policy: ScalingPolicy | null, current: number, count: number | null): number {
+function scalingStepOf(policy: ScalingPolicy | null, current: number, count: number | null): number {
   if (count !== null) return count;
   if (policy === null) return 1;
   const { type, number, minStep } = policy.adjustment;
@@ -101,7 +99,6 @@ function stepOf(policy: ScalingPolicy | null, current: number, count: number | n
   return Math.max(Math.abs(Math.trunc((current * number) / 100)), minStep);
 }
 
-/** Returns the scaling policy whose cooldown blocks this event, or null. */
 export function policyInCooldown(
   { scaling }: Pick<EffectivePolicies, "scaling">,
   event: string,
@@ -112,7 +109,6 @@ export function policyInCooldown(
   return scaling.find(isCooling) ?? null;
 }
 
-/** Returns the steps that bring a cluster to its new desired size. */
 function resizeSteps(
   context: PlanContext,
   cluster: ElasticCluster,

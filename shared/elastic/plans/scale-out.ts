@@ -42,38 +42,36 @@ export const STANDALONE_PLACEMENT: PlacementContext = {
 
 /** Plans instances of a profile for `count` nodes. Returns an error message if the policies cannot be satisfied. */
 export function planNewInstances(
-  clusterView: ClusterView,
+  view: ClusterView,
   profile: Profile,
   count: number,
   { nodes, policies, spot }: PlacementContext,
 ): Growth | string {
-  const colocateWith = colocationNodes(clusterView.registry, profile);
+  const colocateWith = colocationNodes(view.registry, profile);
   if (typeof colocateWith === "string") return unplaceable(count, colocateWith);
-  const template = templateOf(clusterView, profile);
+  const template = templateOf(view, profile);
   if (typeof template === "string") return unplaceable(count, template);
   const desired = { region: spot?.region ?? null, zone: spot?.zone ?? zoneOfProfile(profile) };
   const found =
-    count === 0
-      ? []
-      : placeNodes(clusterView, template, count, { nodes, policies, spot: desired, colocateWith });
+    count === 0 ? [] : placeNodes(view, template, count, { nodes, policies, spot: desired, colocateWith });
   return typeof found === "string" ? found : { template, nodes: found };
 }
 
 /** Plans replacement instances for nodes of one region and zone: there if capacity allows, otherwise anywhere. */
 export function planReplacementInstances(
-  clusterView: ClusterView,
+  view: ClusterView,
   profile: Profile,
   nodes: readonly ElasticNode[],
 ): Growth | string {
   const [spot] = nodes;
   const near = planNewInstances(
-    clusterView,
+    view,
     profile,
     nodes.length,
     spot === undefined ? STANDALONE_PLACEMENT : { ...STANDALONE_PLACEMENT, spot },
   );
   const hasCapacity = typeof near !== "string" && near.nodes.every(({ place }) => place.host !== null);
-  return hasCapacity ? near : planNewInstances(clusterView, profile, nodes.length, STANDALONE_PLACEMENT);
+  return hasCapacity ? near : planNewInstances(view, profile, nodes.length, STANDALONE_PLACEMENT);
 }
 
 function unplaceable(count: number, failure: string): Growth {
@@ -98,7 +96,6 @@ export function growCommand(
   return [{ type: "elasticcluster.grow", id, next_index: nextIndex, template, nodes: [...nodes], ...only }];
 }
 
-/** Assigns these node IDs to the planned placements, in order. */
 export function assignPlacements(
   { nodes }: Growth,
   ids: readonly string[],

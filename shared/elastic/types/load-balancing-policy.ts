@@ -106,8 +106,7 @@ const ZONED: Fields = {
 
 const FLAVORED: Fields = { ...ZONED, flavor_id: { type: "String", description: "Only shown." } };
 
-/** Versions of the load-balancing policy type, with their release dates. */
-export const LOADBALANCE = [
+export const LOAD_BALANCING_POLICY_VERSIONS = [
   { version: "1.0", since: "2016.04", fields: FIELDS },
   { version: "1.1", since: "2018.01", fields: FIELDS },
   { version: "1.2", since: "2020.02", fields: ZONED },

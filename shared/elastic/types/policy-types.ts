@@ -1,6 +1,6 @@
 import type { Fields } from "#shared/elastic/spec-schema.ts";
 import { ADJUSTMENTS } from "#shared/elastic/size-limits.ts";
-import { LOADBALANCE } from "./load-balancing-policy.ts";
+import { LOAD_BALANCING_POLICY_VERSIONS } from "./load-balancing-policy.ts";
 
 /** A policy type or profile type. */
 export interface SpecType {
@@ -288,7 +288,7 @@ export const POLICY_TYPES: readonly SpecType[] = [
   { name: "senlin.policy.health", version: "1.0", support: supported("2018.06"), fields: HEALTH_1_0 },
   { name: "senlin.policy.health", version: "1.1", support: supported("2018.09"), fields: HEALTH },
   { name: "senlin.policy.health", version: "1.2", support: supported("2020.09"), fields: HEALTH },
-  ...LOADBALANCE.map(({ since, ...type }) => ({
+  ...LOAD_BALANCING_POLICY_VERSIONS.map(({ since, ...type }) => ({
     name: "senlin.policy.loadbalance",
     support: supported(since),
     ...type,

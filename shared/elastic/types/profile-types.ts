@@ -2,7 +2,6 @@ import type { Fields } from "#shared/elastic/spec-schema.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import type { SpecType } from "./policy-types.ts";
 
-/** An operation that can be run on a node, with its parameters. */
 interface NodeOperation {
   readonly does: CommandOf<"elasticnode.operate">["operation"];
   readonly description: string;

@@ -2,12 +2,10 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { COLLECTIONS, recordsOf } from "#shared/registry/tables.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 
-/** Changed records beyond this many are only counted. */
 const LISTED_RECORDS_MAX = 50;
 
 /** Summary of the registry changes after a given log index. */
 export interface RecentChanges {
-  /** Number of log entries after the index. */
   readonly entries: number;
   /** Created or changed records, such as `zones/hall 3`, or `cluster` for the cluster's settings. */
   readonly records: string[];

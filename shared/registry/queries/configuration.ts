@@ -29,7 +29,6 @@ export function appliedConfiguration({
   return configVersions.get(Math.max(...configVersions.keys())) ?? null;
 }
 
-/** The applied configuration before the first version exists. */
 export const EMPTY_CONFIGURATION: Configuration = {
   zones: [],
   weights: {},
@@ -73,7 +72,6 @@ export function appliedSetOf(state: Readonly<RegistryState>, node: string): Repl
   return sets.find(({ nodes }) => nodes.some(({ uuid, off }) => uuid === node && !off));
 }
 
-/** Parses a decimal version number from a URL; null if invalid. */
 export function parseVersionNumber(text: string): number | null {
   return /^[1-9]\d{0,14}$/.test(text) ? Number(text) : null;
 }
@@ -86,7 +84,6 @@ export function findConfigVersion(
   return configVersions.get(parseVersionNumber(text) ?? 0) ?? null;
 }
 
-/** The key field of each list in a configuration. */
 export const CONFIG_LIST_KEYS = {
   zones: "id",
   nodes: "uuid",

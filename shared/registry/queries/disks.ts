@@ -3,14 +3,13 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 
 type Disks = Pick<Instance, "diskTemplate" | "disks">;
 
-/** Returns why the disk template or format is invalid for the instance's kind; null if valid. */
 export function validateDiskOptions(
   spec: Pick<Instance, "kind" | "diskTemplate" | "diskFormat">,
 ): string | null {
   const { kind, diskTemplate, diskFormat } = spec;
   const { inVolumes, hasFormats } = DISK_TEMPLATES[diskTemplate];
   if (diskFormat !== undefined && !hasFormats) return `${diskFormat} is for file and sharedfile`;
-  if (INSTANCE_KINDS[kind].isMachine || (!inVolumes && diskFormat === undefined)) return null;
+  if (INSTANCE_KINDS[kind].isVm || (!inVolumes && diskFormat === undefined)) return null;
   return `${diskFormat ?? diskTemplate} is for virtual machines`;
 }
 

@@ -6,7 +6,6 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Returns an elastic cluster's nodes, sorted by index. */
 export function nodesOfCluster(
   { elasticNodes }: Pick<RegistryState, "elasticNodes">,
   cluster: string,

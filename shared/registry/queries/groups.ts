@@ -3,7 +3,6 @@ import type { NodeGroup } from "#shared/registry/records/group.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Name of the implicit group of ungrouped hosts. */
 const DEFAULT_NAME = "default";
 
 type State = Pick<RegistryState, "cluster" | "groups">;

@@ -18,7 +18,6 @@ export function policyOf({ cluster }: State, group?: NodeGroup): InstancePolicy 
   return { ...INSTANCE_POLICY_DEFAULT, ...cluster?.instancePolicy, ...group?.instancePolicy };
 }
 
-/** Returns the effective host parameters of a host, a group or the cluster. */
 export function hostParametersOf(
   state: State,
   of: { group?: NodeGroup; member?: Member } = {},

@@ -11,7 +11,6 @@ export function instancesByName({ instances }: State): Instance[] {
   return [...instances.values()].toSorted((a, b) => byText(a.name, b.name));
 }
 
-/** Finds an instance by name, ignoring case. */
 export function instanceNamed({ instances }: State, name: string): Instance | undefined {
   const lowerName = name.toLowerCase();
   for (const one of instances.values())
@@ -40,15 +39,12 @@ export function diskOwnerOf({ host, former }: Instance): MemberId | null {
   return host ?? former;
 }
 
-/** Whether an instance's disks use its host's local storage. */
 export function hasLocalDisks({ diskTemplate }: Pick<Instance, "diskTemplate">): boolean {
   const { hasDisks, isShared } = DISK_TEMPLATES[diskTemplate];
   return hasDisks && !isShared;
 }
 
-/**
- * Returns why moving a mirrored instance to `peer` would lose data, phrased to follow the host's name; null if safe.
- */
+/** Why moving a mirrored instance to `peer` would lose data, phrased to follow the host name; null if safe. */
 export function missingReplicaReason(instance: Instance, peer: MemberId): string | null {
   const { diskTemplate, made, replica } = instance;
   if (!DISK_TEMPLATES[diskTemplate].isMirrored || !made || peer === diskOwnerOf(instance)) return null;
@@ -56,7 +52,6 @@ export function missingReplicaReason(instance: Instance, peer: MemberId): string
   return replica.state === "behind" ? "has a replica that is behind" : null;
 }
 
-/** Whether losing the instance's host would lose disk data. */
 export function hasUnreplicatedData(instance: Instance): boolean {
   return hasLocalDisks(instance) && (instance.replica?.state ?? "behind") === "behind";
 }

@@ -7,10 +7,8 @@ import type { RegistryState } from "#shared/registry/state.ts";
 type State = Pick<RegistryState, "jobFilters" | "jobs">;
 type JobMatcher = (job: Job) => boolean;
 
-/** Maximum cached match results per job filter. */
 const CACHED_MATCHES_MAX = 1024;
 
-/** Returns the job filters in evaluation order. */
 export function filtersInOrder({ jobFilters }: Pick<State, "jobFilters">): readonly JobFilter[] {
   if (jobFilters.size === 0) return [];
   return [...jobFilters.values()].toSorted(
@@ -18,7 +16,6 @@ export function filtersInOrder({ jobFilters }: Pick<State, "jobFilters">): reado
   );
 }
 
-/** Returns the filter that applies to a job, or null. */
 export function matchingJobFilter(state: State, job: Job): JobFilter | null {
   return (
     filtersInOrder(state).find((rule) => rule.action !== "continue" && matchesFilter(state, rule, job)) ??
@@ -26,7 +23,6 @@ export function matchingJobFilter(state: State, job: Job): JobFilter | null {
   );
 }
 
-/** Returns an error message for invalid predicates, or null. */
 export function validateJobPredicates(predicates: readonly JobPredicate[]): string | null {
   try {
     for (const one of predicates) compilePredicate(one, 0);

@@ -13,7 +13,6 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { COLLECTIONS, hasNumericKeys, recordsOf, type AnyRecord } from "#shared/registry/tables.ts";
 
 type State = Readonly<RegistryState>;
-/** Why a job has not started yet. */
 type WaitCause = Pick<JobTime, "do" | "on" | "behind">;
 
 /** The scheduler's decision for an unfinished job. */
@@ -44,7 +43,6 @@ export function finishesOnSubmit(state: State, job: Job): boolean {
   return isSynchronous(job) && scheduleJobs(state, live).get(job.id)?.kind === "begins";
 }
 
-/** Whether a job has started and not yet finished. */
 export function isJobRunning({ status }: Pick<Job, "status">): boolean {
   return status === "running" || status === "canceling";
 }
@@ -87,7 +85,7 @@ function scheduleJobs(state: State, live: readonly Job[]): ReadonlyMap<number, V
     const claims =
       started ||
       verdict?.kind === "begins" ||
-      (verdict?.kind === "waiting" && awaitedJob(state, job) === null);
+      (verdict?.kind === "waiting" && firstPendingDependency(state, job) === null);
     if (!claims) continue;
     for (const { object, shared = false } of job.locks) {
       const held = locks.get(object);
@@ -100,8 +98,7 @@ function scheduleJobs(state: State, live: readonly Job[]): ReadonlyMap<number, V
 /** Applies the administrators' job filters to unstarted jobs. */
 class Filters {
   readonly #state: State;
-  /** Number of running jobs per filter. */
-  readonly #running = new Map<string, number>();
+  readonly #runningByFilter = new Map<string, number>();
 
   constructor(state: State) {
     this.#state = state;
@@ -109,14 +106,14 @@ class Filters {
 
   recordStart(job: Job): void {
     const rule = matchingJobFilter(this.#state, job);
-    if (rule !== null) this.#running.set(rule.uuid, (this.#running.get(rule.uuid) ?? 0) + 1);
+    if (rule !== null) this.#runningByFilter.set(rule.uuid, (this.#runningByFilter.get(rule.uuid) ?? 0) + 1);
   }
 
   /** Returns null if no filter blocks the job. */
   verdictOf(job: Job): Verdict | null {
     const rule = matchingJobFilter(this.#state, job);
     if (rule?.action === "reject") return { kind: "canceled", reason: `the filter ${rule.uuid} rejects it` };
-    const isFull = rule?.action === "limit" && (this.#running.get(rule.uuid) ?? 0) >= rule.most;
+    const isFull = rule?.action === "limit" && (this.#runningByFilter.get(rule.uuid) ?? 0) >= rule.most;
     if (rule?.action !== "pause" && !isFull) return null;
     return { kind: "queued", cause: { do: "filter", on: rule.uuid } };
   }
@@ -133,7 +130,7 @@ function verdictOf(state: State, job: Job, locks: ReadonlyMap<string, Claim>, sl
       return { kind: "canceled", reason: `job ${id}, on which it depends, was canceled` };
     return { kind: "fails", reason: `job ${id}, on which it depends, ended with ${status}` };
   }
-  const awaited = awaitedJob(state, job);
+  const awaited = firstPendingDependency(state, job);
   if (awaited !== null) return { kind: "waiting", cause: { do: "jobs", on: String(awaited) } };
   for (const { object, shared = false } of job.locks) {
     const held = locks.get(object);
@@ -143,8 +140,7 @@ function verdictOf(state: State, job: Job, locks: ReadonlyMap<string, Claim>, sl
   return slots > 0 || isSynchronous(job) ? { kind: "begins" } : { kind: "queued", cause: { do: "place" } };
 }
 
-/** Returns a job's first unfinished dependency. */
-function awaitedJob({ jobs }: State, { depends }: Job): number | null {
+function firstPendingDependency({ jobs }: State, { depends }: Job): number | null {
   const awaited = depends.find(({ job: id }) => {
     const other = jobs.get(id);
     return other !== undefined && !hasEnded(other);
@@ -206,7 +202,6 @@ export function isConditionMet(state: State, { topic, id, is }: Condition): bool
   return is.in.some((value) => value === record[is.field]);
 }
 
-/** Returns why one of the conditions can never be met; null if all still can. */
 export function unsatisfiableReason(state: State, conditions: readonly Condition[]): string | null {
   for (const { topic, id, is } of conditions) {
     if ("gone" in is) continue;

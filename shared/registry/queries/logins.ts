@@ -17,7 +17,6 @@ export function isKeyExposed({ tombstones }: Pick<RegistryState, "tombstones">, 
   return false;
 }
 
-/** Whether a registered node, or one in a version of the configuration, has a login in clear text. */
 export function holdsClearLogins({ nodes, configVersions }: Readonly<RegistryState>): boolean {
   const isClear = (node: RegisteredNode): boolean =>
     LOGIN_FIELDS.some((field) => typeof node[field] === "string");

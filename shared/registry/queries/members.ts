@@ -19,12 +19,10 @@ export function oldestMember(
   return oldest;
 }
 
-/** Returns a peer's host name, or its ID if it is not in the registry. */
 export function nameOf({ members }: Pick<RegistryState, "members">, peer: MemberId): string {
   return members.get(peer)?.name ?? peer;
 }
 
-/** Returns the oldest other member with an equivalent name. */
 export function findNameConflict(
   state: Readonly<RegistryState>,
   { peer, name }: Pick<Member, "peer" | "name">,

@@ -1,4 +1,4 @@
-import { addressNumber, addressText, offsetInSubnet, subnetOf, type Subnet } from "#shared/lib/ipv4.ts";
+import { parseIpv4, formatIpv4, offsetInSubnet, subnetOf, type Subnet } from "#shared/lib/ipv4.ts";
 import { byText } from "#shared/lib/canonical-order.ts";
 import { instancesByName } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -26,24 +26,23 @@ export function reservedAddresses(
   network: Pick<Network, "subnet" | "gateway" | "reserved">,
 ): readonly string[] {
   const { first, size } = subnetIn(network);
-  const all = [first, first + size - 1, ...[...network.reserved, network.gateway ?? ""].map(addressNumber)];
+  const all = [first, first + size - 1, ...[...network.reserved, network.gateway ?? ""].map(parseIpv4)];
   return sortedAddresses(all.filter((one) => one !== null));
 }
 
-/** Returns the instances with a NIC in the network, sorted by name. */
 export function instancesIn(state: InstanceState, network: string): readonly Instance[] {
   return instancesByName(state).filter(({ nics }) => nics.some((nic) => nic.network === network));
 }
 
-/** Maps each used address of a network to its instance. */
 export function addressOwners(
   { instances }: InstanceState,
   { uuid }: Pick<Network, "uuid">,
 ): ReadonlyMap<string, Instance> {
-  const users = new Map<string, Instance>();
+  const owners = new Map<string, Instance>();
   for (const instance of instances.values())
-    for (const { network, ip } of instance.nics) if (network === uuid && ip !== null) users.set(ip, instance);
-  return users;
+    for (const { network, ip } of instance.nics)
+      if (network === uuid && ip !== null) owners.set(ip, instance);
+  return owners;
 }
 
 /** Returns the first free address, or null. `taken` lists addresses about to be assigned. */
@@ -51,13 +50,12 @@ export function freeAddress(state: InstanceState, network: Network, taken: reado
   const { first, size } = subnetIn(network);
   const used = new Set([...reservedAddresses(network), ...addressOwners(state, network).keys(), ...taken]);
   for (let offset = 0; offset < size; offset += 1) {
-    const address = addressText(first + offset);
+    const address = formatIpv4(first + offset);
     if (!used.has(address)) return address;
   }
   return null;
 }
 
-/** Returns why an instance's NICs cannot have their IP addresses; null if they can. */
 export function validateNicAddresses(
   state: InstanceState & State,
   { uuid, nics }: Pick<Instance, "uuid" | "nics">,
@@ -66,14 +64,13 @@ export function validateNicAddresses(
     const network = id === null ? undefined : state.networks.get(id);
     if (network === undefined || ip === null) continue;
     if (offsetInSubnet(subnetIn(network), ip) === null) return `${network.subnet} does not contain ${ip}`;
-    const user = addressOwners(state, network).get(ip);
-    if (user !== undefined && user.uuid !== uuid) return `${user.name} has the address ${ip}`;
+    const owner = addressOwners(state, network).get(ip);
+    if (owner !== undefined && owner.uuid !== uuid) return `${owner.name} has the address ${ip}`;
     if (reservedAddresses(network).includes(ip)) return `the address ${ip} is reserved`;
   }
   return null;
 }
 
-/** Returns an error message for an invalid network, or null. */
 export function validateNetwork(
   network: Pick<Network, "subnet" | "gateway" | "reserved" | "macPrefix">,
 ): string | null {
@@ -91,7 +88,6 @@ export function validateNetwork(
   return null;
 }
 
-/** Sorts, deduplicates and formats IPv4 addresses. */
 export function sortedAddresses(addresses: readonly number[]): string[] {
-  return [...new Set(addresses)].toSorted((a, b) => a - b).map(addressText);
+  return [...new Set(addresses)].toSorted((a, b) => a - b).map(formatIpv4);
 }

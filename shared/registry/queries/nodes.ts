@@ -27,7 +27,6 @@ export function detectedNodes(state: Readonly<RegistryState>): DetectedNode[] {
     .filter(({ uuid }) => !state.nodes.has(uuid));
 }
 
-/** Returns a host's registrable nodes: its agent and its declared databases. */
 function nodesOfHost({
   uuid,
   name: hostname,

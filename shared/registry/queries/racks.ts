@@ -6,7 +6,6 @@ export function isSameRack(a: string, b: string): boolean {
   return a.toLowerCase() === b.toLowerCase();
 }
 
-/** Returns the members' distinct rack IDs, sorted. */
 export function rackIds(state: Pick<RegistryState, "members">): readonly string[] {
   const ids = [...state.members.values()].flatMap(({ rack_id }) => (rack_id === null ? [] : [rack_id]));
   return [...new Set(ids)].toSorted(byText);

@@ -11,7 +11,6 @@ export function routersByUuid({ routers }: Pick<RegistryState, "routers">): Rout
   return [...routers.values()].toSorted((a, b) => byText(a.uuid, b.uuid));
 }
 
-/** The replica set that a node is in. */
 export function setOfNode(
   { replicaSets }: Pick<RegistryState, "replicaSets">,
   node: string,

@@ -10,7 +10,6 @@ export const SERVICE_CLUSTER_DEFAULTS = {
   activeBackendId: null,
 } as const;
 
-/** Whether an operator has changed any of a service cluster's defaults. */
 export function hasOperatorSettings({
   disabled,
   replicationStatus,

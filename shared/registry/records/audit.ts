@@ -25,7 +25,6 @@ export type Via = Readonly<Static<typeof Via>>;
 
 /** A change or event caused by a client. Holds object names but no values, so it contains no secrets. */
 export const AuditEntry = Type.Object({
-  /** Sequence number. */
   id: Count,
   at: Timestamp,
   by: Type.String(),

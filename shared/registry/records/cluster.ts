@@ -34,10 +34,7 @@ const ClusterSettings = Type.Object({
   repairPolicy: Type.Enum(["replace", "open"]),
   /** Whether a replica is promoted automatically when its primary is lost. Absent means true. */
   automaticFailover: Type.Optional(Type.Literal(false)),
-  /**
-   * How long a host must be failed before its database replicas are recreated elsewhere. Defaults to
-   * `COPY_AFTER_MS_DEFAULT`.
-   */
+  /** How long a host must be failed before its replicas are recreated elsewhere; see `COPY_AFTER_MS_DEFAULT`. */
   copyAfterMs: Type.Optional(Count),
 });
 export type ClusterSettings = Readonly<Static<typeof ClusterSettings>>;
@@ -61,7 +58,6 @@ export const ClusterInfo = Type.Object({
   settings: ClusterSettings,
   /** Starts at 1 and increases with each recovery. Agents of an earlier incarnation are no longer members. */
   incarnation: Count,
-  /** When the cluster was last recovered; null if never. */
   recoveredAt: Type.Union([Timestamp, Type.Null()]),
   /** When this record was changed last; absent before level 3. */
   changedAt: Type.Optional(Timestamp),
@@ -75,7 +71,6 @@ export const ClusterInfo = Type.Object({
   passwordMinLength: Type.Optional(Count),
   /** Sorted, unique tags; absent if there are none. */
   tags: Type.Optional(Type.Array(Type.String())),
-  /** Overrides of the default instance policy and host parameters. */
   instancePolicy: Type.Optional(InstancePolicyOverrides),
   hostParameters: Type.Optional(HostParameterOverrides),
   authority: Type.Optional(Authority),

@@ -22,7 +22,6 @@ export const NodeTemplate = Type.Object({
 });
 export type NodeTemplate = Readonly<Static<typeof NodeTemplate>>;
 
-/** An operation on an elastic node's instance. */
 export const NodeWork = Type.Enum(["create", "delete", "update", "recover", "operate"]);
 export type NodeWork = Static<typeof NodeWork>;
 

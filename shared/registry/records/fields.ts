@@ -15,7 +15,6 @@ export const UserName = Type.String({ minLength: 1, maxLength: USER_NAME_CHARS_M
 
 // Stored data is validated more loosely than input, since a limit may have been higher when it was written.
 
-/** A non-negative integer, such as an index, ID or counter. */
 export const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 export const Timestamp = Type.Unsafe<EpochMs>(Count);
 export const Id = Type.String({ minLength: 1 });

@@ -4,7 +4,6 @@ import { Count } from "#shared/registry/records/fields.ts";
 
 // Instance size limits and host parameters for placement. Names and units (MiB) follow Ganeti's remote API.
 
-/** The resources of one instance. */
 const InstanceSize = Type.Object({
   "memory-size": Count,
   "disk-size": Count,
@@ -87,7 +86,6 @@ export function omitEmpty<T extends Readonly<Record<string, object | undefined>>
   return Object.fromEntries(entries) as Partial<T>;
 }
 
-/** Returns an error message for an inconsistent instance policy, or null. */
 export function validateInstancePolicy({ minmax, std }: InstancePolicy): string | null {
   for (const { min, max } of minmax) {
     const wrong = sizesOf(min).find(([name, least]) => least > max[name]);

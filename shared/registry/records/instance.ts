@@ -61,7 +61,6 @@ export const INSTANCE_FIELDS = {
   metadata: InstanceTexts,
 };
 
-/** Instance kinds accepted in commands, gated by rules level. */
 export const GatedInstanceKind = valuesSince({ vm: 3, container: 3 }, Type.Enum([...InstanceKind.enum]));
 export const GatedDiskTemplate = valuesSince({ drbd: 3, plain: 3 }, Type.Enum([...DiskTemplate.enum]));
 
@@ -113,10 +112,7 @@ export const Instance = Type.Object({
   graceS: Count,
   /** Log index of the last install request; an older first disk is replaced. */
   installed: Count,
-  /**
-   * Whether the disks were created and may hold data. If so, missing disks count as lost and are not recreated
-   * automatically.
-   */
+  /** Whether the disks were created. If so, missing ones count as lost and are not recreated automatically. */
   made: Type.Boolean(),
   /** Set during deletion: the host removes the instance's data, then this record. */
   deleting: Type.Optional(Type.Literal(true)),
@@ -130,10 +126,7 @@ export const Instance = Type.Object({
   released: Type.Boolean(),
   /** Log index of the last change of host. */
   term: Count,
-  /**
-   * The host whose disks are being copied to `host`, which starts the instance afterwards; null if no transfer is
-   * pending.
-   */
+  /** The host whose disks are being copied to `host`, which then starts the instance; null if none. */
   source: Host,
   /** The live migration in progress: its target host and starting log index. */
   migration: Type.Optional(Type.Object({ to: Id, index: Count })),

@@ -72,7 +72,6 @@ export const UntilStep = Type.Object({
   lenient: Type.Optional(Type.Literal(true)),
 });
 
-/** A step that waits for a fixed time. */
 export const PauseStep = Type.Object({ do: Type.Literal("pause"), ms: TimeoutMs });
 
 /** A step that the leader expands into other steps when it is reached, based on the state at that time. */
@@ -116,7 +115,6 @@ const RunningHostsStep = Type.Object({
   tasks: Type.Array(Type.Object({ ...Task, outcome: Type.Union([TaskOutcome, Type.Null()]) })),
 });
 
-/** A remaining step of a job operation. */
 const JobStep = Type.Union([
   CommandsStep,
   UntilStep,

@@ -19,7 +19,7 @@ export const NewMember = Type.Object({
   /** URLs of the host's REST API, such as `https://10.0.0.1:9443`. */
   api_urls: Type.Array(Address, { maxItems: 16 }),
   rack_id: Type.Union([Type.String({ maxLength: 63 }), Type.Null()]),
-  /** The host's muster version, which determines the rules level it supports (see level.ts). */
+  /** The host's muster version, which determines the rules level it supports (see rules-level.ts). */
   software_version: Type.String({ maxLength: 64 }),
   /** Optional node fields from the bootstrap request. Only stored and reported, unless noted otherwise. */
   second_rack_id: Type.Optional(Type.String({ maxLength: 63 })),
@@ -72,14 +72,10 @@ export const Member = Type.Object({
   tookOverAt: Type.Optional(Timestamp),
   /** When this record was changed last; absent before level 3. */
   changedAt: Type.Optional(Timestamp),
-  /** UUID of the member's node group, if any. */
   group: Type.Optional(Uuid),
   /** The databases declared in the host's configuration, if any. */
   engines: Type.Optional(Type.Array(DeclaredEngine)),
-  /**
-   * Set by an administrator. A `drained` host gets no new workloads; an `offline` one is expected to be down. Neither
-   * votes.
-   */
+  /** Set by an admin. A `drained` host gets no new work; an `offline` one is expected down. Neither votes. */
   outOfService: Type.Optional(Type.Enum(["drained", "offline"])),
   /**
    * Eligibility as voter or standby: `always` (regardless of pool size) or `never`. If absent, eligible while the pool

@@ -26,9 +26,7 @@ export const Primary = Type.Object({
   next: Node,
   /** Whether the previous primary has confirmed that it stopped accepting writes; false while `node` is set. */
   released: Type.Boolean(),
-  /**
-   * The previous primary's engine-specific replication position, which the next primary must reach. Null if unknown.
-   */
+  /** The previous primary's replication position, which the next primary must reach. Null if unknown. */
   position: Type.Union([Type.String(), Type.Null()]),
   /** The configuration version whose requested primary was last applied or tried. A failure does not reapply it. */
   version: Count,
@@ -61,15 +59,12 @@ export const Primary = Type.Object({
       index: Count,
       /** The node that loads the backup; the others replicate from it. */
       node: Id,
-      /** The job that requested the restore. */
       job: Count,
       /** Set until the restoring node has the data and may accept writes. No other node may be promoted meanwhile. */
       awaited: Type.Optional(Type.Literal(true)),
     }),
   ),
-  /**
-   * The last node to accept writes, and its starting term; clients are routed to it. Absent until its agent reports.
-   */
+  /** The last node to accept writes and its first term; clients go to it. Absent until its agent reports. */
   writer: Type.Optional(Type.Object({ node: Id, term: Count })),
   /** Maximum primary lease during planned agent downtime; absent means the default. */
   leaseMs: Type.Optional(Count),

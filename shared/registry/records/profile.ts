@@ -2,7 +2,6 @@ import { Type, type Static } from "typebox";
 
 import { Timestamp, Id } from "#shared/registry/records/fields.ts";
 
-/** Free-form values, as they were given. */
 export const FreeForm = Type.Record(Type.String(), Type.Unknown());
 export type FreeForm = Readonly<Static<typeof FreeForm>>;
 
@@ -17,7 +16,6 @@ export const Profile = Type.Object({
   /** Immutable `{type, version, properties}`. */
   spec: FreeForm,
   metadata: FreeForm,
-  /** The user who created the profile. */
   by: Id,
   createdAt: Timestamp,
   updatedAt: OrNull(Timestamp),

@@ -20,7 +20,6 @@ export const Receiver = Type.Object({
   cluster: Type.Union([Id, Type.Null()]),
   /** Action name, such as `CLUSTER_SCALE_OUT`. */
   action: Type.Union([Id, Type.Null()]),
-  /** Parameters of the action. */
   params: FreeForm,
   /**
    * The user that the receiver acts as, and their uid (null if no login was needed). They must still be an

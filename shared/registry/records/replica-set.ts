@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { Count, Id } from "#shared/registry/records/fields.ts";
 
-/** Registered nodes that hold the same data; one of them takes writes. A node is in one set at most. */
+/** Registered nodes that hold the same data; one is the primary. A node is in at most one set. */
 export const ReplicaSet = Type.Object({
   uuid: Id,
   /** Numeric ID for Redis Enterprise API clients; never reused. Absent before rules level 3. */

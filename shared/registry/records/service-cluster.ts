@@ -4,9 +4,7 @@ import { Timestamp, Count, Id } from "#shared/registry/records/fields.ts";
 
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
-/**
- * Interchangeable services of one kind on several hosts (Cinder clusters API). Hosts report their health separately.
- */
+/** Interchangeable services on several hosts (Cinder clusters API). Hosts report their health separately. */
 export const ServiceCluster = Type.Object({
   /** Assigned in creation order; never reused. */
   id: Count,

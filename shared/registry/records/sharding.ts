@@ -5,7 +5,6 @@ import { Count, Id } from "#shared/registry/records/fields.ts";
 /** How data is sharded across replica sets. A single record exists once sharding is enabled. */
 export const Sharding = Type.Object({
   name: Id,
-  /** Total number of buckets. */
   bucketCount: Count,
   /** The previous bucket count, set to confirm that its data was deleted. Required to change the count. */
   replaces: Type.Optional(Count),

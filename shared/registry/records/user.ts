@@ -32,7 +32,6 @@ export const User = Type.Object({
   role: UserRole,
   verifier: PasswordVerifier,
   createdAt: Timestamp,
-  /** When the password was last set. */
   passwordAt: Timestamp,
   displayName: Type.String(),
   emailAlerts: Type.Boolean(),

@@ -65,7 +65,7 @@ const Configuration = {
     2,
     Type.Optional(Type.Integer({ minimum: 1, maximum: PASSWORD_MIN_LENGTH_MAX })),
   ),
-  /** These two replace all overrides of the defaults; an empty object clears them. */
+  /** `instance_policy` and `host_parameters` replace all existing overrides; an empty object clears them. */
   instance_policy: newSince(2, Type.Optional(InstancePolicyOverrides)),
   host_parameters: newSince(2, Type.Optional(HostParameterOverrides)),
 };
@@ -124,7 +124,6 @@ const createCluster = rule(NewCluster, (state, command, { at }) => {
   );
 });
 
-/** Updates the given cluster settings; a no-op if nothing differs. */
 const configureCluster = rule(Configuration, (state, command) => {
   const { cluster } = state;
   if (cluster === null) return refuse("not_in_cluster", {});

@@ -19,7 +19,7 @@ export interface EntryContext {
 export type Reducer<C, A = ResultValue> = (
   state: RegistryState,
   command: C,
-  moment: EntryContext,
+  entry: EntryContext,
 ) => Outcome<A>;
 
 /** Definition of a command type: its body schema and its reducer. */
@@ -38,7 +38,6 @@ export function rule<P extends TProperties, A extends ResultValue>(
   return { body: Type.Object(properties), reduce, since: 1 };
 }
 
-/** Defines a command introduced at rules level `since`. */
 export function ruleSince<P extends TProperties, A extends ResultValue>(
   since: number,
   properties: P,

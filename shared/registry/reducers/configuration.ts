@@ -35,10 +35,7 @@ const BUCKETS_DEFAULT = 3000;
 
 const Buckets = Type.Optional(Type.Integer({ minimum: 1, maximum: BUCKETS_MAX }));
 
-/**
- * Enables sharding across all replica sets. `force` confirms that data sharded with a different bucket count has been
- * deleted.
- */
+/** Enables sharding. `force` confirms that data sharded with a different bucket count has been deleted. */
 const setSharding = ruleSince(
   2,
   { bucket_count: Buckets, force: Type.Optional(Type.Boolean()) },
@@ -64,7 +61,6 @@ const applyConfig = ruleSince(2, {}, (state, _command, { at }) => {
   return checkApplicable(state, staged) ?? addVersion(state, { createdAt: at, ...staged });
 });
 
-/** Returns why a configuration cannot be applied, or null. */
 function checkApplicable(state: RegistryState, desired: Configuration): Refused | null {
   const applied = appliedConfiguration(state);
   const error = validateConfiguration(desired, { buckets: applied?.buckets, engines: enginesByUuid(state) });

@@ -115,7 +115,6 @@ const conclude = ruleSince(2, { id: Uuid }, ({ elasticClusters }, { id }) => {
   return failure === null ? done([]) : refuse("elastic_refused", { reason: failure });
 });
 
-/** Updates the given fields of an elastic cluster. */
 const set = ruleSince(
   2,
   {
@@ -151,10 +150,7 @@ const set = ruleSince(
   },
 );
 
-/**
- * Creates nodes for the action holding the cluster, or for a concurrent one. Fails if `next_index` has changed since
- * planning.
- */
+/** Creates nodes for the locking action or a concurrent one. Fails if `next_index` changed since planning. */
 const grow = ruleSince(
   2,
   {
@@ -176,7 +172,7 @@ const grow = ruleSince(
       { maxItems: ELASTIC_CLUSTER_NODES_MAX },
     ),
   },
-  (state, { id, next_index, template, nodes, ...overrides }, moment) => {
+  (state, { id, next_index, template, nodes, ...overrides }, entry) => {
     const existing = state.elasticClusters.get(id);
     if (existing === undefined) return clusterNotFound(id);
     const { by } = existing;
@@ -209,15 +205,15 @@ const grow = ruleSince(
         metadata: {},
         tainted: false,
         by,
-        initAt: moment.at,
+        initAt: entry.at,
         createdAt: null,
         updatedAt: null,
       };
-      return createNodeInstance(state, created, { template, place }, moment);
+      return createNodeInstance(state, created, { template, place }, entry);
     });
     const now = state.elasticClusters.get(id) ?? existing;
     const counted = putCluster(state, { ...now, nextIndex: next_index + all.length });
-    return done([...touched, counted, ...refreshClusterStatus(state, id, moment.at)]);
+    return done([...touched, counted, ...refreshClusterStatus(state, id, entry.at)]);
   },
 );
 
@@ -262,7 +258,6 @@ const remove = ruleSince(2, { id: Uuid }, (state, { id }) => {
   ]);
 });
 
-/** Attaches a policy; a no-op if it is already attached. */
 const attach = ruleSince(
   2,
   { id: Uuid, binding: Uuid, policy: Uuid, enabled: Type.Boolean(), address: Type.Optional(Address) },
@@ -329,7 +324,6 @@ function clusterNotFound(id: string): Refused {
   return refuse("not_found", { what: `the cluster ${id}` });
 }
 
-/** Returns the error for a cluster that has changed since the command was planned. */
 function stalePlan(id: string): Refused {
   return refuse("precondition_failed", { what: `the cluster ${id}` });
 }

@@ -35,7 +35,6 @@ export const NodePlacement = Type.Union([
 ]);
 export type NodePlacement = Readonly<Static<typeof NodePlacement>>;
 
-/** Returns the node fields that mark the start of an operation. */
 export function startedWork(
   work: NodeWork,
   action: string,
@@ -51,7 +50,7 @@ export function putFailed(state: RegistryState, node: ElasticNode, reason: strin
   const touched = putNode(state, { ...node, work: null, status: "error", reason });
   const cluster = node.cluster === null ? undefined : state.elasticClusters.get(node.cluster);
   if (cluster?.action !== node.action || cluster.failure !== null) return [touched];
-  return [touched, putCluster(state, { ...cluster, failure: failureOf(cluster) })];
+  return [touched, putCluster(state, { ...cluster, failure: failureMessageOf(cluster) })];
 }
 
 /** Creates a node's instance on the chosen host, or records the failure on the node. Returns the changed records. */
@@ -59,7 +58,7 @@ export function createNodeInstance(
   state: RegistryState,
   node: ElasticNode,
   { template, place }: { readonly template: NodeTemplate; readonly place: NodePlacement },
-  moment: EntryContext,
+  entry: EntryContext,
 ): readonly Touched[] {
   if (place.host === null) return putFailed(state, node, place.failure);
   const { kind, system, memory, vcpus, params, disk_template } = template;
@@ -87,7 +86,7 @@ export function createNodeInstance(
       wanted: "up",
       ...place,
     },
-    moment,
+    entry,
   );
   return outcome.ok
     ? [...outcome.touched, putNode(state, node)]
@@ -108,11 +107,11 @@ export function runInstanceCommand<T extends keyof typeof instanceRules>(
   state: RegistryState,
   type: T,
   body: Parameters<(typeof instanceRules)[T]["reduce"]>[1],
-  moment: EntryContext,
+  entry: EntryContext,
 ): readonly Touched[] {
   // The cast is safe: the signature ties `body` to the rule for `type`.
   const { reduce } = instanceRules[type] as { reduce: (...all: unknown[]) => Outcome };
-  return touchedBy(reduce(state, body, moment));
+  return touchedBy(reduce(state, body, entry));
 }
 
 function touchedBy(outcome: Outcome): readonly Touched[] {
@@ -152,8 +151,7 @@ export function refreshClusterStatus(
   return fields.every((field) => next[field] === existing[field]) ? [] : [putCluster(state, next)];
 }
 
-/** Returns the failure message for an action in which some nodes failed. */
-function failureOf({ status }: ElasticCluster): string {
+function failureMessageOf({ status }: ElasticCluster): string {
   if (status === "updating") return WORK_LABELS.update.failure;
   if (status === "deleting") return WORK_LABELS.delete.failure;
   if (status === "recovering") return WORK_LABELS.recover.failure;

@@ -43,7 +43,7 @@ const NodeFields = {
 const create = ruleSince(
   2,
   { ...NodeFields, action: Uuid, template: NodeTemplate, place: NodePlacement },
-  (state, { action, template, place, ...own }, moment) => {
+  (state, { action, template, place, ...own }, entry) => {
     const error = validateNewNode(state, own);
     if (error !== null) return error;
     const node: ElasticNode = {
@@ -51,10 +51,10 @@ const create = ruleSince(
       ...NODE_DEFAULTS,
       instance: deterministicId("instance", own.id, 1),
       ...startedWork("create", action),
-      initAt: moment.at,
+      initAt: entry.at,
       createdAt: null,
     };
-    return done(createNodeInstance(state, node, { template, place }, moment));
+    return done(createNodeInstance(state, node, { template, place }, entry));
   },
 );
 
@@ -83,7 +83,6 @@ const adopt = ruleSince(
   },
 );
 
-/** Updates the given fields of an elastic node. */
 const set = ruleSince(
   2,
   {
@@ -122,15 +121,15 @@ const drain = ruleSince(2, { nodes: Nodes, action: Uuid }, (state, { nodes, acti
 const drop = ruleSince(
   2,
   { nodes: Nodes, action: Uuid, force: Type.Optional(Type.Boolean()) },
-  (state, { nodes, action, force = false }, moment) => {
+  (state, { nodes, action, force = false }, entry) => {
     const existing = existingNodes(state, nodes);
     const touched = existing.flatMap((node) => {
       if (!state.instances.has(node.instance)) return [removeNode(state, node)];
-      const gone = deleteInstance(state, node, moment, force);
+      const gone = deleteInstance(state, node, entry, force);
       if (!state.instances.has(node.instance)) return [...gone, removeNode(state, node)];
       return [...gone, putNode(state, { ...node, ...startedWork("delete", action) })];
     });
-    return done([...touched, ...refreshClusters(state, existing, moment)]);
+    return done([...touched, ...refreshClusters(state, existing, entry)]);
   },
 );
 
@@ -141,14 +140,14 @@ const Operation = Type.Enum(["reboot", "rebuild", "start", "stop"]);
 const operate = ruleSince(
   2,
   { nodes: Nodes, action: Uuid, work: NodeWork, operation: Operation },
-  (state, { nodes, action, work, operation }, moment) => {
+  (state, { nodes, action, work, operation }, entry) => {
     const existing = existingNodes(state, nodes);
     const touched = existing.flatMap((node) => {
       const uuid = node.instance;
       const runStep = (type: "start" | "stop" | "restart" | "reinstall"): readonly Touched[] =>
         type === "reinstall" && state.level >= 4
-          ? runInstanceCommand(state, "instance.reinstall", { uuid, keep_data: true }, moment)
-          : runInstanceCommand(state, `instance.${type}`, { uuid }, moment);
+          ? runInstanceCommand(state, "instance.reinstall", { uuid, keep_data: true }, entry)
+          : runInstanceCommand(state, `instance.${type}`, { uuid }, entry);
       const steps = {
         reboot: ["start", "restart"],
         rebuild: ["stop", "reinstall", "start", "restart"],
@@ -158,7 +157,7 @@ const operate = ruleSince(
       const changed = steps[operation].flatMap(runStep);
       return [...changed, putNode(state, { ...node, ...startedWork(work, action, operation) })];
     });
-    return done([...touched, ...refreshClusters(state, existing, moment)]);
+    return done([...touched, ...refreshClusters(state, existing, entry)]);
   },
 );
 
@@ -169,7 +168,6 @@ const operate = ruleSince(
 const recreate = ruleSince(
   2,
   {
-    /** Nodes grouped by target host. */
     nodes: Type.Array(Type.Object({ ids: Nodes, place: NodePlacement }), {
       maxItems: ELASTIC_CLUSTER_NODES_MAX,
     }),
@@ -178,7 +176,7 @@ const recreate = ruleSince(
     template: NodeTemplate,
     profile: Type.Optional(Uuid),
   },
-  (state, { nodes, action, work, template, profile }, moment) => {
+  (state, { nodes, action, work, template, profile }, entry) => {
     if (profile !== undefined && !state.profiles.has(profile))
       return refuse("not_found", { what: `the profile ${profile}` });
     const placements = new Map(nodes.flatMap(({ ids, place }) => ids.map((id) => [id, place] as const)));
@@ -188,8 +186,8 @@ const recreate = ruleSince(
       if (place === undefined) return [];
       // If no host can take a new instance, the node keeps its old one.
       if (place.host === null)
-        return putFailed(state, { ...node, action, updatedAt: moment.at }, place.failure);
-      const gone = deleteInstance(state, node, moment);
+        return putFailed(state, { ...node, action, updatedAt: entry.at }, place.failure);
+      const gone = deleteInstance(state, node, entry);
       const lives = node.lives + 1;
       const recreated: ElasticNode = {
         ...node,
@@ -197,11 +195,11 @@ const recreate = ruleSince(
         profile: profile ?? node.profile,
         lives,
         instance: deterministicId("instance", node.id, lives),
-        updatedAt: moment.at,
+        updatedAt: entry.at,
       };
-      return [...gone, ...createNodeInstance(state, recreated, { template, place }, moment)];
+      return [...gone, ...createNodeInstance(state, recreated, { template, place }, entry)];
     });
-    return done([...touched, ...refreshClusters(state, existing, moment)]);
+    return done([...touched, ...refreshClusters(state, existing, entry)]);
   },
 );
 
@@ -214,7 +212,7 @@ const finished = ruleSince(
       { maxItems: ELASTIC_CLUSTER_NODES_MAX },
     ),
   },
-  (state, { nodes }, moment) => {
+  (state, { nodes }, entry) => {
     const existing = nodes.flatMap(({ id, instance, failure, port = null }) => {
       const node = state.elasticNodes.get(id);
       return node?.instance === instance && node.work !== null
@@ -223,25 +221,25 @@ const finished = ruleSince(
     });
     const touched = existing.flatMap(({ node, work, failure, port }) => {
       if (failure === null && work === "delete") return [removeNode(state, node)];
-      if (failure !== null) return putFailed(state, { ...node, updatedAt: moment.at }, failure);
+      if (failure !== null) return putFailed(state, { ...node, updatedAt: entry.at }, failure);
       const { noun } = WORK_LABELS[work];
       const what = work === "operate" ? `${noun} '${node.operation}'` : noun;
-      const now = putNode(state, {
+      const updated = putNode(state, {
         ...node,
         work: null,
         port,
         status: "active",
         reason: `${what} succeeded`,
-        createdAt: node.createdAt ?? moment.at,
-        updatedAt: moment.at,
+        createdAt: node.createdAt ?? entry.at,
+        updatedAt: entry.at,
       });
       // The instance is running, so its disks exist.
       return node.operation !== "stop"
-        ? [now, ...runInstanceCommand(state, "instance.made", { uuid: node.instance }, moment)]
-        : [now];
+        ? [updated, ...runInstanceCommand(state, "instance.made", { uuid: node.instance }, entry)]
+        : [updated];
     });
     const own = existing.map(({ node }) => node);
-    return done([...touched, ...refreshClusters(state, own, moment)]);
+    return done([...touched, ...refreshClusters(state, own, entry)]);
   },
 );
 
@@ -253,7 +251,7 @@ const recordHealth = ruleSince(
       maxItems: ELASTIC_CLUSTER_NODES_MAX,
     }),
   },
-  (state, { nodes }, moment) => {
+  (state, { nodes }, entry) => {
     const changed = nodes.flatMap(({ id, ...reported }) => {
       const node = state.elasticNodes.get(id);
       if (node === undefined || node.work !== null) return [];
@@ -262,7 +260,7 @@ const recordHealth = ruleSince(
       return hasChanged ? [{ ...node, status, reason, port }] : [];
     });
     const touched = changed.map((node) => putNode(state, node));
-    return done([...touched, ...refreshClusters(state, changed, moment)]);
+    return done([...touched, ...refreshClusters(state, changed, entry)]);
   },
 );
 
@@ -314,12 +312,12 @@ const GRACE_S = 20;
 function deleteInstance(
   state: RegistryState,
   { instance: uuid }: ElasticNode,
-  moment: EntryContext,
+  entry: EntryContext,
   force = false,
 ): readonly Touched[] {
   return [
-    ...runInstanceCommand(state, "instance.stop", { uuid, grace_s: GRACE_S }, moment),
-    ...runInstanceCommand(state, "instance.delete", { uuid, force }, moment),
+    ...runInstanceCommand(state, "instance.stop", { uuid, grace_s: GRACE_S }, entry),
+    ...runInstanceCommand(state, "instance.delete", { uuid, force }, entry),
   ];
 }
 

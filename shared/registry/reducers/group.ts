@@ -32,7 +32,7 @@ const GroupName = Type.String({ minLength: 1, maxLength: GROUP_NAME_CHARS_MAX, p
 const Details = {
   alloc_policy: Type.Optional(AllocPolicy),
   tags: Type.Optional(Tags),
-  /** These two replace all overrides of the cluster's values; an empty object clears them. */
+  /** `instance_policy` and `host_parameters` replace all existing overrides; an empty object clears them. */
   instance_policy: Type.Optional(InstancePolicyOverrides),
   host_parameters: Type.Optional(HostParameterOverrides),
 };
@@ -62,7 +62,6 @@ const createGroup = ruleSince(
   },
 );
 
-/** Updates the given fields of a group; a no-op if nothing differs. */
 const updateGroup = ruleSince(
   2,
   { uuid: Uuid, name: Type.Optional(GroupName), ...Details },
@@ -91,7 +90,6 @@ const updateGroup = ruleSince(
   },
 );
 
-/** Rejected while the group has members. */
 const deleteGroup = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
   const existing = groupByUuid(state, uuid);
   if (existing === undefined) return refuse("group_not_found", { group: uuid });

@@ -18,41 +18,41 @@ import {
 const MigrationRef = { uuid: Uuid, migration: Count };
 
 /** Starts a live migration. The instance now counts against both hosts, and the target may prepare to receive it. */
-const migrate = ruleSince(3, { uuid: Uuid, to: Peer }, (state, { uuid, to }, moment) => {
+const migrate = ruleSince(3, { uuid: Uuid, to: Peer }, (state, { uuid, to }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
   const { name, kind, wanted: desired, host, source, migration } = existing;
   const refused = (reason: string) => refuse("change_refused", { what: `migrate ${name}`, reason });
-  if (!INSTANCE_KINDS[kind].isMachine) return refused("only virtual machines move while they run");
+  if (!INSTANCE_KINDS[kind].isVm) return refused("only virtual machines move while they run");
   if (desired !== "up" || host === null || source !== null) return refused("it does not run");
   if (migration !== undefined) return refused("it is being migrated");
   if (host === to) return refused("it is there already");
-  const migrating = { ...existing, migration: { to, index: moment.index } };
-  return checkCanMoveTo(state, existing, to) ?? done([putInstance(state, migrating, moment)]);
+  const migrating = { ...existing, migration: { to, index: entry.index } };
+  return checkCanMoveTo(state, existing, to) ?? done([putInstance(state, migrating, entry)]);
 });
 
 /** Submitted by the target host once it has the full state and the VM is paused on both hosts. */
-const migrated = ruleSince(3, MigrationRef, (state, { uuid, migration: index }, moment) => {
+const migrated = ruleSince(3, MigrationRef, (state, { uuid, migration: index }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing?.migration?.index !== index || !state.members.has(existing.migration.to))
     return staleInstance(uuid);
   if (existing.replica?.state === "behind") return staleInstance(uuid);
   const moved = {
-    ...hostAssignment(existing, existing.migration.to, moment),
+    ...hostAssignment(existing, existing.migration.to, entry),
     former: existing.host,
     cameBy: index,
   };
   // The VM resumes on the target immediately; the source's disks are resynced afterwards.
   const replica = moved.replica && { replica: { ...moved.replica, state: "behind" as const } };
-  return done([putInstance(state, { ...withoutMigration(existing), ...moved, ...replica }, moment)]);
+  return done([putInstance(state, { ...withoutMigration(existing), ...moved, ...replica }, entry)]);
 });
 
 /** Submitted by the source host or the leader to abort a migration; the VM continues on the source. */
-const abortMigration = ruleSince(3, MigrationRef, (state, { uuid, migration: index }, moment) => {
+const abortMigration = ruleSince(3, MigrationRef, (state, { uuid, migration: index }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing?.migration?.index !== index) return staleInstance(uuid);
   const { migration: _over, ...staying } = existing;
-  return done([putInstance(state, staying, moment)]);
+  return done([putInstance(state, staying, entry)]);
 });
 
 export const instanceMigrationRules = {

@@ -13,7 +13,7 @@ import { instanceNotFound, newReplica, staleInstance, putInstance, checkHostInSe
 // `instance.behind` and a takeover.
 
 /** Replaces the disk replica with a new one on host `to`; null removes it. */
-const mirror = ruleSince(3, { uuid: Uuid, to: Type.Union([Peer, Type.Null()]) }, (state, command, moment) => {
+const mirror = ruleSince(3, { uuid: Uuid, to: Type.Union([Peer, Type.Null()]) }, (state, command, entry) => {
   const { uuid, to } = command;
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
@@ -23,42 +23,39 @@ const mirror = ruleSince(3, { uuid: Uuid, to: Type.Union([Peer, Type.Null()]) },
   if (!DISK_TEMPLATES[diskTemplate].isMirrored) return refused(`its disk template is ${diskTemplate}`);
   if (migration !== undefined) return refused("it is being migrated");
   const { replica: _before, ...unmirrored } = { ...existing, next: null };
-  if (to === null) return done([putInstance(state, unmirrored, moment)]);
+  if (to === null) return done([putInstance(state, unmirrored, entry)]);
   if (existing.host === null) return refused("it is changing its host");
   if (existing.host === to) return refused(`it is on ${nameOf(state, to)} itself`);
-  const mirrored = { ...unmirrored, replica: newReplica(to, moment) };
-  return checkHostInService(state, name, to) ?? done([putInstance(state, mirrored, moment)]);
+  const mirrored = { ...unmirrored, replica: newReplica(to, entry) };
+  return checkHostInService(state, name, to) ?? done([putInstance(state, mirrored, entry)]);
 });
 
-/**
- * Submitted by the instance's host before it writes unmirrored. `epoch` is the replica epoch it last saw, or 0 for
- * none.
- */
-const behind = ruleSince(3, { uuid: Uuid, host: Peer, epoch: Count }, (state, command, moment) => {
+/** Submitted by the instance's host before it writes unmirrored. `epoch` is the last one it saw, or 0. */
+const behind = ruleSince(3, { uuid: Uuid, host: Peer, epoch: Count }, (state, command, entry) => {
   const { uuid, host, epoch } = command;
   const existing = state.instances.get(uuid);
   if (existing === undefined || diskOwnerOf(existing) !== host || (existing.replica?.epoch ?? 0) !== epoch)
     return staleInstance(uuid);
   if (existing.replica === undefined) return done([]);
-  const replica = { ...existing.replica, state: "behind", epoch: moment.index } as const;
+  const replica = { ...existing.replica, state: "behind", epoch: entry.index } as const;
   const next = existing.next === replica.host ? null : existing.next;
-  return done([putInstance(state, { ...existing, replica, next }, moment)]);
+  return done([putInstance(state, { ...existing, replica, next }, entry)]);
 });
 
 /** Submitted by the instance's host once the disk replica is in sync. */
 const caughtUp = ruleSince(
   3,
   { uuid: Uuid, epoch: Count, state: Type.Enum(["mirrored", "equal"]) },
-  (state, { uuid, epoch, state: now }, moment) => {
+  (state, { uuid, epoch, state: now }, entry) => {
     const existing = state.instances.get(uuid);
     if (existing?.replica?.epoch !== epoch) return staleInstance(uuid);
     const replica = { host: existing.replica.host, epoch, state: now };
-    return done([putInstance(state, { ...existing, replica, made: true }, moment)]);
+    return done([putInstance(state, { ...existing, replica, made: true }, entry)]);
   },
 );
 
 /** Marks a stale disk replica as usable; the operator accepts the loss of the missing writes. */
-const trust = ruleSince(3, { uuid: Uuid }, (state, { uuid }, moment) => {
+const trust = ruleSince(3, { uuid: Uuid }, (state, { uuid }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
   const { name, replica } = existing;
@@ -67,8 +64,8 @@ const trust = ruleSince(3, { uuid: Uuid }, (state, { uuid }, moment) => {
     return refuse("change_refused", { what: `move ${name}`, reason });
   }
   if (replica.state !== "behind") return done([]);
-  const trusted = { ...replica, state: "mirrored", epoch: moment.index } as const;
-  return done([putInstance(state, { ...existing, replica: trusted }, moment)]);
+  const trusted = { ...replica, state: "mirrored", epoch: entry.index } as const;
+  return done([putInstance(state, { ...existing, replica: trusted }, entry)]);
 });
 
 export const instanceReplicaRules = {

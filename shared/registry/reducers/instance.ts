@@ -63,7 +63,7 @@ const create = ruleSince(
     /** Host for the replica of mirrored disks. */
     secondary: newSince(3, Type.Optional(Peer)),
   },
-  (state, command, moment) => {
+  (state, command, entry) => {
     const { uuid, name, kind, host, wanted: desired, auto_balance, memory_room } = command;
     const format = command.disk_format && { diskFormat: command.disk_format };
     const spec = withRoundedDiskSizes({
@@ -88,7 +88,7 @@ const create = ruleSince(
       const reason = `${nameOf(state, host)} has been given other instances meanwhile`;
       return refuse("no_host_fits", { instance: name, reasons: [reason] });
     }
-    const { index, at } = moment;
+    const { index, at } = entry;
     state.instances.set(uuid, {
       uuid,
       name,
@@ -108,7 +108,7 @@ const create = ruleSince(
       released: host === null,
       term: index,
       source: null,
-      ...(command.secondary !== undefined && { replica: newReplica(command.secondary, moment) }),
+      ...(command.secondary !== undefined && { replica: newReplica(command.secondary, entry) }),
       createdAt: at,
       changedAt: at,
     });
@@ -132,7 +132,7 @@ const change = ruleSince(
     hvparams: hvparams(),
     auto_balance: Type.Optional(Type.Boolean()),
   },
-  (state, command, moment) => {
+  (state, command, entry) => {
     const { uuid, auto_balance } = command;
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
@@ -147,7 +147,7 @@ const change = ruleSince(
     if (error !== null) return error;
     for (const { uuid: disk, size } of existing.disks) {
       const updatedDisk = next.disks.find((one) => one.uuid === disk);
-      const isInUse = existing.wanted === "up" && !INSTANCE_KINDS[existing.kind].isMachine;
+      const isInUse = existing.wanted === "up" && !INSTANCE_KINDS[existing.kind].isVm;
       if (updatedDisk === undefined && isInUse) return desiredStateConflict(existing, "take a disk from");
       if (updatedDisk !== undefined && updatedDisk.size < size)
         return refuse("change_refused", {
@@ -156,34 +156,34 @@ const change = ruleSince(
         });
     }
     if (canonicalJson(next) === canonicalJson(existing)) return done([]);
-    return done([putInstance(state, next, moment)]);
+    return done([putInstance(state, next, entry)]);
   },
 );
 
-const rename = ruleSince(2, { uuid: Uuid, name: Name }, (state, { uuid, name }, moment) => {
+const rename = ruleSince(2, { uuid: Uuid, name: Name }, (state, { uuid, name }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
   if (existing.wanted === "up") return desiredStateConflict(existing, "rename");
   const holder = instanceNamed(state, name);
   if (holder !== undefined && holder.uuid !== uuid)
     return refuse("instance_exists", { instance: holder.name });
-  return done(name === existing.name ? [] : [putInstance(state, { ...existing, name }, moment)]);
+  return done(name === existing.name ? [] : [putInstance(state, { ...existing, name }, entry)]);
 });
 
 /** Starts an instance, including one that exited by itself. A running instance is unaffected. */
-const start = ruleSince(2, { uuid: Uuid }, (state, { uuid }, moment) => {
+const start = ruleSince(2, { uuid: Uuid }, (state, { uuid }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
   if (existing.deleting) return refuse("instance_not_found", { instance: existing.name });
   if (existing.wanted === "offline") return desiredStateConflict(existing, "start");
-  return done([putInstance(state, { ...existing, wanted: "up", started: moment.index }, moment)]);
+  return done([putInstance(state, { ...existing, wanted: "up", started: entry.index }, entry)]);
 });
 
 /** Sets the desired state to `offline` if requested, else to `down`, even from `offline`. */
 const stop = ruleSince(
   2,
   { uuid: Uuid, grace_s: Type.Optional(GraceS), offline: Type.Optional(Type.Boolean()) },
-  (state, { uuid, grace_s: graceS = GRACE_S_DEFAULT, offline = false }, moment) => {
+  (state, { uuid, grace_s: graceS = GRACE_S_DEFAULT, offline = false }, entry) => {
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
     if (offline && existing.wanted === "up") return desiredStateConflict(existing, "take offline");
@@ -191,7 +191,7 @@ const stop = ruleSince(
       putInstance(
         state,
         { ...withoutMigration(existing), wanted: offline ? "offline" : "down", graceS },
-        moment,
+        entry,
       ),
     ]);
   },
@@ -200,12 +200,12 @@ const stop = ruleSince(
 const restart = ruleSince(
   2,
   { uuid: Uuid, grace_s: Type.Optional(GraceS) },
-  (state, { uuid, grace_s: graceS = GRACE_S_DEFAULT }, moment) => {
+  (state, { uuid, grace_s: graceS = GRACE_S_DEFAULT }, entry) => {
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
     if (existing.wanted !== "up") return desiredStateConflict(existing, "restart");
     return done([
-      putInstance(state, { ...withoutMigration(existing), restarted: moment.index, graceS }, moment),
+      putInstance(state, { ...withoutMigration(existing), restarted: entry.index, graceS }, entry),
     ]);
   },
 );
@@ -222,41 +222,41 @@ const reinstall = ruleSince(
     params: Type.Optional(params),
     keep_data: newSince(4, Type.Optional(Type.Literal(true))),
   },
-  (state, { uuid, keep_data: keepsData = false, ...changes }, moment) => {
+  (state, { uuid, keep_data: keepsData = false, ...changes }, entry) => {
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
     if (existing.wanted === "up") return desiredStateConflict(existing, "reinstall");
-    const replica = existing.replica && { replica: newReplica(existing.replica.host, moment) };
+    const replica = existing.replica && { replica: newReplica(existing.replica.host, entry) };
     const emptied = keepsData && existing.disks.length > 1 ? {} : { made: false, source: null };
-    const reinstalled = { installed: moment.index, ...emptied, ...replica };
+    const reinstalled = { installed: entry.index, ...emptied, ...replica };
     const { system: newSystem = existing.system, params: newParams = existing.params } = changes;
     return done([
-      putInstance(state, { ...existing, system: newSystem, params: newParams, ...reinstalled }, moment),
+      putInstance(state, { ...existing, system: newSystem, params: newParams, ...reinstalled }, entry),
     ]);
   },
 );
 
 /** Submitted by the waiting job once the host has created the instance's disks. */
-const markDisksCreated = ruleSince(2, { uuid: Uuid }, (state, { uuid }, moment) => {
+const markDisksCreated = ruleSince(2, { uuid: Uuid }, (state, { uuid }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
-  return done(existing.made ? [] : [putInstance(state, { ...existing, made: true }, moment)]);
+  return done(existing.made ? [] : [putInstance(state, { ...existing, made: true }, entry)]);
 });
 
 /**
  * Has the host stop the instance and remove its disks, then deletes the record. With `force` the record is deleted
  * immediately, and the data stays on the host.
  */
-const drop = ruleSince(2, { uuid: Uuid, force: Type.Optional(Type.Boolean()) }, (state, command, moment) => {
+const drop = ruleSince(2, { uuid: Uuid, force: Type.Optional(Type.Boolean()) }, (state, command, entry) => {
   const { uuid, force = false } = command;
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
   const holder = existing.host ?? (existing.released ? null : existing.former);
   if (force || holder === null || !state.members.has(holder)) return done([remove(state, uuid)]);
   if (existing.deleting) return done([]);
-  const stays = existing.host === null ? hostAssignment(existing, holder, moment) : {};
+  const stays = existing.host === null ? hostAssignment(existing, holder, entry) : {};
   return done([
-    putInstance(state, { ...withoutMigration(existing), ...stays, wanted: "down", deleting: true }, moment),
+    putInstance(state, { ...withoutMigration(existing), ...stays, wanted: "down", deleting: true }, entry),
   ]);
 });
 
@@ -274,31 +274,31 @@ const deleted = ruleSince(2, InstanceTerm, (state, { uuid, term }) => {
 const release = ruleSince(
   2,
   { uuid: Uuid, next: Type.Union([Peer, Type.Null()]), term: Type.Optional(Count) },
-  (state, { uuid, next, term }, moment) => {
+  (state, { uuid, next, term }, entry) => {
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
     if (existing.term !== (term ?? existing.term) || existing.deleting) return staleInstance(uuid);
     const hostError = next === null ? null : checkCanMoveTo(state, existing, next);
     if (hostError !== null) return hostError;
     if (existing.host === null) {
-      const now = existing.released && next !== null ? hostAssignment(existing, next, moment) : { next };
-      return done([putInstance(state, { ...existing, ...now }, moment)]);
+      const now = existing.released && next !== null ? hostAssignment(existing, next, entry) : { next };
+      return done([putInstance(state, { ...existing, ...now }, entry)]);
     }
     if (existing.host === next) return done([]);
-    const releasing = { host: null, former: existing.host, next, released: false, term: moment.index };
-    return done([putInstance(state, { ...withoutMigration(existing), ...releasing }, moment)]);
+    const releasing = { host: null, former: existing.host, next, released: false, term: entry.index };
+    return done([putInstance(state, { ...withoutMigration(existing), ...releasing }, entry)]);
   },
 );
 
 /** Submitted by the previous host: the instance has stopped and will not restart there unless reassigned. */
-const released = ruleSince(2, InstanceTerm, (state, { uuid, term }, moment) => {
+const released = ruleSince(2, InstanceTerm, (state, { uuid, term }, entry) => {
   const existing = state.instances.get(uuid);
   const former = existing?.host ?? existing?.former ?? null;
   if (existing?.term !== term || existing.released || former === null) return staleInstance(uuid);
   const { next } = existing;
   if (next === null && !isPinned(existing)) {
-    const free = { host: null, former, next, released: true, term: moment.index };
-    return done([putInstance(state, { ...withoutMigration(existing), ...free }, moment)]);
+    const free = { host: null, former, next, released: true, term: entry.index };
+    return done([putInstance(state, { ...withoutMigration(existing), ...free }, entry)]);
   }
   // If the next host can no longer take the instance, it stays on the previous one.
   const newHost = next !== null && checkCanMoveTo(state, existing, next) === null ? next : former;
@@ -307,14 +307,14 @@ const released = ruleSince(2, InstanceTerm, (state, { uuid, term }, moment) => {
   return done([
     putInstance(
       state,
-      { ...withoutMigration(existing), ...hostAssignment(existing, newHost, moment), former, source },
-      moment,
+      { ...withoutMigration(existing), ...hostAssignment(existing, newHost, entry), former, source },
+      entry,
     ),
   ]);
 });
 
 /** Submitted by the leader to assign a host, once no host can still be running the instance. */
-const place = ruleSince(2, { ...InstanceTerm, host: Peer }, (state, { uuid, term, host }, moment) => {
+const place = ruleSince(2, { ...InstanceTerm, host: Peer }, (state, { uuid, term, host }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing?.term !== term || existing.host !== null || existing.deleting) return staleInstance(uuid);
   const hostError = checkCanMoveTo(state, existing, host);
@@ -325,15 +325,15 @@ const place = ruleSince(2, { ...InstanceTerm, host: Peer }, (state, { uuid, term
     return refuse("change_refused", { what: `start ${existing.name} on ${nameOf(state, host)}`, reason });
   }
   return done([
-    putInstance(state, { ...existing, ...hostAssignment(existing, host, moment), source: null }, moment),
+    putInstance(state, { ...existing, ...hostAssignment(existing, host, entry), source: null }, entry),
   ]);
 });
 
 /** Submitted by the new host once all disks have arrived; the source may then delete its copies. */
-const arrived = ruleSince(2, InstanceTerm, (state, { uuid, term }, moment) => {
+const arrived = ruleSince(2, InstanceTerm, (state, { uuid, term }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing?.term !== term || existing.host === null) return staleInstance(uuid);
-  return done([putInstance(state, { ...existing, source: null }, moment)]);
+  return done([putInstance(state, { ...existing, source: null }, entry)]);
 });
 
 export const instanceRules = {
@@ -355,7 +355,6 @@ export const instanceRules = {
 
 type Fields = { -readonly [F in keyof typeof INSTANCE_FIELDS | "hvparams"]-?: NonNullable<Instance[F]> };
 
-/** Picks the instance fields that are present in a command. */
 function fieldsOf<C extends Partial<Fields>>(command: C): Pick<C, keyof C & keyof Fields> {
   const names = [...Object.keys(INSTANCE_FIELDS), "hvparams"] as (keyof Fields)[];
   const given = names.filter((name) => command[name] !== undefined);
@@ -367,9 +366,7 @@ export function withoutMigration({ migration: _ended, cameBy: _over, ...instance
   return instance;
 }
 
-/**
- * Returns the fields that assign an instance to `host`. If that host held the disk replica, the two hosts swap roles.
- */
+/** Returns the fields that assign an instance to `host`. If it held the disk replica, the hosts swap roles. */
 export function hostAssignment(instance: Instance, host: MemberId, { index }: EntryContext) {
   const { replica } = instance;
   const swapped = replica?.host === host && { ...replica, host: diskOwnerOf(instance) ?? host, epoch: index };
@@ -391,16 +388,15 @@ function validateMirroring(
   const wrong = (rule: string) => refuse("bad_request", { field: "disk_template", rule });
   if (!DISK_TEMPLATES[spec.disk_template].isMirrored)
     return secondary === undefined ? null : wrong("only drbd has a secondary host");
-  if (!INSTANCE_KINDS[kind].isMachine) return wrong("drbd is for virtual machines");
+  if (!INSTANCE_KINDS[kind].isVm) return wrong("drbd is for virtual machines");
   if (host === null || secondary === undefined || secondary === host) return wrong("drbd needs two hosts");
   return checkHostInService(state, name, secondary);
 }
 
-/** Why a host cannot take this instance; null when it can. */
 export function checkCanMoveTo(state: RegistryState, instance: Instance, peer: MemberId): Refused | null {
-  const lack = missingReplicaReason(instance, peer);
-  if (lack === null) return checkHostInService(state, instance.name, peer);
-  return refuse("no_host_fits", { instance: instance.name, reasons: [`${nameOf(state, peer)} ${lack}`] });
+  const reason = missingReplicaReason(instance, peer);
+  if (reason === null) return checkHostInService(state, instance.name, peer);
+  return refuse("no_host_fits", { instance: instance.name, reasons: [`${nameOf(state, peer)} ${reason}`] });
 }
 
 function validateInstance(
@@ -428,7 +424,6 @@ function checkAddresses(
   return reason === null ? null : refuse("change_refused", { what, reason });
 }
 
-/** Returns why a host accepts no instances; null if it is in service. */
 export function checkHostInService(state: RegistryState, instance: string, peer: MemberId): Refused | null {
   const member = state.members.get(peer);
   if (member === undefined) return refuse("member_not_found", { peer });

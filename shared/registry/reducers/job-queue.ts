@@ -16,15 +16,15 @@ import { startPhase, endPhase } from "#shared/registry/reducers/job-timeline.ts"
 /** Advances all jobs in queue order, as far as one log entry's budget allows. */
 export function advanceJobs(context: JobContext): void {
   while (context.budget > 0) {
-    const move = nextJobTransition(context.state);
-    if (move === null) return;
+    const transition = nextJobTransition(context.state);
+    if (transition === null) return;
     context.budget -= 1;
-    putJob(context, applyTransition(context, move));
+    putJob(context, applyTransition(context, transition));
   }
 }
 
 function applyTransition(context: JobContext, { job, verdict }: JobTransition): Job {
-  const { at } = context.moment;
+  const { at } = context.entry;
   switch (verdict.kind) {
     case "goes_on":
       return advanceJob(context, job);

@@ -27,9 +27,8 @@ import { beginTransaction } from "#shared/registry/state-transaction.ts";
 /** Context for advancing jobs within one log entry. */
 export interface JobContext {
   readonly state: RegistryState;
-  readonly moment: EntryContext;
+  readonly entry: EntryContext;
   readonly ruleOf: (type: string) => Rule | undefined;
-  /** Records changed so far. */
   readonly touched: Touched[];
   /** Number of commands that may still start in this log entry; the rest wait for a later one. */
   budget: number;
@@ -53,7 +52,7 @@ export function advanceJob(context: JobContext, job: Job): Job {
 function runSteps(context: JobContext, initial: Job): Job {
   let job = initial;
   for (;;) {
-    const { at } = context.moment;
+    const { at } = context.entry;
     const opIndex = job.ops.findIndex((op) => !hasEnded(op));
     const op = job.ops[opIndex];
     if (op === undefined) return endJob(job, "success", at);
@@ -68,20 +67,22 @@ function runSteps(context: JobContext, initial: Job): Job {
     }
     const isCanceling = job.status === "canceling";
     if (isCanceling && !(job.waits && step.do === "hosts")) return abort(context, job, opIndex, null);
-    const cause = job.times === undefined ? null : phaseOfStep(context.state, step, opIndex);
+    const phase = job.times === undefined ? null : phaseOfStep(context.state, step, opIndex);
     const stepOutcome = runStep(context, job, step);
     if (stepOutcome.kind === "failed")
-      return abort(context, recordStepDone(job, cause, at), opIndex, isCanceling ? null : stepOutcome.error);
+      return abort(context, recordStepDone(job, phase, at), opIndex, isCanceling ? null : stepOutcome.error);
     if (stepOutcome.kind === "waits") {
       const waits = step.do !== "commands";
       const turn = waits && !job.waits ? job.turn + 1 : job.turn;
       const steps = [stepOutcome.step, ...rest];
-      const now = { ...withOp(job, opIndex, { ...op, status: job.status, steps }), turn, waits };
-      return cause === null || now.times?.at(-1)?.open === true ? now : startPhase(now, cause, at);
+      const waiting = { ...withOp(job, opIndex, { ...op, status: job.status, steps }), turn, waits };
+      return phase === null || waiting.times?.at(-1)?.open === true
+        ? waiting
+        : startPhase(waiting, phase, at);
     }
     const result = stepOutcome.result === undefined ? op.result : capResult(stepOutcome.result);
     const completed = withOp(job, opIndex, { ...op, status: job.status, result, steps: rest });
-    job = recordStepDone(recordNodeWaits(context.state, { ...completed, waits: false }, step, at), cause, at);
+    job = recordStepDone(recordNodeWaits(context.state, { ...completed, waits: false }, step, at), phase, at);
   }
 }
 
@@ -90,7 +91,7 @@ function runSteps(context: JobContext, initial: Job): Job {
  * log entry, so no lost host can prevent them. If they succeed, a failed job runs its other rollback steps, which must be lenient, before it ends.
  */
 export function abort(context: JobContext, job: Job, opIndex: number, error: Refusal | null): Job {
-  const { at } = context.moment;
+  const { at } = context.entry;
   const op = job.ops[opIndex] as JobOp;
   const rollback = job.dryRun ? [] : op.steps.filter(isRollback);
   const commands = rollback.flatMap((step) => (step.do === "commands" ? step.commands : []));
@@ -143,7 +144,7 @@ function runCommands(
   job: Job,
   commands: readonly { readonly type: string }[],
 ): StepOutcome {
-  const { state, moment, ruleOf } = context;
+  const { state, entry, ruleOf } = context;
   const user = state.users.get(job.by);
   const isAuthorized =
     user?.uid === job.uid && user.role !== "viewer" && commands.every(({ type }) => maySubmit(user, type));
@@ -155,7 +156,7 @@ function runCommands(
   for (const command of commands) {
     context.budget -= 1;
     const rule = ruleOf(command.type);
-    const outcome = rule?.reduce(transaction.state, command, moment);
+    const outcome = rule?.reduce(transaction.state, command, entry);
     if (outcome?.ok !== true) {
       transaction.rollback();
       const unknown: Refusal = { kind: "unknown_command", facts: { type: command.type } };
@@ -169,7 +170,6 @@ function runCommands(
   return job.dryRun ? { kind: "done" } : { kind: "done", result };
 }
 
-/** Derives a `hosts` step's outcome from the task results reported so far. */
 function collectTaskOutcomes(state: RegistryState, job: Job, step: HostsStep): StepOutcome {
   const tasks = step.tasks.map((task) => {
     if (task.outcome !== null || isAwaited(state, job, task.peer)) return task;
@@ -206,7 +206,6 @@ export function jobAbandonedError({ id }: Pick<Job, "id">, reason: string): Refu
   return { kind: "change_refused", facts: { what: `finish job ${id}`, reason } };
 }
 
-/** Appends lines to a job's log, dropping the oldest beyond `JOB_LOG_LINES_MAX`. */
 export function appendJobLog(job: Job, op: number, texts: readonly string[], at: EpochMs): Job {
   if (texts.length === 0) return job;
   const lines = texts.map((text, i) => ({

@@ -19,7 +19,6 @@ export function startPhase(job: Job, cause: PhaseInfo, at: EpochMs): Job {
   return withTimes(rest, [...times, { ...cause, ...from(job, at), open: true }]);
 }
 
-/** Ends the job's current phase, if there is one. */
 export function endPhase(job: Job, at: EpochMs): Job {
   const last = openPhase(job);
   if (last === null) return job;
@@ -27,7 +26,6 @@ export function endPhase(job: Job, at: EpochMs): Job {
   return addClosedPhase({ ...job, times: job.times?.slice(0, -1) ?? [] }, phase, at);
 }
 
-/** Records a finished step in the job's timeline. */
 export function recordStepDone(job: Job, cause: PhaseInfo | null, at: EpochMs): Job {
   if (job.times === undefined || cause === null) return job;
   return openPhase(job) === null
@@ -35,7 +33,6 @@ export function recordStepDone(job: Job, cause: PhaseInfo | null, at: EpochMs): 
     : endPhase(job, at);
 }
 
-/** Adds timeline entries for the elastic nodes that a finished step waited for. */
 export function recordNodeWaits(state: Readonly<RegistryState>, job: Job, step: JobStep, at: EpochMs): Job {
   if (job.times === undefined) return job;
   const { from: startMs = 0 } = openPhase(job) ?? from(job, at);
@@ -61,13 +58,13 @@ export function recordTaskOutcome(
   const firstFailed = tasks.findIndex((one) => one.outcome?.ok === false);
   if (last === null || (firstFailed !== -1 && (outcome.ok || firstFailed < task))) return job;
   const { ran: _ran, error: _error, ...rest } = last;
-  const now: JobTime = {
+  const updated: JobTime = {
     ...rest,
     host: nameOf(state, tasks[task]?.peer ?? ""),
     ...(ran === undefined ? {} : { ran }),
     ...(lenient === true && !outcome.ok && outcome.error !== null ? { error: outcome.error } : {}),
   };
-  return replaceOpenPhase(job, now);
+  return replaceOpenPhase(job, updated);
 }
 
 /** Records that another host restarts a failed host's task. */
@@ -118,8 +115,8 @@ function openPhase({ times }: Job): JobTime | null {
   return last?.open === true ? last : null;
 }
 
-function replaceOpenPhase(job: Job, now: JobTime): Job {
-  return { ...job, times: job.times?.with(-1, now) ?? [] };
+function replaceOpenPhase(job: Job, updated: JobTime): Job {
+  return { ...job, times: job.times?.with(-1, updated) ?? [] };
 }
 
 /** Inserts a phase that ended at `at`, before the open phase. */

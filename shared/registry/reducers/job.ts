@@ -101,28 +101,28 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
   /** Runs `task`, then advances all jobs that can proceed. */
   const withJobContext = <A extends ResultValue>(
     state: RegistryState,
-    moment: EntryContext,
+    entry: EntryContext,
     task: (context: JobContext) => A,
   ): Outcome<A> => {
-    const context: JobContext = { state, moment, ruleOf, touched: [], budget: JOB_COMMANDS_MAX };
+    const context: JobContext = { state, entry, ruleOf, touched: [], budget: JOB_COMMANDS_MAX };
     const value = task(context);
     advanceJobs(context);
     return done(dedupeTouched(context.touched), value);
   };
 
   /** Creates a job and returns its ID. Steps that need no waiting run in the same log entry. */
-  const submit = ruleSince(2, NewJob, (state, command, moment): Outcome<{ readonly id: number }> => {
+  const submit = ruleSince(2, NewJob, (state, command, entry): Outcome<{ readonly id: number }> => {
     const { ops } = command;
     const refused = checkJobLimits(ops);
     if (refused !== null) return refused;
-    const job = newJob(state, command, moment);
+    const job = newJob(state, command, entry);
     const { id } = job;
     const isLarge = JSON.stringify(job).length > JOB_CHARS_MAX;
     if (isLarge && !finishesOnSubmit(state, job))
       return refuse("too_large", { what: "a job that has to wait", limit_bytes: JOB_CHARS_MAX });
     if (jobIndex(state.jobs).live.size >= JOBS_LIVE_MAX)
       return refuse("overloaded", { what: "the queue of jobs" });
-    const context: JobContext = { state, moment, ruleOf, touched: [], budget: JOB_COMMANDS_MAX };
+    const context: JobContext = { state, entry, ruleOf, touched: [], budget: JOB_COMMANDS_MAX };
     evictFinishedJobs(context);
     state.nextJobId += 1;
     setJob(state.jobs, job);
@@ -135,16 +135,16 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
   const cancel = ruleSince(
     2,
     { id: Count },
-    (state, { id }, moment): Outcome<{ readonly status: JobStatus }> => {
+    (state, { id }, entry): Outcome<{ readonly status: JobStatus }> => {
       const job = state.jobs.get(id);
       if (job === undefined) return refuse("not_found", { what: `job ${id}` });
       if (hasEnded(job) || job.status === "canceling") return done([], { status: job.status });
-      return withJobContext(state, moment, (context) => {
-        const now = isJobRunning(job)
+      return withJobContext(state, entry, (context) => {
+        const updated = isJobRunning(job)
           ? advanceJob(context, { ...job, status: "canceling" })
-          : endJob(job, "canceled", moment.at);
-        putJob(context, now);
-        return { status: now.status };
+          : endJob(job, "canceled", entry.at);
+        putJob(context, updated);
+        return { status: updated.status };
       });
     },
   );
@@ -161,17 +161,17 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
       /** How long the host ran the task, in milliseconds. */
       ran: newSince(TIMED_SINCE, Type.Optional(Count)),
     },
-    (state, { id, turn, task, log = [], outcome, ran }, moment) => {
+    (state, { id, turn, task, log = [], outcome, ran }, entry) => {
       if (outcome !== undefined && JSON.stringify(outcome).length > JOB_RESPONSE_CHARS_MAX)
         return refuse("too_large", { what: "the answer", limit_bytes: JOB_RESPONSE_CHARS_MAX });
       const job = state.jobs.get(id);
       const step = job?.turn === turn ? awaitedStep(job) : null;
       if (job === undefined || step?.do !== "hosts" || step.tasks[task]?.outcome !== null) return done([]);
       const opIndex = job.ops.findIndex((op) => !hasEnded(op));
-      const withLog = appendJobLog(job, opIndex, log, moment.at);
+      const withLog = appendJobLog(job, opIndex, log, entry.at);
       const updated =
         outcome === undefined ? withLog : recordTaskOutcome(state, withLog, step, { task, outcome, ran });
-      return withJobContext(state, moment, (context) => {
+      return withJobContext(state, entry, (context) => {
         const tasks = step.tasks.map((one, i) =>
           i === task && outcome !== undefined ? { ...one, outcome } : one,
         );
@@ -182,11 +182,11 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
   );
 
   /** Submitted by the leader when a job's current step times out. */
-  const expire = ruleSince(2, { id: Count, turn: Count }, (state, { id, turn }, moment) => {
+  const expire = ruleSince(2, { id: Count, turn: Count }, (state, { id, turn }, entry) => {
     const job = state.jobs.get(id);
     const step = job?.turn === turn ? awaitedStep(job) : null;
     if (job === undefined || step === null) return done([]);
-    return withJobContext(state, moment, (context) => {
+    return withJobContext(state, entry, (context) => {
       putJob(context, handleTimeout(context, job, step));
       return NOTHING;
     });
@@ -196,7 +196,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
   const move = ruleSince(
     2,
     { id: Count, turn: Count, from: Type.Array(Peer, { maxItems: MEMBERS_MAX }), to: Peer },
-    (state, { id, turn, from, to }, moment) => {
+    (state, { id, turn, from, to }, entry) => {
       const job = state.jobs.get(id);
       const step = job?.turn === turn && job.status === "running" ? awaitedStep(job) : null;
       if (job === undefined || step?.do !== "hosts" || step.lenient !== true) return done([]);
@@ -205,9 +205,9 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
       const tasks = step.tasks.map((task) => (isMoved(task) ? { ...task, peer: to } : task));
       const gone = step.tasks.find(isMoved)?.peer ?? to;
       const opIndex = job.ops.findIndex((op) => !hasEnded(op));
-      return withJobContext(state, moment, (context) => {
+      return withJobContext(state, entry, (context) => {
         const moved = withStep(job, opIndex, { ...step, tasks });
-        putJob(context, { ...recordTakeover(state, moved, gone, moment.at), turn: turn + 1 });
+        putJob(context, { ...recordTakeover(state, moved, gone, entry.at), turn: turn + 1 });
         return NOTHING;
       });
     },
@@ -217,22 +217,20 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
   const plan = ruleSince(
     2,
     { id: Count, turn: Count, steps: NewSteps },
-    (state, { id, turn, steps }, moment) => {
+    (state, { id, turn, steps }, entry) => {
       const job = state.jobs.get(id);
       const step = job?.turn === turn ? awaitedStep(job) : null;
       if (job === undefined || step?.do !== "plan") return done([]);
       const refused = checkPlannedSteps(steps);
       if (refused !== null) return refused;
-      return withJobContext(state, moment, (context) => {
-        putJob(context, withoutStep(endPhase(job, moment.at), steps.map(stepOf)));
+      return withJobContext(state, entry, (context) => {
+        putJob(context, withoutStep(endPhase(job, entry.at), steps.map(stepOf)));
         return NOTHING;
       });
     },
   );
 
-  /**
-   * Applies several plans, each of which assumes the earlier ones. Applies none if a record in `expect` has changed.
-   */
+  /** Applies plans in order, each assuming the earlier ones. Applies none if a record in `expect` changed. */
   const plans = ruleSince(
     3,
     {
@@ -241,21 +239,21 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
       }),
       expect: Type.Array(Expectation, { maxItems: JOB_PLANS_MAX + 1 }),
     },
-    (state, { plans: all, expect }, moment) => {
+    (state, { plans: all, expect }, entry) => {
       const changed = expect.find(({ topic, id, version }) => versionOf(state, topic, id) !== version);
       if (changed !== undefined)
         return refuse("precondition_failed", { what: `${changed.topic} ${changed.id}`.trimEnd() });
-      return withJobContext(state, moment, (context) => {
+      return withJobContext(state, entry, (context) => {
         for (const { id, turn, steps, log = [] } of all) {
           const job = state.jobs.get(id);
           if (job?.turn !== turn || awaitedStep(job)?.do !== "plan") continue;
           const opIndex = job.ops.findIndex((op) => !hasEnded(op));
-          const updated = appendJobLog(job, opIndex, log, moment.at);
+          const updated = appendJobLog(job, opIndex, log, entry.at);
           const error = checkPlannedSteps(steps);
           putJob(
             context,
             error === null
-              ? withoutStep(endPhase(updated, moment.at), steps.map(stepOf))
+              ? withoutStep(endPhase(updated, entry.at), steps.map(stepOf))
               : abort(context, updated, opIndex, error.refusal),
           );
           advanceJobs(context);
@@ -266,7 +264,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
   );
 
   /** Advances jobs whose wait is over or that did not finish within one log entry's budget. */
-  const advance = ruleSince(2, {}, (state, _command, moment) => withJobContext(state, moment, () => NOTHING));
+  const advance = ruleSince(2, {}, (state, _command, entry) => withJobContext(state, entry, () => NOTHING));
 
   return {
     "job.submit": submit,
@@ -333,7 +331,6 @@ function checkJobLimits(ops: readonly NewOp[]): Refused | null {
   return refuse("too_large", { what: "the parameters of a job", limit_bytes: JOB_PARAMS_CHARS_MAX });
 }
 
-/** Returns an error if the planned steps exceed the limits for a waiting job, or null. */
 function checkPlannedSteps(steps: Static<typeof NewSteps>): Refused | null {
   const refused = checkJobLimits([{ name: "", params: {}, steps }]);
   if (refused !== null || JSON.stringify(steps).length <= JOB_CHARS_MAX) return refused;
@@ -341,11 +338,11 @@ function checkPlannedSteps(steps: Static<typeof NewSteps>): Refused | null {
 }
 
 function handleTimeout(context: JobContext, initial: Job, step: JobStep): Job {
-  const { state, moment } = context;
-  const job = recordNodeWaits(state, initial, step, moment.at);
+  const { state, entry } = context;
+  const job = recordNodeWaits(state, initial, step, entry.at);
   const opIndex = job.ops.findIndex((op) => !hasEnded(op));
   if (step.do === "pause" || (step.do === "until" && step.lenient === true))
-    return withoutStep(endPhase(job, moment.at));
+    return withoutStep(endPhase(job, entry.at));
   if (step.do !== "hosts")
     return abort(
       context,
@@ -377,7 +374,6 @@ function withoutStep(job: Job, others: readonly JobStep[] = []): Job {
   return { ...job, ops, waits: false };
 }
 
-/** Replaces the job's current step. */
 function withStep(job: Job, opIndex: number, step: JobStep): Job {
   const ops = job.ops.map((op, i) => (i === opIndex ? { ...op, steps: op.steps.with(0, step) } : op));
   return { ...job, ops };

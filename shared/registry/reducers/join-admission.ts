@@ -73,8 +73,8 @@ export function checkAdmission(
   if (state.cluster?.rackAware === true && rack.rackId === null) {
     return refuse("rack_id_required", { current_rack_ids: rackIds(state) });
   }
-  const small = slot === null ? null : checkReplacementSize(member, slot);
-  return small ?? { ok: true, replaced: slot, resolved: { ...settings.inherited, rack_id: rack.rackId } };
+  const sizeError = slot === null ? null : checkReplacementSize(member, slot);
+  return sizeError ?? { ok: true, replaced: slot, resolved: { ...settings.inherited, rack_id: rack.rackId } };
 }
 
 /** Rejects a host whose version does not support the cluster's rules level; it could not apply the log. */
@@ -84,7 +84,6 @@ function checkVersion({ level }: Readonly<RegistryState>, { software_version }: 
   return refuse("config_error", { field: "software_version", rule });
 }
 
-/** Returns why the cluster cannot accept an additional member, or null. */
 function checkNewMemberAllowed(state: Readonly<RegistryState>, member: NewMember): Refused | null {
   const hasFailed = ({ failedAt }: Member): boolean => failedAt !== null;
   if (state.cluster?.settings.repairPolicy !== "open" && oldestMember(state, hasFailed) !== undefined) {

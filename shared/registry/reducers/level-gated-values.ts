@@ -30,7 +30,6 @@ export function longerSince<S extends TSchema>(level: number, chars: number, tex
   return Object.assign(text, { [LONGER]: { chars, level } });
 }
 
-/** Whether a schema contains a level-gated enum or string at any depth. */
 export function hasLevelGatedValues(schema: TSchema): boolean {
   const {
     [VALUES]: levels,
@@ -45,7 +44,6 @@ export function hasLevelGatedValues(schema: TSchema): boolean {
   return levels !== undefined || longer !== undefined || parts.some(hasLevelGatedValues);
 }
 
-/** Returns the level-gated values within `value`, with their rules levels. */
 export function levelGatedValues(
   schema: TSchema,
   value: unknown,

@@ -52,7 +52,6 @@ const encryptLogins = ruleSince(
 
 interface RewriteResult {
   readonly rewritten: readonly Touched[];
-  /** Whether any of the logins was in clear text. */
   readonly wereClear: boolean;
 }
 

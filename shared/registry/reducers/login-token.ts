@@ -57,9 +57,7 @@ const create = ruleSince(
   },
 );
 
-/**
- * Creates a script token, which other tokens never evict. Prunes script tokens that expired or whose login is invalid.
- */
+/** Creates a script token, which other tokens never evict. Prunes those expired or with an invalid login. */
 const issue = ruleSince(
   3,
   {

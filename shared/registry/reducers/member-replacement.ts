@@ -40,7 +40,6 @@ function moveRegistration(
   return [{ topic: "nodes", op: "delete", id: from }, set, ...moveRoles(state, from, uuid)];
 }
 
-/** Updates the registered nodes of a renamed host. */
 export function renameNodes(state: RegistryState, host: Member, hostname: string): Touched[] {
   const own = { name: instanceName(hostname) };
   return [

@@ -14,10 +14,7 @@ const NewRole = {
   role: Type.Enum(["candidate", "regular", "drained", "offline"]),
   /** Allows promoting another host to voter candidate if too few would remain. */
   promote: Type.Boolean(),
-  /**
-   * State outside the registry, as the submitting agent saw it: whether the member is leader, a candidate, and
-   * reachable.
-   */
+  /** Whether the member is leader, candidate and reachable, per the submitting agent; not in the registry. */
   leads: Type.Boolean(),
   candidate: Type.Boolean(),
   answers: Type.Boolean(),
@@ -67,7 +64,6 @@ const assignRole = ruleSince(2, NewRole, (state, command) => {
   );
 });
 
-/** Sets a host's overrides of its group's placement parameters. */
 const configureHost = ruleSince(
   2,
   { peer: Peer, host_parameters: HostParameterOverrides },
@@ -86,9 +82,7 @@ export const memberRoleRules = {
   "member.set_host_parameters": configureHost,
 };
 
-/**
- * Counts the remaining and required voter candidates without this member. `barred` lists those that could be promoted.
- */
+/** Counts remaining and required voter candidates without this member. `barred` ones could be promoted. */
 function candidatesWithout(state: RegistryState, member: Member) {
   const others = membersByUid(state).filter(
     ({ peer, status, outOfService }) =>

@@ -28,7 +28,6 @@ const Update = {
   flash_bytes: Type.Optional(Type.Integer({ minimum: 0 })),
   /** An empty string clears the socket directory. */
   socket_directory: Type.Optional(Type.String({ maxLength: 256 })),
-  /** New name, if the host was renamed. */
   name: newSince(2, Type.Optional(Type.String({ minLength: 1, maxLength: 253 }))),
   /** Replaces the whole list of declared databases. */
   engines: newSince(2, Type.Optional(Type.Array(DeclaredEngine, { maxItems: ENGINES_PER_HOST_MAX }))),
@@ -130,10 +129,7 @@ const updateMember = rule(Update, (state, command) => {
   return done([set(peer), ...renameNodes(state, existing, name)]);
 });
 
-/**
- * Updates a member. Its rack cannot change once set, since placements depend on it. Source: Redis Enterprise's
- * documentation.
- */
+/** A member's rack cannot change once set, since placements depend on it (Redis Enterprise documentation). */
 const configureMember = rule(Configuration, (state, command) => {
   const { peer, addr, rack_id, external_addrs, second_rack_id, accept_servers } = command;
   const { max_listeners, max_redis_servers } = command;

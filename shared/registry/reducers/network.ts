@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { addressNumber } from "#shared/lib/ipv4.ts";
+import { parseIpv4 } from "#shared/lib/ipv4.ts";
 import { byText, canonicalJson } from "#shared/lib/canonical-order.ts";
 import {
   GROUP_NAME_CHARS_MAX,
@@ -84,7 +84,6 @@ const updateNetwork = ruleSince(
   },
 );
 
-/** Rejected while a node group is connected to the network. */
 const deleteNetwork = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
   const existing = state.networks.get(uuid);
   if (existing === undefined) return refuse("network_not_found", { network: uuid });
@@ -120,7 +119,6 @@ const connect = ruleSince(
   },
 );
 
-/** Rejected while an instance on one of the group's hosts uses the network. */
 const disconnect = ruleSince(2, { uuid: Uuid, group: Uuid }, (state, { uuid, group }, { at }) => {
   const existing = state.networks.get(uuid);
   if (existing === undefined) return refuse("network_not_found", { network: uuid });
@@ -149,7 +147,6 @@ export const networkRules = {
   "network.disconnect": disconnect,
 };
 
-/** Disconnects a node group from all networks before it is deleted. */
 export function disconnectGroup(state: RegistryState, group: string): Touched[] {
   const connected = [...state.networks.values()].filter(({ links }) =>
     links.some((one) => one.group === group),
@@ -170,7 +167,7 @@ function networkNamed({ networks }: RegistryState, name: string): Network | unde
 }
 
 function numbersOf(addresses: readonly string[]): number[] {
-  return addresses.map(addressNumber).filter((one) => one !== null);
+  return addresses.map(parseIpv4).filter((one) => one !== null);
 }
 
 function set(uuid: string): Touched {

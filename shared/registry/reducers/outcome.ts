@@ -10,7 +10,6 @@ export interface Refused {
 
 interface Done<A> {
   readonly ok: true;
-  /** The value returned to the caller. */
   readonly value: A;
   readonly touched: readonly Touched[];
   /** Records re-encoded without a change in meaning. They keep their versions and notify no watchers. */

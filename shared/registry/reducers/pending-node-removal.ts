@@ -33,13 +33,11 @@ const hold = ruleSince(
   },
 );
 
-/**
- * Completes one pending node removal, or all if `only` is absent. A no-op if the action no longer holds the cluster.
- */
+/** Completes the pending node removal `only`, or all. A no-op if the action no longer holds the cluster. */
 const release = ruleSince(
   2,
   { id: Uuid, action: Uuid, only: Type.Optional(Uuid) },
-  (state, { id, action, only }, moment) => {
+  (state, { id, action, only }, entry) => {
     const isSelected = (one: PendingNodeRemoval): boolean =>
       one.waits && one.action === action && (only === undefined || one.id === only);
     if (state.elasticClusters.get(id)?.action !== action) return done([]);
@@ -52,7 +50,7 @@ const release = ruleSince(
       removeNodes(
         state,
         departing.filter((one) => one.destroys === destroys),
-        moment,
+        entry,
       ),
     );
     const cluster = state.elasticClusters.get(id);
@@ -76,7 +74,7 @@ function pruneRemovals({ departures }: RegistryState, cluster: string, more: num
 function removeNodes(
   state: RegistryState,
   departures: readonly PendingNodeRemoval[],
-  moment: EntryContext,
+  entry: EntryContext,
 ): readonly Touched[] {
   const nodes = departures
     .filter(({ node, cluster }) => state.elasticNodes.get(node)?.cluster === cluster)
@@ -85,7 +83,7 @@ function removeNodes(
   if (first === undefined || nodes.length === 0) return [];
   const { action, cluster: id, destroys } = first;
   const outcome: Outcome = destroys
-    ? elasticNodeRules["elasticnode.delete"].reduce(state, { nodes, action }, moment)
-    : elasticClusterRules["elasticcluster.leave"].reduce(state, { id, nodes }, moment);
+    ? elasticNodeRules["elasticnode.delete"].reduce(state, { nodes, action }, entry)
+    : elasticClusterRules["elasticcluster.leave"].reduce(state, { id, nodes }, entry);
   return outcome.ok ? outcome.touched : [];
 }

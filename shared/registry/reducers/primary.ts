@@ -14,10 +14,7 @@ const LeaseMs = Type.Integer({ minimum: 1, maximum: PRIMARY_LEASE_MS_MAX });
 const Nodes = Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX });
 const SetTerm = { replicaset: Uuid, term: Count };
 
-/**
- * Requests that the primary stop accepting writes. Once its agent submits `master.released`, `next` is promoted
- * immediately.
- */
+/** Requests that the primary stop accepting writes. `next` is promoted as soon as `master.released` arrives. */
 const release = ruleSince(
   2,
   { ...SetTerm, next: Type.Union([Uuid, Type.Null()]), version: Count },
@@ -212,7 +209,6 @@ function stageNewPrimary(
   return [{ topic: "replicaSets", op: "set", id: replicaset }];
 }
 
-/** Whether a node is an enabled member of the replica set in the applied configuration. */
 function isEnabledMember(state: RegistryState, replicaset: string, node: string): boolean {
   const set = appliedConfiguration(state)?.replicaSets.find(({ uuid }) => uuid === replicaset);
   return set?.nodes.some(({ uuid, off }) => uuid === node && !off) ?? false;

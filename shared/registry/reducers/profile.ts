@@ -37,7 +37,6 @@ const createProfile = ruleSince(
   },
 );
 
-/** Updates the given fields of a profile. */
 const updateProfile = ruleSince(
   2,
   { id: Uuid, name: Type.Optional(ElasticName), metadata: Type.Optional(FreeForm) },
@@ -56,7 +55,6 @@ const updateProfile = ruleSince(
   },
 );
 
-/** Rejected while a cluster or node uses the profile. */
 const deleteProfile = ruleSince(2, { id: Uuid }, ({ profiles, elasticClusters, elasticNodes }, { id }) => {
   const users = [...elasticClusters.values(), ...elasticNodes.values()];
   if (users.some(({ profile }) => profile === id))
@@ -82,7 +80,6 @@ const renamePolicy = ruleSince(2, { id: Uuid, name: ElasticName }, ({ policies }
   return done([{ topic: "policies", op: "set", id }]);
 });
 
-/** Rejected while the policy is attached to a cluster. */
 const deletePolicy = ruleSince(2, { id: Uuid }, ({ policies, elasticClusters }, { id }) => {
   for (const cluster of elasticClusters.values()) {
     if (cluster.policies.some(({ policy }) => policy === id))
@@ -101,7 +98,6 @@ export const profileRules = {
   "policy.delete": deletePolicy,
 };
 
-/** Returns `too_large` if any free-form value exceeds `charsMax` as JSON; else null. */
 export function checkFreeFormSize(
   values: Readonly<Record<string, unknown>>,
   charsMax = FREE_FORM_CHARS_MAX,

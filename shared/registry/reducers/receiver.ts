@@ -38,7 +38,6 @@ const create = ruleSince(
   },
 );
 
-/** Updates the given fields of a receiver. */
 const update = ruleSince(
   2,
   {

@@ -41,8 +41,8 @@ const Commands = Type.Array(Type.Unsafe<SetCommand>(Type.Object({ type: Type.Enu
 });
 
 /** Changes a replica set and its nodes atomically, so that a host that dies midway leaves nothing staged. */
-const transact = ruleSince(ROLLBACK_SINCE, { commands: Commands }, (state, { commands }, moment) =>
-  atomically(state, commands, moment),
+const transact = ruleSince(ROLLBACK_SINCE, { commands: Commands }, (state, { commands }, entry) =>
+  atomically(state, commands, entry),
 );
 
 /**
@@ -52,7 +52,7 @@ const transact = ruleSince(ROLLBACK_SINCE, { commands: Commands }, (state, { com
 const abandon = ruleSince(
   ROLLBACK_SINCE,
   { uuid: Uuid, nodes: Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX }), from_backup: Type.Boolean() },
-  (state, { uuid, nodes, from_backup }, moment) => {
+  (state, { uuid, nodes, from_backup }, entry) => {
     const { begun, restore } = state.masters.get(uuid) ?? {};
     if ((from_backup ? restore : begun) !== undefined)
       return refuse("change_refused", { what: `abandon ${uuid}`, reason: "it may have acknowledged writes" });
@@ -62,19 +62,19 @@ const abandon = ruleSince(
       commands.push({ type: "config.apply_set", uuid });
     for (const node of nodes)
       if (state.nodes.has(node)) commands.push({ type: "node.unregister", uuid: node });
-    return atomically(state, commands, moment);
+    return atomically(state, commands, entry);
   },
 );
 
 function atomically(
   state: RegistryState,
   commands: readonly SetCommand[],
-  moment: EntryContext,
+  entry: EntryContext,
 ): Outcome<EmptyResult> {
   const transaction = beginTransaction(state);
   const touched: Touched[] = [];
   for (const command of commands) {
-    const outcome = (RULES[command.type] as unknown as Rule).reduce(transaction.state, command, moment);
+    const outcome = (RULES[command.type] as unknown as Rule).reduce(transaction.state, command, entry);
     if (!outcome.ok) {
       transaction.rollback();
       return outcome;

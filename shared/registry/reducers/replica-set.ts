@@ -19,10 +19,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 const Role = { master: Type.Optional(Type.Boolean()), off: Type.Optional(Type.Boolean()) };
 const Nodes = Type.Array(Type.Object({ uuid: Uuid, ...Role }), { maxItems: 1024 });
-/**
- * A node's UUID or `HOSTNAME:INSTANCE_NAME`. Names are resolved at apply time, since the submitting agent's registry
- * may lag.
- */
+/** A node's UUID or `HOSTNAME:INSTANCE_NAME`. Resolved at apply time, as the submitter's registry may lag. */
 const NodeName = Type.String({ minLength: 1, maxLength: 512 });
 
 /** Optional fields of `ReplicaSet`. An absent field keeps its current value. */

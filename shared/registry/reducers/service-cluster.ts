@@ -83,7 +83,6 @@ const disable = ruleSince(2, { id: Count, reason: TextOrNull }, (state, { id, re
   change(state, id, { disabled: true, disabledReason: reason, changedAt: at }),
 );
 
-/** Updates the given fields of a service cluster. */
 const set = ruleSince(
   2,
   {
@@ -108,7 +107,6 @@ export const serviceClusterRules = {
   "servicecluster.set": set,
 };
 
-/** Updates a service cluster; a no-op if only `changedAt` differs. */
 function change(state: RegistryState, id: number, changed: Partial<ServiceCluster>): Outcome<EmptyResult> {
   const existing = state.serviceClusters.get(id);
   if (existing === undefined) return refuse("service_cluster_not_found", { cluster: String(id) });

@@ -17,9 +17,8 @@ const Tagged = { of: TargetKind, id: Type.String({ maxLength: 128 }) };
 /** Ganeti's tag syntax. */
 const TAG = /^[\w.+*/:@-]+$/;
 
-/** Adds tags, ignoring those already present. */
-const addTags = ruleSince(2, { ...Tagged, tags: Tags }, (state, { of, id, tags }, moment) =>
-  change(state, { of, id }, moment, (existing) => {
+const addTags = ruleSince(2, { ...Tagged, tags: Tags }, (state, { of, id, tags }, entry) =>
+  change(state, { of, id }, entry, (existing) => {
     for (const tag of tags) {
       const rule = tag.length > TAG_CHARS_MAX ? "length" : TAG.test(tag) ? null : "characters";
       const truncated = tag.slice(0, TAG_CHARS_MAX);
@@ -31,9 +30,8 @@ const addTags = ruleSince(2, { ...Tagged, tags: Tags }, (state, { of, id, tags }
   }),
 );
 
-/** Removes tags; rejected if any is missing. */
-const removeTags = ruleSince(2, { ...Tagged, tags: Tags }, (state, { of, id, tags }, moment) =>
-  change(state, { of, id }, moment, (existing) => {
+const removeTags = ruleSince(2, { ...Tagged, tags: Tags }, (state, { of, id, tags }, entry) =>
+  change(state, { of, id }, entry, (existing) => {
     const missing = [...new Set(tags)].filter((tag) => !existing.includes(tag)).toSorted(byText);
     const truncated = missing.slice(0, REFUSAL_NAMES_MAX).map((tag) => tag.slice(0, TAG_CHARS_MAX));
     if (missing.length > 0) return refuse("tags_not_found", { tags: truncated });

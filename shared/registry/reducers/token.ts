@@ -15,7 +15,6 @@ import { rule } from "#shared/registry/reducers/command-rule.ts";
 
 export const TokenId = Type.String({ minLength: 1, maxLength: 64 });
 
-/** A join token for one host. */
 const NewToken = {
   id: TokenId,
   keys: TokenKeys,
@@ -49,7 +48,6 @@ const createToken = rule(NewToken, (state, command, { at }) => {
   return done([...gone, { topic: "tokens", op: "set", id }], { expires_at: expiresAt });
 });
 
-/** Deletes a join token, whether used or not. */
 const revokeToken = rule({ id: TokenId }, (state, { id }) => {
   if (!state.tokens.delete(id)) return refuse("token_not_found", { token: id });
   return done([{ topic: "tokens", op: "delete", id }]);

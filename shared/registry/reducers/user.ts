@@ -55,7 +55,6 @@ const createUser = rule(NewUser, (state, command, { at, by }) => {
   return done([set(name)], { uid });
 });
 
-/** Updates the given fields of a user; a no-op if nothing differs. The last administrator cannot be demoted. */
 const updateUser = rule(Update, (state, command, { at, by }) => {
   const { name, role, verifier, display_name, email_alerts } = command;
   const existing = state.users.get(name);

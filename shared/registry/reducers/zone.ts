@@ -20,7 +20,6 @@ const createZone = rule({ name: ZoneName }, (state, { name }) => {
   return done([{ topic: "zones", op: "set", id: String(id) }], { id });
 });
 
-/** Renaming a zone to its current name is a no-op. */
 const renameZone = rule({ id: Type.Integer(), name: ZoneName }, (state, { id, name }) => {
   if (!state.zones.has(id)) return refuse("zone_not_found", { zone: String(id) });
   const holder = idOfName(state, name);
@@ -30,7 +29,6 @@ const renameZone = rule({ id: Type.Integer(), name: ZoneName }, (state, { id, na
   return done([{ topic: "zones", op: "set", id: String(id) }]);
 });
 
-/** Deletes a zone and its weights. Rejected while a registered node is in the zone. */
 const deleteZone = rule({ id: Type.Integer() }, (state, { id }) => {
   const zone = String(id);
   if (!state.zones.has(id)) return refuse("zone_not_found", { zone });

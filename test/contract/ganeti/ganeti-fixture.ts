@@ -110,12 +110,12 @@ export class GanetiCluster implements AsyncDisposable {
       };
       const instances = new FakeInstanceHost({ registry, onReport }, baseReport, SYSTEMS);
       const { clock } = api;
-      const works = [
+      const handlers = [
         registryCheckHandler({ registry }),
         ...lvmTaskHandlers({ paths: [cluster.directory] }),
         ...instances.works,
       ];
-      const host = new HostTasks({ registry, clock, log: cluster.log }, { self: peer, works });
+      const host = new HostTasks({ registry, clock, log: cluster.log }, { self: peer, handlers });
       host.start();
       cluster.#hosts.push(host);
     }

@@ -42,7 +42,7 @@ beforeEach(async () => {
     read: (...all) => own.read(...all),
     waitForMore: (...all) => own.waitForMore(...all),
   };
-  api = new FakeApi({}, { lastDay: { curves } as Partial<RecentHistory> as RecentHistory, agentLogs });
+  api = new FakeApi({}, { metricHistory: { curves } as Partial<RecentHistory> as RecentHistory, agentLogs });
   log = await createLog({ level: "info", format: "json", host: "h" }, { write: () => undefined });
   const { clock, registry } = api;
   const transport = new FakeMesh({ clock }).join(SELF_PEER);

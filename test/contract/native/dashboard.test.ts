@@ -105,9 +105,9 @@ describe("a session", () => {
 
   test.each<[string, (session: Headers) => unknown]>([
     ["a logout", (headers) => api.app.inject({ method: "DELETE", url: SESSION, headers })],
-    ["another password", () => asAdmin("PUT", { password: "another one altogether" })],
-    ["its user", () => asAdmin("DELETE")],
-    ["twelve hours", () => api.clock.advanceSync(12 * 3_600_000)],
+    ["a password change", () => asAdmin("PUT", { password: "another one altogether" })],
+    ["its user's deletion", () => asAdmin("DELETE")],
+    ["the 12-hour expiry", () => api.clock.advanceSync(12 * 3_600_000)],
   ])("ends with %s", async (_what, end) => {
     const session = await logIn("eve", "look");
     expect(await statusOf(session)).toBe(200);

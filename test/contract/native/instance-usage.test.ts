@@ -43,7 +43,7 @@ beforeEach(async () => {
   mesh = new FakeMesh({ clock });
   const usages = new MeshUsage({ transport: mesh.join(SELF_PEER), own: () => measuredOn(SELF_PEER, {}) });
   const own = () => measuredOn(SECOND, { received: MIB, sent: 2 * MIB });
-  // oxlint-disable-next-line no-new -- it answers over the mesh
+  // oxlint-disable-next-line no-new -- the constructor registers a mesh handler
   new MeshUsage({ transport: mesh.join(SECOND), own });
   mesh.join(THIRD);
   queriedPeers = [];

@@ -238,12 +238,12 @@ describe("zone weights", () => {
 
   test.each([
     ["the body of the request", '{"weights": {"1": {"2": 10}, "2": {"1": 10}}}'],
-    ["an answer", '{"error":{"code":0,"message":"ok"},"data":{"1":{"2":10},"2":{"1":10}},"status":true}'],
+    ["a response", '{"error":{"code":0,"message":"ok"},"data":{"1":{"2":10},"2":{"1":10}},"status":true}'],
     [
-      "names, texts and nulls",
+      "names, strings and nulls",
       '{"Rack A": {"rack b": "10", "rack a": null}, "rack b": {"1": 10}, "1": null}',
     ],
-    ["what the command shows", TABLE],
+    ["the command's output", TABLE],
     ["a spreadsheet with semicolons", '"";"rack a";"rack b"\r\n"rack a";;10\r\n"rack b";10,0;\r\n'],
     ["a spreadsheet with commas", "zone,rack a,rack b\nrack a,0,10\nrack b,10,0\n"],
     [

@@ -314,10 +314,10 @@ describe("errors that the reference names for replica sets", () => {
   });
 
   test.each([
-    ["two masters", [BOTH[0], { uuid: "uuid-2", master: true }]],
-    ["no master", [{ uuid: "uuid-1" }]],
-    ["a master that is off", [{ uuid: "uuid-1", master: true, off: true }]],
-    ["a node twice", [BOTH[0], { uuid: "uuid-1" }]],
+    ["two primaries", [BOTH[0], { uuid: "uuid-2", master: true }]],
+    ["no primary", [{ uuid: "uuid-1" }]],
+    ["a disabled primary", [{ uuid: "uuid-1", master: true, off: true }]],
+    ["a duplicate node", [BOTH[0], { uuid: "uuid-1" }]],
   ])("rejects a replica set with %s", async (_what, replicaset) => {
     expect(await post("replicaset", { replicaset })).toMatchObject({
       status: 400,

@@ -56,12 +56,12 @@ describe("errors that the reference names", () => {
     },
     {
       call: ["POST", "/api/v1/zones/weights", { weights: { 1: { 9: 1 } } }],
-      because: "a zone is not there",
+      because: "a zone is missing",
       gives: failure(400, 104, "zones_weights_error", 'these zones do not exist: "9"'),
     },
     {
       call: ["POST", "/api/v1/zones/weights", { weights: { 1: { 1: 5 } } }],
-      because: "a zone is away from itself",
+      because: "a zone's self-weight is not 0",
       gives: failure(400, 104, "zones_weights_error"),
     },
     ...[[], 5, { 1: 5 }, { 1: null }, { 1: { 2: "far" } }, { 1: { 2: -1 } }].map((weights) => ({

@@ -102,7 +102,7 @@ describe("bootstrap access control", () => {
   test.each<[string, Record<string, string>]>([
     ["over HTTPS", { "sec-fetch-site": "cross-site" }],
     ["over plain HTTP", { origin: "http://evil.example", host: "10.0.0.1:8080" }],
-    ["by a name that leads here", { origin: "http://evil.example", host: "evil.example" }],
+    ["via DNS rebinding", { origin: "http://evil.example", host: "evil.example" }],
   ])("rejects a cross-site request from a local browser: %s", async (_how, page) => {
     const headers = { ...page, "content-type": "text/plain" };
     const response = await post("/v1/bootstrap/create_cluster", JSON.stringify(MINIMAL_REQUEST), headers);

@@ -150,7 +150,7 @@ describe("POST /v1/bootstrap/{action}", () => {
 
   const credentials = MINIMAL_REQUEST.credentials;
   const BAD: readonly (readonly [what: string, field: string, body: object | string])[] = [
-    ["no JSON", "body", "{nope"],
+    ["invalid JSON", "body", "{nope"],
     ["no body", "body", ""],
     ["an array", "body", []],
     ["no credentials", "credentials.username", { cluster: { name: "c" } }],
@@ -161,7 +161,7 @@ describe("POST /v1/bootstrap/{action}", () => {
       { ...MINIMAL_REQUEST, credentials: { username: "a", password: 1 } },
     ],
     ["a name that is a number", "cluster.name", { credentials, cluster: { name: 5 } }],
-    ["a name no DNS knows", "cluster.name", { credentials, cluster: { name: "my_cluster!" } }],
+    ["an invalid DNS name", "cluster.name", { credentials, cluster: { name: "my_cluster!" } }],
     ["a name that is too long", "cluster.name", { credentials, cluster: { name: "a".repeat(65) } }],
     ["no name", "cluster.name", { credentials }],
     ["nodes that are a number", "cluster.nodes", { ...MINIMAL_REQUEST, cluster: { name: "c", nodes: 3 } }],
@@ -185,11 +185,11 @@ describe("POST /v1/bootstrap/{action}", () => {
       "node.identity.rack_id",
       { ...MINIMAL_REQUEST, node: { identity: { rack_id: 1 } } },
     ],
-    ["another action than the path's", "action", { ...MINIMAL_REQUEST, action: "join_cluster" }],
+    ["a mismatched action", "action", { ...MINIMAL_REQUEST, action: "join_cluster" }],
     ["a port out of range", "cnm_https_port", { ...MINIMAL_REQUEST, cnm_https_port: 70_000 }],
     ["a port as text", "cnm_https_port", { ...MINIMAL_REQUEST, cnm_https_port: "9443" }],
     ["retries as text", "max_retries", { ...MINIMAL_REQUEST, max_retries: "3" }],
-    ["a prototype", "body", '{"__proto__":{"x":1}}'],
+    ["a __proto__ key", "body", '{"__proto__":{"x":1}}'],
   ];
   test.each(BAD)("%s: 400 config_error that names %s", async (_what, field, body) => {
     const response = await post("/v1/bootstrap/create_cluster", body);

@@ -79,9 +79,9 @@ describe("POST /v1/bootstrap/validate/{action}", () => {
   });
 
   test.each([
-    ["no JSON", "{nope", "body"],
+    ["invalid JSON", "{nope", "body"],
     ["a wrong type", { ...MINIMAL_REQUEST, max_retries: "3" }, "max_retries"],
-    ["what the domain refuses", { ...MINIMAL_REQUEST, cluster: { name: "no name!" } }, "cluster.name"],
+    ["an invalid cluster name", { ...MINIMAL_REQUEST, cluster: { name: "no name!" } }, "cluster.name"],
     ["another action", { ...MINIMAL_REQUEST, action: "join_cluster" }, "action"],
   ])("%s: returns 406 config_error", async (_what, body, field) => {
     const response = await validate("create_cluster", body);

@@ -131,14 +131,14 @@ describe("/v1/cluster", () => {
 
   test.each([
     ["another name", { name: "other" }, "cluster_name_fixed", "name"],
-    ["a text", { mtls_trusted_ca: "abc" }, "invalid_certificate", "mtls_trusted_ca"],
+    ["a non-PEM CA", { mtls_trusted_ca: "abc" }, "invalid_certificate", "mtls_trusted_ca"],
     [
       "a key instead of a certificate",
       { mtls_trusted_ca: CA.replaceAll("CERTIFICATE", "PRIVATE KEY") },
       "invalid_certificate",
       "mtls_trusted_ca",
     ],
-    ["a text behind it", { mtls_trusted_ca: `${CA}x` }, "invalid_certificate", "mtls_trusted_ca"],
+    ["text after the CA", { mtls_trusted_ca: `${CA}x` }, "invalid_certificate", "mtls_trusted_ca"],
   ])("%s: 406", async (_what, body, code, field) => {
     const response = await put("/v1/cluster", body);
     expect([response.statusCode, response.json().error_code]).toEqual([406, code]);

@@ -87,9 +87,9 @@ test("user_data is masked for viewers", async () => {
 });
 
 test.each<[string, readonly Command[]]>([
-  ["is no administrator any more", [{ type: "user.update", name: "ann", role: "viewer" }]],
-  ["is gone", [{ type: "user.delete", name: "ann" }]],
-  ["is gone, and another one has the name", [{ type: "user.delete", name: "ann" }, ANN]],
+  ["is demoted", [{ type: "user.update", name: "ann", role: "viewer" }]],
+  ["is deleted", [{ type: "user.delete", name: "ann" }]],
+  ["is deleted and the name is reused", [{ type: "user.delete", name: "ann" }, ANN]],
 ])("a webhook returns 403 when its creator %s", async (_what, changes) => {
   await api.registry.submit(ANN, { by: "admin" });
   const authorization = `Basic ${Buffer.from("ann:other").toString("base64")}`;

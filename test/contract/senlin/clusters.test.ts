@@ -410,7 +410,7 @@ describe("policies", () => {
 
   test.each([
     ["do not start", 0],
-    ["end during the pause", 1],
+    ["exit during the pause", 1],
   ])("a rolling update stops when the first updated nodes %s", async (_when, afterS) => {
     await create({ desired_capacity: 3 });
     await attach("batch", { min_in_service: 2, pause_time: 20 });

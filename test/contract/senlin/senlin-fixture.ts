@@ -49,8 +49,8 @@ export class SenlinFixture extends FakeApi {
     await clustering.registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
     if (level > 2) await clustering.registry.submit({ type: "level.raise", to: level }, { by: "agent" });
     clustering.#publishReport();
-    const works = [deletionHookHandler(clustering, { allowed: webhooksTo })];
-    clustering.#tasks = new HostTasks(clustering, { self: SELF_PEER, works });
+    const handlers = [deletionHookHandler(clustering, { allowed: webhooksTo })];
+    clustering.#tasks = new HostTasks(clustering, { self: SELF_PEER, handlers });
     clustering.#tasks.start();
     startPlanner(clustering);
     return clustering;

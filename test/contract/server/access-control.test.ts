@@ -84,15 +84,15 @@ describe("in a cluster", () => {
   });
 
   test.each([
-    ["nothing", {}],
+    ["no credentials", {}],
     ["another scheme", { authorization: "Bearer abc" }],
-    ["no base64", { authorization: "Basic ***" }],
+    ["invalid base64", { authorization: "Basic ***" }],
     ["no colon", { authorization: `Basic ${Buffer.from("admin").toString("base64")}` }],
     ["no user", basic("", "secret")],
     ["an unknown user", basic("nobody", "secret")],
     ["a wrong password", basic("admin", "Secret")],
     ["no password", basic("admin", "")],
-    ["an endless password", basic("admin", "x".repeat(1025))],
+    ["an overlong password", basic("admin", "x".repeat(1025))],
   ])("401 for %s", async (_what, headers) => {
     expect((await get("/api/v1/registry/node", headers as Record<string, string>)).statusCode).toBe(401);
   });

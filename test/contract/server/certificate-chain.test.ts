@@ -35,7 +35,7 @@ beforeAll(async () => {
   authority = await make({ as: "authority" });
   using renewer = new CertificateRenewer(
     { log: new RecordingLog(), clock: new FakeClock(Date.now()), serve: (tls) => served.push(tls) },
-    { directory, hostname: "one.example", calledBy: [], addresses: () => ["10.0.0.1", "2001:db8::1"] },
+    { directory, hostname: "one.example", apiNames: [], addresses: () => ["10.0.0.1", "2001:db8::1"] },
   );
   served.push(await renewer.start());
   copies.push(await readFile(join(directory, "api-certificate.pem"), "utf8"));

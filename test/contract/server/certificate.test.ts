@@ -29,7 +29,7 @@ function ensure(changes: Partial<CertificateOptions> = {}): Promise<TlsIdentity>
   return ensureCertificate({
     directory,
     hostname: "host-1.example",
-    calledBy: ["10.0.0.9", "api.example"],
+    apiNames: ["10.0.0.9", "api.example"],
     addresses: ["10.0.0.1", "2001:db8::1", "fe80::1%eth0"],
     now: epochMs(Date.now()),
     ...changes,
@@ -100,10 +100,10 @@ describe("the generated certificate", () => {
   });
 
   test.each<[string, number, Partial<CertificateOptions>]>([
-    ["a clock that was behind made it", Date.UTC(2010, 0, 1), {}],
-    ["a clock that was ahead made it", Date.UTC(2099, 0, 1), {}],
-    ["the API is called by another address", Date.now(), { calledBy: ["10.0.0.7"] }],
-    ["the API is called by another name", Date.now(), { calledBy: ["new.example"] }],
+    ["it has expired", Date.UTC(2010, 0, 1), {}],
+    ["it is not valid yet", Date.UTC(2099, 0, 1), {}],
+    ["the API's address changes", Date.now(), { apiNames: ["10.0.0.7"] }],
+    ["the API's name changes", Date.now(), { apiNames: ["new.example"] }],
   ])("is renewed for the same key when %s", async (_, madeAt, changes) => {
     const former = await makeCertificate({
       commonName: "host-1.example",
@@ -186,7 +186,7 @@ describe("certificate reloading", () => {
   beforeEach(() => {
     log = new RecordingLog();
     served = [];
-    const options = { directory, hostname: "host-1.example", calledBy: [], addresses: () => [] };
+    const options = { directory, hostname: "host-1.example", apiNames: [], addresses: () => [] };
     renewer = new CertificateRenewer({ log, clock, serve: (tls) => served.push(tls) }, options);
   });
   afterEach(() => renewer[Symbol.dispose]());

@@ -317,15 +317,15 @@ describe("limits and error formats", () => {
 describe("ambiguous or unprintable bodies", () => {
   test.each([
     [
-      "no UTF-8",
+      "invalid UTF-8",
       Buffer.from([0x7b, 0x22, 0x6e, 0x61, 0x6d, 0x65, 0x22, 0x3a, 0x22, 0xff, 0x22, 0x7d]),
       "must be UTF-8",
     ],
-    ["a prototype", Buffer.from('{"__proto__":{},"name":"x"}'), "must not have the keys __proto__"],
+    ["a __proto__ key", Buffer.from('{"__proto__":{},"name":"x"}'), "must not have the keys __proto__"],
     ["a blank name", Buffer.from('{"name":"   "}'), "must NOT have fewer than 1 characters"],
     ["a control character", Buffer.from('{"name":"a\\u0000b"}'), "must be visible text"],
     ["half a surrogate pair", Buffer.from('{"name":"\\ud800"}'), "must be visible text"],
-    ["a change of direction", Buffer.from('{"name":"a\\u202eb"}'), "must be visible text"],
+    ["a bidi override", Buffer.from('{"name":"a\\u202eb"}'), "must be visible text"],
   ])("%s: returns 400 with the violated rule", async (_what, payload, rule) => {
     const response = await api.app.inject({ method: "POST", url: "/api/v1/zone", headers: ADMIN, payload });
     expect(response.statusCode).toBe(400);

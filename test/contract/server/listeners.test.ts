@@ -59,7 +59,7 @@ function certificateIn(directory: string): Promise<TlsIdentity> {
   const options = {
     directory,
     hostname: "host-1",
-    calledBy: [],
+    apiNames: [],
     addresses,
     now: epochMs(Date.now()),
   };

@@ -43,7 +43,7 @@ describe.each(Object.keys(DESCRIPTIONS) as ServerName[])("the API %s", (name) =>
     // These stubs only make their routes register; the tests never call them.
     api = new FakeApi(
       { identity: true },
-      { consoles: {} as never, usages: {} as never, lastDay: {} as never },
+      { consoles: {} as never, usages: {} as never, metricHistory: {} as never },
     );
     await api.createCluster();
     text = (await api.app.inject(`${OPENAPI_PATH}/${name}.json`)).body;

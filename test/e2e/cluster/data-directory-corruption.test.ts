@@ -51,7 +51,7 @@ test.each([
     () => `but this data folder belongs to peer ${peer}`,
   ],
   [
-    "with a key file of garbage",
+    "with a corrupt key file",
     () => writeFile(key(), "garbage"),
     () => "or move the whole data folder away and join anew",
   ],

@@ -42,7 +42,7 @@ async function submit(): Promise<void> {
   await registry.submit(command, { by: "agent", timeoutMs: 60_000 });
 }
 
-const works: BuildTaskHandlers = (parts) => {
+const taskHandlers: BuildTaskHandlers = (parts) => {
   built.resolve(parts);
   return [{ name: "make", execute: async ({ params }) => recordOnce(String(params["thing"])) }];
 };
@@ -63,5 +63,5 @@ function linesOf(file: string): string[] {
 }
 
 const log = await createLog({ ...config.log, host: config.name });
-const agent = await startAgent(config, { log, works });
+const agent = await startAgent(config, { log, taskHandlers });
 process.on("SIGTERM", () => void agent.stop().then(() => process.exit(0)));

@@ -149,7 +149,7 @@ const EXEMPT: Readonly<Record<string, string>> = {
   "agent/cli/dev/agent-setup.ts": "only checks that a port is free",
   "agent/host/supervision/free-port.ts": "only checks that a port is free",
   "agent/credentials/verify-client-chain.ts": "a handshake in memory",
-  "agent/databases/discovery/http-health-checks.ts": "gets its connections from door.ts",
+  "agent/databases/discovery/http-health-checks.ts": "gets its connections from tcp-listener.ts",
   "agent/databases/proxy/forwarder-child.ts": "a unix socket",
   "agent/cluster/mesh/multicast-discovery.ts": "multicast datagrams of 512 bytes, without a response",
 };
@@ -264,7 +264,7 @@ test("PORTS covers every open port and every source file that can open one", () 
 
   const root = new URL("../../../", import.meta.url);
   const opensPort =
-    /\bcreate(?:Secure)?Server\b[^;]*from "node:|\.create(?:Secure)?Server\(|new \w*Server\(\)|"node:dgram"|createLibp2p/;
+    /\bcreate(?:Secure)?Server\b[^;]*from "node:|\.create(?:Secure)?Server\(|new \w*Server\(\)|"node:dgram"|createLibp2p\b/;
   const files = globSync("agent/**/*.{ts,js}", { cwd: root.pathname }).filter((file) =>
     opensPort.test(readFileSync(new URL(file, root), "utf8")),
   );

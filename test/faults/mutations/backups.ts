@@ -85,7 +85,7 @@ export const BACKUPS: MutationGroup = {
     {
       name: "the primary takes a backup without waiting for its replicas",
       edits: [
-        { file: "agent/databases/backups/scheduler.ts", find: "backupDelayMs(setMembers, uuid)", put: "0" },
+        { file: "agent/databases/backups/scheduler.ts", find: "backupDelayMs(candidates, uuid)", put: "0" },
       ],
     },
     {

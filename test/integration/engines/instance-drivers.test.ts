@@ -213,8 +213,8 @@ describe.skipIf(groups === null)("process in cgroups (skipped if none can be cre
 });
 
 test.each([
-  ["where there are any", groups],
-  ["without", null],
+  ["if available", groups],
+  ["disabled", null],
 ])("resource usage is counted: cgroups %s", async (_how, some) => {
   await using harness = await createProcessHarness(some);
   await harness.driver.start({ ...(await harness.launch(1)), system: "worker", memory: 256 });

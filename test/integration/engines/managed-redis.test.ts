@@ -44,7 +44,7 @@ const hosted = async (port: number, setting: Partial<EngineSetting> = {}) =>
 
 describe("the driver names the owner and changes nothing when a database's port is taken", () => {
   test.each([
-    ["that anybody may use", undefined],
+    ["without a password", undefined],
     ["with a password", "theirs"],
   ])("by a Redis %s", async (_, password) => {
     const lines = password === undefined ? [] : [`requirepass ${password}`];
@@ -164,12 +164,9 @@ describe("a Redis started by a custom command", () => {
   };
 
   test.each([
-    ["itself", 'exec redis-server "$1"'],
+    ["via exec", 'exec redis-server "$1"'],
     ["as a child", 'redis-server "$1" & wait'],
-    [
-      "in a session that does not belong to it, as a container",
-      'setsid -f redis-server "$1"; while :; do sleep 1; done',
-    ],
+    ["in a separate session, like a container", 'setsid -f redis-server "$1"; while :; do sleep 1; done'],
   ])("is recognized as managed (%s)", async (_, script) => {
     const { own } = await started(script);
     await vi.waitFor(() => own.engine.configure(DESIRED), LONG);

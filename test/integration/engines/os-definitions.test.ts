@@ -209,9 +209,9 @@ describe.skipIf(!IS_SUPPORTED)("OS definitions (with root, loop devices and gane
     });
 
     test.each<[string, (directory: string) => Promise<void>]>([
-      ["a script of somebody else's", (directory) => chown(join(directory, "create"), 1, 1)],
-      ["a folder that a group may write to", (directory) => chmod(directory, 0o775)],
-      ["a link to where everybody may write", (directory) => symlink("/var/tmp", join(directory, "hooks"))],
+      ["a script not owned by root", (directory) => chown(join(directory, "create"), 1, 1)],
+      ["a group-writable directory", (directory) => chmod(directory, 0o775)],
+      ["a link to a world-writable path", (directory) => symlink("/var/tmp", join(directory, "hooks"))],
     ])("a definition with %s", async (_what, spoil) => {
       const directory = await mkdtemp(join(root, "copy-"));
       await cp(own, directory, { recursive: true });

@@ -215,8 +215,8 @@ test("a process is killed if its pid file cannot be written", async () => {
 });
 
 test.each([
-  ["that is told to", "exit 0"],
-  ["that does not want to, by force", ""],
+  ["with SIGTERM", "exit 0"],
+  ["by force if it ignores SIGTERM", ""],
 ])("stops a previous agent's process %s, along with its children", async (_, onTerm) => {
   const ending = new Supervisor({ clock: new SystemClock(), log });
   const script = `trap '${onTerm}' TERM; sleep 1000 & echo $!; while :; do wait; done`;

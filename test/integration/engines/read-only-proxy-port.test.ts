@@ -32,7 +32,7 @@ async function readPort(to: number, readOnly: NonNullable<Route["readOnly"]>): P
     { admit: () => () => {}, onChange: () => {} },
     { replicaset: "set", port, target: { host, port: to }, term: 0, safe: null, readOnly },
   );
-  stack.defer(() => set.close({ hangsUp: true }));
+  stack.defer(() => set.close({ disconnectClients: true }));
   set.listen([host]);
   return port;
 }

@@ -41,7 +41,7 @@ async function proxy(to: number, route: Pick<Route, "safe" | "peers" | "readOnly
     { admit: () => () => {}, onChange: () => {} },
     { replicaset: "set", port, target: { host, port: to }, term: 1, ...route },
   );
-  stack.defer(() => set.close({ hangsUp: true }));
+  stack.defer(() => set.close({ disconnectClients: true }));
   set.listen([host]);
   return port;
 }

@@ -40,7 +40,7 @@ beforeAll(async () => {
   for (const replica of [first, second]) await replica.send(["REPLICAOF", ADDRESS, String(portOf(primary))]);
   port = await freePort();
   set = new ReplicaSetPort({ admit: () => () => {}, onChange: () => {} }, route(1));
-  stack.defer(() => set.close({ hangsUp: true }));
+  stack.defer(() => set.close({ disconnectClients: true }));
   set.listen([ADDRESS]);
   await vi.waitFor(() => expect(set.report.trouble).toBeNull(), LONG);
 });

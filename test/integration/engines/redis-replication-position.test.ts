@@ -57,7 +57,7 @@ describe("the replication position of a restarted Redis", () => {
     const written = (await one.engine.report()).position;
     const report = await crash(one);
     expect(report).toMatchObject({ position, restored: true, takesWrites: false });
-    expect(ENGINES.redis.measure.reaches(report.atMost ?? "", written)).toBe(true);
+    expect(ENGINES.redis.comparator.reaches(report.atMost ?? "", written)).toBe(true);
     expect(report.history).toContain(position.split(":")[0]);
     expect(report.dataAt).toBeGreaterThanOrEqual(fromMs - 1000);
     expect(await one.read("second")).toBe("x");
@@ -103,7 +103,7 @@ describe("the replication position of a restarted Redis", () => {
     await one.write("second", "x".repeat(100));
     await one.kill();
     const [less, more] = [await crash(two), await crash(one)];
-    const { reaches } = ENGINES.redis.measure;
+    const { reaches } = ENGINES.redis.comparator;
     expect([less.restored, more.restored]).toEqual([true, true]);
     expect(reaches(more.atMost ?? "", less.atMost ?? "-")).toBe(true);
     expect(reaches(less.atMost ?? "", more.atMost ?? "-")).toBe(false);

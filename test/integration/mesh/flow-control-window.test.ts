@@ -21,7 +21,7 @@ async function startStallingProxy(port: number) {
   await once(server, "listening");
   return {
     address: `/ip4/127.0.0.3/tcp/${(server.address() as AddressInfo).port}`,
-    holdAnswers: () => connections.forEach(({ caller, agent }) => agent.unpipe(caller)),
+    holdResponses: () => connections.forEach(({ caller, agent }) => agent.unpipe(caller)),
     close: () => {
       for (const { caller } of connections) caller.destroy();
       server.close();
@@ -43,7 +43,7 @@ test("sends more than a megabyte without waiting for a window update", async () 
     // The first exchange enlarges the flow-control window.
     far.mesh.onRequest("there?", async () => "yes");
     expect(await near.mesh.request(far.mesh.self, "bulk", "there?", null, { timeoutMs: 30_000 })).toBe("yes");
-    proxy.holdAnswers();
+    proxy.holdResponses();
     for (let i = 0; i < 15; i += 1) near.mesh.send(far.mesh.self, "bulk", "bulk", "x".repeat(100_000));
     await until(() => received === 15);
   } finally {

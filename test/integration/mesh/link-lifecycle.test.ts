@@ -103,7 +103,7 @@ test("a removed member is disconnected immediately and cannot reconnect", async 
 
 test.each([
   ["another cluster", { clusterId: "other", incarnation: 1 }, "other_cluster", []],
-  ["a recovery that was made apart", { ...CLUSTER, lineage: "x" }, "other_lineage", ["apart", "apart"]],
+  ["an independent recovery", { ...CLUSTER, lineage: "x" }, "other_lineage", ["apart", "apart"]],
 ])("members of %s are rejected on hello, and the reason is logged", async (_name, other, reason, events) => {
   await using harness = new MeshHarness();
   const [a, b] = [await harness.add(), await harness.add()];
@@ -123,10 +123,10 @@ test.each([
 });
 
 test.each([
-  ["calls it", 0, 0],
-  ["calls it, and judges the pair", 0, 1],
-  ["is called by it", 1, 0],
-  ["is called by it, and judges the pair", 1, 1],
+  ["dials", 0, 0],
+  ["dials and has the lower peer id", 0, 1],
+  ["is dialed", 1, 0],
+  ["is dialed and has the lower peer id", 1, 1],
 ])(
   "a member that missed a recovery is notified by a recovered peer when it %s",
   async (_name, caller, identityOrder) => {

@@ -42,7 +42,7 @@ test("decodes a frame that arrives byte by byte", async () => {
 
 test.each([
   ["a frame larger than allowed", frameOf("", MESH_FRAME_BYTES_MAX)],
-  ["a frame that is no JSON", frameOf("{nonsense")],
+  ["a non-JSON frame", frameOf("{nonsense")],
   ["a frame of no known kind", frameOf(JSON.stringify({ surprise: 1 }))],
   ["a second hello", frameOf(JSON.stringify({ hello: { cluster_id: "x" } }))],
 ])("%s closes the link and is logged", async (_name, frame) => {
@@ -318,7 +318,7 @@ test("disconnects non-members that flood streams or stay idle, without affecting
 });
 
 test.each([
-  ["large pieces to their end", 32_000, true],
+  ["large chunks to the end", 32_000, true],
   ["tiny replies only until its budget is used up", 1, false],
 ])("a non-member may fetch %s", async (_what, chars, finishes) => {
   await using harness = new MeshHarness();

@@ -39,7 +39,7 @@ test("a member fetches another's registry copy in chunks without dropping their 
     runtime: { registry, copy: () => Promise.resolve({ identity, state }) },
     identity: { cluster: () => Promise.resolve(identity) },
     scram,
-    guesses: new QueuedLoginThrottle({ clock: new SystemClock() }),
+    loginThrottle: new QueuedLoginThrottle({ clock: new SystemClock() }),
     clock: new SystemClock(),
     log: new RecordingLog(),
     isMember: () => true,

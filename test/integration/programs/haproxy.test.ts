@@ -16,7 +16,7 @@ afterAll(() => rmSync(directory, { recursive: true }));
 const tcp = { protocol: "TCP" };
 test.each([
   ["nothing but defaults", {}, "balance roundrobin"],
-  ["by address", { pool: { lb_method: "SOURCE_IP" } }, "balance source"],
+  ["by source IP", { pool: { lb_method: "SOURCE_IP" } }, "balance source"],
   ["by connections", { pool: { ...tcp, lb_method: "LEAST_CONNECTIONS" }, vip: tcp }, "mode tcp"],
   ["the balancer's cookie", sessionPersistence("HTTP_COOKIE"), "cookie SRV insert indirect nocache dynamic"],
   [
@@ -25,15 +25,15 @@ test.each([
     "cookie JSESSIONID prefix nocache dynamic",
   ],
   ["a port and a limit", { vip: { protocol_port: 8080, connection_limit: 7 } }, "maxconn 7"],
-  ["nodes that take their time", { vip: { timeout_member_data: 7_200_000 } }, "timeout server 7200000ms"],
-  ["clients that take theirs", { vip: { timeout_client_data: 300_000 } }, "timeout client 300000ms"],
+  ["a member timeout", { vip: { timeout_member_data: 7_200_000 } }, "timeout server 7200000ms"],
+  ["a client timeout", { vip: { timeout_client_data: 300_000 } }, "timeout client 300000ms"],
   [
-    "questions over HTTP",
+    "HTTP health checks",
     { health_monitor: { type: "HTTP", url_path: '/up?a="#$x', expected_codes: "200-204,301" } },
     "http-check expect status 200-204,301",
   ],
   [
-    "questions over TLS",
+    "HTTPS health checks",
     { pool: tcp, vip: tcp, health_monitor: { type: "HTTPS", delay: 3 } },
     "check inter 3s fastinter 1s downinter 1s fall 3 rise 1 check-ssl",
   ],

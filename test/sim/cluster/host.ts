@@ -155,7 +155,7 @@ export class SimHost {
       guesses: new QueuedLoginThrottle({ clock }),
       backups,
       random: () => prng.next(),
-      packing: {
+      compression: {
         pack: (body: Uint8Array) => Promise.resolve(body),
         unpack: (packed: Uint8Array) => Promise.resolve(packed),
       },

@@ -155,7 +155,7 @@ export class FakeApi implements AsyncDisposable {
       services = NO_SERVICES,
       ...deps
     }: Partial<
-      Pick<RestApiDeps, "agentLogs" | "consoles" | "ganetiUsers" | "lastDay" | "services" | "usages">
+      Pick<RestApiDeps, "agentLogs" | "consoles" | "ganetiUsers" | "metricHistory" | "services" | "usages">
     > = {},
   ) {
     const { registry, bootstrap, inventory, membership, agent, clock, log, passwords } = this;
@@ -167,10 +167,10 @@ export class FakeApi implements AsyncDisposable {
         log,
         passwords,
         tokens: joinProofs().tokens,
-        guesses: new QueuedLoginThrottle({ clock }),
+        loginThrottle: new QueuedLoginThrottle({ clock }),
         services,
         issues: new IssueList({ self: SELF_PEER, registry, membership, clock, split: () => this.split }),
-        inquiries: DIAGNOSTICS_STUB,
+        diagnostics: DIAGNOSTICS_STUB,
         incarnation: () => 1,
         packBackup: () => {
           const identity = { clusterId: registry.state.cluster?.id ?? "", incarnation: 1 };
@@ -207,8 +207,8 @@ export class FakeApi implements AsyncDisposable {
             this.onLeave();
             return Promise.resolve();
           },
-          giveWay: () =>
-            this.yielded === null ? commandsOver(registry).giveWay() : Promise.resolve(this.yielded),
+          yieldIncarnation: () =>
+            this.yielded === null ? commandsOver(registry).yieldIncarnation() : Promise.resolve(this.yielded),
           startBootstrap: (action, request) => bootstrap.start(action, request),
           validateBootstrap: (action, request) => bootstrap.validate(action, request),
           verifierOf: (password) => passwords.derive(password),

@@ -98,15 +98,15 @@ export function bootstrapSuite(name: string, make: () => Promise<BootstrapHarnes
     });
 
     test.each([
-      ["a cluster's name that is none", "create_cluster", { clusterName: "not a name" }, "cluster.name"],
+      ["an invalid cluster name", "create_cluster", { clusterName: "not a name" }, "cluster.name"],
       [
         "an empty password",
         "create_cluster",
         { credentials: { username: "admin", password: "" } },
         "credentials.password",
       ],
-      ["a join over no port", "join_cluster", { nodes: ["10.0.0.9"], apiPort: 0 }, "cnm_https_port"],
-      ["a recovery from nothing", "recover_cluster", {}, "recovery_filename"],
+      ["a join on port 0", "join_cluster", { nodes: ["10.0.0.9"], apiPort: 0 }, "cnm_https_port"],
+      ["a recovery with no source", "recover_cluster", {}, "recovery_filename"],
     ] as const)("rejects %s, names the field and stays idle", async (_what, action, more, field) => {
       let notifications = 0;
       bootstrap.onChange(() => (notifications += 1));

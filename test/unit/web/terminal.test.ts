@@ -19,21 +19,21 @@ const textOf = (screen: TerminalEmulator): string[] =>
   );
 
 test.each([
-  ["a return", "10%\r100%", ["100%"]],
+  ["a carriage return", "10%\r100%", ["100%"]],
   ["an erased letter", "ab\b \bc", ["ac"]],
   ["a line feed alone", "a\nb", ["a", " b"]],
   ["a tab, a bell and padding", "a\tb\u0007\0", ["a       b"]],
   ["an edited line", "abcdef^[4D^[P^[2@XY^[C^[K", ["abXYd"]],
   ["erased parts of a line", "abcdef^[2G^[1K^[4G^[2X", ["  c  f"]],
   ["titles and other strings", "^]0;title\u0007a^]3008;start=x^\\b^P+q6E^\\c", ["abc"]],
-  ["modes, questions and character sets", "^[?2004h^[6n^(B^=^[!p^[>0ca", ["a"]],
+  ["modes, queries and character sets", "^[?2004h^[6n^(B^=^[!p^[>0ca", ["a"]],
   ["a full line", `${"x".repeat(80)}\r\ny`, ["x".repeat(80), "y"]],
-  ["a longer one", "x".repeat(81), ["x".repeat(80), "x"]],
-  ["a cleared screen, below what it had", "boot^[H^[Jlogin", ["boot", "login"]],
-  ["places", "^[2;3Ha^7^[Hb^8c", ["b", "  ac"]],
-  ["rows that scroll by themselves", "a\r\nb\r\nc\r\nd^[2;3r^[3H\nx^[2H^My", ["a", "y", "c", "d"]],
+  ["a wrapped line", "x".repeat(81), ["x".repeat(80), "x"]],
+  ["a cleared screen below the scrollback", "boot^[H^[Jlogin", ["boot", "login"]],
+  ["cursor moves", "^[2;3Ha^7^[Hb^8c", ["b", "  ac"]],
+  ["a scroll region", "a\r\nb\r\nc\r\nd^[2;3r^[3H\nx^[2H^My", ["a", "y", "c", "d"]],
   ["inserted and deleted rows", "a\r\nb\r\nc^[H^[M^[B^[L", ["b", "", "c"]],
-  ["numbers beyond all reason", "^[99999999999@^[99999999999L^[99999999999Da", ["a"]],
+  ["huge parameters", "^[99999999999@^[99999999999L^[99999999999Da", ["a"]],
 ])("a terminal shows %s", (_what, printed, expected) => {
   expect(textOf(screenAfter(printed))).toEqual(expected);
 });

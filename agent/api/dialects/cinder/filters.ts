@@ -5,7 +5,6 @@ import type { ServiceClusterView } from "#shared/services/cluster-views.ts";
 import { REPLICATION_SINCE } from "./microversions.ts";
 
 type Predicate = (cluster: ServiceClusterView) => boolean;
-/** A parsed query string. */
 export type Query = Readonly<Record<string, string | readonly string[] | undefined>>;
 
 /** Builds a predicate from a filter value. Throws `bad_request` for an invalid value. */

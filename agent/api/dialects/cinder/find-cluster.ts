@@ -22,7 +22,7 @@ export function findCluster(
     ofBinary.length === 0 && (binary ?? DEFAULT_BINARY) === DEFAULT_BINARY ? named : ofBinary;
   const exact = candidates.filter((cluster) => cluster.name === name);
   const [found, ...others] = exact.length > 0 ? exact : candidates;
-  if (found === undefined) throw missing(name, binary ?? DEFAULT_BINARY, named);
+  if (found === undefined) throw clusterNotFound(name, binary ?? DEFAULT_BINARY, named);
   if (others.length === 0) return found;
   const names = [found, ...others].map((one) => `${one.name} (${one.binary})`).join(", ");
   throw new AppError(
@@ -32,8 +32,7 @@ export function findCluster(
   );
 }
 
-/** Builds the `not_found` error, with a hint if the cluster exists under another binary. */
-function missing(name: string, binary: string, named: readonly ServiceClusterView[]): AppError {
+function clusterNotFound(name: string, binary: string, named: readonly ServiceClusterView[]): AppError {
   const sentence = `Cluster ${repr({ binary, name })} could not be found.`;
   const binaries = [...new Set(named.map((one) => one.binary))].join(", ");
   return new AppError(

@@ -2,7 +2,6 @@ import type { FastifyRequest } from "fastify";
 
 import type { Microversion, Service } from "#agent/api/openstack/microversions.ts";
 
-/** Names and supported microversions of the OpenStack volume service. */
 export const VOLUME: Service = {
   name: "volume",
   aliases: ["volumev3", "block-storage", "block-store"],
@@ -10,7 +9,6 @@ export const VOLUME: Service = {
   max: { major: 3, minor: 70 },
 };
 
-/** Microversions that introduced clusters, replication fields and backend states. */
 export const CLUSTERS_SINCE: Microversion = { major: 3, minor: 7 };
 export const REPLICATION_SINCE: Microversion = { major: 3, minor: 26 };
 export const BACKEND_STATES_SINCE: Microversion = { major: 3, minor: 49 };

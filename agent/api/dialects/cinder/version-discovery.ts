@@ -19,7 +19,7 @@ export const versionRoutes: FastifyPluginAsync<Omit<CinderDeps, "commands">> = a
 ) => {
   const documentAt = (request: FastifyRequest, path: string): object => {
     request.microversion = VOLUME.max;
-    return { versions: [describe(`${baseUrl(request, queries.agent)}${path}`)] };
+    return { versions: [volumeVersionDocument(`${baseUrl(request, queries.agent)}${path}`)] };
   };
   app.get("/volume", { config: DISCOVERY }, async (request, reply) => {
     // A client that requested `/` gets links without the `/volume` prefix.
@@ -30,12 +30,13 @@ export const versionRoutes: FastifyPluginAsync<Omit<CinderDeps, "commands">> = a
   // Both volume and Identity clients request `/v3`; each reads its own key of the response.
   app.get("/v3", { config: DISCOVERY }, async (request) => {
     const own = documentAt(request, "/v3/");
-    return identity ? { ...own, version: identityAt(`${baseUrl(request, queries.agent)}/v3/`) } : own;
+    return identity
+      ? { ...own, version: identityVersionDocument(`${baseUrl(request, queries.agent)}/v3/`) }
+      : own;
   });
 };
 
-/** Returns the version document of Identity API v3. */
-function identityAt(self: string): object {
+function identityVersionDocument(self: string): object {
   return {
     id: "v3.14",
     status: "stable",
@@ -45,7 +46,7 @@ function identityAt(self: string): object {
   };
 }
 
-function describe(self: string): object {
+function volumeVersionDocument(self: string): object {
   return {
     id: "v3.0",
     status: "CURRENT",

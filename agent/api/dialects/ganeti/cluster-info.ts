@@ -16,7 +16,6 @@ import { toSeconds } from "./python-json.ts";
 
 /** The emulated Ganeti release; clients adapt their behaviour to it. */
 const GANETI_RELEASE = "3.0.2";
-/** Ganeti's configuration and protocol version. */
 const GANETI_VERSION = 3_000_000;
 
 /** Maps Node's CPU architecture names to Python's. */

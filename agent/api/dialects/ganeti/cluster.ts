@@ -13,7 +13,6 @@ import { mergeIpolicy, mergeNdparams } from "./policy-overrides.ts";
 import { serve } from "./register-route.ts";
 import { submit } from "./submit-job.ts";
 
-/** Time allowed for all hosts to verify their registry replicas. */
 const CHECK_TIMEOUT_MS = 60_000;
 
 export const clusterRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = async (

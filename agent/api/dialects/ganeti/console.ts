@@ -9,7 +9,7 @@ const SSH_USER = "root";
 const TAIL_LINES = "200";
 
 /** Describes how Ganeti clients reach an instance's console over SSH; null if it is not running. */
-export function consoleOf(clusterView: ClusterView, { instance, host, report }: InstanceView) {
+export function consoleOf(view: ClusterView, { instance, host, report }: InstanceView) {
   if (host === null || isRunning({ report }) !== true) return null;
   const { name, uuid, kind } = instance;
   if (INSTANCE_KINDS[kind].isGuest)
@@ -20,7 +20,7 @@ export function consoleOf(clusterView: ClusterView, { instance, host, report }: 
       user: SSH_USER,
       command: ["muster", "instances", "console", uuid],
     };
-  const output = liveReportOf(clusterView, host.peer)?.instances?.output;
+  const output = liveReportOf(view, host.peer)?.instances?.output;
   if (INSTANCE_KINDS[kind].hasOutput && output !== undefined) {
     const command = ["tail", "-n", TAIL_LINES, "-F", `${output}/${uuid}/output.log`];
     return { instance: name, kind: "ssh", host: host.addr, user: SSH_USER, command };

@@ -11,7 +11,6 @@ const RESOURCES = {
   "/2": ["features", "filters", "groups", "info", "instances", "jobs", "networks", "nodes", "os", "tags"],
 } as const;
 
-/** Feature flags advertised to clients. */
 const FEATURES = [
   "node-migrate-reqv1",
   "node-evac-res1",

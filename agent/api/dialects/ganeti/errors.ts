@@ -30,13 +30,11 @@ export function badRequest(field: string, message: string): AppError {
   return new AppError("bad_request", { field, rule: message }, message);
 }
 
-/** Builds the error for a Content-Type other than JSON. */
 export function unsupportedMedia(): AppError {
   return new AppError("bad_request", { field: MEDIA, rule: "must be application/json" });
 }
 const MEDIA = "Content-Type";
 
-/** Formats an error as `{"code": 404, "message": "Not Found", "explain": "…"}`. */
 export function toGanetiError(error: AppError, request: RequestLine): WireError {
   const status = statusOf(error);
   const [phrase, explain] = STATUSES[status] ?? [String(status), ""];

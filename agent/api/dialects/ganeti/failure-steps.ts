@@ -2,12 +2,10 @@ import type { StepSpec } from "#shared/jobs/job-spec.ts";
 
 // Ganeti reports instance errors in the job, not in the HTTP response.
 
-/** Returns a step that fails the job because of invalid input. */
 export function wrongInput(message: string): StepSpec {
   return { do: "fail", error: { kind: "bad_request", facts: { field: "parameters", rule: message } } };
 }
 
-/** Returns a step that fails the job because the current state forbids the operation. */
 export function wrongState(what: string, message: string): StepSpec {
   return { do: "fail", error: { kind: "change_refused", facts: { what, reason: message } } };
 }

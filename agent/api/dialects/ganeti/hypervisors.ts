@@ -27,16 +27,14 @@ export function availableSystems(
   return new Map(found.map(({ name, kind }) => [name, kind]));
 }
 
-/** Returns the hypervisors that at least one host supports, or `fake` if there are none. */
 export function availableHypervisors(queries: Pick<Queries, "registry" | "membership">): readonly string[] {
   const kinds = new Set(availableSystems(queries).values());
   const known = [...kinds].map((kind) => HYPERVISORS[kind]).sort();
   return known.length === 0 ? [HYPERVISORS.fake] : known;
 }
 
-/** Returns an instance's effective `hvparams`, including defaults. */
 export function hvparamsOf({ kind, hvparams }: Pick<Instance, "kind" | "hvparams">) {
-  return INSTANCE_KINDS[kind].isMachine ? typedParameters(parametersOf(hvparams)) : {};
+  return INSTANCE_KINDS[kind].isVm ? typedParameters(parametersOf(hvparams)) : {};
 }
 
 /** Normalizes `hvparams` for storage, or returns a validation error message. */
@@ -48,6 +46,6 @@ export function parseHvparams(
     Object.entries(given).map(([name, text]) => [name, normalizeParameter(name, text)]),
   );
   const [first] = Object.keys(normalized);
-  if (!INSTANCE_KINDS[kind].isMachine && first !== undefined) return `Unknown parameter '${first}'`;
+  if (!INSTANCE_KINDS[kind].isVm && first !== undefined) return `Unknown parameter '${first}'`;
   return parameterError(normalized) ?? normalized;
 }

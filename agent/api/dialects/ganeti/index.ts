@@ -24,7 +24,6 @@ import { requireJsonContentType } from "./register-route.ts";
 import { storageRoutes } from "./node-storage.ts";
 import { tagRoutes } from "./tags.ts";
 
-/** Body fields that hold names or addresses; surrounding whitespace is trimmed. */
 const TRIMMED_FIELDS = [
   "address",
   "bridge",

@@ -24,7 +24,6 @@ type Changes = Parameters<typeof changeInstance>[2];
 /** One change as listed in the job result, such as `["be/vcpus", 2]`. */
 type ChangeSummary = readonly [what: string, value: unknown];
 
-/** The requested instance changes, or a step that fails the job. */
 export type ParsedChanges =
   | { readonly changes: Changes; readonly summary: readonly ChangeSummary[] }
   | { readonly fails: StepSpec };
@@ -38,7 +37,7 @@ export function parseInstanceChanges(
   const provided = (params["hvparams"] ?? {}) as OpcodeParams;
   const hvparams = parseHvparams(instance.kind, merged("hvparams", instance.hvparams ?? {}, provided));
   if (typeof hvparams === "string") return { fails: wrongInput(hvparams) };
-  const hasHvparams = Object.keys(provided).length > 0 && INSTANCE_KINDS[instance.kind].isMachine;
+  const hasHvparams = Object.keys(provided).length > 0 && INSTANCE_KINDS[instance.kind].isVm;
   if (params["disk_template"] !== undefined && params["disk_template"] !== instance.diskTemplate)
     return {
       fails: wrongInput(`Conversion from the '${instance.diskTemplate}' disk template is not supported`),
@@ -121,7 +120,6 @@ function parseIndex(at: string | number): number | null {
   return typeof at === "number" || /^\s*[+-]?\d+\s*$/.test(at) ? Number(at) : null;
 }
 
-/** Resolves an index, name or UUID to the device's index; null if there is no such device. */
 function deviceIndex(devices: readonly Device[], at: string | number): number | null {
   const number = parseIndex(at);
   const found =

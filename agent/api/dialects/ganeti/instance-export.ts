@@ -68,9 +68,9 @@ function exportOrder(queries: Queries, instance: Instance, params: OpcodeParams)
   const node = findNode(queries, target);
   if (node === undefined)
     return { steps: [{ do: "fail", error: { kind: "member_not_found", facts: { peer: target } } }] };
-  const work = exportInstance(queries, instance, node);
-  const end = remove === true && work.host !== null ? deleteInstance(queries, instance).steps : [];
-  return { ...work, steps: [...work.steps, ...end], result };
+  const plan = exportInstance(queries, instance, node);
+  const end = remove === true && plan.host !== null ? deleteInstance(queries, instance).steps : [];
+  return { ...plan, steps: [...plan.steps, ...end], result };
 }
 
 /** Exports to the disk endpoints that the destination cluster's import job announced. */
@@ -79,12 +79,12 @@ function remoteOrder(queries: Queries, instance: Instance, params: OpcodeParams)
   const { target_node: target, x509_key_name: key, destination_x509_ca: certificate } = params;
   if (key === undefined) return { steps: [wrongInput("Missing X509 key name for encryption")] };
   if (certificate === undefined) return { steps: [wrongInput("Missing destination X509 CA")] };
-  const places = Array.isArray(target) ? (target as readonly unknown[]) : [];
-  if (places.length !== disks.length) {
-    const received = `Received destination information for ${places.length} disks`;
+  const endpoints = Array.isArray(target) ? (target as readonly unknown[]) : [];
+  if (endpoints.length !== disks.length) {
+    const received = `Received destination information for ${endpoints.length} disks`;
     return { steps: [wrongInput(`${received}, but instance ${name} has ${disks.length} disks`)] };
   }
-  const to = { disks: places, key, certificate: certificate as string };
+  const to = { disks: endpoints, key, certificate: certificate as string };
   return sendInstance(queries, instance, to, { leaves: params["remove_instance"] === true });
 }
 

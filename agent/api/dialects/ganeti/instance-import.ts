@@ -67,7 +67,6 @@ export function resolveImportSource(
   };
 }
 
-/** Fills omitted parameters from the export. */
 function withExportDefaults(found: InstanceExport, params: OpcodeParams): OpcodeParams {
   const { memory, vcpus, spindles, networks } = found;
   const nics = params["nics"] as readonly unknown[];

@@ -36,7 +36,6 @@ export class InstanceJsonCache {
     }
   }
 
-  /** Returns a JSON array of all instances, sorted by name. */
   all(): Buffer {
     const texts = instanceViews(this.#queries).map((view) => this.#entryOf(view).text);
     return Buffer.from(`[${texts.join(", ")}]\n`, "latin1");

@@ -5,7 +5,7 @@ import { INSTANCE_DISKS_MAX, INSTANCE_GRACE_S_MAX, INSTANCE_NICS_MAX } from "#sh
 import { AnyObject, Flag, Text, Texts, type Opcode } from "./opcode-schema.ts";
 
 const Seconds = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
-/** A number of MiB, or a string with a unit; see `sizeIn`. */
+/** A number of MiB, or a string with a unit; see `parseSizeMib`. */
 const Size = Type.Union([Type.Integer({ minimum: 0 }), Text]);
 const Template = Type.Enum([
   "sharedfile",
@@ -21,7 +21,6 @@ const Template = Type.Enum([
 const Hypervisor = Type.Enum(["xen-pvm", "fake", "xen-hvm", "kvm", "chroot", "lxc"]);
 
 const INSTANCE = { instance_name: Text, instance_uuid: Text };
-/** Parameters that select the target node. */
 const TARGET = { target_node: Text, target_node_uuid: Text, iallocator: Text, ignore_ipolicy: Flag };
 
 /** Schema of NIC or disk changes: action, target (index, negative from the end, name or UUID), settings. */

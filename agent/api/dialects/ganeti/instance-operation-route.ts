@@ -14,7 +14,6 @@ import { submit, type OpcodeWork } from "./submit-job.ts";
 /** Job steps of an instance operation. `result` is the job's result, null by default. */
 export type InstanceOperation = Partial<InstancePlan> & Pick<OpcodeWork, "result">;
 
-/** The route of one instance operation. */
 interface Route {
   readonly method: "PUT" | "POST";
   readonly path: string;
@@ -24,10 +23,7 @@ interface Route {
   readonly order: (instance: Instance, params: OpcodeParams, request: FastifyRequest) => InstanceOperation;
 }
 
-/**
- * Returns a function that registers an operation on existing instances. Errors of a well-formed request are reported in
- * its job.
- */
+/** Returns a registrar of instance operation routes. Errors of a well-formed request are reported in its job. */
 export function operationRegistrar(
   app: FastifyInstance,
   { queries, jobs }: { readonly queries: Queries; readonly jobs: Jobs },

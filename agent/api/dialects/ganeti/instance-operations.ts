@@ -105,13 +105,13 @@ export const instanceOperationRoutes: FastifyPluginAsync<Deps> = async (app, { q
       if ("fails" in desired) return { steps: [desired.fails] };
       const { changes, summary } = desired;
       const offline = params["offline"] as boolean | undefined;
-      const works = [
+      const plans = [
         ...(Object.keys(changes).length === 0 ? [] : [changeInstance(queries, instance, changes)]),
         ...(offline === undefined ? [] : [stopInstance(queries, instance, { offline })]),
       ];
-      if (works.length === 0) return { steps: [wrongInput("No changes submitted")] };
+      if (plans.length === 0) return { steps: [wrongInput("No changes submitted")] };
       const state = offline === undefined ? [] : [["admin_state", offline ? "offline" : "down"]];
-      return { ...combineWork(works), result: [...summary, ...state] };
+      return { ...combinePlans(plans), result: [...summary, ...state] };
     },
   });
 
@@ -207,15 +207,15 @@ export const instanceOperationRoutes: FastifyPluginAsync<Deps> = async (app, { q
     order: (instance, params) => {
       if (canMigrate(queries, instance)) return move(instance, params, parseMigrationMode(params));
       // A VM migration is expected to preserve memory, so a restart instead needs `allow_failover`.
-      const isDown = instance.wanted !== "up" || INSTANCE_KINDS[instance.kind].isMachine;
+      const isDown = instance.wanted !== "up" || INSTANCE_KINDS[instance.kind].isVm;
       if (isDown && params["allow_failover"] !== true) {
         const message = `Can't migrate, please use failover: Instance ${instance.name} is not running`;
         return { steps: [wrongState(`move ${instance.name}`, message)] };
       }
-      const work = move(instance, params);
+      const plan = move(instance, params);
       return {
-        ...work,
-        log: [" - INFO: it ends on its node and begins anew on the other", ...(work.log ?? [])],
+        ...plan,
+        log: [" - INFO: it ends on its node and begins anew on the other", ...(plan.log ?? [])],
       };
     },
   });
@@ -250,11 +250,11 @@ export const instanceOperationRoutes: FastifyPluginAsync<Deps> = async (app, { q
   });
 };
 
-function combineWork(works: readonly InstancePlan[]): Pick<InstancePlan, "steps" | "locks" | "log"> {
+function combinePlans(plans: readonly InstancePlan[]): Pick<InstancePlan, "steps" | "locks" | "log"> {
   return {
-    steps: works.flatMap(({ steps }) => steps),
-    locks: works.flatMap(({ locks }) => locks),
-    log: works.flatMap(({ log }) => log),
+    steps: plans.flatMap(({ steps }) => steps),
+    locks: plans.flatMap(({ locks }) => locks),
+    log: plans.flatMap(({ log }) => log),
   };
 }
 

@@ -24,7 +24,6 @@ import { wrongInput, wrongState } from "./failure-steps.ts";
 
 type ClusterQueries = Pick<Queries, "registry" | "membership">;
 
-/** A parsed request, or a step that fails the job. */
 type OrFailure<T> = T | { readonly fails: StepSpec };
 
 /** Parses the spec and placement of a new instance. Throws `bad_request` for malformed input. */
@@ -47,7 +46,7 @@ export function parseInstanceSpec(
   if ("fails" in nics) return nics;
   const template = templateIn(params) ?? (disks.length > 0 ? "file" : "diskless");
   const { isMirrored } = DISK_TEMPLATES[template];
-  if (isMirrored && !INSTANCE_KINDS[kind].isMachine)
+  if (isMirrored && !INSTANCE_KINDS[kind].isVm)
     return { fails: wrongInput(`Disk template '${template}' is for virtual machines (kvm)`) };
   const format = params["file_driver"] === DiskFormat.const && { diskFormat: DiskFormat.const };
   const diskError = validateDiskOptions({ kind, diskTemplate: template, ...format });
@@ -83,7 +82,6 @@ export function parseInstanceSpec(
   };
 }
 
-/** Returns a failing step if the request uses an unsupported Ganeti feature. */
 function checkSupported(params: OpcodeParams): StepSpec | null {
   const { mode, forthcoming, commit } = params;
   if (mode !== "create") return wrongInput("Several at once are made with the mode 'create' only");
@@ -92,7 +90,6 @@ function checkSupported(params: OpcodeParams): StepSpec | null {
   return null;
 }
 
-/** Returns a failing step if no OS is given or the cluster lacks the hypervisor or disk template. */
 function checkAvailable(queries: ClusterQueries, params: OpcodeParams): StepSpec | null {
   const { os_type: system, instance_name: name } = params;
   const hypervisor = params["hypervisor"] as string | undefined;
@@ -228,7 +225,6 @@ export interface Beparams {
   readonly auto_balance?: boolean;
 }
 
-/** Throws `bad_request` for an unknown or invalid parameter. */
 export function parseBeparams(given: OpcodeParams = {}): Beparams {
   const found: Record<string, number | boolean> = {};
   for (const [key, value] of Object.entries(withoutNulls(given))) {
@@ -271,13 +267,12 @@ export function memoryOf(
 
 function invalidBeparam(key: string, value: unknown): Error {
   const known = Object.keys(DEFAULTS).join(", ");
-  const fault = Object.hasOwn(DEFAULTS, key)
+  const message = Object.hasOwn(DEFAULTS, key)
     ? `'${key}' (value ${String(value)}) is not valid`
     : `Unknown parameter '${key}'; known are ${known}`;
-  return badRequest("beparams", fault);
+  return badRequest("beparams", message);
 }
 
-/** Converts OS or hypervisor parameters to strings. Throws `bad_request` for non-scalar values. */
 export function parseStringMap(what: string, given: OpcodeParams = {}): Record<string, string> {
   return Object.fromEntries(
     Object.entries(withoutNulls(given)).map(([key, value]) => {
@@ -288,7 +283,6 @@ export function parseStringMap(what: string, given: OpcodeParams = {}): Record<s
   );
 }
 
-/** Returns null for a missing or empty value, or `none`. */
 function optionalString(given: OpcodeParams, key: string): string | null {
   const value = given[key];
   if (value === undefined || value === null) return null;

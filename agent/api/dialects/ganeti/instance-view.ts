@@ -85,7 +85,6 @@ export function toInstance(queries: ClusterQueries, view: InstanceView, showsSec
   };
 }
 
-/** Builds the result of an instance info job. `isStatic` omits the run state. */
 export function toInstanceInfo(queries: ClusterQueries, instance: Instance, isStatic: boolean) {
   const view = instanceView(queries, instance);
   // This becomes a job's result, which viewers can read.
@@ -147,7 +146,6 @@ export function toInstanceInfo(queries: ClusterQueries, instance: Instance, isSt
   };
 }
 
-/** Returns the node that holds the instance's disk replica, if any. */
 export function secondariesOf({ registry }: ClusterQueries, { replica }: Instance) {
   const member = registry.members.get(replica?.host ?? "");
   return member === undefined ? [] : [{ name: member.name, group: groupOf(registry, member) }];

@@ -144,7 +144,6 @@ export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
   });
 };
 
-/** Returns the order to create an instance (new, from an export or from another cluster), or a failing step. */
 function creationOrder(
   queries: Queries,
   params: OpcodeParams,
@@ -181,12 +180,10 @@ export function instanceNameIn({ params }: FastifyRequest): string {
   return (params as { readonly instance: string }).instance;
 }
 
-/** Returns a step that fails the job because the instance does not exist. */
 export function instanceNotFound(instance: string) {
   return { do: "fail", error: { kind: "instance_not_found", facts: { instance } } } as const;
 }
 
-/** Checks that `__version__` is 1 and returns the body without it. */
 function requireVersion1Body(body: unknown): OpcodeParams {
   if (typeof body !== "object" || body === null || Array.isArray(body)) throw wrongType(body, "dict");
   const { __version__: version = 0, ...rest } = body as OpcodeParams;

@@ -66,7 +66,6 @@ export function toJob(job: Job) {
   };
 }
 
-/** Formats a job with each opcode's log and result. */
 export function toFullJob(state: Registry, job: Job) {
   return {
     ...toJob(job),
@@ -75,7 +74,6 @@ export function toFullJob(state: Registry, job: Job) {
   };
 }
 
-/** Returns the job's log entries, including timing lines. */
 export function logOf(
   state: Registry,
   job: Job,

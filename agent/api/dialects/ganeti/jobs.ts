@@ -56,11 +56,11 @@ export const jobRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = a
   serve(app, { method: "GET", url: "/2/jobs/:job/wait", config: WAIT }, async (request) => {
     const waitRequest = parseWaitRequest(queries, await readGetBody(request));
     const { by, signal } = writeContext(request);
-    const hasChanged = (job: Job): boolean => waitRequest.isNews(job);
+    const hasChanged = (job: Job): boolean => waitRequest.hasChanged(job);
     const options = { by, signal: signal ?? new AbortController().signal, timeoutMs: WAIT_MS };
     const job = await jobs.wait(idIn(request), hasChanged, options);
     if (job === null) throw jobNotFound(request);
-    return hasEnded(job) || waitRequest.isNews(job) ? waitRequest.show(job) : null;
+    return hasEnded(job) || waitRequest.hasChanged(job) ? waitRequest.format(job) : null;
   });
 };
 
@@ -80,12 +80,12 @@ function parseWaitRequest(queries: Queries, body: unknown) {
   };
   const newLines = (job: Job) => logOf(queries.registry, job, (line) => line.serial > (serial ?? 0));
   return {
-    isNews: (job: Job) => canonicalJson(valuesIn(job)) !== canonicalJson(before) || newLines(job).length > 0,
-    show: (job: Job) => ({ job_info: valuesIn(job), log_entries: newLines(job) }),
+    hasChanged: (job: Job) =>
+      canonicalJson(valuesIn(job)) !== canonicalJson(before) || newLines(job).length > 0,
+    format: (job: Job) => ({ job_info: valuesIn(job), log_entries: newLines(job) }),
   };
 }
 
-/** Throws `not_found` for a non-numeric job id. */
 function idIn(request: FastifyRequest): number {
   const { job } = request.params as { readonly job: string };
   if (!/^\d{1,15}$/.test(job)) throw jobNotFound(request);

@@ -26,7 +26,6 @@ export function requireNode(queries: Pick<Queries, "registry">, text: string): M
   return found;
 }
 
-/** Finds a node group by name or UUID. */
 export function findGroup({ registry }: Pick<Queries, "registry">, text: string): NodeGroup | undefined {
   const groups = allGroups(registry);
   return groups.find(({ name }) => name === text) ?? groups.find(({ uuid }) => uuid === text);
@@ -38,7 +37,6 @@ export function requireGroup(queries: Pick<Queries, "registry">, text: string): 
   return found;
 }
 
-/** Finds a network by name or UUID. */
 export function findNetwork({ registry }: Pick<Queries, "registry">, text: string): Network | undefined {
   return registry.networks.values().find(({ name }) => name === text) ?? registry.networks.get(text);
 }
@@ -46,7 +44,6 @@ export function findNetwork({ registry }: Pick<Queries, "registry">, text: strin
 /** Names must be usable in URL paths. Ganeti accepts any name but then cannot route to it. */
 const NAME = /^[\w.-]+$/;
 
-/** Throws `bad_request` for an invalid name. */
 export function requireName(what: "group" | "network" | "instance", text: unknown): string {
   const maxLength = what === "instance" ? INSTANCE_NAME_CHARS_MAX : GROUP_NAME_CHARS_MAX;
   if (typeof text === "string" && NAME.test(text) && text.length <= maxLength) return text;
@@ -54,7 +51,6 @@ export function requireName(what: "group" | "network" | "instance", text: unknow
   throw badRequest("name", `The name of ${what === "instance" ? "an" : "a"} ${what} ${rule}`);
 }
 
-/** Returns the node name from the URL path, unresolved. */
 export function nodeNameIn({ params }: Pick<FastifyRequest, "params">): string {
   return (params as { readonly node: string }).node;
 }

@@ -34,8 +34,7 @@ export function toNetwork({ registry }: Registry, network: Network) {
     mac_prefix: macPrefix,
     free_count: range.size - taken.size,
     reserved_count: taken.size,
-    // One character for each address.
-    map: Array.from({ length: range.size }, (_, place) => (taken.has(place) ? "X" : ".")).join(""),
+    map: Array.from({ length: range.size }, (_, offset) => (taken.has(offset) ? "X" : ".")).join(""),
     group_list: links.map(({ group, mode, link, vlan }) => [
       groupByUuid(registry, group)?.name ?? group,
       mode,

@@ -145,7 +145,6 @@ function hostsIn({ registry }: Queries, subnet: string) {
   return members.filter(({ addr }) => range !== null && offsetInSubnet(range, addr) !== null);
 }
 
-/** Parses network settings. `none` clears a value. */
 function parseNetworkSettings(params: OpcodeParams) {
   const requested = (key: string): string | null | undefined => {
     const value = params[key] as string | undefined;

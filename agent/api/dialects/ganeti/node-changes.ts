@@ -32,7 +32,6 @@ const ROLES: Readonly<Record<string, readonly [Role, OpcodeParams]>> = {
   offline: ["offline", { offline: true }],
 };
 
-/** Maps node flags to roles, for requests that set flags. */
 const FLAGS = [
   ["offline", "offline"],
   ["drained", "drained"],
@@ -100,7 +99,6 @@ export const nodeChangeRoutes: FastifyPluginAsync<Deps> = async (app, { queries,
   });
 };
 
-/** Throws the errors of `Commands.lead`. */
 async function transferLeadership(
   { queries, commands }: Pick<Deps, "queries" | "commands">,
   node: string,

@@ -83,7 +83,7 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
         log: stuck.map(({ instance, work }) => ` - WARNING: ${instance.name}: ${failureReason(work)}`),
       });
     }
-    const works: OpcodeWork[] = [];
+    const operations: OpcodeWork[] = [];
     const log: string[] = [];
     for (const { instance, work } of moves) {
       if (work.host === null && (stuck.length > 0 || isDryRun(request))) continue;
@@ -99,7 +99,7 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
         where: { ...where, ...likely },
         ...migration,
       });
-      works.push({
+      operations.push({
         name: migration ? "OP_INSTANCE_MIGRATE" : opcode,
         params: own,
         ...move,
@@ -109,12 +109,12 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
     }
     if (name === "OP_NODE_EVACUATE" && params["mode"] !== "primary-only") {
       const leaving = moves.flatMap(({ instance, work }) => (work.host === null ? [] : instance.uuid));
-      works.push(...replicaMoves(node.peer, { where, leaving }));
+      operations.push(...replicaMoves(node.peer, { where, leaving }));
     }
     // Muster's dry run ends at the first job, so that job has to hold all moves.
-    if (isDryRun(request)) return submit(jobs, request, { name, params }, ...works);
+    if (isDryRun(request)) return submit(jobs, request, { name, params }, ...operations);
     const submitted: (readonly [isSubmitted: true, job: number])[] = [];
-    for (const work of queryFlag(request, "dry-run") ? [] : works)
+    for (const work of queryFlag(request, "dry-run") ? [] : operations)
       submitted.push([true, await submit(jobs, request, work)]);
     return submit(jobs, request, { name, params, result: { jobs: submitted }, log });
   }
@@ -124,12 +124,12 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
     peer: string,
     { where, leaving }: { readonly where: PlacementRequest; readonly leaving: readonly string[] },
   ): OpcodeWork[] {
-    const works: OpcodeWork[] = [];
+    const operations: OpcodeWork[] = [];
     for (const { uuid, name, replica } of instancesByName(queries.registry)) {
       if (replica === undefined || (replica.host !== peer && !leaving.includes(uuid))) continue;
       const work = planOnLeader({ what: "replace_disks", instance: uuid, where, mode: "new_secondary" });
       const params = { instance_name: name, mode: "replace_new_secondary" };
-      works.push({
+      operations.push({
         name: "OP_INSTANCE_REPLACE_DISKS",
         params,
         ...work,
@@ -137,11 +137,10 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
         part: `replica ${uuid}`,
       });
     }
-    return works;
+    return operations;
   }
 };
 
-/** Returns the reason why an instance cannot be moved. */
 function failureReason({ steps }: ReturnType<typeof evacuateHost>[number]["work"]): string {
   const [step] = steps;
   return step?.do === "fail" ? AppError.of(step.error).message : "";

@@ -5,7 +5,6 @@ import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 
 export type NodeRole = "master" | "master-candidate" | "regular" | "drained" | "offline";
 
-/** One-letter role codes used in node lists. */
 export const ROLE_LETTERS = {
   master: "M",
   "master-candidate": "C",

@@ -13,8 +13,7 @@ import { parseOpcodeParams } from "./opcode-params.ts";
 import { serve } from "./register-route.ts";
 import { submit } from "./submit-job.ts";
 
-/** Output fields of a storage unit. */
-const FIELDS = ["node", "type", "name", "size", "used", "free", "allocatable"] as const;
+const OUTPUT_FIELDS = ["node", "type", "name", "size", "used", "free", "allocatable"] as const;
 
 const LVM_TIMEOUT_MS = 60_000;
 /** Number of pages in which a host reports its storage units, twelve per page. */
@@ -39,7 +38,7 @@ export const storageRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }>
 
   serve(app, { method: "GET", url, config: WAIT }, (request) => {
     const fields = splitCommaList(requireQueryValue(request, "output_fields"));
-    const unknown = fields.filter((field) => !FIELDS.some((known) => known === field));
+    const unknown = fields.filter((field) => !OUTPUT_FIELDS.some((known) => known === field));
     if (unknown.length > 0)
       throw badRequest("output_fields", `Unknown output fields selected: ${unknown.join(", ")}`);
     const name = "OP_NODE_QUERY_STORAGE";
@@ -76,8 +75,7 @@ export const storageRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }>
     });
   });
 
-  /** Registers an action that supports only one storage type. */
-  const change = (
+  const registerAction = (
     action: "modify" | "repair",
     { only, done }: { readonly only: string; readonly done: string },
     stepOf: (request: FastifyRequest, member: Member, name: string) => StepSpec,
@@ -98,12 +96,12 @@ export const storageRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }>
         result: null,
       });
     });
-  change("modify", { only: "lvm-pv", done: "modified" }, (request, member, name) => {
+  registerAction("modify", { only: "lvm-pv", done: "modified" }, (request, member, name) => {
     if (queryValue(request, "allocatable") === undefined)
       throw badRequest("allocatable", "Missing the required 'allocatable' parameter");
     return onHost("storage.allow", member, [{ name, allocatable: queryFlag(request, "allocatable") }]);
   });
-  change("repair", { only: "lvm-vg", done: "repaired" }, (_request, member, name) =>
+  registerAction("repair", { only: "lvm-vg", done: "repaired" }, (_request, member, name) =>
     onHost("storage.repair", member, [{ name }]),
   );
 };
@@ -131,7 +129,7 @@ function unitOf(queries: Queries, member: Member) {
     used: size === null || free === null ? null : size - free,
     free,
     allocatable: true,
-  } satisfies Record<(typeof FIELDS)[number], unknown>;
+  } satisfies Record<(typeof OUTPUT_FIELDS)[number], unknown>;
 }
 
 function requireQueryValue(request: FastifyRequest, name: string): string {

@@ -58,7 +58,6 @@ export function toNode(queries: Queries, member: Member, role: NodeRole, load: H
   };
 }
 
-/** Returns the storage used for instances: the persistent data directory. */
 export function storageOf(facts: HostFacts): StoragePath | undefined {
   return facts.live.storage.find(({ kind }) => kind === "persistent");
 }
@@ -75,7 +74,6 @@ export function toMib(bytes: number | null | undefined): number | null {
   return bytes === null || bytes === undefined ? null : Math.floor(bytes / MIB);
 }
 
-/** Ganeti node parameters that Muster does not use. */
 export const GANETI_ONLY_NDPARAMS = {
   oob_program: "",
   ovs: false,
@@ -96,7 +94,6 @@ function memoryOf(queries: Queries, { peer }: Member, free: number) {
   return { given, free: Math.max(0, free + (reported?.used ?? 0) - given) };
 }
 
-/** Returns the total and unallocated disk capacity for instances. */
 function disksOf(queries: Queries, { peer }: Member, free: number, { disk }: HostLoad) {
   const total = liveReportOf(queries, peer)?.instances?.room ?? free;
   return { dtotal: total, dfree: Math.max(0, total - disk) };

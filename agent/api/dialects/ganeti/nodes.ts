@@ -49,7 +49,6 @@ export const nodeRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs,
   });
 };
 
-/** Returns all nodes with all fields, sorted by name. */
 export function allNodes(queries: Queries) {
   const roles = currentNodeRoles(queries);
   const loads = hostLoads(queries.registry);

@@ -7,18 +7,14 @@ import { OPCODES, type OpcodeName } from "./opcodes.ts";
 
 export type OpcodeParams = Readonly<Record<string, unknown>>;
 
-/** Parameters that every opcode accepts. */
-const COMMON: Readonly<Record<string, TSchema>> = {
+const COMMON_PARAMS: Readonly<Record<string, TSchema>> = {
   depends: Type.Array(Type.Tuple([Type.Integer(), Type.Array(Type.String())]), { maxItems: 64 }),
   priority: Type.Integer({ minimum: -20, maximum: 19 }),
   comment: Type.String({ maxLength: 1024 }),
   debug_level: Type.Integer({ minimum: 0 }),
 };
 
-/**
- * Validates an opcode's body parameters and merges them with the `fixed` ones from the URL. Throws `bad_request` in
- * Ganeti's wording.
- */
+/** Validates body parameters and adds the URL's `fixed` ones. Throws `bad_request` in Ganeti's wording. */
 export function parseOpcodeParams(name: OpcodeName, body: unknown, fixed: OpcodeParams): OpcodeParams {
   const { takes, needs = [], renamed = {} }: Opcode = OPCODES[name];
   const given = requireDict(body);
@@ -36,8 +32,8 @@ export function parseOpcodeParams(name: OpcodeName, body: unknown, fixed: Opcode
       throw badRequest(key, `Parameter '${key}' was renamed to '${canonical}', but both are specified`);
     const schema = Object.hasOwn(takes, canonical)
       ? takes[canonical]
-      : Object.hasOwn(COMMON, canonical)
-        ? COMMON[canonical]
+      : Object.hasOwn(COMMON_PARAMS, canonical)
+        ? COMMON_PARAMS[canonical]
         : undefined;
     if (schema === undefined)
       throw badRequest(
@@ -68,7 +64,6 @@ function refuseSecrets(params: OpcodeParams): void {
       throw badRequest(key, `'${key}' cannot be kept: let the system fetch its secrets from somewhere else`);
 }
 
-/** Builds Ganeti's error for a missing or invalid parameter. */
 function invalidParameter(name: OpcodeName, key: string): Error {
   return badRequest(
     key,
@@ -76,7 +71,6 @@ function invalidParameter(name: OpcodeName, key: string): Error {
   );
 }
 
-/** Requires the body to be an object. A missing body counts as empty. */
 function requireDict(body: unknown): OpcodeParams {
   if (body === undefined || body === null) return {};
   if (typeof body === "object" && !Array.isArray(body)) return body as OpcodeParams;

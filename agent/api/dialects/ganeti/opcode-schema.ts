@@ -9,7 +9,6 @@ export interface Opcode {
   readonly renamed?: Readonly<Record<string, string>>;
 }
 
-// Parameter types shared by many opcodes.
 export const Text = Type.String({ minLength: 1, maxLength: 4096 });
 export const Texts = Type.Array(Text, { maxItems: 4096 });
 export const Flag = Type.Boolean();

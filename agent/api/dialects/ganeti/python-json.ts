@@ -6,7 +6,6 @@ export function toPythonJson(value: unknown): Buffer {
   return Buffer.from(`${toPythonJsonFragment(value)}\n`, "latin1");
 }
 
-/** Like `toPythonJson`, without the trailing newline. */
 export function toPythonJsonFragment(value: unknown): string {
   // Newlines inside JSON strings are escaped, so only formatting newlines match.
   return JSON.stringify(value ?? null, null, 1)

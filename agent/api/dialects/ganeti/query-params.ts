@@ -2,7 +2,6 @@ import type { FastifyRequest } from "fastify";
 
 import { badRequest } from "./errors.ts";
 
-/** Returns all values of a query parameter, in order. */
 export function queryValues({ query }: FastifyRequest, name: string): readonly string[] {
   const value = (query as Readonly<Record<string, string | readonly string[] | undefined>>)[name];
   if (value === undefined) return [];

@@ -27,8 +27,7 @@ const PARAMETERS = fields(
   ["ndp/ssh_port", "ndp/ssh_port", "number", "Not used here"],
 );
 
-/** Fields shared by nodes, groups, instances and networks. */
-const COMMON = fields(
+const COMMON_FIELDS = fields(
   ["ctime", "CTime", "timestamp", "When it was made"],
   ["mtime", "MTime", "timestamp", "When it was changed last"],
   ["serial_no", "SerialNo", "number", "Rises with each change"],
@@ -146,10 +145,10 @@ const EXPORT = fields(
 );
 
 export const RESOURCES: Readonly<Record<string, Resource>> = {
-  node: { fields: [...NODE, ...PARAMETERS, ...COMMON], rows: nodeRows },
-  group: { fields: [...GROUP, ...PARAMETERS, ...COMMON], rows: groupRows },
-  instance: { fields: [...INSTANCE_FIELDS, ...COMMON], rows: instanceRows },
-  network: { fields: [...NETWORK, ...COMMON], rows: networkRows },
+  node: { fields: [...NODE, ...PARAMETERS, ...COMMON_FIELDS], rows: nodeRows },
+  group: { fields: [...GROUP, ...PARAMETERS, ...COMMON_FIELDS], rows: groupRows },
+  instance: { fields: [...INSTANCE_FIELDS, ...COMMON_FIELDS], rows: instanceRows },
+  network: { fields: [...NETWORK, ...COMMON_FIELDS], rows: networkRows },
   filter: { fields: FILTER, rows: ({ registry }) => filtersInOrder(registry).map(toFilter) },
   job: { fields: JOB, rows: jobRows },
   lock: { fields: LOCK, rows: lockRows },
@@ -210,14 +209,14 @@ function jobRows({ registry }: Queries): readonly Row[] {
     .map((job) => {
       const full = toFullJob(registry, job);
       const last = job.ops.length - 1;
-      const began = job.ops.map((_op, index) => (index === 0 ? full.start_ts : null));
+      const startTimes = job.ops.map((_op, index) => (index === 0 ? full.start_ts : null));
       return {
         ...full,
         archived: !listed.has(job.id),
         priority: job.priority,
         oppriority: job.ops.map(() => job.priority),
-        opstart: began,
-        opexec: began,
+        opstart: startTimes,
+        opexec: startTimes,
         opend: job.ops.map((_op, index) => (index === last ? full.end_ts : null)),
       };
     });

@@ -11,11 +11,10 @@ export interface Field {
 
 export type Row = Readonly<Record<string, unknown>>;
 
-/** A queryable resource type: its field definitions and rows. */
 export interface Resource {
   readonly fields: readonly Field[];
   /** Returns all rows. Fields that were not requested may be omitted. */
-  readonly rows: (queries: Queries, desired: ReadonlySet<string>, showsSecrets: boolean) => readonly Row[];
+  readonly rows: (queries: Queries, requested: ReadonlySet<string>, showsSecrets: boolean) => readonly Row[];
 }
 
 export function fields(

@@ -11,7 +11,7 @@ export function createResponseCache(queries: Queries): ResponseCache {
   const { membership, inventory } = queries;
   /** Null until the cache is first used. */
   let updateCount: number | null = null;
-  const news = (): number => {
+  const getUpdateCount = (): number => {
     if (updateCount !== null) return updateCount;
     updateCount = 0;
     const onUpdate = (): void => void (updateCount = (updateCount ?? 0) + 1);
@@ -24,5 +24,8 @@ export function createResponseCache(queries: Queries): ResponseCache {
     const { leader, term, applied, config } = queries.status();
     return [applied, term, leader, ...config.voters].join(" ");
   };
-  return new ResponseCache({ version, updateCount: news }, { toText: toPythonJson, bytesMax: BYTES_MAX });
+  return new ResponseCache(
+    { version, updateCount: getUpdateCount },
+    { serialize: toPythonJson, bytesMax: BYTES_MAX },
+  );
 }

@@ -33,7 +33,7 @@ export const ADD_NODE: RouteConfig = {
   gate: { before: "any", auth: "once_member", needs: "nothing", callers: "bootstrap", lasting: true },
 };
 
-const shows = (shown: ResponseSource): RouteConfig => ({ ...READ, shows: shown });
+const shows = (source: ResponseSource): RouteConfig => ({ ...READ, shows: source });
 
 export const READ_GROUPS = shows({ topics: ["groups", "members", "cluster"] });
 export const READ_NETWORKS = shows({ topics: ["networks", "groups", "cluster"] });

@@ -36,21 +36,21 @@ const DRY_RUN_LOG_LINE = " - INFO: dry-run mode requested, not actually executin
 export async function submit(
   jobs: Jobs,
   request: FastifyRequest,
-  ...works: readonly [OpcodeWork, ...OpcodeWork[]]
+  ...operations: readonly [OpcodeWork, ...OpcodeWork[]]
 ): Promise<number> {
-  const { depends, priority } = works[0].params;
+  const { depends, priority } = operations[0].params;
   const isDry = queryFlag(request, "dry-run");
-  const locks = new Map(works.flatMap((work) => work.locks ?? []).map((lock) => [lock.object, lock]));
+  const locks = new Map(operations.flatMap((work) => work.locks ?? []).map((lock) => [lock.object, lock]));
   return jobs.submit(
     {
-      ops: works.map((work) => opOf(work, isDry)),
+      ops: operations.map((work) => opOf(work, isDry)),
       locks: [...locks.values()],
       ...(depends === undefined ? {} : { depends: parseDependencies(depends) }),
       ...(typeof priority === "number" ? { priority } : {}),
       ...(isDry ? { dry_run: true } : {}),
-      reason: reasonsOf(request),
+      reason: reasonTrailOf(request),
     },
-    contextOf(request, works[0].part),
+    contextOf(request, operations[0].part),
   );
 }
 
@@ -90,8 +90,7 @@ function parseDependencies(depends: unknown) {
   });
 }
 
-/** Builds the job's reason trail: the caller's stated reason and the requested resource. */
-function reasonsOf(request: FastifyRequest) {
+function reasonTrailOf(request: FastifyRequest) {
   const at = epochMs(Date.now());
   const url = request.routeOptions.url ?? "";
   const resource = url.replace(/^\/2\//, "").replaceAll(/[/:-]+/g, "_");

@@ -30,7 +30,6 @@ export const tagRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = a
   registerTagWrites(app, jobs, "/2/tags", () => ({ kind: "cluster", of: "cluster", id: "" }));
 };
 
-/** Registers PUT to add tags and DELETE to remove them. */
 export function registerTagWrites(
   app: FastifyInstance,
   jobs: Jobs,

@@ -21,7 +21,6 @@ export const projectRoutes: FastifyPluginAsyncTypebox<{ readonly queries: Querie
 ) => {
   const baseOf = (request: FastifyRequest): string => baseUrl(request, queries.agent);
   const linksOf = (request: FastifyRequest) => ({ self: `${baseOf(request)}${request.originalUrl}` });
-  /** Lists the projects that match the query. Unknown filter keys are ignored. */
   const listProjects = (request: FastifyRequest): object => {
     const project = toProject(baseOf(request));
     const matches = Object.entries(request.query as Readonly<Record<string, unknown>>).every(

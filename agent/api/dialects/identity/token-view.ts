@@ -6,11 +6,11 @@ const DOMAIN = { id: "default", name: "Default" };
 const PROJECT = { id: "default", name: "default", domain: DOMAIN };
 const REGION = "RegionOne";
 
-/** Formats a token for its owner. `base` is this agent's URL as the client sees it. */
+/** Formats a token for its owner. `baseUrl` is this agent's URL as the client sees it; null omits the catalog. */
 export function toToken(
   { createdAt, expiresAt }: Pick<LoginToken, "createdAt" | "expiresAt">,
   { name, role }: Principal,
-  base: string | null,
+  baseUrl: string | null,
 ): object {
   const roleName = { admin: "admin", operator: "member", viewer: "reader" }[role];
   return {
@@ -21,12 +21,11 @@ export function toToken(
     roles: [{ id: roleName, name: roleName }],
     issued_at: timeOf(createdAt),
     expires_at: timeOf(expiresAt),
-    ...(base === null ? {} : { catalog: catalogAt(base) }),
+    ...(baseUrl === null ? {} : { catalog: catalogAt(baseUrl) }),
   };
 }
 
-/** Formats the only project. `base` is this agent's URL. */
-export function toProject(base: string): Readonly<Record<string, unknown>> {
+export function toProject(baseUrl: string): Readonly<Record<string, unknown>> {
   const { id, name, domain } = PROJECT;
   return {
     id,
@@ -38,16 +37,15 @@ export function toProject(base: string): Readonly<Record<string, unknown>> {
     is_domain: false,
     tags: [],
     options: {},
-    links: { self: `${base}/v3/projects/${id}` },
+    links: { self: `${baseUrl}/v3/projects/${id}` },
   };
 }
 
-/** Returns the service catalog; every endpoint points at this agent. */
-export function catalogAt(base: string): object[] {
+export function catalogAt(baseUrl: string): object[] {
   return [
-    service("clustering", "senlin", `${base}/clustering`),
-    service("volumev3", "cinder", `${base}/volume/v3`),
-    service("identity", "keystone", `${base}/v3`),
+    service("clustering", "senlin", `${baseUrl}/clustering`),
+    service("volumev3", "cinder", `${baseUrl}/volume/v3`),
+    service("identity", "keystone", `${baseUrl}/v3`),
   ];
 }
 

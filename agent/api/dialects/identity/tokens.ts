@@ -69,7 +69,6 @@ export const tokenRoutes: FastifyPluginAsyncTypebox<Pick<ApiDeps, "commands" | "
     return reply.code(201).header("x-subject-token", text).send(tokenResponse(request, created));
   });
 
-  /** Returns the token in `X-Subject-Token`. Rejects with `not_found` if it is invalid. */
   const subjectOf = async (request: FastifyRequest): Promise<ValidToken & { readonly text: string }> => {
     const text = String(request.headers["x-subject-token"] ?? "");
     try {
@@ -78,7 +77,6 @@ export const tokenRoutes: FastifyPluginAsyncTypebox<Pick<ApiDeps, "commands" | "
       throw isKind(error, "unauthenticated") ? new AppError("not_found", { what: "the token" }) : error;
     }
   };
-  /** Users may inspect and revoke their own tokens; administrators may do so for any token. */
   const requireOwnerOrAdmin = (request: FastifyRequest, { principal }: ValidToken): Principal => {
     const by = request.principal;
     if (by === null || (by.role !== "admin" && by.name !== principal.name))

@@ -33,18 +33,18 @@ export async function clusterStatus(
   const sets = replicaSetsByUuid(registry).map((set) => ({ ...set, master: primaryOf(set, registry) }));
   const uuids = [...routers, ...sets.flatMap(({ nodes }) => nodes)].map(({ uuid }) => uuid);
   const nodes = new Map(uuids.map((uuid) => [uuid, registry.nodes.get(uuid)]));
-  const conditions = await queryNodeHealth(queries, uuids);
+  const health = await queryNodeHealth(queries, uuids);
 
   const statusOf = (uuid: string): NodeStatus[] => {
     const node = nodes.get(uuid);
-    return node === undefined ? [] : [{ ...withoutCfg(viewNode(node)), ...conditions.of(uuid) }];
+    return node === undefined ? [] : [{ ...withoutCfg(viewNode(node)), ...health.of(uuid) }];
   };
   return {
     routers: routers.flatMap(({ uuid }) => statusOf(uuid)),
     storages: sets.flatMap((set) => {
       const others = set.nodes.filter(({ uuid }) => uuid !== set.master);
       const replicas = others.flatMap(({ uuid }) => statusOf(uuid));
-      const [promise, backup] = [conditions.promise(set), conditions.backups(set)];
+      const [promise, backup] = [health.promise(set), health.backups(set)];
       return statusOf(set.master).map((primary) => ({
         ...primary,
         replicaset_uuid: set.uuid,
@@ -53,14 +53,13 @@ export async function clusterStatus(
         ...(backup === null ? {} : { backup }),
         replicas: replicas.map((replica) => ({
           ...replica,
-          replication_info: conditions.replication(replica.uuid, set.master),
+          replication_info: health.replication(replica.uuid, set.master),
         })),
       }));
     }),
   };
 }
 
-/** Returns the current primary, or the configured one if there is none. */
 function primaryOf({ uuid, master, nodes }: ReplicaSet, { masters }: Pick<RegistryState, "masters">): string {
   const now = masters.get(uuid)?.node ?? null;
   return now !== null && nodes.some((node) => node.uuid === now) ? now : master;

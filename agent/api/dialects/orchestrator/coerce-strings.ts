@@ -14,7 +14,6 @@ export function registerStringCoercion(app: FastifyInstance): void {
   });
 }
 
-/** Converts a numeric string to a number; other values pass through. */
 export function coerceNumber(value: unknown): unknown {
   return typeof value === "string" && /^\s*\d{1,15}(?:\.\d{1,15})?\s*$/.test(value) ? Number(value) : value;
 }

@@ -13,7 +13,6 @@ export interface ConfigProgress extends Pick<NodeHealth, "copies" | "warning"> {
   readonly error: string | null;
 }
 
-/** Returns whether any host declares a database. */
 export function hasDeclaredDatabases({ members }: Queries["registry"]): boolean {
   for (const { engines = [] } of members.values()) if (engines.length > 0) return true;
   return false;
@@ -25,10 +24,10 @@ export async function queryConfigProgress(
   uuids: readonly string[],
   request: FastifyRequest,
 ): Promise<ReadonlyMap<string, ConfigProgress>> {
-  const conditions = await queryNodeHealth(queries, uuids);
+  const health = await queryNodeHealth(queries, uuids);
   const progress = new Map<string, ConfigProgress>();
   for (const uuid of uuids) {
-    const { status: _status, total_rps: _rps, applied_version, error = null, ...more } = conditions.of(uuid);
+    const { status: _status, total_rps: _rps, applied_version, error = null, ...more } = health.of(uuid);
     if (applied_version !== undefined) progress.set(uuid, { applied_version, error, ...more });
   }
   if (progress.size > 0 && request.etag !== null)

@@ -102,10 +102,7 @@ export const versionRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; quer
   }
 };
 
-/**
- * Returns the command field that leaves managed databases unchanged, and the response field that lists them. Throws
- * `not_found`.
- */
+/** Returns the command and response fields for managed databases left unchanged. Throws `not_found`. */
 function scopeOf(
   { registry }: Queries,
   { database: names = [] }: Static<typeof Scope>,

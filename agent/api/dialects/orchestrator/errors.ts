@@ -73,7 +73,6 @@ const CODES: Partial<Record<ErrorKind, number>> = {
   path_error: 314,
 };
 
-/** Added to the HTTP status to form the code of an error kind missing from `CODES`. */
 const STATUS_CODES_FROM = 1000;
 
 /**

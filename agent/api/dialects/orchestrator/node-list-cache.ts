@@ -37,7 +37,6 @@ export class NodeListCache {
     return this.#body;
   }
 
-  /** Serializes the response for these nodes, merging in each node's extra fields. */
   text(nodes: readonly RegisteredNode[], extras: ReadonlyMap<string, object>): string {
     const pairs = nodes.map((node) => {
       const pair = this.#pair(node);

@@ -30,7 +30,6 @@ export interface NodeHealth {
   readonly copies?: readonly RetainedData[];
 }
 
-/** Old data that a node set aside on its host, with the time and reason. */
 interface RetainedData {
   readonly path: string;
   readonly at_ms: number;
@@ -63,7 +62,6 @@ export interface HealthReport {
   backups(set: Pick<ReplicaSet, "nodes">): BackupHealth | null;
   /** Returns null if the primary does not respond. */
   promise(set: Pick<ReplicaSet, "uuid" | "master" | "nodes" | "promise">): DurabilityStatus | null;
-  /** Returns the state of a replica's link to the given primary. */
   replication(uuid: string, primary: string): ReplicationInfo | null;
 }
 
@@ -114,8 +112,8 @@ export async function queryNodeHealth(
       const isEnforcedByProxy = appliedMode === "safe" && !ENGINES[engine].hasQuorum && report.tls !== true;
       const atPort = isEnforcedByProxy && port !== undefined ? { port } : {};
       const { promise: holds = "port" in atPort ? "safe" : "fast", position } = report;
-      const { measure, unit } = ENGINES[engine];
-      const { progress } = measure;
+      const { comparator, unit } = ENGINES[engine];
+      const { progress } = comparator;
       const lags = nodes
         .filter(({ uuid, off }) => uuid !== master && !off)
         .flatMap(({ uuid }) => byUuid.get(uuid)?.report ?? [])

@@ -30,8 +30,8 @@ export const nodeRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
 
   app.get("/api/v1/registry/nodes/status", { config: READ_NODE_HEALTH }, async () => {
     const uuids = nodesByUuid(queries.registry).map(({ uuid }) => uuid);
-    const conditions = await queryNodeHealth(queries, uuids);
-    return ok(Object.fromEntries(uuids.map((uuid) => [uuid, conditions.of(uuid)])));
+    const health = await queryNodeHealth(queries, uuids);
+    return ok(Object.fromEntries(uuids.map((uuid) => [uuid, health.of(uuid)])));
   });
 
   app.post("/api/v1/registry/node", { config: WRITE, schema: { body: RegisterBody } }, async (request) => {

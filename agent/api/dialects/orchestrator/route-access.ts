@@ -14,7 +14,7 @@ interface RouteConfig {
 export const READ: RouteConfig = { dialect: "orchestrator", gate: READS_REGISTRY };
 export const WRITE: RouteConfig = { dialect: "orchestrator", gate: CHANGES_REGISTRY };
 
-const shows = (shown: ResponseSource): RouteConfig => ({ ...READ, shows: shown });
+const shows = (source: ResponseSource): RouteConfig => ({ ...READ, shows: source });
 
 export const READ_ZONES = shows({ topics: ["zones"] });
 export const READ_ZONE = shows({ record: { topic: "zones", param: "zone" } });

@@ -47,9 +47,9 @@ export const shardingRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; que
       throw new AppError("node_not_registered", { node: uuid });
     }
     const nodes = config.nodes.map(nodeViewerFor(request, queries));
-    const places = nodeLocationsOf(registry);
+    const locations = nodeLocationsOf(registry);
     const isUnsharded = (set: ReplicaSet): boolean =>
-      set.nodes.some(({ uuid: node }) => !ENGINES[places.get(node)?.engine ?? "tarantool"].shards);
+      set.nodes.some(({ uuid: node }) => !ENGINES[locations.get(node)?.engine ?? "tarantool"].shards);
     const replicaSets = config.replicaSets.filter((set) => !isUnsharded(set));
     requireUriSafeLogins(nodes, replicaSets);
     const sharded = { ...config, nodes, replicaSets };

@@ -9,16 +9,16 @@ import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
  * databases are skipped; their errors surface later. Throws `cfg_error`.
  */
 export async function requireValidOptions({ registry, engines }: Queries): Promise<void> {
-  const places = nodeLocationsOf(registry);
+  const locations = nodeLocationsOf(registry);
   const before = new Map(appliedConfiguration(registry)?.nodes.map(({ uuid, cfg }) => [uuid, cfg]));
   const changed = stagedConfiguration(registry).nodes.flatMap(({ uuid, cfg }) => {
-    const peer = places.get(uuid)?.peer;
+    const peer = locations.get(uuid)?.peer;
     const isSame = canonicalJson(cfg) === canonicalJson(before.get(uuid) ?? {});
     return peer === undefined || isSame ? [] : [{ peer, uuid, cfg }];
   });
   const byPeer = Map.groupBy(changed, ({ peer }) => peer);
   const cfgs = new Map([...byPeer].map(([peer, all]) => [peer, all.map(({ uuid, cfg }) => ({ uuid, cfg }))]));
-  const [fault] = (await engines?.validateOptions?.(cfgs)) ?? [];
-  if (fault === undefined) return;
-  throw new AppError("cfg_error", { where: `the cfg of the node ${fault.uuid}`, reason: fault.reason });
+  const [error] = (await engines?.validateOptions?.(cfgs)) ?? [];
+  if (error === undefined) return;
+  throw new AppError("cfg_error", { where: `the cfg of the node ${error.uuid}`, reason: error.reason });
 }

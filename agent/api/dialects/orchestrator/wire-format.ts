@@ -10,7 +10,6 @@ import type { DecryptedNode, RegisteredNode, StoredLogin } from "#shared/registr
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** The Orchestrator API's success envelope. */
 export interface Envelope<T> {
   readonly error: { readonly code: 0; readonly message: "ok" };
   readonly data: T;
@@ -21,7 +20,6 @@ export function ok<T>(data: T): Envelope<T> {
   return { error: { code: 0, message: "ok" }, data, status: true };
 }
 
-/** The response of a write that returns no data. */
 export const DONE = ok({});
 
 /** A registered node in API format. The zone appears under two keys, and unset logins are omitted. */
@@ -50,7 +48,6 @@ export function toWireNode(node: DecryptedNode): WireNode {
   };
 }
 
-/** A node as part of a replica set: without its cfg. */
 export interface WireReplica {
   readonly hostname: string;
   readonly off: boolean;
@@ -63,7 +60,6 @@ export interface WireReplica {
   readonly zone: number;
 }
 
-/** Formats a replica set's nodes, keyed by UUID. */
 export function toWireReplicas(
   { master, nodes }: ReplicaSet,
   registry: Pick<RegistryState, "nodes">,
@@ -78,7 +74,6 @@ export function toWireReplicas(
   return Object.fromEntries(pairs) as Record<string, WireReplica>;
 }
 
-/** Formats a configuration with the Orchestrator API's response shapes. */
 export function toWireConfiguration(config: Configuration, viewNode: NodeViewer): object {
   const nodes = new Map(config.nodes.map((node) => [node.uuid, node]));
   return {

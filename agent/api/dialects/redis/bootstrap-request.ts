@@ -108,7 +108,6 @@ function isRackAware({ policy = {}, cluster = {}, node = {} }: BootstrapBody): b
 
 type WithoutUnset<T> = { [K in keyof T]?: Exclude<T[K], undefined | ""> };
 
-/** Drops fields that are undefined or empty strings. */
 export function omitUnset<T extends object>(fields: T): WithoutUnset<T> {
   const entries = Object.entries(fields).filter(([, value]) => value !== undefined && value !== "");
   return Object.fromEntries(entries) as WithoutUnset<T>;

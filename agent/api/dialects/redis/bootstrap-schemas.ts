@@ -16,7 +16,6 @@ import {
   USER_NAME_CHARS_MAX,
 } from "#shared/registry/limits.ts";
 
-/** Maximum Redis modules per request. They are ignored. */
 const MODULES_MAX = 64;
 /** A loose bound for strings such as rack ids; the domain layer validates them further. */
 const TEXT_CHARS_MAX = 4096;
@@ -33,7 +32,6 @@ const ServicePort = Type.Integer({ minimum: 1024, maximum: 65_535 });
 const EnumOrEmpty = <const W extends readonly string[]>(words: W) =>
   Type.Unsafe<W[number] | "">(Type.Union([Type.Enum([...words]), Type.Literal("")]));
 
-/** An object whose fields are all optional. Unknown fields are allowed. */
 const PartialObject = <P extends Type.TProperties>(properties: P) => Type.Partial(Type.Object(properties));
 
 const ProxyPolicy = EnumOrEmpty(["single", "all-master-shards", "all-nodes"]);
@@ -43,7 +41,7 @@ const Cluster = PartialObject({
   /** Also accepts a single string, as in Redis Enterprise's documentation on certificates. */
   nodes: Type.Union([Address, Type.Array(Address, { maxItems: JOIN_NODES_MAX })]),
   wait_command: Flag,
-  /** An undocumented location of `rack_aware`; see `toBootstrapRequest`. */
+  /** An undocumented location of `rack_aware`; see `isRackAware`. */
   rack_aware: Type.Unknown(),
 });
 
@@ -91,7 +89,6 @@ const Policy = PartialObject({
   shards_overbooking: Flag,
 });
 
-/** A DNS suffix of the cluster, shared by the cluster, policy and bootstrap routes. */
 export const DnsSuffixBody = Type.Object({
   name: Type.String({ minLength: 1, maxLength: 253 }),
   cluster_default: Type.Optional(Flag),

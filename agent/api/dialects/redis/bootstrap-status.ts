@@ -48,7 +48,6 @@ export type BootstrapStatus = Static<typeof BootstrapStatus>;
  */
 const RECOVERY_ERROR_TTL_MS = 3_600_000;
 
-/** Inputs of the bootstrap status other than the state itself. */
 export interface StatusContext {
   readonly now: EpochMs;
   readonly leaderKnown: boolean;

@@ -51,7 +51,6 @@ function failureBody(failure: BootstrapFailure) {
   };
 }
 
-/** Formats request errors as validation failures. */
 function toValidationError(error: AppError): WireError {
   const { kind } = error;
   const found = kind !== "internal_error" && (kind === "bad_request" || isBootstrapError(kind));

@@ -17,7 +17,6 @@ import { toBootstrapRequest } from "./bootstrap-request.ts";
 /** The Redis Enterprise docs use all three, with `/v1/boostrap` in a table and `/bootstrap` in examples. */
 export const BOOTSTRAP_PATHS = ["/v1/bootstrap", "/v1/boostrap", "/bootstrap"] as const;
 
-/** Response of `GET /v1/bootstrap`. */
 export const BootstrapView = Type.Object({
   bootstrap_status: BootstrapStatus,
   local_node_info: Type.Optional(LocalNodeInfo),

@@ -62,13 +62,11 @@ export const clusterRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, {
   });
 };
 
-/** Throws `not_in_cluster` if the local registry has no cluster record yet. */
 export function clusterOf({ registry: { cluster } }: Queries): ClusterInfo {
   if (cluster === null) throw new AppError("not_in_cluster", {});
   return cluster;
 }
 
-/** Throws `NotAcceptable` for a rename, an invalid CA certificate or an unsupported setting. */
 function toCommand(cluster: ClusterInfo, body: Static<typeof ClusterBody>): CommandOf<"cluster.configure"> {
   const { name, rack_aware, mtls_trusted_ca, dns_suffixes, password_min_length } = body;
   refuseUnsupported(body);
@@ -154,7 +152,6 @@ function toCluster({ agent }: Queries, cluster: ClusterInfo): Static<typeof Clus
   };
 }
 
-/** The port at the end of a URL without a path. */
 function portOf(url: string | undefined): number | undefined {
   const digits = /:(\d+)$/.exec(url ?? "")?.[1];
   return digits === undefined ? undefined : Number(digits);

@@ -10,7 +10,6 @@ import { BdbSettings } from "./database-view.ts";
 
 // Presents database jobs as Redis Enterprise actions.
 
-/** A Redis Enterprise action object. */
 export const ActionView = Type.Object({
   /** The id of the job. */
   action_uid: Type.String(),
@@ -22,11 +21,9 @@ export const ActionView = Type.Object({
   object_name: Type.Optional(Type.String()),
   start_time: Type.String(),
   end_time: Type.Optional(Type.String()),
-  /** Human-readable failure reason. */
   error: Type.Optional(Type.String()),
 });
 
-/** Action names for create and delete; all other operations are updates. */
 const NAMES: Readonly<Record<string, Action["name"]>> = {
   CREATE_DATABASE: "SMCreateBDB",
   DELETE_DATABASE: "SMDeleteBDB",
@@ -56,7 +53,6 @@ function actionOf(job: Job): Action | null {
   };
 }
 
-/** Returns all database actions, oldest first. */
 export function listActions({ jobs }: Pick<RegistryState, "jobs">): readonly Action[] {
   return [...jobs.values()].flatMap((job) => actionOf(job) ?? []).toSorted((a, b) => a.job.id - b.job.id);
 }

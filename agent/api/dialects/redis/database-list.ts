@@ -23,56 +23,54 @@ export interface Bdb {
   readonly set: ReplicaSet | null;
   /** The running action, if any. */
   readonly action: Action | null;
-  readonly facts: BdbSettings;
+  readonly settings: BdbSettings;
   readonly status: BdbView["status"];
 }
 
-/** Returns all databases, sorted by uid. */
 export function listBdbs({ registry }: Queries): readonly Bdb[] {
-  const places = nodeLocationsOf(registry);
+  const locations = nodeLocationsOf(registry);
   const actions = listActions(registry);
   const found: Bdb[] = [];
   for (const set of registry.replicaSets.values()) {
     const { uid } = set;
-    const isRedis = set.nodes.some(({ uuid }) => places.get(uuid)?.engine === "redis");
+    const isRedis = set.nodes.some(({ uuid }) => locations.get(uuid)?.engine === "redis");
     if (uid === undefined || !isRedis) continue;
-    const racks = set.nodes.map(({ uuid }) => registry.members.get(places.get(uuid)?.peer ?? "")?.rack_id);
+    const racks = set.nodes.map(({ uuid }) => registry.members.get(locations.get(uuid)?.peer ?? "")?.rack_id);
     const isIsolated = registry.cluster?.rackAware === true && new Set(racks).size === racks.length;
     const own = actions.filter(({ replicaset }) => replicaset === set.uuid);
     const action = own.find(({ job }) => !hasEnded(job)) ?? null;
     const nodes = set.nodes.flatMap(({ uuid }) => registry.nodes.get(uuid) ?? []);
-    const facts = factsOf(set, uid, { nodes, isIsolated });
-    found.push({ replicaset: set.uuid, set, action, facts, status: statusOf(action) });
+    const settings = settingsOf(set, uid, { nodes, isIsolated });
+    found.push({ replicaset: set.uuid, set, action, settings, status: statusOf(action) });
   }
-  const names = new Set(found.map(({ facts }) => facts.name));
+  const names = new Set(found.map(({ settings }) => settings.name));
   const seen = new Set(registry.replicaSets.keys());
   // For sets that do not exist, the latest action decides. Only the newest failed creation per name is listed.
   for (const action of actions.toReversed()) {
-    const { desired: facts, replicaset, job, name } = action;
+    const { desired: settings, replicaset, job, name } = action;
     if (seen.has(replicaset)) continue;
     seen.add(replicaset);
     const isLive = !hasEnded(job);
     const hasFailed = name === "SMCreateBDB" && !isLive && job.status !== "success";
-    if (facts === null || !(isLive || (hasFailed && !names.has(facts.name)))) continue;
-    names.add(facts.name);
+    if (settings === null || !(isLive || (hasFailed && !names.has(settings.name)))) continue;
+    names.add(settings.name);
     const status = isLive ? statusOf(action) : "creation-failed";
-    found.push({ replicaset, set: null, action: isLive ? action : null, facts, status });
+    found.push({ replicaset, set: null, action: isLive ? action : null, settings, status });
   }
-  return found.toSorted((a, b) => a.facts.uid - b.facts.uid);
+  return found.toSorted((a, b) => a.settings.uid - b.settings.uid);
 }
 
-/** Throws `db_not_found` for an unknown uid. */
 export function requireBdb(queries: Queries, uid: string): Bdb {
-  const found = listBdbs(queries).find(({ facts }) => String(facts.uid) === uid);
+  const found = listBdbs(queries).find(({ settings }) => String(settings.uid) === uid);
   if (found === undefined)
     throw new RedisApiError("db_not_found", "not_found", { what: `the database ${uid}` });
   return found;
 }
 
 export function toBdb(queries: Queries, bdb: Bdb): BdbView {
-  const { facts, action, status } = bdb;
+  const { settings, action, status } = bdb;
   return {
-    ...facts,
+    ...settings,
     ...FIXED_BDB_FIELDS,
     status,
     ...(action === null ? {} : { action_uid: String(action.job.id) }),
@@ -87,20 +85,20 @@ function statusOf(action: Action | null): BdbView["status"] {
   return action.name === "SMDeleteBDB" ? "delete-pending" : "active-change-pending";
 }
 
-function factsOf(
+function settingsOf(
   set: ReplicaSet,
   uid: number,
   { nodes, isIsolated }: { readonly nodes: readonly RegisteredNode[]; readonly isIsolated: boolean },
 ): BdbSettings {
   const cfg = nodes[0]?.cfg ?? {};
-  const copies = set.nodes.length;
+  const nodeCount = set.nodes.length;
   return {
     uid,
     name: set.name ?? set.uuid,
-    memory_size: copies * parseBytes(cfg[ENGINES.redis.memory.option]),
+    memory_size: nodeCount * parseBytes(cfg[ENGINES.redis.memory.option]),
     port: set.port ?? 0,
-    replication: copies > 1,
-    rack_aware: isIsolated && copies > 1,
+    replication: nodeCount > 1,
+    rack_aware: isIsolated && nodeCount > 1,
     ...storageSettingsOf(cfg, set.promise),
   };
 }
@@ -112,12 +110,12 @@ function parseBytes(value: unknown): number {
 }
 
 /** Lists every healthy host, as each proxies to the primary. A set without a proxy port lists the primary. */
-function endpointOf(queries: Queries, { set, facts }: Bdb): BdbView["endpoints"][number] {
+function endpointOf(queries: Queries, { set, settings }: Bdb): BdbView["endpoints"][number] {
   const { registry, membership } = queries;
-  const { uid, port } = facts;
+  const { uid, port } = settings;
   if (set !== null && set.port === undefined) {
-    const writer = registry.masters.get(set.uuid)?.node ?? set.master;
-    const [, host, own] = /^\[?(.*?)\]?:(\d+)$/.exec(registry.nodes.get(writer)?.uri ?? "") ?? [];
+    const primary = registry.masters.get(set.uuid)?.node ?? set.master;
+    const [, host, own] = /^\[?(.*?)\]?:(\d+)$/.exec(registry.nodes.get(primary)?.uri ?? "") ?? [];
     return endpoint(uid, host === undefined ? [] : [host], Number(own ?? 0));
   }
   const addresses = membersByUid(registry).flatMap(({ peer, addr, external_addrs: outer }) => {

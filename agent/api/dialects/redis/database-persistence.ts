@@ -68,7 +68,7 @@ export function toRedisOptions(requested: StorageRequest, before: Cfg = {}): Rec
 /** Derives the API settings from Redis options. The agent defaults to AOF, and `safe` durability forces it. */
 export function storageSettingsOf(
   cfg: Cfg,
-  promise?: ReplicaSet["promise"],
+  durability?: ReplicaSet["promise"],
 ): StorageSettings & Required<Pick<StorageSettings, "data_persistence" | "eviction_policy">> {
   const option = (name: string): string | undefined => {
     const [, value] = Object.entries(cfg).find(([one]) => one.toLowerCase() === name) ?? [];
@@ -76,8 +76,8 @@ export function storageSettingsOf(
     return typeof value === "string" || typeof value === "number" ? String(value) : undefined;
   };
   const eviction_policy = EVICTION.find((one) => one === option("maxmemory-policy")) ?? "noeviction";
-  if (promise === "safe" || option("appendonly") !== "no") {
-    const always = promise === "safe" || option("appendfsync") === "always";
+  if (durability === "safe" || option("appendonly") !== "no") {
+    const always = durability === "safe" || option("appendfsync") === "always";
     return {
       data_persistence: "aof",
       aof_policy: always ? "appendfsync-always" : "appendfsync-every-sec",

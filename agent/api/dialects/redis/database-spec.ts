@@ -69,7 +69,6 @@ export const BdbBody = Type.Partial(
 );
 export type BdbBody = Static<typeof BdbBody>;
 
-/** Throws `NotAcceptable` for the first field that requests an unsupported feature. */
 export function rejectUnsupportedFeatures(body: BdbBody): void {
   const hasAny = (list: readonly unknown[] = []): boolean => list.length > 0;
   const rules: readonly (readonly [
@@ -170,18 +169,18 @@ export function setSpecOf(state: Readonly<RegistryState>, body: BdbBody): SetSpe
   if (memory_size === undefined)
     throw new NotAcceptable("missing_memory_size", { field: "memory_size", rule: "is required, in bytes" });
   requireName(state, name);
-  const copies = nodeCountOf(body);
+  const nodeCount = nodeCountOf(body);
   requirePort(state, port);
-  if (rackAware) requireRacks(state, copies);
+  if (rackAware) requireRacks(state, nodeCount);
   return {
     replicaset: crypto.randomUUID(),
     name,
     engine: "redis",
     promise: "fast",
-    memory: memoryPerNode(memory_size, copies),
+    memory: memoryPerNode(memory_size, nodeCount),
     port: port === 0 ? null : port,
     cfg: toRedisOptions({ eviction_policy: EVICTION_DEFAULT, ...body }),
-    copies: Array.from({ length: copies }, () => crypto.randomUUID()),
+    copies: Array.from({ length: nodeCount }, () => crypto.randomUUID()),
     ...(rackAware ? { apart: rackAware } : {}),
   };
 }
@@ -215,21 +214,21 @@ export function requirePort(state: Readonly<RegistryState>, port: number, own?: 
   if (usedPorts(state).has(port)) throw wrong("is in use");
 }
 
-export function requireRacks({ cluster }: Readonly<RegistryState>, copies: number): void {
+export function requireRacks({ cluster }: Readonly<RegistryState>, nodeCount: number): void {
   const wrong = (code: "not_rack_aware" | "rack_awareness_violation", rule: string) =>
     new NotAcceptable(code, { field: "rack_aware", rule });
   if (cluster?.rackAware !== true)
     throw wrong("not_rack_aware", "must be false: the cluster is not rack-aware");
-  if (copies < 2) throw wrong("rack_awareness_violation", "needs replication: one copy is in one rack");
+  if (nodeCount < 2) throw wrong("rack_awareness_violation", "needs replication: one copy is in one rack");
 }
 
 /** Divides the total memory limit among the nodes. Returns null for no limit. */
-export function memoryPerNode(bytes: number, copies: number): number | null {
+export function memoryPerNode(bytes: number, nodeCount: number): number | null {
   if (bytes === 0) return null;
-  const each = Math.floor(bytes / copies);
+  const each = Math.floor(bytes / nodeCount);
   if (each >= NODE_BYTES_MIN) return each;
-  const rule = `must be at least ${NODE_BYTES_MIN * copies}: it is in bytes, and counts all ${copies} copies`;
-  if (copies === 1)
+  const rule = `must be at least ${NODE_BYTES_MIN * nodeCount}: it is in bytes, and counts all ${nodeCount} copies`;
+  if (nodeCount === 1)
     throw new AppError("bad_request", {
       field: "memory_size",
       rule: `must be at least ${NODE_BYTES_MIN}, in bytes`,

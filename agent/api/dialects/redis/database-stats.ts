@@ -47,11 +47,11 @@ export const bdbStatsRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, 
     metrics = "",
   ): Promise<ReadonlyMap<number, Static<typeof PartialStats>>> => {
     const { registry, engines } = queries;
-    const places = nodeLocationsOf(registry);
-    const primaries = bdbs.flatMap(({ set, facts }) => {
+    const locations = nodeLocationsOf(registry);
+    const primaries = bdbs.flatMap(({ set, settings }) => {
       const node = set === null ? null : (registry.masters.get(set.uuid)?.node ?? set.master);
-      const peer = places.get(node ?? "")?.peer;
-      return peer === undefined ? [] : [{ uid: facts.uid, node, peer }];
+      const peer = locations.get(node ?? "")?.peer;
+      return peer === undefined ? [] : [{ uid: settings.uid, node, peer }];
     });
     const responses = (await engines?.of(primaries.map(({ peer }) => peer))) ?? new Map<string, never>();
     const now = clock.now();
@@ -69,10 +69,10 @@ export const bdbStatsRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, 
   };
   const oneOf = async (uid: string, metrics?: string) => {
     const bdb = requireBdb(queries, uid);
-    const what = `the database ${bdb.facts.name}`;
+    const what = `the database ${bdb.settings.name}`;
     if (bdb.set === null)
       throw new NotAcceptable("bdb_not_active", { field: "uid", rule: `${what} is not active` });
-    const stats = (await statsOf([bdb], metrics)).get(bdb.facts.uid);
+    const stats = (await statsOf([bdb], metrics)).get(bdb.settings.uid);
     if (stats === undefined)
       throw new RedisApiError(
         "bdb_unavailable",
@@ -80,7 +80,7 @@ export const bdbStatsRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, 
         { what },
         `${what} does not answer at the moment`,
       );
-    return { uid: bdb.facts.uid, stats };
+    return { uid: bdb.settings.uid, stats };
   };
 
   const all = {

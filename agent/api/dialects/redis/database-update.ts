@@ -50,9 +50,9 @@ export const bdbChangeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
   app.put("/v1/bdbs/:uid", { schema, config: WRITE }, async (request) => {
     const { params, body, query } = request;
     const bdb = requireBdb(queries, params.uid);
-    const { orders, facts } = planChange(queries, bdb, body);
+    const { orders, settings } = planChange(queries, bdb, body);
     for (const one of orders)
-      if (one.what === "change_database") await requireDataFits(queries, bdb, one, facts);
+      if (one.what === "change_database") await requireDataFits(queries, bdb, one, settings);
     const login = newLogin(queries, bdb, body);
     const { replicaset, set } = bdb;
     // A new login is applied by a `change_database` order, even if nothing else changes.
@@ -60,7 +60,7 @@ export const bdbChangeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
     const [order, ...after] = needsChangeOrder
       ? [{ what: "change_database", replicaset } as const, ...orders]
       : orders;
-    if (hasDryRunFlag(query) || order === undefined) return { ...toBdb(queries, bdb), ...facts };
+    if (hasDryRunFlag(query) || order === undefined) return { ...toBdb(queries, bdb), ...settings };
     requireIdle(bdb);
     const context = writeContext(request);
     const { key: _key, ...unkeyedContext } = context;
@@ -72,11 +72,11 @@ export const bdbChangeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
       for (const { uuid } of set?.nodes ?? [])
         await commands.submit({ type: "node.update", uuid, user: login }, unkeyedContext);
     const job = await jobs.submit(
-      databaseJobSpec({ ...order, ...encrypted }, bdb.facts.name, { after: after.map(orderStep) }),
+      databaseJobSpec({ ...order, ...encrypted }, bdb.settings.name, { after: after.map(orderStep) }),
       context,
     );
     const status = "active-change-pending" as const;
-    return { ...toBdb(queries, bdb), ...facts, status, action_uid: String(job) };
+    return { ...toBdb(queries, bdb), ...settings, status, action_uid: String(job) };
   });
 };
 
@@ -84,49 +84,52 @@ interface Change {
   /** Run in sequence. Empty if nothing needs to change. */
   readonly orders: readonly DatabaseOrder[];
   /** The database settings after the change. */
-  readonly facts: BdbSettings;
+  readonly settings: BdbSettings;
 }
 
 /** Throws `NotAcceptable`, or the planner's error if the change is not possible now. */
 function planChange(queries: Queries, bdb: Bdb, body: BdbBody): Change {
   rejectUnsupportedFeatures(body);
   const { registry, membership } = queries;
-  const { replicaset, set, facts } = bdb;
-  if (body.uid !== undefined && body.uid !== facts.uid)
-    throw new NotAcceptable("setting_not_supported", { field: "uid", rule: `must stay ${facts.uid}` });
+  const { replicaset, set, settings } = bdb;
+  if (body.uid !== undefined && body.uid !== settings.uid)
+    throw new NotAcceptable("setting_not_supported", { field: "uid", rule: `must stay ${settings.uid}` });
   if (set === null) {
-    const rule = `the database ${facts.name} is not active`;
+    const rule = `the database ${settings.name} is not active`;
     throw new NotAcceptable("bdb_not_active", { field: "uid", rule });
   }
-  const { name = facts.name, port = facts.port, memory_size = facts.memory_size } = body;
-  if (name !== facts.name) requireName(registry, name, replicaset);
-  requirePort(registry, port, facts.port);
+  const { name = settings.name, port = settings.port, memory_size = settings.memory_size } = body;
+  if (name !== settings.name) requireName(registry, name, replicaset);
+  requirePort(registry, port, settings.port);
   const before = set.nodes.length;
-  const copies = (body.replication ?? facts.replication) === facts.replication ? before : nodeCountOf(body);
+  const nodeCount =
+    (body.replication ?? settings.replication) === settings.replication ? before : nodeCountOf(body);
   const cfg = registry.nodes.get(set.nodes[0]?.uuid ?? "")?.cfg ?? {};
   const requestedCfg = toRedisOptions(body, cfg);
   const options = Object.fromEntries(
     Object.entries(requestedCfg).filter(([option, value]) => cfg[option] !== value),
   );
-  const isSame = memory_size === facts.memory_size && copies === before;
-  const memory = isSame ? undefined : memoryPerNode(memory_size, copies);
+  const isSame = memory_size === settings.memory_size && nodeCount === before;
+  const memory = isSame ? undefined : memoryPerNode(memory_size, nodeCount);
   const isLimited = memory !== undefined && memory !== (Number(cfg[ENGINES.redis.memory.option]) || null);
   const change: SetChange = {
     replicaset,
-    ...(name === facts.name ? {} : { name }),
-    ...(port === 0 || port === facts.port ? {} : { port }),
+    ...(name === settings.name ? {} : { name }),
+    ...(port === 0 || port === settings.port ? {} : { port }),
     ...(isLimited ? { memory } : {}),
     ...(Object.keys(options).length === 0 ? {} : { options }),
   };
-  const uuids = Array.from({ length: copies }, () => crypto.randomUUID());
+  const uuids = Array.from({ length: nodeCount }, () => crypto.randomUUID());
   const orders: DatabaseOrder[] = [
     ...(Object.keys(change).length === 1 ? [] : [{ what: "change_database", ...change } as const]),
-    ...(copies === before ? [] : [{ what: "scale_database", replicaset, count: copies, uuids } as const]),
+    ...(nodeCount === before
+      ? []
+      : [{ what: "scale_database", replicaset, count: nodeCount, uuids } as const]),
   ];
-  const enablesRackAwareness = body.rack_aware === true && !facts.rack_aware;
-  if (enablesRackAwareness) requireRacks(registry, copies);
-  const places = nodeLocationsOf(registry);
-  const hosts = set.nodes.map(({ uuid }) => places.get(uuid)?.peer ?? "");
+  const enablesRackAwareness = body.rack_aware === true && !settings.rack_aware;
+  if (enablesRackAwareness) requireRacks(registry, nodeCount);
+  const locations = nodeLocationsOf(registry);
+  const hosts = set.nodes.map(({ uuid }) => locations.get(uuid)?.peer ?? "");
   for (const order of orders) {
     const { steps } = databaseSteps({ registry, membership }, order);
     const [first] = steps;
@@ -134,19 +137,19 @@ function planChange(queries: Queries, bdb: Bdb, body: BdbBody): Change {
     if (first?.do === "hosts" && first.work === HOST_TASK) hosts.push(...first.tasks.map(({ peer }) => peer));
   }
   const racks = new Set(hosts.map((peer) => registry.members.get(peer)?.rack_id)).size;
-  if (enablesRackAwareness && racks < copies) {
-    const rule = `needs its copies in ${copies} racks, and they would be in ${racks}`;
+  if (enablesRackAwareness && racks < nodeCount) {
+    const rule = `needs its copies in ${nodeCount} racks, and they would be in ${racks}`;
     throw new NotAcceptable("rack_awareness_violation", { field: "rack_aware", rule });
   }
   return {
     orders,
-    facts: {
-      ...facts,
+    settings: {
+      ...settings,
       name,
-      port: port === 0 ? facts.port : port,
+      port: port === 0 ? settings.port : port,
       memory_size,
-      replication: copies > 1,
-      rack_aware: enablesRackAwareness || (facts.rack_aware && copies > 1),
+      replication: nodeCount > 1,
+      rack_aware: enablesRackAwareness || (settings.rack_aware && nodeCount > 1),
       ...storageSettingsOf({ ...cfg, ...options }, set.promise),
     },
   };
@@ -155,7 +158,7 @@ function planChange(queries: Queries, bdb: Bdb, body: BdbBody): Change {
 /** Throws `NotAcceptable` if the data exceeds the new memory limit: Redis would evict keys or reject writes. */
 async function requireDataFits(
   { registry, engines }: Queries,
-  { set, facts: before }: Bdb,
+  { set, settings: before }: Bdb,
   { memory }: SetChange,
   { memory_size, replication }: BdbSettings,
 ): Promise<void> {

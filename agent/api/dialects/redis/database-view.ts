@@ -2,7 +2,6 @@ import { Type, type Static } from "typebox";
 
 import { STORAGE_FIELDS } from "./database-persistence.ts";
 
-/** A database's settings, as requested and as returned. */
 export const BdbSettings = Type.Object({
   uid: Type.Integer(),
   name: Type.String(),

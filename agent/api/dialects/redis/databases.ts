@@ -53,9 +53,9 @@ export const bdbRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, deps)
     const login = `${DEFAULT_USER}:${body.authentication_redis_pass ?? ""}`;
     const user = await queries.logins.encrypt(login, first, context.signal);
     const uid = await reserveUid(body.uid);
-    const facts = settingsOf({ ...set, uid }, body);
+    const settings = settingsOf({ ...set, uid }, body);
     const spec = databaseJobSpec({ what: "create_database", set: { ...set, uid, user } }, set.name);
-    const ops = spec.ops.map((op) => ({ ...op, params: { ...op.params, database: facts } }));
+    const ops = spec.ops.map((op) => ({ ...op, params: { ...op.params, database: settings } }));
     const job = await jobs.submit({ ...spec, ops }, context);
     return { ...toBdb(queries, pendingBdb({ ...set, uid }, body)), action_uid: String(job) };
 
@@ -84,8 +84,8 @@ export const bdbRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, deps)
   app.delete("/v1/bdbs/:uid", { schema: drop, config: WRITE }, async (request) => {
     const bdb = requireBdb(queries, request.params.uid);
     requireIdle(bdb);
-    const { replicaset, set, facts } = bdb;
-    const { name } = facts;
+    const { replicaset, set, settings } = bdb;
+    const { name } = settings;
     // A failed creation left no replica set, so a no-op job just removes it from the list.
     const noOpDeletion = {
       ops: [
@@ -100,7 +100,7 @@ export const bdbRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, deps)
     const order = { what: "delete_database", replicaset } as const;
     const spec =
       set === null ? noOpDeletion : databaseJobSpec(order, name, { before: lastBackup(queries, set) });
-    const ops = spec.ops.map((op) => ({ ...op, params: { ...op.params, database: facts } }));
+    const ops = spec.ops.map((op) => ({ ...op, params: { ...op.params, database: settings } }));
     await jobs.submit({ ...spec, ops }, writeContext(request));
     return {};
   });
@@ -113,7 +113,7 @@ export const bdbRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, deps)
   app.get("/v1/local/bdbs/:uid/endpoint/availability", check, async ({ params }) => {
     const bdb = requireBdb(queries, params.uid);
     requireWritable(queries, bdb, "bdb_endpoint_unavailable");
-    const { port } = bdb.facts;
+    const { port } = bdb.settings;
     const closed = queries.membership.view(queries.agent.peer).report?.closedPorts ?? [];
     const reason = closed.find((one) => one.port === port)?.reason;
     if (reason === undefined) return {};
@@ -131,10 +131,9 @@ export function hasDryRunFlag({ dry_run = "false" }: Static<typeof DryRunQuery>)
   return dry_run !== "false" && dry_run !== "0";
 }
 
-/** Throws `no_quorum`, or `code` if the database does not accept writes. */
 function requireWritable(
   queries: Queries,
-  { replicaset, facts }: Bdb,
+  { replicaset, settings }: Bdb,
   code: "bdb_unavailable" | "bdb_endpoint_unavailable",
 ): void {
   const { registry, membership } = queries;
@@ -143,7 +142,7 @@ function requireWritable(
   const sets = advertisedSets(registry, (peer) => membership.isAlive(peer));
   const seen = sets.find(({ uuid }) => uuid === replicaset);
   if (seen?.takesWrites === true && seen.master.isUp) return;
-  const what = `the database ${facts.name}`;
+  const what = `the database ${settings.name}`;
   throw new RedisApiError(code, "overloaded", { what }, `${what} takes no writes at the moment`);
 }
 
@@ -152,9 +151,9 @@ function validateCreation(queries: Queries, body: BdbBody): SetSpec {
   const { registry, membership } = queries;
   requireRulesLevelFor(registry, { type: "config.apply_set", uuid: "" });
   const set = setSpecOf(registry, body);
-  const clusterView = { registry, membership };
+  const view = { registry, membership };
   const planningError = (spec: SetSpec): AppError | null => {
-    const [first] = databaseSteps(clusterView, { what: "create_database", set: spec }).steps;
+    const [first] = databaseSteps(view, { what: "create_database", set: spec }).steps;
     return first?.do === "fail" ? AppError.of(first.error) : null;
   };
   const error = planningError(set);
@@ -170,8 +169,8 @@ function validateCreation(queries: Queries, body: BdbBody): SetSpec {
 }
 
 function pendingBdb(set: SetSpec, body: BdbBody): Bdb {
-  const facts = settingsOf(set, body);
-  return { replicaset: set.replicaset, set: null, action: null, facts, status: "pending" };
+  const settings = settingsOf(set, body);
+  return { replicaset: set.replicaset, set: null, action: null, settings, status: "pending" };
 }
 
 function settingsOf(
@@ -189,10 +188,9 @@ function settingsOf(
   };
 }
 
-/** Throws `busy` if an action is running on the database. */
-export function requireIdle({ action, facts }: Bdb): void {
+export function requireIdle({ action, settings }: Bdb): void {
   if (action === null) return;
-  const what = `change the database ${facts.name}`;
+  const what = `change the database ${settings.name}`;
   throw new RedisApiError("busy", "change_refused", {
     what,
     reason: `action ${action.job.id} is at work on it; try again`,
@@ -201,15 +199,14 @@ export function requireIdle({ action, facts }: Bdb): void {
 
 /** Callers of this API expect the deletion to succeed. If the backup fails, the planner keeps the files instead. */
 function lastBackup({ registry }: Queries, { master, nodes }: NonNullable<Bdb["set"]>): readonly StepSpec[] {
-  const places = nodeLocationsOf(registry);
-  const node = [master, ...nodes.map(({ uuid }) => uuid)].find((uuid) => places.has(uuid)) ?? master;
-  const peer = places.get(node)?.peer;
+  const locations = nodeLocationsOf(registry);
+  const node = [master, ...nodes.map(({ uuid }) => uuid)].find((uuid) => locations.has(uuid)) ?? master;
+  const peer = locations.get(node)?.peer;
   if (peer === undefined) return [];
   const steps = backupJobSpec(peer, node).ops.flatMap((op) => op.steps);
   return steps.map((step) => (step.do === "hosts" ? { ...step, lenient: true } : step));
 }
 
-/** Keeps only the fields in a comma-separated list. */
 function pickFields(view: BdbView, fields = ""): Static<typeof PartialBdb> {
   if (fields.trim() === "") return view;
   const desired = fields.split(",").map((field) => field.trim());

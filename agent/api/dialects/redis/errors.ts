@@ -81,7 +81,6 @@ export const REDIS_ERROR_CODES: readonly (readonly [code: string, status: number
   ...Object.entries(OTHER_CODES),
 ];
 
-/** An error with a Redis Enterprise `error_code`. */
 export class RedisApiError<K extends ErrorKind = ErrorKind> extends AppError<K> {
   readonly code: NotAcceptableCode | OtherCode;
 
@@ -95,7 +94,6 @@ export class RedisApiError<K extends ErrorKind = ErrorKind> extends AppError<K> 
   }
 }
 
-/** A Redis Enterprise API error with status 406. */
 export class NotAcceptable extends RedisApiError<"bad_request"> {
   constructor(code: NotAcceptableCode, facts: BadField) {
     super(code, "bad_request", facts);

@@ -23,7 +23,6 @@ import { validateRoutes } from "./bootstrap-validation.ts";
 
 /** The Redis Enterprise API: bootstrap (with and without `/v1`) and cluster management. See docs/api/redis.md. */
 export const redisDialect: FastifyPluginAsync<RedisDeps> = async (app, deps) => {
-  // Scripts read 503 as "not a member yet" and 401 as "the cluster is up", so both take precedence over 404.
   trimBodies(app, {
     fields: [
       "addr",
@@ -37,6 +36,7 @@ export const redisDialect: FastifyPluginAsync<RedisDeps> = async (app, deps) => 
       "username",
     ],
   });
+  // Scripts read 503 as "not a member yet" and 401 as "the cluster is up", so both take precedence over 404.
   registerErrorFormat(app, toRedisError, { paths: ["/v1", "/bootstrap"], unknown: READ.gate });
   await app.register(bootstrapRoutes, deps);
   await app.register(validateRoutes, deps);

@@ -42,7 +42,6 @@ export const licenseRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, {
   });
 };
 
-/** Throws `not_found` if no license is set. */
 function toLicense(queries: Queries): Static<typeof LicenseView> {
   const { license } = clusterOf(queries);
   if (license === "") throw new AppError("not_found", { what: "a license" });

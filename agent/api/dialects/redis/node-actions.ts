@@ -46,10 +46,7 @@ export const nodeActionRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app
   });
 };
 
-/**
- * Throws `change_refused` if the node has instances or primaries. Unlike Redis Enterprise, Muster leaves moving them to
- * the operator.
- */
+/** Rejects a node with instances or primaries: unlike in Redis Enterprise, the operator must move them first. */
 function requireEmpty({ registry }: Queries, { peer, name }: Member): void {
   const { instances = [] } = hostLoads(registry).get(peer) ?? {};
   const sets = [...registry.masters.values()].filter(({ host, node }) => host === peer && node !== null);

@@ -13,12 +13,10 @@ const dialect = "redis";
 export const READ = { dialect, gate: READS_REGISTRY } as const satisfies FastifyContextConfig;
 export const WRITE = { dialect, gate: CHANGES_REGISTRY } as const satisfies FastifyContextConfig;
 
-/** For removing nodes. */
 export const WRITE_CLUSTER: FastifyContextConfig = { dialect, gate: CHANGES_CLUSTER };
 
 /** Bootstrap status is public until a cluster exists; any credentials are ignored until then. */
 export const BOOTSTRAP_STATUS: Gate = { before: "any", auth: "once_member", needs: "nothing", bare: true };
-/** For starting or validating a bootstrap. */
 export const BOOTSTRAP_START: Gate = {
   before: "any",
   auth: "once_member",

@@ -12,7 +12,6 @@ export const SECURITY_FIELDS = {
 };
 type SecuritySettings = Partial<Static<Type.TObject<typeof SECURITY_FIELDS>>>;
 
-/** Throws `NotAcceptable` for the first setting that requests unsupported protection. */
 export function refuseUnsupported(requested: SecuritySettings): void {
   const rules: readonly (readonly [wrong: boolean, field: keyof SecuritySettings, rule: string])[] = [
     [

@@ -6,7 +6,6 @@ import { NotAcceptable } from "./errors.ts";
 
 type Role = User["role"];
 
-/** A role object. Clients assign roles by `uid`. */
 export const RoleView = Type.Object({ uid: Type.Integer(), name: Type.String(), management: Type.String() });
 
 /** Redis Enterprise has no operator role, so this uid is Muster's own. */
@@ -19,7 +18,6 @@ const CANONICAL_ROLES: readonly Static<typeof RoleView>[] = [
   { uid: OPERATOR_UID, name: "Operator", management: "operator" },
 ];
 
-/** Returns the roles available at a registry rules level. */
 export function rolesAt(level: number): Static<typeof RoleView>[] {
   return CANONICAL_ROLES.filter(({ uid }) => uid !== OPERATOR_UID || level >= OPERATORS_SINCE);
 }
@@ -45,10 +43,7 @@ const UIDS: Readonly<Record<number, Role>> = {
   [OPERATOR_UID]: "operator",
 };
 
-/**
- * Resolves the role given by name or uid; null if neither is set. Throws `NotAcceptable` for a role without an exact
- * equivalent.
- */
+/** Resolves a role by name or uid; null if neither is set. Throws `NotAcceptable` without an exact equivalent. */
 export function roleOf(body: {
   readonly role?: string | undefined;
   readonly role_uids?: readonly number[] | undefined;

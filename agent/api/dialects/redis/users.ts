@@ -48,7 +48,6 @@ const UserChanges = Type.Object({
   password: Type.Optional(Password),
   ...Fields,
 });
-/** Unknown fields are ignored. */
 const UserBody = Type.Object({ email: Login, password: Password, ...Fields });
 
 /** The old password is not required. `username` defaults to the caller. */

@@ -12,7 +12,6 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 import { senlinError } from "./errors.ts";
 
-/** Retry-After value for a full queue. */
 const RETRY_AFTER_S = 5;
 
 interface QueueOptions {
@@ -26,7 +25,7 @@ interface QueueOptions {
 /** Builds a job that is planned once earlier actions on its cluster finish. It stays queued however long that takes. */
 export function queuedJobSpec(
   registry: Readonly<RegistryState>,
-  desired: ActionRequest,
+  request: ActionRequest,
   cluster: Pick<ElasticCluster, "id" | "name">,
   { order, subject, maxQueued, what }: QueueOptions,
 ): JobSpec {
@@ -38,5 +37,5 @@ export function queuedJobSpec(
     const why = `${waiting.length} ${what} wait for the cluster '${cluster.name}' already.`;
     throw senlinError("ActionConflict", why, RETRY_AFTER_S);
   }
-  return { ...orderJobSpec(desired, subject, order), locks: [queueLock] };
+  return { ...orderJobSpec(request, subject, order), locks: [queueLock] };
 }

@@ -22,7 +22,7 @@ export interface Action {
   readonly status: Status;
   /** For a child action, the parent's job. */
   readonly job: Job;
-  readonly departure: PendingNodeRemoval | null;
+  readonly removal: PendingNodeRemoval | null;
 }
 
 const CLUSTER_ACTIONS = [
@@ -64,22 +64,22 @@ function actionOf({ elasticClusters }: Pick<State, "elasticClusters">, job: Job)
   const owner = cluster === null ? undefined : elasticClusters.get(cluster);
   const waits = owner?.action === id && owner.waiting > 0;
   const status = waits && job.status === "running" ? "WAITING" : STATUSES[job.status];
-  return { id, name: op.name, target, of: String(of), cluster, status, job, departure: null };
+  return { id, name: op.name, target, of: String(of), cluster, status, job, removal: null };
 }
 
 /** Builds the child action for a node that waits on a lifecycle hook. */
 function childActionOf(
   { elasticNodes }: Pick<State, "elasticNodes">,
-  departure: PendingNodeRemoval,
+  removal: PendingNodeRemoval,
   { job }: Action,
 ): Action {
-  const { id, node, name: of, cluster, destroys, waits } = departure;
+  const { id, node, name: of, cluster, destroys, waits } = removal;
   const name = destroys ? "NODE_DELETE" : "NODE_LEAVE";
   const isGone = !waits && elasticNodes.get(node)?.cluster !== cluster;
   const parent = STATUSES[job.status];
   const open = waits ? "WAITING_LIFECYCLE_COMPLETION" : "RUNNING";
   const left = hasEnded(job) ? (parent === "SUCCEEDED" ? "FAILED" : parent) : open;
-  return { id, name, target: node, of, cluster, status: isGone ? "SUCCEEDED" : left, job, departure };
+  return { id, name, target: node, of, cluster, status: isGone ? "SUCCEEDED" : left, job, removal };
 }
 
 /** Registry topics that actions derive from, for blocking reads. */
@@ -88,18 +88,17 @@ export const ACTION_TOPICS = ["jobs", "departures", "elasticClusters", "elasticN
 export function actionsOf(state: Pick<State, (typeof ACTION_TOPICS)[number]>): ReadonlyMap<string, Action> {
   const all = [...state.jobs.values()].flatMap((job) => actionOf(state, job) ?? []);
   const actions = new Map(all.map((action) => [action.id, action]));
-  for (const departure of state.departures.values()) {
-    const parent = actions.get(departure.action);
-    if (parent !== undefined) actions.set(departure.id, childActionOf(state, departure, parent));
+  for (const removal of state.departures.values()) {
+    const parent = actions.get(removal.action);
+    if (parent !== undefined) actions.set(removal.id, childActionOf(state, removal, parent));
   }
   return actions;
 }
 
-/** The actions that this one waits for, and those that wait for it. */
-function dependenciesOf({ departures }: State, { id, status, departure }: Action) {
+function dependenciesOf({ departures }: State, { id, status, removal }: Action) {
   const children = [...departures.values()].filter(({ action, waits }) => waits && action === id);
   return {
-    depended_by: status === "WAITING_LIFECYCLE_COMPLETION" ? [departure?.action] : [],
+    depended_by: status === "WAITING_LIFECYCLE_COMPLETION" ? [removal?.action] : [],
     depends_on: status === "WAITING" ? children.map((one) => one.id).sort(byText) : [],
   };
 }
@@ -124,7 +123,6 @@ function titleOf({ name, target }: Action): string {
   return `${verb.toLowerCase()}_${target.slice(0, 8)}`;
 }
 
-/** `includesClusterId`: whether the requested microversion has the `cluster_id` field. */
 export function toAction(
   state: State,
   action: Action,
@@ -135,14 +133,14 @@ export function toAction(
   const seconds = (at: number | null): number | null => (at === null ? null : at / 1000);
   return {
     action: name,
-    cause: action.departure === null ? params["cause"] : "Derived Action with Lifecycle Hook",
+    cause: action.removal === null ? params["cause"] : "Derived Action with Lifecycle Hook",
     ...(includesClusterId ? { cluster_id: cluster ?? "" } : {}),
     created_at: timeOf(job.receivedAt),
     data: {},
     ...dependenciesOf(state, action),
     end_time: seconds(job.endedAt),
     id,
-    inputs: action.departure === null ? params["inputs"] : {},
+    inputs: action.removal === null ? params["inputs"] : {},
     interval: -1,
     name: titleOf(action),
     outputs: {},
@@ -178,7 +176,7 @@ export function eventsOf(state: Parameters<typeof actionsOf>[0]): ReadonlyMap<st
     events.set(id, { ...event, id });
   };
   for (const action of actionsOf(state).values()) {
-    if (action.departure !== null) continue;
+    if (action.removal !== null) continue;
     const { startedAt, endedAt, status } = action.job;
     if (startedAt !== null)
       add({ at: startedAt, level: "INFO", status: "start", reason: action.id.slice(0, 8), action }, 0);

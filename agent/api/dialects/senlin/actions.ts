@@ -28,7 +28,6 @@ interface Path {
 
 /** The microversion that added `cluster_id` to actions. */
 const CLUSTER_ID_SINCE = 14;
-/** Statuses in which an action can be canceled. */
 const CANCELLABLE = ["INIT", "WAITING", "READY", "RUNNING", "WAITING_LIFECYCLE_COMPLETION"];
 const STATUSES = [...CANCELLABLE, "SUCCEEDED", "FAILED", "CANCELLED", "SUSPENDED"];
 

@@ -11,7 +11,6 @@ type JsonType = "object" | "array" | "string" | "integer" | "number" | "boolean"
 /** `!` marks a required field. `text` also accepts a JSON-encoded string. */
 type Mark = "!" | "text";
 
-/** The allowed JSON types of each field. */
 export type BodySchema = Readonly<Record<string, readonly (JsonType | Mark)[]>>;
 
 function isType(value: unknown, type: string): boolean {
@@ -58,11 +57,13 @@ export function singleEntry(
 }
 
 /** Checks fields against the schema and drops null values. Throws for unknown fields. */
-export function validateFields(given: Values, form: BodySchema): Values {
-  const missing = Object.keys(form).find((name) => form[name]?.includes("!") && given[name] === undefined);
+export function validateFields(given: Values, schema: BodySchema): Values {
+  const missing = Object.keys(schema).find(
+    (name) => schema[name]?.includes("!") && given[name] === undefined,
+  );
   if (missing !== undefined) throw malformed(`${repr(missing)} is a required property`);
   for (const [name, value] of Object.entries(given)) {
-    const types = Object.hasOwn(form, name) ? form[name] : undefined;
+    const types = Object.hasOwn(schema, name) ? schema[name] : undefined;
     if (types === undefined)
       throw malformed(`Additional properties are not allowed (${repr(name)} was unexpected)`);
     if (types.some((type) => isType(value, type))) continue;

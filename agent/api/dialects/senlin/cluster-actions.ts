@@ -39,13 +39,12 @@ export interface ParsedAction {
   /** For example `CLUSTER_RESIZE`. */
   readonly name: string;
   readonly inputs: Values;
-  /** Builds the planner order. Throws if the action is invalid for the cluster's current state. */
   readonly order: OrderBuilder;
 }
 
 interface ActionType {
   readonly name: string;
-  readonly read: ActionParser;
+  readonly parse: ActionParser;
   /** The minor microversion that introduced the action. */
   readonly since?: number;
   /** The node count parameter: the only one that webhook callers may set, unless the receiver sets it. */
@@ -53,17 +52,17 @@ interface ActionType {
 }
 
 const ACTIONS: Readonly<Record<string, ActionType>> = {
-  resize: { name: "CLUSTER_RESIZE", read: resize, count: "number" },
-  scale_out: { name: "CLUSTER_SCALE_OUT", read: scale("CLUSTER_SCALE_OUT"), count: "count" },
-  scale_in: { name: "CLUSTER_SCALE_IN", read: scale("CLUSTER_SCALE_IN"), count: "count" },
-  add_nodes: { name: "CLUSTER_ADD_NODES", read: addNodes },
-  del_nodes: { name: "CLUSTER_DEL_NODES", read: delNodes },
-  replace_nodes: { name: "CLUSTER_REPLACE_NODES", read: replaceNodes, since: 3 },
-  policy_attach: { name: "CLUSTER_ATTACH_POLICY", read: attachPolicy },
-  policy_detach: { name: "CLUSTER_DETACH_POLICY", read: detachPolicy },
-  policy_update: { name: "CLUSTER_UPDATE_POLICY", read: updatePolicy },
-  check: { name: "CLUSTER_CHECK", read: () => () => ({ what: "check" }) },
-  recover: { name: "CLUSTER_RECOVER", read: recover },
+  resize: { name: "CLUSTER_RESIZE", parse: resize, count: "number" },
+  scale_out: { name: "CLUSTER_SCALE_OUT", parse: scale("CLUSTER_SCALE_OUT"), count: "count" },
+  scale_in: { name: "CLUSTER_SCALE_IN", parse: scale("CLUSTER_SCALE_IN"), count: "count" },
+  add_nodes: { name: "CLUSTER_ADD_NODES", parse: addNodes },
+  del_nodes: { name: "CLUSTER_DEL_NODES", parse: delNodes },
+  replace_nodes: { name: "CLUSTER_REPLACE_NODES", parse: replaceNodes, since: 3 },
+  policy_attach: { name: "CLUSTER_ATTACH_POLICY", parse: attachPolicy },
+  policy_detach: { name: "CLUSTER_DETACH_POLICY", parse: detachPolicy },
+  policy_update: { name: "CLUSTER_UPDATE_POLICY", parse: updatePolicy },
+  check: { name: "CLUSTER_CHECK", parse: () => () => ({ what: "check" }) },
+  recover: { name: "CLUSTER_RECOVER", parse: recover },
 };
 
 /** Action names that Senlin's API reference uses but its implementation does not. */
@@ -73,7 +72,6 @@ const ALIASES: Readonly<Record<string, string>> = {
   update_policy: "policy_update",
 };
 
-/** Parses the single action in the request body. */
 export function parseAction(
   request: FastifyRequest,
   deps: Pick<SenlinDeps, "queries" | "clock">,
@@ -106,11 +104,11 @@ export function isActionName(name: string): boolean {
 }
 
 function toParsedAction(
-  { name, read }: ActionType,
+  { name, parse }: ActionType,
   given: Values,
   deps: Pick<SenlinDeps, "queries" | "clock">,
 ): ParsedAction {
-  return { name, inputs: given, order: read(withoutNulls(given), deps) };
+  return { name, inputs: given, order: parse(withoutNulls(given), deps) };
 }
 
 function parseResize(given: Values): ResizeRequest {
@@ -175,13 +173,13 @@ function scale(event: ScalingPolicy["event"]): ActionParser {
       const current = nodesOfCluster(registry, cluster.id).length;
       const most = event === "CLUSTER_SCALE_OUT" ? current + (count ?? 0) : 0;
       const unlimited = { minSize: 0, maxSize: -1, desired: current };
-      const fault = checkSizeLimits(unlimited, {
+      const error = checkSizeLimits(unlimited, {
         desired: most,
         minSize: null,
         maxSize: null,
         strict: false,
       });
-      if (fault !== null) throw badRequest(fault);
+      if (error !== null) throw badRequest(error);
       return { what: "scale", event, count };
     };
   };
@@ -203,7 +201,6 @@ function attachPolicy(given: Values, { queries }: Pick<SenlinDeps, "queries">): 
   };
 }
 
-/** Returns the policy's id. Throws unless it is attached to the cluster. */
 function boundPolicy(
   { queries }: Pick<SenlinDeps, "queries">,
   cluster: ElasticCluster,
@@ -228,7 +225,6 @@ function updatePolicy(given: Values, deps: Pick<SenlinDeps, "queries">): OrderBu
   };
 }
 
-/** Parses the recovery options shared by cluster and node actions. */
 export function parseRecovery(given: Values, known: readonly string[]) {
   const unknownKeys = Object.keys(given).filter((key) => !known.includes(key));
   if (unknownKeys.length > 0) throw badRequest(`Action parameter ${repr(unknownKeys)} is not recognizable.`);

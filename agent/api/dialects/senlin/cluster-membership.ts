@@ -13,18 +13,16 @@ import { booleanField, isMap, type Values } from "./body-validation.ts";
 // Actions that add, remove and replace the nodes of an elastic cluster.
 
 type Deps = Pick<SenlinDeps, "queries">;
-/** The offending nodes, and a function that formats their error message. */
 type Violation = readonly [names: readonly string[], format: (names: string) => string];
 
-/** Throws one error with a line per violation. */
-function requireNoViolations(faults: readonly Violation[]): void {
-  const messages = faults.flatMap(([names, format]) => (names.length === 0 ? [] : [format(repr(names))]));
+function requireNoViolations(violations: readonly Violation[]): void {
+  const messages = violations.flatMap(([names, format]) => (names.length === 0 ? [] : [format(repr(names))]));
   if (messages.length > 0) throw badRequest(messages.join("\n"));
 }
 
 function requireSize(cluster: ElasticCluster, desired: number): void {
-  const fault = checkSizeLimits(cluster, { desired, minSize: null, maxSize: null, strict: true });
-  if (fault !== null) throw badRequest(fault);
+  const error = checkSizeLimits(cluster, { desired, minSize: null, maxSize: null, strict: true });
+  if (error !== null) throw badRequest(error);
 }
 
 function parseNodeNames(given: Values): readonly string[] {
@@ -39,22 +37,20 @@ function parseNodeNames(given: Values): readonly string[] {
   return nodes.map(str);
 }
 
-/** Throws an error that lists any nodes not found. */
 function resolveNodes({ queries }: Deps, names: readonly string[]): readonly ElasticNode[] {
   const nodes = names.map((name) => findResource(queries.registry.elasticNodes, name));
   requireNoViolations([
-    [names.filter((_name, i) => nodes[i] === null), (lost) => `Nodes not found: ${lost}.`],
+    [names.filter((_name, i) => nodes[i] === null), (missing) => `Nodes not found: ${missing}.`],
   ]);
   return nodes.flatMap((node) => node ?? []);
 }
 
-/** Returns predicates for the conditions that stop a node from joining the cluster. */
 function joinBlockers({ queries }: Deps, { profile }: ElasticCluster) {
   const { profiles } = queries.registry;
   return {
     isOwned: ({ cluster }: ElasticNode): boolean => cluster !== null,
-    isIdle: ({ status, work }: ElasticNode): boolean => status !== "active" || work !== null,
-    isStrange: (node: ElasticNode): boolean =>
+    isInactive: ({ status, work }: ElasticNode): boolean => status !== "active" || work !== null,
+    hasOtherType: (node: ElasticNode): boolean =>
       profiles.get(node.profile)?.type !== profiles.get(profile)?.type,
   };
 }
@@ -63,13 +59,13 @@ export function addNodes(given: Values, deps: Deps): OrderBuilder {
   const names = parseNodeNames(given);
   return (cluster) => {
     const nodes = resolveNodes(deps, names);
-    const { isOwned, isIdle, isStrange } = joinBlockers(deps, cluster);
+    const { isOwned, isInactive, hasOtherType } = joinBlockers(deps, cluster);
     const idsOf = (isBad: (node: ElasticNode) => boolean): readonly string[] =>
       nodes.filter(isBad).map(({ id }) => id);
     requireNoViolations([
       [idsOf(isOwned), (ids) => `Nodes ${ids} already owned by some cluster.`],
-      [idsOf(isIdle), (ids) => `Nodes are not ACTIVE: ${ids}.`],
-      [idsOf(isStrange), (ids) => `Profile type of nodes ${ids} does not match that of the cluster.`],
+      [idsOf(isInactive), (ids) => `Nodes are not ACTIVE: ${ids}.`],
+      [idsOf(hasOtherType), (ids) => `Profile type of nodes ${ids} does not match that of the cluster.`],
     ]);
     requireSize(cluster, nodesOfCluster(deps.queries.registry, cluster.id).length + nodes.length);
     return { what: "add_nodes", nodes: nodes.map(({ id }) => id) };
@@ -99,25 +95,25 @@ export function replaceNodes(given: Values, deps: Deps): OrderBuilder {
     throw malformed("Map contains duplicated values");
   return (cluster) => {
     const { elasticNodes } = deps.queries.registry;
-    const lostOld = pairs.flatMap(([old]) => (findResource(elasticNodes, old) === null ? [old] : []));
-    const known = pairs.filter(([old]) => !lostOld.includes(old));
-    const lostNew = known.flatMap(([, name]) => (findResource(elasticNodes, name) === null ? [name] : []));
+    const missingOld = pairs.flatMap(([old]) => (findResource(elasticNodes, old) === null ? [old] : []));
+    const known = pairs.filter(([old]) => !missingOld.includes(old));
+    const missingNew = known.flatMap(([, name]) => (findResource(elasticNodes, name) === null ? [name] : []));
     const swaps = known.flatMap(([old, name]) => {
       const [leaving, coming] = [findResource(elasticNodes, old), findResource(elasticNodes, name)];
       return leaving === null || coming === null ? [] : [{ old, name, leaving, coming }];
     });
     const outside = swaps.flatMap(({ old, leaving }) => (leaving.cluster === cluster.id ? [] : [old]));
-    const { isOwned, isIdle, isStrange } = joinBlockers(deps, cluster);
+    const { isOwned, isInactive, hasOtherType } = joinBlockers(deps, cluster);
     const namesOf = (isBad: (node: ElasticNode) => boolean): readonly string[] =>
       swaps.filter(({ coming }) => isBad(coming)).map(({ name }) => name);
     const notMembers = `to be replaced are not members of the cluster ${cluster.id}.`;
     requireNoViolations([
       [outside, (names) => `The specified nodes ${names} ${notMembers}`],
       [namesOf(isOwned), (names) => `Nodes ${names} already member of a cluster.`],
-      [namesOf(isIdle), (names) => `Nodes are not ACTIVE: ${names}.`],
-      [namesOf(isStrange), (names) => `Profile type of nodes ${names} do not match that of the cluster.`],
-      [lostOld, (names) => `Original nodes not found: ${names}.`],
-      [lostNew, (names) => `Replacement nodes not found: ${names}.`],
+      [namesOf(isInactive), (names) => `Nodes are not ACTIVE: ${names}.`],
+      [namesOf(hasOtherType), (names) => `Profile type of nodes ${names} do not match that of the cluster.`],
+      [missingOld, (names) => `Original nodes not found: ${names}.`],
+      [missingNew, (names) => `Replacement nodes not found: ${names}.`],
     ]);
     const ids = swaps.map(({ leaving, coming }) => [leaving.id, coming.id] as const);
     return { what: "replace_nodes", pairs: Object.fromEntries(ids) };

@@ -114,8 +114,8 @@ export const clusterRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
       stringField(given, "profile_id") ?? "",
     ).id;
     const sizes = { minSize: min_size, maxSize: max_size, desired: desired_capacity };
-    const fault = checkSizeLimits(sizes, { ...sizes, strict: true });
-    if (fault !== null) throw senlinError("BadRequest", fault);
+    const error = checkSizeLimits(sizes, { ...sizes, strict: true });
+    if (error !== null) throw senlinError("BadRequest", error);
     const id = crypto.randomUUID();
     const own = { id, name, profile, min_size, max_size, desired_capacity, timeout_s, metadata, config };
     const create = commands({ type: "elasticcluster.create", ...own, by: userNameOf(request) });
@@ -158,9 +158,9 @@ export const clusterRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
     const changes = { ...others, ...(timeout_s === undefined ? {} : { timeout_s }) };
     const before = toCluster(queries.registry, cluster);
     const { action } = await submitAction(deps, writeContext(request), { inputs: given }, (desired) => {
-      const now = requireCluster(cluster.id);
-      requireClusterUnlocked(queries.registry, now, "CLUSTER_UPDATE");
-      return orderJobSpec(desired, clusterSubject(now), { what: "update", changes, profileOnly });
+      const current = requireCluster(cluster.id);
+      requireClusterUnlocked(queries.registry, current, "CLUSTER_UPDATE");
+      return orderJobSpec(desired, clusterSubject(current), { what: "update", changes, profileOnly });
     });
     return replyAccepted(request, reply, queries.agent, action).send({ cluster: before });
   });
@@ -263,7 +263,6 @@ export const clusterRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
   );
 };
 
-/** Reads `force` from the query or the body. */
 export function parseForce({ query, body }: { readonly query: unknown; readonly body: unknown }): boolean {
   const parsed = queryFlag(query as Record<string, string>, "force");
   return parsed ?? (isMap(body) ? (booleanField(body, "force") ?? false) : false);

@@ -26,10 +26,8 @@ const TYPES = {
 } as const;
 type ErrorType = keyof typeof TYPES;
 
-/** An error with a Senlin error type. */
 class TypedError extends AppError {
   readonly type: ErrorType;
-  /** Value of the Retry-After header; null to omit it. */
   readonly retryAfterS: number | null;
 
   constructor(type: ErrorType, message: string, retryAfterS: number | null) {

@@ -3,7 +3,7 @@ import type { FastifyPluginAsync } from "fastify";
 import { addOpenStackHeaders, negotiateVersions } from "#agent/api/openstack/microversions.ts";
 import { registerErrorFormat, trimBodies } from "#agent/api/http/route-helpers.ts";
 
-import { aboutRoutes } from "./service-info.ts";
+import { serviceInfoRoutes } from "./service-info.ts";
 import { actionRoutes } from "./actions.ts";
 import { clusterRoutes } from "./clusters.ts";
 import type { SenlinDeps } from "./deps.ts";
@@ -30,7 +30,7 @@ export const senlinDialect: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
     negotiateVersions(api, CLUSTERING);
     for (const routes of [
       typeRoutes,
-      aboutRoutes,
+      serviceInfoRoutes,
       profileRoutes,
       clusterRoutes,
       nodeRoutes,

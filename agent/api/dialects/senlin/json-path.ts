@@ -17,7 +17,6 @@ export function attributesOf(items: readonly { readonly id: string }[], steps: r
   });
 }
 
-/** Throws for an invalid path. */
 export function parseJsonPath(path: string): readonly Step[] {
   // A Python client sends the string `None` when given no path.
   if (path.trim() === "" || path.trim() === "None") throw malformed("Required path attribute is missing.");

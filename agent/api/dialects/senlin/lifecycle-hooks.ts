@@ -34,10 +34,10 @@ export async function completeLifecycle(
   request: FastifyRequest,
   { cluster: { id }, token }: { readonly cluster: ElasticCluster; readonly token: string },
 ): Promise<string> {
-  const departure = queries.registry.departures.get(token);
-  if (departure === undefined && actionsOf(queries.registry).has(token)) return token;
-  if (departure?.cluster !== id) throw resourceNotFound("action", token);
-  const { action } = departure;
+  const removal = queries.registry.departures.get(token);
+  if (removal === undefined && actionsOf(queries.registry).has(token)) return token;
+  if (removal?.cluster !== id) throw resourceNotFound("action", token);
+  const { action } = removal;
   await commands.submit({ type: "elasticcluster.let_go", id, action, only: token }, writeContext(request));
   return token;
 }

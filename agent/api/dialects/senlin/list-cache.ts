@@ -20,8 +20,8 @@ export function createListCache(
     // Topic versions are only comparable within one registry history, so include its id.
     return [history.stamp(0), ...topics.map((topic) => topicVersions[topic])].join(" ");
   };
-  const toText = (value: unknown): Buffer => Buffer.from(JSON.stringify(value));
-  return new ResponseCache({ version }, { toText, bytesMax: BYTES_MAX });
+  const serialize = (value: unknown): Buffer => Buffer.from(JSON.stringify(value));
+  return new ResponseCache({ version }, { serialize, bytesMax: BYTES_MAX });
 }
 
 export function listCacheKey(request: FastifyRequest): string {

@@ -6,7 +6,6 @@ import { malformed } from "./errors.ts";
 
 type Key = string | number | boolean | null;
 
-/** The filters and sort keys of a resource list. */
 export interface Listing<T> {
   readonly id: (item: T) => string;
   /** Exact-match filters; repeated values are ORed. `read` parses a value and throws if it is invalid. */
@@ -50,16 +49,14 @@ export function applyListQuery<T>(
   return found.slice(after + 1, limit === null ? undefined : after + 1 + limit);
 }
 
-/** Returns a parser for an enum filter. `others` maps aliases to values. */
-export function oneOf(words: readonly string[], others: Readonly<Record<string, string>> = {}) {
+export function oneOf(words: readonly string[], aliases: Readonly<Record<string, string>> = {}) {
   return (text: string): string => {
-    const word = Object.hasOwn(others, text) ? others[text] : text;
+    const word = Object.hasOwn(aliases, text) ? aliases[text] : text;
     if (word === undefined || !words.includes(word)) throw malformed(`Field value ${text} is invalid`);
     return word;
   };
 }
 
-/** Parses a query flag, which must be `true` or `false`. */
 export function queryFlag(query: Query, key: string): boolean | undefined {
   const text = last(query[key]);
   return text === undefined ? undefined : parseBoolean(text, key);
@@ -101,7 +98,6 @@ function comparatorOf<T>(sort: string, { id, sorts }: Listing<T>): (a: T, b: T) 
   };
 }
 
-/** Null sorts first. */
 function compareKeys(a: Key, b: Key): number {
   if (a === b) return 0;
   if (a === null) return -1;

@@ -2,7 +2,6 @@ import type { FastifyRequest } from "fastify";
 
 import { type Microversion, isAtLeast, type Service } from "#agent/api/openstack/microversions.ts";
 
-/** Name and supported microversions of the OpenStack clustering service (Senlin). */
 export const CLUSTERING: Service = {
   name: "clustering",
   min: { major: 1, minor: 0 },
@@ -13,7 +12,6 @@ export function versionOf({ microversion }: FastifyRequest): Microversion {
   return microversion ?? CLUSTERING.min;
 }
 
-/** Whether the request's version is 1.`minor` or later. */
 export function hasMicroversion(request: FastifyRequest, minor: number): boolean {
   return isAtLeast(versionOf(request), { major: 1, minor });
 }

@@ -154,8 +154,8 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
       if (!canAddNodeConcurrently(queries.registry, cluster))
         requireClusterUnlocked(queries.registry, cluster, "NODE_CREATE");
       const desired = sizeWithOneMore(queries, cluster);
-      const fault = checkSizeLimits(cluster, { desired, minSize: null, maxSize: null, strict: true });
-      if (fault !== null) throw senlinError("BadRequest", fault);
+      const error = checkSizeLimits(cluster, { desired, minSize: null, maxSize: null, strict: true });
+      if (error !== null) throw senlinError("BadRequest", error);
       id = newNodeIdOf(queries.registry, cluster, randomId);
       const { role, metadata } = own;
       const order = { what: "create_member", id, role, metadata, profile: profile.id } as const;
@@ -174,8 +174,8 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
 
   app.patch<Path>("/nodes/:id", { config: WRITE }, async (request, reply) => {
     const { tainted: _tainted, ...older } = BODY_SCHEMAS.nodeChange;
-    const form = hasMicroversion(request, TAINTED_SINCE) ? BODY_SCHEMAS.nodeChange : older;
-    const given = validateFields(unwrapBody(request.body, "node", true), form);
+    const schema = hasMicroversion(request, TAINTED_SINCE) ? BODY_SCHEMAS.nodeChange : older;
+    const given = validateFields(unwrapBody(request.body, "node", true), schema);
     const requested = {
       name: nameField(given),
       role: stringField(given, "role"),
@@ -195,10 +195,10 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
       includesTainted: hasMicroversion(request, TAINTED_SINCE),
     });
     const { action } = await submitAction(deps, writeContext(request), { inputs: given }, (desired) => {
-      const now = requireNode(node.id);
-      requireNodeUnlocked(now, "NODE_UPDATE");
-      const order = { what: "update_node", node: now.id, changes, profile: another ?? null } as const;
-      return orderJobSpec(desired, nodeSubject(now), order);
+      const current = requireNode(node.id);
+      requireNodeUnlocked(current, "NODE_UPDATE");
+      const order = { what: "update_node", node: current.id, changes, profile: another ?? null } as const;
+      return orderJobSpec(desired, nodeSubject(current), order);
     });
     return replyAccepted(request, reply, queries.agent, action).send({ node: before });
   });

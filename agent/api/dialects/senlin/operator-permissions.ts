@@ -8,12 +8,10 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 // All actions share one route, so route-level access cannot separate operating a cluster from redefining it. Operators
 // may delete and recreate cluster nodes, but not standalone nodes, which may hold the only copy of their data.
 
-/** Returns `order` unchanged, or throws `forbidden` if it needs the administrator role. */
 export function authorizeClusterOrder(request: FastifyRequest, cluster: ElasticCluster, order: ElasticOrder) {
   return authorize(request, isOperational(cluster, order), order);
 }
 
-/** Returns `order` unchanged, or throws `forbidden` if it needs the administrator role. */
 export function authorizeNodeOrder(request: FastifyRequest, node: ElasticNode, order: ElasticOrder) {
   return authorize(request, node.cluster !== null || keepsDisks(order), order);
 }

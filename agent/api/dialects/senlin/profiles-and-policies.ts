@@ -192,7 +192,6 @@ export function userNameOf({ principal }: FastifyRequest): string {
   return principal?.name ?? "";
 }
 
-/** Registry commands call the `type` field `kind`. */
 function toCommandFields({ type, spec }: Pick<Profile, "type" | "spec">) {
   return { kind: type, spec };
 }
@@ -232,9 +231,9 @@ function parseProfile(
     if (known === undefined) throw resourceNotFound("profile_type", type);
     const hostNodes = colocationNodes(registry, { type, spec });
     const resolved = propertiesOf(known, spec);
-    const lasting = validateProfile(known, resolved) ?? (typeof hostNodes === "string" ? hostNodes : null);
-    const fault = lasting ?? (errorPrefix === null ? validateFlavor(known, resolved) : null);
-    if (fault !== null) throw new SpecValidationError(fault);
+    const specError = validateProfile(known, resolved) ?? (typeof hostNodes === "string" ? hostNodes : null);
+    const error = specError ?? (errorPrefix === null ? validateFlavor(known, resolved) : null);
+    if (error !== null) throw new SpecValidationError(error);
     const properties = spec["properties"] as Values;
     // Instances have no password, so `admin_pass` is not stored.
     const safe =
@@ -250,8 +249,8 @@ function parsePolicy(given: Values, registry: Readonly<RegistryState>): Pick<Pol
     const known = policyType(type);
     if (known === undefined) throw resourceNotFound("policy_type", type);
     const properties = propertiesOf(known, spec);
-    const fault = validatePolicy(known, properties);
-    if (fault !== null) throw new SpecValidationError(fault);
+    const error = validatePolicy(known, properties);
+    if (error !== null) throw new SpecValidationError(error);
     const late = laterPropertyIn(spec);
     if (late !== null && registry.level < late.since) {
       const members = membersByUid(registry).filter(
@@ -259,16 +258,18 @@ function parsePolicy(given: Values, registry: Readonly<RegistryState>): Pick<Pol
       );
       throw new AppError("upgrade_required", { needs: late.name, members: members.map(({ name }) => name) });
     }
-    const lost = findUnknownLocations(registry, properties);
-    if (lost !== null)
-      throw new SpecValidationError(`The specified ${lost.what} '${repr(lost.names)}' could not be found.`);
+    const missing = findUnknownLocations(registry, properties);
+    if (missing !== null)
+      throw new SpecValidationError(
+        `The specified ${missing.what} '${repr(missing.names)}' could not be found.`,
+      );
     return { type, spec: { ...spec } };
   });
 }
 
-function withSpecErrors<T>(errorPrefix: string, reading: () => T): T {
+function withSpecErrors<T>(errorPrefix: string, parse: () => T): T {
   try {
-    return reading();
+    return parse();
   } catch (error) {
     throw error instanceof SpecValidationError
       ? senlinError("InvalidSpec", `${errorPrefix}${error.message}`)

@@ -11,7 +11,6 @@ const dialect = "senlin";
 
 export const READ = { dialect, gate: READS_REGISTRY } as const satisfies FastifyContextConfig;
 export const WRITE = { dialect, gate: CHANGES_REGISTRY } as const satisfies FastifyContextConfig;
-/** For administrator-only reads. */
 export const ADMIN = {
   dialect,
   gate: { ...READS_REGISTRY, auth: "write" },
@@ -32,7 +31,6 @@ export function readsTopics(...topics: readonly [Topic, ...Topic[]]): FastifyCon
   return { ...READ, shows: { topics: [...topics] } };
 }
 
-/** Throws if the requested microversion is below 1.`minor`. */
 export function requireVersion(request: FastifyRequest, minor: number): void {
   if (hasMicroversion(request, minor)) return;
   const requested = versionText(versionOf(request));

@@ -9,8 +9,10 @@ import { timeOf } from "./views.ts";
 
 const BINARY = "muster-agent";
 
-/** Build info and service list routes. */
-export const aboutRoutes: FastifyPluginAsync<Pick<SenlinDeps, "queries">> = async (app, { queries }) => {
+export const serviceInfoRoutes: FastifyPluginAsync<Pick<SenlinDeps, "queries">> = async (
+  app,
+  { queries },
+) => {
   const { membership } = queries;
 
   app.get("/build-info", { config: READ }, async () => ({

@@ -18,7 +18,6 @@ import { senlinError } from "./errors.ts";
 
 /** Submit attempts when the cluster changes concurrently. One competing request succeeds per round. */
 const SUBMIT_ATTEMPTS_MAX = 50;
-/** How long the response waits for the leader to plan the action. */
 const PLANNING_WAIT_MS = 1000;
 
 /** Submits an action as a job. `specFor` reads the current state and is called again on each retry. */
@@ -83,13 +82,11 @@ export function replyAccepted(
   return reply.code(202).header("location", `${senlinBaseUrl(request, agent)}/actions/${action}`);
 }
 
-/** Returns this API's base URL as the client sees it. */
 export function senlinBaseUrl(request: FastifyRequest, agent: SenlinDeps["queries"]["agent"]): string {
   const below = request.originalUrl.startsWith("/clustering") ? "/clustering/v1" : "/v1";
   return `${baseUrl(request, agent)}${below}`;
 }
 
-/** Retry-After value for a locked cluster. */
 const RETRY_AFTER_S = 1;
 
 /** Throws if another action is running or queued on the cluster. */

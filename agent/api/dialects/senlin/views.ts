@@ -58,7 +58,6 @@ export function toPolicy(state: State, policy: Policy) {
   };
 }
 
-/** Pass the cluster's `nodes` to avoid looking them up. */
 export function toCluster(
   state: State,
   cluster: ElasticCluster,
@@ -113,7 +112,6 @@ function placementOf({ region, zone }: ElasticNode): object {
   return { ...(region === null ? {} : { region_name: region }), ...(zone === null ? {} : { zone }) };
 }
 
-/** `includesTainted`: whether the requested microversion has the `tainted` field. */
 export function toNode(
   state: State,
   node: ElasticNode,
@@ -180,15 +178,14 @@ export function toBinding({ cluster, binding, policy }: BoundPolicy) {
   };
 }
 
-/** `base` is this agent's URL as the client sees it. */
-export function toReceiver(state: State, receiver: Receiver, base: string) {
+export function toReceiver(state: State, receiver: Receiver, baseUrl: string) {
   const { id, name, kind, cluster, action, params, by, createdAt, updatedAt } = receiver;
   const query = new URLSearchParams({ V: "2" });
   for (const [key, value] of Object.entries(params)) query.set(key, str(value));
   const channel =
     kind === "webhook"
-      ? { alarm_url: `${base}/v1/webhooks/${id}/trigger?${query.toString()}` }
-      : { notify_url: `${base}/clustering/v1/receivers/${id}/notify` };
+      ? { alarm_url: `${baseUrl}/v1/webhooks/${id}/trigger?${query.toString()}` }
+      : { notify_url: `${baseUrl}/clustering/v1/receivers/${id}/notify` };
   return {
     action,
     actor: {},

@@ -15,7 +15,6 @@ import {
   type Fields,
 } from "#agent/api/openapi/api-description.ts";
 
-/** Parameters that every opcode accepts. */
 const COMMON_PARAMS = {
   depends: described(
     Type.Array(Type.Tuple([Integer, Texts])),

@@ -33,7 +33,6 @@ const JOB_QUERY = {
   reason: described(Text, "Is kept with the job."),
 };
 
-/** Describes an operation that returns a job id. */
 const job = (more: OperationDetails = {}): OperationDetails => ({
   ...more,
   query: { ...more.query, ...JOB_QUERY },

@@ -94,8 +94,7 @@ const SPARING = {
   about: "Databases that `muster databases create` has made stay as they are, unless `database` names them.",
 };
 
-/** Wraps a response schema in the success envelope. */
-const data = (schema: TSchema, more: OperationDetails = {}): OperationDetails =>
+const enveloped = (schema: TSchema, more: OperationDetails = {}): OperationDetails =>
   returns(
     object({
       error: object({ code: Type.Literal(0), message: Type.Literal("ok") }),
@@ -105,11 +104,11 @@ const data = (schema: TSchema, more: OperationDetails = {}): OperationDetails =>
     more,
   );
 const withLogins = (schema: TSchema, more: OperationDetails = {}): OperationDetails =>
-  data(schema, {
+  enveloped(schema, {
     ...more,
     query: { logins: described(Type.Literal("masked"), "Hides passwords from administrators, too.") },
   });
-const DONE = data(object({}));
+const DONE = enveloped(object({}));
 const NODE_NAMED = "The node is named by `instance_uuid`, or by `hostname_name` as `HOSTNAME:INSTANCE_NAME`.";
 
 export const ORCHESTRATOR: ApiDescription = {
@@ -138,16 +137,20 @@ Changes are staged: databases follow them once \`POST /api/v1/version\` has appl
     Zones: {
       about: "Where nodes are, and how far from each other.",
       operations: {
-        "GET /zone": ["listZones", "List zones", data(ZoneList)],
-        "POST /zone": ["createZone", "Create a zone", data(NewZone)],
-        "GET /zone/:zone": ["getZone", "One zone, as a list of one", data(ZoneList)],
+        "GET /zone": ["listZones", "List zones", enveloped(ZoneList)],
+        "POST /zone": ["createZone", "Create a zone", enveloped(NewZone)],
+        "GET /zone/:zone": ["getZone", "One zone, as a list of one", enveloped(ZoneList)],
         "PUT /zone/:zone": ["renameZone", "Rename a zone", DONE],
         "DELETE /zone/:zone": ["deleteZone", "Delete a zone without nodes", DONE],
-        "GET /zones/weights": ["getWeights", "Distances from zone to zone, by their ids", data(ZoneWeights)],
+        "GET /zones/weights": [
+          "getWeights",
+          "Distances from zone to zone, by their ids",
+          enveloped(ZoneWeights),
+        ],
         "POST /zones/weights": [
           "setWeights",
           "Replace all distances",
-          data(WarningsResponse, { body: object({ weights: ZoneWeights }) }),
+          enveloped(WarningsResponse, { body: object({ weights: ZoneWeights }) }),
         ],
       },
     },
@@ -157,19 +160,19 @@ Changes are staged: databases follow them once \`POST /api/v1/version\` has appl
         "GET /registry/nodes/new": [
           "listDetectedNodes",
           "List nodes that are not registered yet",
-          data(DetectedNodes),
+          enveloped(DetectedNodes),
         ],
         "GET /registry/nodes/status": [
           "listNodeStatuses",
           "How all nodes are, by uuid",
-          data(byUuid(object(HEALTH, CONFIG_PROGRESS))),
+          enveloped(byUuid(object(HEALTH, CONFIG_PROGRESS))),
         ],
         "GET /registry/node": ["listNodes", "Registered nodes, by uuid", withLogins(byUuid(Node))],
         "POST /registry/node": ["registerNode", "Register a detected node", DONE],
         "GET /registry/node/:node": ["getNode", "One node, as a map of one", withLogins(byUuid(Node))],
         "PUT /registry/node/:node": ["changeNode", "Change what is passed of a node", DONE],
         "DELETE /registry/node/:node": ["unregisterNode", "Unregister a node", DONE],
-        "GET /routers": ["listRouters", "Uuids of the routers", data(Texts)],
+        "GET /routers": ["listRouters", "Uuids of the routers", enveloped(Texts)],
         "POST /routers": ["addRouter", "Make a node a router", DONE],
         "DELETE /routers/:node": ["removeRouter", "Make it none", DONE],
       },
@@ -183,7 +186,7 @@ Changes are staged: databases follow them once \`POST /api/v1/version\` has appl
           "Replica sets by uuid, each with its nodes by uuid",
           withLogins(byUuid(byUuid(Replica))),
         ],
-        "POST /replicaset": ["createReplicaSet", "Create a replica set", data(NewReplicaSet)],
+        "POST /replicaset": ["createReplicaSet", "Create a replica set", enveloped(NewReplicaSet)],
         "GET /replicaset/status": [
           "getClusterStatus",
           "How routers and replica sets are; a storage is the master of a set",
@@ -213,14 +216,14 @@ Changes are staged: databases follow them once \`POST /api/v1/version\` has appl
     Configuration: {
       about: "Numbered versions of all of the above.",
       operations: {
-        "GET /version": ["getVersion", "The applied version; 0 before the first", data(VersionNumber)],
-        "POST /version": ["applyVersion", "Apply what is staged", data(VersionNumber)],
-        "GET /version/diff": ["getDiff", "What the next version would change", data(VersionDiff)],
+        "GET /version": ["getVersion", "The applied version; 0 before the first", enveloped(VersionNumber)],
+        "POST /version": ["applyVersion", "Apply what is staged", enveloped(VersionNumber)],
+        "GET /version/diff": ["getDiff", "What the next version would change", enveloped(VersionDiff)],
         "GET /version/:version": ["getConfiguration", "All of one version", withLogins(Configuration)],
         "POST /version/:version/rollback": [
           "rollBack",
           "Apply an earlier version as a new one",
-          data(RollbackResponse, SPARING),
+          enveloped(RollbackResponse, SPARING),
         ],
         "GET /sharding/cfg": [
           "getSharding",
@@ -241,12 +244,12 @@ Changes are staged: databases follow them once \`POST /api/v1/version\` has appl
         "POST /clean/cfg": [
           "cleanConfiguration",
           "Forget replica sets, routers and sharding",
-          data(UnchangedDatabases, SPARING),
+          enveloped(UnchangedDatabases, SPARING),
         ],
         "POST /clean/all": [
           "cleanAll",
           "Forget the registered nodes, too",
-          data(UnchangedDatabases, SPARING),
+          enveloped(UnchangedDatabases, SPARING),
         ],
       },
     },

@@ -32,8 +32,8 @@ const FIELD_DESCRIPTIONS: Readonly<Record<string, string>> = {
 };
 
 /** Converts a Senlin body definition to JSON Schema. */
-export function schemaOf(form: BodySchema): TSchema {
-  const fields = Object.entries(form).map(([name, marks]) => {
+export function schemaOf(body: BodySchema): TSchema {
+  const fields = Object.entries(body).map(([name, marks]) => {
     const types = marks.flatMap((mark) => (mark === "!" ? [] : [mark === "text" ? "string" : mark]));
     const all = types.map((type) => (type === "object" ? AnyObject : { type }));
     const schema = all.length === 1 ? all[0] : { anyOf: all };
@@ -42,11 +42,10 @@ export function schemaOf(form: BodySchema): TSchema {
       { ...schema, ...(name in FIELD_DESCRIPTIONS && { description: FIELD_DESCRIPTIONS[name] }) },
     ] as const;
   });
-  const required = Object.keys(form).filter((name) => form[name]?.includes("!"));
+  const required = Object.keys(body).filter((name) => body[name]?.includes("!"));
   return { type: "object", required, properties: Object.fromEntries(fields), additionalProperties: false };
 }
 
-/** Returns the query parameters of a list route. */
 export function queryOf<T>({ filters, sorts, isUnpaged }: Listing<T>): Fields {
   const keys = Object.keys(sorts).map((key) => `\`${key}\``);
   const pages = {
@@ -170,7 +169,6 @@ export const RESPONSE_SCHEMAS = {
   Version,
 };
 
-/** Returns the schema of an object with exactly one of the fields. */
 const oneOf = (fields: Fields): TSchema => ({ ...object({}, fields), minProperties: 1, maxProperties: 1 });
 
 // CLI clients send numbers and booleans as strings.

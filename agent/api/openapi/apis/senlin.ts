@@ -44,11 +44,11 @@ const list = (key: string, schema: TSchema, query: Fields = {}): OperationDetail
 /** Describes an operation whose request and response bodies are both wrapped in `key`. */
 const change = (
   key: string,
-  form: BodySchema,
+  schema: BodySchema,
   status: 200 | 201 | 202,
   result: TSchema,
 ): OperationDetails => ({
-  body: under(key, schemaOf(form)),
+  body: under(key, schemaOf(schema)),
   responses: status === 202 ? accepted(under(key, result)) : { [status]: { body: under(key, result) } },
 });
 const accepted = (body: TSchema) => ({

@@ -12,7 +12,7 @@ import { POLICY_DEFAULT } from "#shared/registry/records/cluster.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 /** Timeout for the new cluster's first commit, for which this agent is the only voter. */
-const COMMIT_MS_MAX = 15_000;
+const COMMIT_TIMEOUT_MS = 15_000;
 
 /**
  * Creates a cluster with this host as its first member and the caller as its administrator. Resolves once that is committed. Undoes
@@ -56,7 +56,7 @@ export async function createCluster(
     await step("commit", async () => {
       const { result } = await runtime.registry.submit(command, {
         by: username,
-        timeoutMs: COMMIT_MS_MAX,
+        timeoutMs: COMMIT_TIMEOUT_MS,
         signal,
       });
       if (!result.ok) throw AppError.of(result.refusal);
@@ -72,6 +72,6 @@ export async function createCluster(
 /** Raises the rules level to the highest this version supports; a new cluster has no older members. */
 async function raiseLevel(registry: Registry, signal: AbortSignal): Promise<void> {
   for (let to = registry.state.level + 1; to <= SUPPORTED_LEVEL; to += 1) {
-    await registry.submit({ type: "level.raise", to }, { by: "agent", timeoutMs: COMMIT_MS_MAX, signal });
+    await registry.submit({ type: "level.raise", to }, { by: "agent", timeoutMs: COMMIT_TIMEOUT_MS, signal });
   }
 }

@@ -34,8 +34,7 @@ import type { NewMember } from "#shared/registry/records/member.ts";
 // 5. agent/wiring/participation.ts saves the identity and pulls the log. Once the log contains this host's join,
 //   agent/cluster/bootstrap/joining/member-record-updater.ts marks the member `active`.
 
-/** Timeout for replicating the registry up to the entry that added this host. */
-const CATCH_UP_MS_MAX = 60_000;
+const CATCH_UP_TIMEOUT_MS = 60_000;
 
 interface Admitted extends AuthenticatedCluster {
   readonly verdict: JoinResult;
@@ -63,7 +62,7 @@ export async function joinCluster(
   };
   return withRetries(deps, request, signal, async () => {
     const admitted = await tryMembers(deps, request, prover, runProtocol, signal);
-    return step("catch_up", () => follow(deps, admitted, chosen, signal));
+    return step("catch_up", () => followAndCatchUp(deps, admitted, chosen, signal));
   });
 }
 
@@ -97,8 +96,7 @@ function applicationOf(
   };
 }
 
-/** Starts following the cluster's log and waits for the local registry to catch up. */
-async function follow(
+async function followAndCatchUp(
   deps: BootstrapDeps,
   { clusterId, incarnation, verdict }: Admitted,
   chosen: Preflight["chosen"],
@@ -119,7 +117,7 @@ async function follow(
   const { runtime } = deps;
   try {
     await runtime.follow(identity);
-    await runtime.registry.waitForIndex(verdict.join_index, { timeoutMs: CATCH_UP_MS_MAX, signal });
+    await runtime.registry.waitForIndex(verdict.join_index, { timeoutMs: CATCH_UP_TIMEOUT_MS, signal });
     signal.throwIfAborted();
     const { peer } = deps.host;
     if (!runtime.registry.state.members.has(peer)) throw new AppError("member_removed", { peer });

@@ -27,13 +27,12 @@ import type { RegistryState } from "#shared/registry/state.ts";
 //   whether they yield to it.
 
 /** Timeout for the first read of the recovered registry, in which this agent is the only voter. */
-const START_MS_MAX = 15_000;
+const START_TIMEOUT_MS = 15_000;
 
 /** Everything that a recovery decides before it changes anything. */
 interface PreparedRecovery extends RecoverySource {
   readonly plan: RecoveryPlan;
-  /** The registry as it will be after the recovery. */
-  readonly after: RegistryState;
+  readonly recoveredState: RegistryState;
   readonly chosen: Preflight["chosen"];
 }
 
@@ -41,8 +40,8 @@ interface PreparedRecovery extends RecoverySource {
  * Restarts a cluster that has lost quorum from the best remaining copy of its registry, with this host as the only
  * voter of the new incarnation. Resolves once that is persisted; until then the host is unchanged.
  *
- * Rejects like `survey`, with `path_error` if the local copy cannot be backed up first, and with `access_denied` if the
- * request carries credentials that are not a cluster administrator's.
+ * Rejects like `findRecoverySource`, with `path_error` if the local copy cannot be backed up first, and with
+ * `access_denied` if the request carries credentials that are not a cluster administrator's.
  */
 export async function recoverCluster(
   deps: BootstrapDeps,
@@ -51,7 +50,7 @@ export async function recoverCluster(
 ): Promise<ClusterIdentity> {
   const { runtime, step, log } = deps;
   const prepared = await prepare(deps, request, signal);
-  const { own, plan, after, chosen } = prepared;
+  const { own, plan, recoveredState, chosen } = prepared;
   await step("backup", () => backUp(deps, prepared));
   signal.throwIfAborted();
   await refuseIfResumed(deps, prepared);
@@ -75,7 +74,7 @@ export async function recoverCluster(
     "recovering the cluster",
   );
   try {
-    await step("write", () => runtime.recover(identity, after));
+    await step("write", () => runtime.recover(identity, recoveredState));
   } catch (error) {
     // The write is atomic: the disk holds either the former cluster or the recovered one.
     const held = await deps.identity.cluster().catch(() => null);
@@ -84,7 +83,7 @@ export async function recoverCluster(
   }
   // The recovery cannot be undone any more, so nothing after this point makes the attempt fail.
   try {
-    await step("start", () => runtime.registry.readBarrier({ timeoutMs: START_MS_MAX, signal }));
+    await step("start", () => runtime.registry.readBarrier({ timeoutMs: START_TIMEOUT_MS, signal }));
   } catch (error) {
     log.warn({ err: error }, "recovered registry is not responding yet");
   }
@@ -113,10 +112,10 @@ async function prepare(
   await refuseWrongCredentials(deps, request, found.state);
   const { choice, state, unseen } = found;
   const { incarnation } = choice;
-  const after = recoverState(state, { member, uid, overrideRackId, at: clock.now(), incarnation });
-  refuseToReplaceAlive(found, after, member.peer);
-  const plan = buildRecoveryPlan(choice, after, { self: member.peer, unseen });
-  return { ...found, plan, after, chosen };
+  const recoveredState = recoverState(state, { member, uid, overrideRackId, at: clock.now(), incarnation });
+  refuseToReplaceAlive(found, recoveredState, member.peer);
+  const plan = buildRecoveryPlan(choice, recoveredState, { self: member.peer, unseen });
+  return { ...found, plan, recoveredState, chosen };
 }
 
 /** Verifies the credentials, if any are given. Recovering from the local registry copy requires none. */

@@ -7,7 +7,7 @@ import type { ClusterIdentity } from "#agent/ports/store.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import type { BootstrapAction } from "#shared/cluster/bootstrap/state-machine.ts";
 
-/** Runs the action with the retries that the request allows. Resolves with the cluster that this host is in afterwards. */
+/** Runs a bootstrap action with the retries that the request allows. */
 export async function runAction(
   deps: BootstrapDeps,
   action: BootstrapAction,

@@ -7,7 +7,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { TOKEN_PEERS_MAX } from "#shared/lib/limits.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 
-/** A new join token. `token` is its text. It is shown once, because the cluster stores only the keys that verify it. */
+/** A new join token. Its text is shown only once: the cluster stores just the keys that verify it. */
 export interface IssuedToken {
   readonly id: string;
   readonly token: string;

@@ -42,14 +42,14 @@ async function isKeyInUseElsewhere(
   });
   if (await transport.isResponsive(peer)) return true;
   if (status === "active" || joiner.mesh_addrs.some((address) => mesh_addrs.includes(address))) return false;
-  const over = new AbortController();
-  const late = clock.sleep(CONNECT_MS_MAX, over.signal).then(
+  const done = new AbortController();
+  const timeout = clock.sleep(CONNECT_MS_MAX, done.signal).then(
     () => false,
     () => false,
   );
   try {
-    return await Promise.race([connected.promise, late]);
+    return await Promise.race([connected.promise, timeout]);
   } finally {
-    over.abort();
+    done.abort();
   }
 }

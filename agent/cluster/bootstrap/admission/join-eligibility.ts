@@ -46,10 +46,7 @@ export function refuseIneligible(
   }
 }
 
-/**
- * Returns the error for a joiner whose name belongs to an unresponsive member, usually the same host before a
- * reinstall.
- */
+/** Error for a joiner named like an unresponsive member, usually the same host before a reinstall. */
 export function unresponsiveNameHolderError({
   name,
   uid,
@@ -58,7 +55,6 @@ export function unresponsiveNameHolderError({
   return new AppError("config_error", { field: "node.identity.uid", rule });
 }
 
-/** Returns an error if the join token is revoked, expired or used by another peer, otherwise null. */
 export function tokenRefusal(
   state: Readonly<RegistryState>,
   token: JoinToken | undefined,

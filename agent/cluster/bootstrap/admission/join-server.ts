@@ -36,23 +36,20 @@ import { checkAdmission } from "#shared/registry/reducers/join-admission.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 
 /** Timeout for the joiner's authentication proof, which requires computing a password hash. */
-const PROOF_MS_MAX = 10_000;
+const PROOF_TIMEOUT_MS = 10_000;
 /**
  * Timeout from authentication to the admission result, including the commit. Shorter than the joiner's timeout, but
  * long enough for a leader change.
  */
-const VERDICT_MS_MAX = 12_000;
+const ADMISSION_TIMEOUT_MS = 12_000;
 
 export interface JoinServerDeps extends ServedClusterDeps, KnownKeyDeps {
-  /** This agent's own peer id. */
   readonly self: MemberId;
   readonly scram: Scram;
   readonly proofs: JoinProofs;
-  /** Rate limiter for failed authentications by non-members. */
-  readonly guesses: LoginThrottle;
+  readonly loginThrottle: LoginThrottle;
   readonly clock: Clock;
   readonly log: Log;
-  /** Whether this agent sees the member alive. */
   readonly isAlive: (peer: MemberId) => boolean;
 }
 
@@ -71,16 +68,16 @@ export class JoinServer {
     this.#clockLimitMs = clockLimitMs;
   }
 
-  /**
-   * Handles a join from its first message. Resolves when the host is admitted or passes a dry run; rejects with the
-   * refusal.
-   */
+  /** Resolves when the joining host is admitted or passes a dry run; rejects with the refusal. */
   async handle(channel: NonMemberChannel, opening: unknown): Promise<void> {
     const { clock, registry, log } = this.#deps;
-    const heardAt = clock.now();
+    const receivedAt = clock.now();
     const hello = parseHello(channel, opening);
     const cluster = await requireServingCluster(this.#deps);
-    const { authenticated, offset } = await this.#authenticate(channel, hello, { cluster, heardAt });
+    const { authenticated, offset } = await this.#authenticate(channel, hello, {
+      cluster,
+      heardAt: receivedAt,
+    });
     const { by, login, token, signature } = authenticated;
     await channel.send({
       accepted: true,
@@ -91,15 +88,15 @@ export class JoinServer {
       throw new AppError("time_not_sync", { offset_ms: offset, limit_ms: this.#clockLimitMs });
     }
     const command = commandOf(hello, token);
-    const until = clock.monotonicMs() + VERDICT_MS_MAX;
+    const deadlineMs = clock.monotonicMs() + ADMISSION_TIMEOUT_MS;
     if (hello.rehearse === true) {
-      await this.#checkAdmission(hello, command, until);
+      await this.#checkAdmission(hello, command, deadlineMs);
       await channel.send({ rehearsed: true } satisfies JoinDryRunResult);
       log.info({ joiner: channel.remote, by }, "join dry run passed");
       return;
     }
     const as = { by, ...(login === undefined ? {} : { login }) };
-    const { index, uid } = await this.#admit(hello, command, as, until);
+    const { index, uid } = await this.#admit(hello, command, as, deadlineMs);
     const { lineage } = cluster;
     await channel.send({
       uid,
@@ -115,7 +112,7 @@ export class JoinServer {
   async #authenticate(
     channel: NonMemberChannel,
     hello: JoinHello,
-    { cluster, heardAt }: { readonly cluster: ClusterIdentity; readonly heardAt: number },
+    { cluster, heardAt: receivedAt }: { readonly cluster: ClusterIdentity; readonly heardAt: number },
   ): Promise<{ readonly authenticated: Authenticated; readonly offset: number }> {
     const { clock, self } = this.#deps;
     const joiner = channel.remote;
@@ -124,8 +121,8 @@ export class JoinServer {
     const challenge: JoinChallenge = { ...checker.challenge, cluster_id: clusterId, incarnation };
     const serverSentAt = clock.now();
     await channel.send(challenge);
-    const { proof, clock_ms } = await receive(channel, JoinProof, { timeoutMs: PROOF_MS_MAX });
-    const found = await this.#deps.guesses.attempt(
+    const { proof, clock_ms } = await receive(channel, JoinProof, { timeoutMs: PROOF_TIMEOUT_MS });
+    const found = await this.#deps.loginThrottle.attempt(
       authRateLimitKeys(channel, hello.means.by),
       () => checker.check(proof, joinBinding(joiner, self, hello, challenge)).catch(catchWrongProof),
       (one) => one instanceof WrongProof,
@@ -133,7 +130,7 @@ export class JoinServer {
     if (found instanceof WrongProof) throw found.refusal;
     const offset = clockOffsetMs({
       clientSentAt: hello.clock_ms,
-      serverReceivedAt: heardAt,
+      serverReceivedAt: receivedAt,
       serverSentAt,
       clientReceivedAt: clock_ms,
     });
@@ -147,7 +144,7 @@ export class JoinServer {
   async #checkAdmission(
     hello: JoinHello,
     command: CommandOf<"member.add">,
-    until: number,
+    deadlineMs: number,
   ): Promise<Expectation> {
     const { registry, clock, isAlive } = this.#deps;
     const check = async (): Promise<Expectation> => {
@@ -171,24 +168,21 @@ export class JoinServer {
         // Checked again below, after the registry is refreshed.
       }
     }
-    await registry.readBarrier({ timeoutMs: until - clock.monotonicMs() });
+    await registry.readBarrier({ timeoutMs: deadlineMs - clock.monotonicMs() });
     return check();
   }
 
-  /**
-   * Commits `member.add`, checking again if the member record changed meanwhile: two clones of a host may join
-   * concurrently.
-   */
+  /** Commits `member.add`, rechecking if the member record changed: two clones may join concurrently. */
   async #admit(
     hello: JoinHello,
     command: CommandOf<"member.add">,
     as: Pick<Authenticated, "by" | "login">,
-    until: number,
+    deadlineMs: number,
   ): Promise<{ readonly index: number; readonly uid: number }> {
     const { registry, clock } = this.#deps;
     for (;;) {
-      const expect = await this.#checkAdmission(hello, command, until);
-      const timeoutMs = until - clock.monotonicMs();
+      const expect = await this.#checkAdmission(hello, command, deadlineMs);
+      const timeoutMs = deadlineMs - clock.monotonicMs();
       const { index, result } = await registry.submit(command, { ...as, expect, timeoutMs });
       if (result.ok) return { index, uid: result.value.uid };
       if (result.refusal.kind !== "precondition_failed")
@@ -234,10 +228,7 @@ function catchWrongProof(error: unknown): WrongProof {
   throw error;
 }
 
-/**
- * Validates the first message and its claimed peer id. Throws `peer_refused`, `node_config_mismatch` or
- * `access_denied`.
- */
+/** Validates the hello. Throws `peer_refused`, `node_config_mismatch` or `access_denied`. */
 function parseHello(channel: NonMemberChannel, opening: unknown): JoinHello {
   if (!Value.Check(JoinHello, opening)) {
     const version = Value.Check(AnyVersion, opening) ? opening.v : JOIN_PROTOCOL_VERSION;

@@ -4,7 +4,7 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** All members as contacts for a new host, best first: this agent, the voters, the other members, and failed members last. */
+/** Orders members as contacts for a new host: this agent, voters, other members, failed members. */
 export function rankedContacts(
   state: Readonly<RegistryState>,
   {

@@ -9,10 +9,7 @@ export interface ServedClusterDeps {
   readonly isMember: () => boolean;
 }
 
-/**
- * Returns the identity of the cluster that this agent serves. Rejects with `not_in_cluster`, or with `overloaded` while
- * the local registry is quarantined.
- */
+/** Rejects with `not_in_cluster`, or with `overloaded` while the local registry is quarantined. */
 export async function requireServingCluster({
   registry,
   identity,

@@ -9,7 +9,6 @@ import type { Login, User } from "#shared/registry/records/user.ts";
 /** Timeout for refreshing the local registry before a join token is treated as unknown. */
 const BARRIER_MS_MAX = 3000;
 
-/** Result of successfully authenticating a joining host. */
 export interface Authenticated {
   /** The administrator in whose name the host joins. */
   readonly by: string;
@@ -23,7 +22,6 @@ export interface Authenticated {
 
 /** Verifies that a joining host holds a password, join token or certificate. */
 interface ProofChecker {
-  /** Server-side fields of the authentication challenge. */
   readonly challenge: { nonce: string; salt?: string; n?: number; r?: number; p?: number };
   /**
    * Verifies the proof. Rejects with `WrongProof`, or with `access_denied` if the credentials are valid but may not
@@ -124,7 +122,6 @@ function certificateChecker({ proofs, registry }: Deps, chain: string): ProofChe
   };
 }
 
-/** Converts `access_denied` (bad signature or rejected certificate) to the rate-limited `WrongProof`. */
 async function countDenialAsWrongProof(work: () => Promise<string>): Promise<string> {
   try {
     return await work();

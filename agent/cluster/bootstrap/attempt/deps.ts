@@ -29,7 +29,6 @@ export type CheckDirectory = (
   options: { readonly mayCreate: boolean },
 ) => Promise<{ readonly totalBytes: number | null }>;
 
-/** Compresses a copy of the registry for its transfer. */
 export interface CopyCompression {
   pack(text: Uint8Array): Promise<Uint8Array>;
   /** Rejects when the result would be larger than `bytes`. */
@@ -61,7 +60,7 @@ export interface BootstrapDeps {
   /** Directory of the API's Unix socket. Absent if there is no socket or it is inside the data directory. */
   readonly socketDirectory?: string;
   /** Compression for registry transfers. Defaults to zstd. */
-  readonly packing?: CopyCompression;
+  readonly compression?: CopyCompression;
   /** Generates the id of a new cluster. Default: a random UUID. */
   readonly newClusterId?: () => string;
   /**

@@ -16,7 +16,7 @@ export class AttemptFailed extends Error {
   }
 }
 
-/** Translates whatever was thrown into the failure of an attempt. An unexpected error is logged under an incident id. */
+/** Converts an error to a bootstrap failure, logging an unexpected one under an incident id. */
 export function failureOf(error: unknown, log: Log): BootstrapFailure {
   if (error instanceof AttemptFailed) return error.failure;
   if (error instanceof AppError) return toFailure(error);

@@ -2,10 +2,9 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { BootstrapStepRecord } from "#shared/cluster/bootstrap/state-machine.ts";
 import { BOOTSTRAP_STEPS_MAX } from "#shared/lib/limits.ts";
 
-/** Runs one step of an attempt and records it under the name that users see in the progress. Rejects as the work does. */
+/** Runs a bootstrap step and records it under the name that users see in the progress. */
 export type RunStep = <T>(name: string, work: () => Promise<T>) => Promise<T>;
 
-/** Runs a bootstrap step without recording it, for dry runs. */
 export const runUnrecorded: RunStep = (_name, work) => work();
 
 /**

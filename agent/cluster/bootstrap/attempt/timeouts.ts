@@ -14,8 +14,8 @@ export async function raceTimeout<T>(
   },
 ): Promise<T> {
   const { clock, ms, signal, late } = options;
-  const over = new AbortController();
-  const timer = clock.sleep(ms, AbortSignal.any([signal, over.signal])).then(() => {
+  const controller = new AbortController();
+  const timer = clock.sleep(ms, AbortSignal.any([signal, controller.signal])).then(() => {
     throw late();
   });
   timer.catch(() => undefined);
@@ -23,7 +23,7 @@ export async function raceTimeout<T>(
   try {
     return await Promise.race([work, timer]);
   } finally {
-    over.abort();
+    controller.abort();
   }
 }
 
@@ -34,16 +34,15 @@ export async function withResponseTimeout<T>(
   signal: AbortSignal,
   work: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  const over = new AbortController();
+  const controller = new AbortController();
   const late = (): Error => new Error(`it did not answer within ${ms / 1000} s`);
   try {
-    return await raceTimeout(work(AbortSignal.any([signal, over.signal])), { clock, ms, signal, late });
+    return await raceTimeout(work(AbortSignal.any([signal, controller.signal])), { clock, ms, signal, late });
   } finally {
-    over.abort();
+    controller.abort();
   }
 }
 
-/** A signal that aborts when the time is up, and its timer. */
 export interface TimeLimit extends AsyncDisposable {
   /** Aborts with the caller's signal, at the time limit, or when this is disposed of. */
   readonly signal: AbortSignal;
@@ -51,16 +50,16 @@ export interface TimeLimit extends AsyncDisposable {
 
 /** Creates a signal that aborts with `reason` after `ms` milliseconds. Dispose of it when the work is done. */
 export function timeLimit(clock: Clock, ms: number, signal: AbortSignal, reason?: Error): TimeLimit {
-  const over = new AbortController();
-  const either = AbortSignal.any([signal, over.signal]);
+  const controller = new AbortController();
+  const either = AbortSignal.any([signal, controller.signal]);
   const timer = clock.sleep(ms, either).then(
-    () => over.abort(reason),
+    () => controller.abort(reason),
     () => undefined,
   );
   return {
     signal: either,
     [Symbol.asyncDispose]: () => {
-      over.abort();
+      controller.abort();
       return timer;
     },
   };

@@ -10,7 +10,6 @@ export interface Discovered {
   readonly found: PeerAddresses | Error;
 }
 
-/** Cause to report when an address leads to this host. */
 export const IS_SELF = "that is this host itself";
 
 const CONCURRENCY_MAX = 8;
@@ -22,12 +21,10 @@ const CONCURRENCY_MAX = 8;
 const NO_CLUSTER_MS_MAX = 5000;
 const RETRY_INTERVAL_MS = 200;
 
-/** Either a discovery result or the endpoints that a host name resolved to. */
-type QueryResult = { readonly key: string } & (Discovered | { readonly places: readonly AgentEndpoint[] });
+type QueryResult = { readonly key: string } & (Discovered | { readonly endpoints: readonly AgentEndpoint[] });
 
 interface Deps {
   readonly resolvePeer: ResolvePeer;
-  /** Resolves a host name to all its IP addresses. If absent, each name is treated as one agent. */
   readonly lookUp?: LookUp | undefined;
   readonly clock: Clock;
   /** This host's peer id. An address that leads to this host is not retried. */
@@ -56,17 +53,17 @@ export async function* discoverPeers(
         if (next === undefined) break;
         const isName = typeof next === "string" && lookUp !== undefined;
         const key = typeof next === "string" ? next : next.where;
-        const place = typeof next === "string" ? { where: next, address: next } : next;
+        const endpoint = typeof next === "string" ? { where: next, address: next } : next;
         const query = isName
-          ? resolveEndpoints(next, lookUp, combinedSignal).then((places) => ({ key, places }))
-          : discover(deps, place, apiPort, combinedSignal).then((found) => ({ key, ...found }));
+          ? resolveEndpoints(next, lookUp, combinedSignal).then((endpoints) => ({ key, endpoints }))
+          : discover(deps, endpoint, apiPort, combinedSignal).then((found) => ({ key, ...found }));
         pending.set(key, query);
       }
       if (pending.size === 0) return;
       const result = await Promise.race(pending.values());
       signal.throwIfAborted();
       pending.delete(result.key);
-      if ("places" in result) waiting.unshift(...result.places);
+      if ("endpoints" in result) waiting.unshift(...result.endpoints);
       else yield { address: result.address, found: result.found };
     }
   } finally {

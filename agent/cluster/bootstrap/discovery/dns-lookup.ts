@@ -3,8 +3,7 @@ import { lookup } from "node:dns/promises";
 
 import { parseNodeAddress } from "./node-address.ts";
 
-/** Maximum number of IP addresses tried per host name. */
-const ADDRESSES_MAX = 16;
+const ADDRESSES_PER_NAME_MAX = 16;
 const DNS_TIMEOUT_MS = 5000;
 
 /** Resolves a host name to all its IP addresses. */
@@ -20,15 +19,15 @@ export interface AgentEndpoint {
 }
 
 export const lookUp: LookUp = async (host, signal) => {
-  const over = AbortSignal.any([signal, AbortSignal.timeout(DNS_TIMEOUT_MS)]);
+  const combinedSignal = AbortSignal.any([signal, AbortSignal.timeout(DNS_TIMEOUT_MS)]);
   const { promise, reject } = Promise.withResolvers<never>();
-  const stop = (): void => reject(over.reason);
-  over.addEventListener("abort", stop, { once: true });
+  const stop = (): void => reject(combinedSignal.reason);
+  combinedSignal.addEventListener("abort", stop, { once: true });
   try {
     const found = await Promise.race([lookup(host, { all: true }), promise]);
     return [...new Set(found.map(({ address }) => address))];
   } finally {
-    over.removeEventListener("abort", stop);
+    combinedSignal.removeEventListener("abort", stop);
   }
 };
 
@@ -47,7 +46,7 @@ export async function resolveEndpoints(
     if (isIP(host) !== 0) return alone;
     const found = await resolve(host, signal);
     if (found.length < 2) return alone;
-    return found.slice(0, ADDRESSES_MAX).map((ip) => ({ where: `${address} (${ip})`, address, ip }));
+    return found.slice(0, ADDRESSES_PER_NAME_MAX).map((ip) => ({ where: `${address} (${ip})`, address, ip }));
   } catch {
     return alone;
   }

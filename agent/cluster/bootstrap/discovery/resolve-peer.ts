@@ -20,7 +20,6 @@ const Identity = Type.Pick(MeshContact, ["peer_id", "mesh_addrs", "cluster_id"])
 /** The agent at the address is in no cluster. It may be creating one at this moment. */
 export class NoClusterYet extends Error {
   override readonly name = "NoClusterYet";
-  /** Peer id of the responding agent. */
   readonly peer: MemberId;
 
   constructor(message: string, peer: MemberId) {

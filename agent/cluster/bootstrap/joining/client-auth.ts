@@ -10,7 +10,6 @@ import type { JoinCredentials } from "#shared/cluster/bootstrap/request-types.ts
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** The joiner's authentication proof, and a function that verifies the server's signature. */
 interface Proof {
   readonly proof: string;
   readonly confirmedBy: (serverSignature: string | undefined) => boolean;
@@ -20,7 +19,6 @@ interface Proof {
 interface Handshake {
   readonly means: JoinAuthMethod;
   readonly nonce: string;
-  /** Schema of the challenge expected from the admitting member. */
   readonly challenge: typeof JoinChallenge | typeof PasswordChallenge;
   /** Rejects with access_denied when these credentials are for another cluster. */
   prove(challenge: JoinChallenge | PasswordChallenge, binding: ScramBinding): Promise<Proof>;
@@ -46,7 +44,6 @@ export function createJoinProver(
   return { token: null, begin: () => byPassword(deps, credentials) };
 }
 
-/** Returns whether the join credentials allow contacting this peer. */
 export function mayContact({ token }: JoinProver, peer: MemberId): boolean {
   return token === null || token.peers.some((one) => one.peer === peer);
 }

@@ -15,7 +15,7 @@ import { NEW_KEY_ADVICE } from "#shared/cluster/bootstrap/operator-advice.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 
 /** Timeout for connecting to one agent, which may be busy with many concurrent joins. */
-const REACH_MS_MAX = 20_000;
+const CONNECT_TIMEOUT_MS = 20_000;
 
 type FailedAddress = { readonly address: string; readonly cause: string };
 
@@ -115,7 +115,7 @@ async function openChannel(
   target: PeerAddresses,
   signal: AbortSignal,
 ): Promise<NonMemberChannel | Error> {
-  await using limit = timeLimit(clock, REACH_MS_MAX, signal);
+  await using limit = timeLimit(clock, CONNECT_TIMEOUT_MS, signal);
   try {
     return await transport.openJoin(target, limit.signal);
   } catch (error) {

@@ -15,7 +15,7 @@ import type { NonMemberChannel } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 /** Timeout for each response of the admitting member; the last one includes a commit. */
-const RESPONSE_MS_MAX = 15_000;
+const RESPONSE_TIMEOUT_MS = 15_000;
 
 /** The join request: a `JoinHello` without the per-connection fields. */
 export type JoinApplication = Omit<JoinHello, "v" | "means" | "client_nonce" | "clock_ms">;
@@ -77,5 +77,5 @@ function receiveFromSponsor<T extends TSchema>(
   schema: T,
   signal: AbortSignal,
 ): Promise<Static<T>> {
-  return receiveResponse(channel, schema, { timeoutMs: RESPONSE_MS_MAX, signal });
+  return receiveResponse(channel, schema, { timeoutMs: RESPONSE_TIMEOUT_MS, signal });
 }

@@ -10,9 +10,8 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 
 const COMMIT_TIMEOUT_MS = 15_000;
-/** Retry delay after the first failure; doubles up to `LONGEST_WAIT_MS`. */
-const FIRST_WAIT_MS = 250;
-const LONGEST_WAIT_MS = 30_000;
+const BACKOFF_MS_MIN = 250;
+const BACKOFF_MS_MAX = 30_000;
 
 export interface MemberRecordUpdaterDeps {
   readonly registry: Registry;
@@ -72,18 +71,18 @@ export class MemberRecordUpdater implements AsyncDisposable {
   async #run(): Promise<void> {
     const { clock, log } = this.#deps;
     const { signal } = this.#stop;
-    let waitMs = FIRST_WAIT_MS;
+    let waitMs = BACKOFF_MS_MIN;
     while (this.#dirty && !signal.aborted) {
       this.#dirty = false;
       try {
         await this.#update(signal);
-        waitMs = FIRST_WAIT_MS;
+        waitMs = BACKOFF_MS_MIN;
       } catch (error) {
         if (signal.aborted) return;
         this.#dirty = true;
         log.warn({ err: error, waitMs }, "failed to update this host's member record; retrying");
         await clock.sleep(waitMs, signal).catch(() => undefined);
-        waitMs = Math.min(2 * waitMs, LONGEST_WAIT_MS);
+        waitMs = Math.min(2 * waitMs, BACKOFF_MS_MAX);
       }
     }
   }
@@ -95,7 +94,7 @@ export class MemberRecordUpdater implements AsyncDisposable {
     if (this.#loggedNameConflict !== facts.name) {
       const known = registry.state.members.get(facts.peer)?.name;
       const text =
-        "this host is called like another member, and keeps its former name in the cluster; give it another one, or set `name`";
+        "host name conflicts with another member; keeping the former name; rename the host or set `name`";
       log.warn({ name: facts.name, member: found.taken, known }, text);
     }
     this.#loggedNameConflict = facts.name;

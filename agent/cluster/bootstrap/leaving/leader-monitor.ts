@@ -37,9 +37,7 @@ export class LeaderMonitor {
     };
   }
 
-  /**
-   * Like `check`, but also reads the log once: after a restart it is the only evidence of a leader since the recovery.
-   */
+  /** Also reads the log once: after a restart it is the only evidence of a leader since the recovery. */
   async checkWithLog(): Promise<LeaderEvidence> {
     this.#newestEntryAt ??= (await this.#deps.participation.copy())?.state.at ?? null;
     return this.check();

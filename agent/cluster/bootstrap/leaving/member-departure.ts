@@ -54,7 +54,7 @@ export interface DepartureDeps {
  */
 export class Departure implements DeparturePort, AsyncDisposable {
   readonly #deps: DepartureDeps;
-  readonly #membershipCheck: RemovalDetector;
+  readonly #removalDetector: RemovalDetector;
   readonly #fence: PostRecoveryFence;
   readonly #yield: ClusterYield;
   readonly #watches: Disposable[] = [];
@@ -64,7 +64,7 @@ export class Departure implements DeparturePort, AsyncDisposable {
     this.#deps = deps;
     this.#fence = new PostRecoveryFence(deps);
     this.#yield = new ClusterYield(deps);
-    this.#membershipCheck = new RemovalDetector({
+    this.#removalDetector = new RemovalDetector({
       ...deps,
       isMember: () => deps.bootstrap.state.name === "completed",
       onRemoved: () =>
@@ -73,7 +73,6 @@ export class Departure implements DeparturePort, AsyncDisposable {
     });
   }
 
-  /** Begins to watch for this host's own removal. */
   start(): void {
     const { registry, self } = this.#deps;
     this.#watches.push(
@@ -87,14 +86,14 @@ export class Departure implements DeparturePort, AsyncDisposable {
     this.#checkForRemoval();
     this.#fence.start();
     this.#yield.start();
-    this.#membershipCheck.start();
+    this.#removalDetector.start();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     for (const watch of this.#watches) watch[Symbol.dispose]();
     await this.#fence[Symbol.asyncDispose]();
     await this.#yield[Symbol.asyncDispose]();
-    await this.#membershipCheck[Symbol.asyncDispose]();
+    await this.#removalDetector[Symbol.asyncDispose]();
   }
 
   async leave({ force, ...options }: SubmitOptions & { readonly force?: boolean }): Promise<void> {
@@ -105,7 +104,7 @@ export class Departure implements DeparturePort, AsyncDisposable {
     if (isLast && force !== true)
       throw refuse(`this host is the last member of it; ${DISSOLVE_CLUSTER_ADVICE}`);
     if (this.#leaving) throw refuse("it is leaving already");
-    if (force !== true) this.#requireNoDisks(self, "leave the cluster");
+    if (force !== true) this.#requireNoUnreplicatedDisks(self, "leave the cluster");
     this.#leaving = true;
     try {
       if (isLast) {
@@ -148,7 +147,7 @@ export class Departure implements DeparturePort, AsyncDisposable {
         const reason = "it is alive; let it leave by itself, or force its removal";
         throw new AppError("change_refused", { what: `remove ${name}`, reason });
       }
-      if (!force) this.#requireNoDisks(peer, `remove ${name}`);
+      if (!force) this.#requireNoUnreplicatedDisks(peer, `remove ${name}`);
       if (peer === self) return this.leave({ ...options, force });
       const { voters, outgoing, learners } = registry.status().config;
       if ([...voters, ...outgoing, ...learners].includes(peer)) await voting.revokeVote(peer);
@@ -162,8 +161,7 @@ export class Departure implements DeparturePort, AsyncDisposable {
     return yielded;
   }
 
-  /** Throws if the member holds the only copy of any instance's disks. */
-  #requireNoDisks(peer: MemberId, what: string): void {
+  #requireNoUnreplicatedDisks(peer: MemberId, what: string): void {
     const instances = instancesByName(this.#deps.registry.state);
     const bound = instances.filter((one) => hasUnreplicatedData(one) && assignedHostOf(one) === peer);
     if (bound.length === 0) return;
@@ -176,7 +174,6 @@ export class Departure implements DeparturePort, AsyncDisposable {
     throw new AppError("change_refused", { what, reason });
   }
 
-  /** Dissolves a cluster whose only member is this host. */
   async #dissolveCluster(): Promise<void> {
     const { participation, bootstrap, log } = this.#deps;
     const { identity, path } = await stopAndBackUp(this.#deps);
@@ -222,10 +219,10 @@ export class Departure implements DeparturePort, AsyncDisposable {
       if (name === "idle") idle.resolve();
     });
     if (bootstrap.state.name === "idle") return;
-    const over = new AbortController();
-    const late = clock.sleep(IDLE_MS_MAX, over.signal);
-    late.catch(() => undefined);
-    await Promise.race([idle.promise, late]);
-    over.abort();
+    const done = new AbortController();
+    const timeout = clock.sleep(IDLE_MS_MAX, done.signal);
+    timeout.catch(() => undefined);
+    await Promise.race([idle.promise, timeout]);
+    done.abort();
   }
 }

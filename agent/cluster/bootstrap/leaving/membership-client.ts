@@ -16,24 +16,21 @@ export interface MembershipClientDeps {
   readonly log: Log;
 }
 
-/**
- * Queries a member, over the join channel, whether this host belongs to its cluster. Returns null without a valid
- * response.
- */
+/** Queries a member whether this host belongs to its cluster. Returns null without a valid response. */
 export async function queryMembership(
   { transport, clock, log }: MembershipClientDeps,
   target: PeerAddresses,
-  question: MembershipQuery,
+  query: MembershipQuery,
   stop: AbortSignal,
 ): Promise<MembershipReply | null> {
   await using limit = timeLimit(clock, RESPONSE_TIMEOUT_MS, stop);
   const { signal } = limit;
   try {
     await using channel = await transport.openJoin(target, signal);
-    await channel.send(question);
+    await channel.send(query);
     return await receive(channel, MembershipReply, { timeoutMs: RESPONSE_TIMEOUT_MS, signal });
   } catch (error) {
-    const text = "a member did not say whether this host belongs to the cluster";
+    const text = "membership query failed";
     log.debug({ peer: target.peer, err: error }, text);
     return null;
   }

@@ -31,20 +31,19 @@ export class MembershipServer {
     this.#deps = deps;
   }
 
-  /** Responds to a membership query. Rejects like `requireServingCluster`. */
-  async handle(channel: NonMemberChannel, question: MembershipQuery): Promise<void> {
+  async handle(channel: NonMemberChannel, query: MembershipQuery): Promise<void> {
     const { registry, split } = this.#deps;
     const client = channel.remote;
     const own = await requireServingCluster(this.#deps);
     const { clusterId, incarnation } = own;
-    const earlier = question.cluster_id === clusterId && question.incarnation < incarnation;
+    const earlier = query.cluster_id === clusterId && query.incarnation < incarnation;
     const { leader, quorum } = registry.status();
     await channel.send({
       cluster_id: clusterId,
       incarnation,
       removed_at: registry.state.tombstones.get(client) ?? null,
       lives: leader !== null && quorum && !split.isYielding,
-      ...(earlier ? { parting: this.#describeDivergence(client, question, own) } : {}),
+      ...(earlier ? { parting: this.#describeDivergence(client, query, own) } : {}),
     } satisfies MembershipReply);
   }
 
@@ -54,11 +53,11 @@ export class MembershipServer {
     { recoveries = [] }: ClusterIdentity,
   ): NonNullable<MembershipReply["parting"]> {
     const { registry, clock, split } = this.#deps;
-    const parting = findDivergingRecovery(incarnation, recoveries);
-    const recoveredAt = parting?.at ?? registry.state.cluster?.recoveredAt ?? null;
+    const recovery = findDivergingRecovery(incarnation, recoveries);
+    const recoveredAt = recovery?.at ?? registry.state.cluster?.recoveredAt ?? null;
     const recoveredMsAgo = recoveredAt === null ? null : Math.max(0, clock.now() - recoveredAt);
     // The index is meaningful only if the recovery started from the client's own incarnation.
-    const index = parting?.incarnation === incarnation ? parting.index : null;
+    const index = recovery?.incarnation === incarnation ? recovery.index : null;
     if (recoveredMsAgo !== null && hadLeaderAfterRecovery(ledMsAgo ?? null, recoveredMsAgo)) {
       split.report({
         incarnation,

@@ -32,7 +32,6 @@ export interface PostRecoveryFenceDeps extends YieldDeps {
   readonly clock: Clock;
 }
 
-/** A member that belongs to a later incarnation of the cluster. */
 interface NewerPeer {
   readonly peer: MemberId;
   readonly incarnation: number;
@@ -74,7 +73,6 @@ export class PostRecoveryFence implements AsyncDisposable {
     await this.#polling;
   }
 
-  /** Handles an authenticated peer that belongs to a newer incarnation of the cluster. */
   onNewerIncarnation(peer: MemberId, incarnation: number): void {
     const later = { peer, incarnation };
     const own = this.#supersededIdentity(later);
@@ -147,8 +145,8 @@ export class PostRecoveryFence implements AsyncDisposable {
     const { clusterId, incarnation } = own;
     const meshAddrs = this.#deps.registry.state.members.get(peer)?.mesh_addrs ?? [];
     const led = ledMsAgo === null ? {} : { led_ms_ago: ledMsAgo };
-    const question = { v: 1, ask: "membership", cluster_id: clusterId, incarnation, ...led } as const;
-    const reply = await queryMembership(this.#deps, { peer, meshAddrs }, question, this.#stop.signal);
+    const query = { v: 1, ask: "membership", cluster_id: clusterId, incarnation, ...led } as const;
+    const reply = await queryMembership(this.#deps, { peer, meshAddrs }, query, this.#stop.signal);
     return reply?.cluster_id === clusterId && reply.incarnation > incarnation ? reply : null;
   }
 

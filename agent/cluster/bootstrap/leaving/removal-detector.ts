@@ -36,7 +36,6 @@ interface Deps {
   readonly log: Log;
   /** Whether this host is a member according to its local state. */
   readonly isMember: () => boolean;
-  /** Called when enough members report that this host was removed. */
   readonly onRemoved: () => Promise<void>;
   /** Called when a member reports that the cluster was recovered without this host. */
   readonly onSuperseded: (peer: MemberId, incarnation: number) => void;
@@ -111,9 +110,9 @@ export class RemovalDetector implements AsyncDisposable {
     const others = [...registry.state.members.values()].filter(({ peer }) => peer !== self);
     const rotated = this.#rotated(others);
     const { clusterId, incarnation } = cluster;
-    const question: MembershipQuery = { v: 1, ask: "membership", cluster_id: clusterId, incarnation };
+    const request: MembershipQuery = { v: 1, ask: "membership", cluster_id: clusterId, incarnation };
     const query = async (members: readonly Member[]): Promise<MembershipResponse[]> => {
-      const responses = await Promise.all(members.map((member) => this.#queryMember(member, question)));
+      const responses = await Promise.all(members.map((member) => this.#queryMember(member, request)));
       return responses.filter((response) => response !== null);
     };
     const probed = this.#pickProbeTargets(rotated);
@@ -130,9 +129,9 @@ export class RemovalDetector implements AsyncDisposable {
       lostForMs: clock.monotonicMs() - (this.#lostSinceMs ?? clock.monotonicMs()),
     };
     if (this.#stop.signal.aborted) return;
-    const outlived = findNewerIncarnation(own, replies);
-    if (outlived !== null) {
-      onSuperseded(outlived.peer, outlived.incarnation);
+    const newer = findNewerIncarnation(own, replies);
+    if (newer !== null) {
+      onSuperseded(newer.peer, newer.incarnation);
       return;
     }
     if (!isRemoved(own, replies)) return;
@@ -146,7 +145,6 @@ export class RemovalDetector implements AsyncDisposable {
     return [...others.slice(from), ...others.slice(0, from)];
   }
 
-  /** Returns the first few members that refuse a mesh link. */
   #pickProbeTargets(rotated: readonly Member[]): readonly Member[] {
     const refusing = new Set(this.#deps.transport.refusing());
     const probed = rotated.filter(({ peer }) => refusing.has(peer)).slice(0, PROBED_MAX);
@@ -155,12 +153,11 @@ export class RemovalDetector implements AsyncDisposable {
     return probed;
   }
 
-  /** Queries one member. Returns null without a valid response. */
   async #queryMember(
     { peer, mesh_addrs: meshAddrs }: Member,
-    question: MembershipQuery,
+    request: MembershipQuery,
   ): Promise<MembershipResponse | null> {
-    const reply = await queryMembership(this.#deps, { peer, meshAddrs }, question, this.#stop.signal);
+    const reply = await queryMembership(this.#deps, { peer, meshAddrs }, request, this.#stop.signal);
     if (reply === null) return null;
     const { cluster_id: clusterId, incarnation, removed_at: removedAt } = reply;
     return { peer, clusterId, incarnation, removedAt };

@@ -48,9 +48,9 @@ export class ClusterYield implements AsyncDisposable {
         throw new AppError("bad_request", { field: "", rule: "is no request to give way" });
       }
       const { incarnation, peer, parted_at: partedAt } = body;
-      const remains = await this.#yieldLocally({ incarnation, peer, partedAt });
-      this.#leave(remains);
-      const { backup, onlyHere } = remains;
+      const result = await this.#yieldLocally({ incarnation, peer, partedAt });
+      this.#leave(result);
+      const { backup, onlyHere } = result;
       return { backup, only_here: onlyHere === null ? null : { ...onlyHere } } satisfies YieldResponse;
     });
   }
@@ -60,7 +60,7 @@ export class ClusterYield implements AsyncDisposable {
     await this.#leaving;
   }
 
-  /** Implements `Departure.yieldToIncarnation`, but resolves before this host is `idle`. */
+  /** Implements `Departure.yieldIncarnation`, but resolves before this host is `idle`. */
   async yield(): Promise<YieldResult> {
     const { registry, split, self } = this.#deps;
     if (split.isYielding) throw refused("it gives way already");
@@ -72,17 +72,17 @@ export class ClusterYield implements AsyncDisposable {
       const members = membersByUid(registry.state).filter(({ peer }) => peer !== self && peer !== other.peer);
       const name = nameOf(registry.state, self);
       // Stop and back up this host first, so that a local failure leaves all other members untouched.
-      const remains = await this.#yieldLocally(other);
-      const hosts = [{ host: name, backup: remains.backup, onlyHere: remains.onlyHere }];
+      const result = await this.#yieldLocally(other);
+      const hosts = [{ host: name, backup: result.backup, onlyHere: result.onlyHere }];
       const notReached: string[] = [];
-      const ask = async ({ peer, name: host, failedAt }: (typeof members)[number]): Promise<void> => {
+      const yieldMember = async ({ peer, name: host, failedAt }: (typeof members)[number]): Promise<void> => {
         const response = await this.#requestYield(peer, other);
         if (response !== null) hosts.push({ host, backup: response.backup, onlyHere: response.only_here });
         // Do not report a failed member as unreached: it may belong to the other side of the split.
         else if (failedAt === null) notReached.push(host);
       };
-      await Promise.all(members.map(ask));
-      this.#leave(remains);
+      await Promise.all(members.map(yieldMember));
+      this.#leave(result);
       return { to: other.incarnation, hosts, notReached };
     } finally {
       split.isYielding = false;
@@ -95,13 +95,13 @@ export class ClusterYield implements AsyncDisposable {
     const own = participation.identity;
     const meshAddrs = registry.state.members.get(peer)?.mesh_addrs ?? [];
     if (own === null) throw new AppError("not_in_cluster", {});
-    const question = {
+    const query = {
       v: 1,
       ask: "membership",
       cluster_id: own.clusterId,
       incarnation: own.incarnation,
     } as const;
-    const reply = await queryMembership(this.#deps, { peer, meshAddrs }, question, this.#stop.signal);
+    const reply = await queryMembership(this.#deps, { peer, meshAddrs }, query, this.#stop.signal);
     const where = `${nameOf(registry.state, peer)} of incarnation ${incarnation}`;
     if (reply?.cluster_id !== own.clusterId || reply.incarnation !== incarnation) {
       throw refused(`${where} does not answer; make sure that it lives, and try again`);

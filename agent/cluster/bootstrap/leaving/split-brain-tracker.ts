@@ -18,7 +18,6 @@ const EXPIRY_MS = 120_000;
 interface Deps {
   readonly transport: Pick<Transport, "send" | "onMessage" | "connected">;
   readonly registry: Pick<Registry, "state">;
-  /** Returns this host's cluster identity, or null if it is not in a cluster. */
   readonly identity: () => ClusterIdentity | null;
   readonly clock: Clock;
   readonly log: Log;

@@ -6,7 +6,6 @@ import type { Split } from "#shared/cluster/bootstrap/split-brain.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { changesSince, type RecentChanges } from "#shared/registry/queries/changes.ts";
 
-/** Stops and resumes this host's participation in its cluster. */
 export interface Participation {
   /** The cluster identity, or null if this host is not in a cluster. */
   readonly identity: ClusterIdentity | null;
@@ -27,7 +26,6 @@ export interface YieldDeps extends StopAndBackUpDeps {
   readonly log: Log;
 }
 
-/** Result of a host leaving its side of a split cluster. */
 export interface HostYieldResult {
   /** Path of the backup of the host's registry. */
   readonly backup: string;

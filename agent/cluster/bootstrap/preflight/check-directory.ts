@@ -9,7 +9,6 @@ import { AppError } from "#shared/errors/app-error.ts";
 
 /** Minimum free disk space; the registry log alone needs this much. */
 const FREE_BYTES_MIN = 16 * 1024 * 1024;
-/** Access for the agent and its group only. */
 const DIRECTORY_MODE = 0o750;
 
 /** Creates the directory if allowed, writes, syncs and deletes a test file in it, and checks the free space. */
@@ -37,15 +36,11 @@ export const inspectDirectory: CheckDirectory = (path, { mayCreate }) =>
     return checkSpace(directory);
   });
 
-/**
- * Throws unless the directory exists. It may be on an unmounted disk, and creating it would fill the parent file
- * system.
- */
+/** Does not create the directory: if its disk is unmounted, that would fill the parent file system. */
 async function requireDirectory(path: string): Promise<void> {
   if (!(await stat(path)).isDirectory()) throw new PathProblem("ENOTDIR", `${path} is no folder`);
 }
 
-/** Returns the directory itself or its nearest existing ancestor. */
 async function nearestDirectory(path: string): Promise<string> {
   try {
     const found = await stat(path);
@@ -59,7 +54,6 @@ async function nearestDirectory(path: string): Promise<string> {
   }
 }
 
-/** Resolves with the size of the file system in bytes. */
 async function checkSpace(directory: string): Promise<{ totalBytes: number }> {
   const { totalBytes, freeBytes, hasFreeFiles } = await readDiskSpace(directory);
   if (totalBytes === 0) throw new PathProblem("ENOENT", "nothing can be stored on its file system");
@@ -81,13 +75,12 @@ class PathProblem extends Error {
   }
 }
 
-/** Turns any failure into a path_error with advice for the operator. */
 async function withPathError<T>(path: string, work: () => Promise<T>): Promise<T> {
   try {
     return await work();
   } catch (error) {
     const errno = errnoOf(error);
-    const advice = ADVICE[errno ?? ""] ?? "choose another path";
+    const advice = ADVICE_BY_ERRNO[errno ?? ""] ?? "choose another path";
     const facts = { path, cause: causeOf(error), ...(errno === null ? {} : { errno }) };
     throw new AppError("path_error", facts, `${path}: ${facts.cause}; ${advice}`);
   }
@@ -107,8 +100,7 @@ const PERMISSION_ADVICE = "give it to the user that the agent runs as, or choose
 const NO_SPACE_ADVICE = "make room there, or choose another path";
 const FILE_EXISTS_ADVICE = "a file is in the way: choose another path";
 
-/** Advice for the operator, by errno. */
-const ADVICE: Readonly<Record<string, string>> = {
+const ADVICE_BY_ERRNO: Readonly<Record<string, string>> = {
   ENOENT: "mount its disk or make the folder, or choose another path",
   EACCES: PERMISSION_ADVICE,
   EPERM: PERMISSION_ADVICE,

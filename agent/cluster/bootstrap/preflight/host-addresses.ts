@@ -17,7 +17,6 @@ export function addressOfMultiaddr(multiaddr: string): string | null {
   return canonicalAddress(value);
 }
 
-/** Converts the host inventory's addresses to candidates for the member address. */
 export function hostCandidates(addresses: readonly HostAddress[]): readonly AddressCandidate[] {
   return addresses.flatMap((one) => {
     const candidate = candidateOf(one.address);
@@ -25,7 +24,6 @@ export function hostCandidates(addresses: readonly HostAddress[]): readonly Addr
   });
 }
 
-/** Converts the mesh listen addresses to candidates for the member address. */
 export function meshCandidates(multiaddrs: readonly string[]): readonly AddressCandidate[] {
   return multiaddrs.flatMap((multiaddr) => {
     const address = addressOfMultiaddr(multiaddr);

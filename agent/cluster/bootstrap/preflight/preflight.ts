@@ -5,7 +5,6 @@ import type { StoragePaths } from "#agent/ports/inventory.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
 
-/** Result of the preflight checks: this host's member record and storage paths. */
 export interface Preflight {
   readonly member: NewMember;
   /** Storage paths from the request. If empty, the configured paths apply and follow configuration changes. */

@@ -8,7 +8,6 @@ import { canonicalJson } from "#shared/lib/canonical-order.ts";
 // challenge, so a proof relayed by a man in the middle is invalid. The leading label prevents reusing a join proof for
 // a registry download, or vice versa.
 
-/** Returns the data that both sides sign in a join. */
 export function joinBinding(
   joiner: MemberId,
   sponsor: MemberId,
@@ -18,7 +17,6 @@ export function joinBinding(
   return binding("muster join", joiner, sponsor, hello, challenge);
 }
 
-/** Returns the data that both sides sign in a registry download. */
 export function copyBinding(
   client: MemberId,
   server: MemberId,

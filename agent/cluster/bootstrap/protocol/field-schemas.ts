@@ -8,14 +8,12 @@ import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
 export const Base64 = (bytes: number) =>
   Type.String({ minLength: 1, maxLength: Math.ceil(bytes / 3) * 4, pattern: "^[A-Za-z0-9+/]+={0,2}$" });
 
-/** A version of the protocol. */
 export const Version = Type.Integer({ minimum: 1 });
 export const ClusterId = Type.String({ minLength: 1, maxLength: 128 });
 export const Incarnation = Type.Integer({ minimum: 1 });
 /** Identifies the recovery that created a cluster incarnation; see `ClusterIdentity.lineage`. */
 export const Lineage = Type.String({ minLength: 1, maxLength: 128 });
 export const Uid = Type.Integer({ minimum: 1 });
-/** An index of the registry's log. */
 export const LogIndex = Type.Integer({ minimum: 1 });
 export const Peer = Type.String({ minLength: 1, maxLength: 128 });
 export const MeshAddrs = Type.Array(Type.String({ minLength: 1, maxLength: 256 }), {

@@ -64,7 +64,6 @@ export type JoinHello = Static<typeof JoinHello>;
 /** Matches a hello of any protocol version, so that an unsupported version can be refused with a reason. */
 export const AnyVersion = Type.Object({ v: Version, ask: Type.Optional(Type.Never()) });
 
-/** The admitting member's challenge: its cluster identity and a nonce. */
 export const JoinChallenge = Type.Object({
   nonce: Base64(64),
   cluster_id: ClusterId,
@@ -72,7 +71,6 @@ export const JoinChallenge = Type.Object({
 });
 export type JoinChallenge = Static<typeof JoinChallenge>;
 
-/** Challenge for a password join, which adds the key derivation parameters. */
 export const PasswordChallenge = Type.Object({ ...JoinChallenge.properties, ...KEY_PARAMETERS });
 export type PasswordChallenge = Static<typeof PasswordChallenge>;
 

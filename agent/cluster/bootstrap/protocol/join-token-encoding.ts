@@ -6,8 +6,7 @@ import { validOrNull } from "#shared/contract/validate.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { TOKEN_CHARS_MAX, TOKEN_PEERS_MAX } from "#shared/lib/limits.ts";
 
-/** Maximum addresses per member in a join token. */
-const ADDRESSES_MAX = 8;
+const ADDRESSES_PER_PEER_MAX = 8;
 
 const Content = Type.Object({
   id: Type.String({ minLength: 1, maxLength: 64 }),
@@ -17,7 +16,9 @@ const Content = Type.Object({
   peers: Type.Array(
     Type.Object({
       peer: Type.String({ minLength: 1, maxLength: 128 }),
-      mesh_addrs: Type.Array(Type.String({ minLength: 1, maxLength: 256 }), { maxItems: ADDRESSES_MAX }),
+      mesh_addrs: Type.Array(Type.String({ minLength: 1, maxLength: 256 }), {
+        maxItems: ADDRESSES_PER_PEER_MAX,
+      }),
     }),
     { minItems: 1, maxItems: TOKEN_PEERS_MAX },
   ),
@@ -38,7 +39,7 @@ export interface TokenContent {
 export function encodeToken({ id, secret, clusterId, peers }: TokenContent): string {
   const listed = peers.slice(0, TOKEN_PEERS_MAX).map(({ peer, meshAddrs }) => ({
     peer,
-    mesh_addrs: meshAddrs.slice(0, ADDRESSES_MAX),
+    mesh_addrs: meshAddrs.slice(0, ADDRESSES_PER_PEER_MAX),
   }));
   for (;;) {
     const json = JSON.stringify({ id, secret, cluster_id: clusterId, peers: listed });

@@ -5,7 +5,6 @@ import { ClusterId, Incarnation, LogIndex, Version } from "./field-schemas.ts";
 // Membership query that a current or former member sends over the join protocol. Version 0.1.0 omits the optional
 // fields.
 
-/** Query from a host checking whether it is still a cluster member. */
 export const MembershipQuery = Type.Object({
   v: Version,
   ask: Type.Literal("membership"),

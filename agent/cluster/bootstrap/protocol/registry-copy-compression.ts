@@ -19,7 +19,6 @@ export const ZSTD: CopyCompression = {
   unpack: (packed, bytes) => decompress(packed, { maxOutputLength: bytes }),
 };
 
-/** A compressed registry copy, ready for transfer. */
 export interface PackedCopy {
   /** Size and SHA-256 (hex) of the unpacked state. */
   readonly bytes: number;
@@ -30,7 +29,7 @@ export interface PackedCopy {
 /** Rejects with too_large when the state is larger than any agent accepts. */
 export async function packCopy(
   state: Readonly<RegistryState>,
-  packing: CopyCompression,
+  compression: CopyCompression,
   clock: Clock,
   { bytesMax = SNAPSHOT_BYTES_MAX } = {},
 ): Promise<PackedCopy> {
@@ -38,7 +37,7 @@ export async function packCopy(
   if (text.length > bytesMax) {
     throw new AppError("too_large", { what: "the copy of the registry", limit_bytes: bytesMax });
   }
-  return { bytes: text.length, sha256: sha256(text), packed: await packing.pack(text) };
+  return { bytes: text.length, sha256: sha256(text), packed: await compression.pack(text) };
 }
 
 /** Returns the chunk at this byte offset of the compressed registry, or null past the end. */
@@ -51,10 +50,10 @@ export function chunkAt({ bytes, sha256: hash, packed }: PackedCopy, offset: num
 /** Decompresses, verifies and parses a registry copy. Rejects with an Error describing any damage. */
 export async function unpackCopy(
   { bytes, sha256: hash, packed }: PackedCopy,
-  packing: CopyCompression,
+  compression: CopyCompression,
   clock: Clock,
 ): Promise<RegistryState> {
-  const text = await packing.unpack(packed, bytes);
+  const text = await compression.unpack(packed, bytes);
   if (text.length !== bytes || sha256(text) !== hash) throw new Error("it does not match its hash");
   return stateFromBytes(text, clock);
 }

@@ -40,14 +40,12 @@ export const CopyReply = Type.Object({
 });
 export type CopyReply = Static<typeof CopyReply>;
 
-/** Client message naming the user to authenticate as. */
 export const CopyHello = Type.Object({
   username: Type.String({ minLength: 1, maxLength: USER_NAME_CHARS_MAX }),
   client_nonce: Base64(64),
 });
 export type CopyHello = Static<typeof CopyHello>;
 
-/** Server challenge: a nonce and the key derivation parameters. */
 export const CopyChallenge = Type.Object({
   nonce: Base64(64),
   ...KEY_PARAMETERS,
@@ -72,7 +70,6 @@ export type CopyHead = Static<typeof CopyHead>;
 /** Client request for the compressed registry from this byte offset. */
 export const CopyPull = Type.Object({ offset: Type.Integer({ minimum: 0, maximum: PACKED_BYTES_MAX }) });
 
-/** Server response with up to `COPY_CHUNK_BYTES` of the compressed registry. */
 export const CopyChunk = Type.Object({
   /** Size and SHA-256 (hex) of the uncompressed state, and its compressed size. */
   bytes: Type.Integer({ minimum: 1, maximum: SNAPSHOT_BYTES_MAX }),

@@ -4,9 +4,7 @@ import { Incarnation, Peer, Version } from "./field-schemas.ts";
 
 // Messages between members on one side of a split brain; see shared/cluster/bootstrap/split-brain.ts.
 
-/**
- * Describes the other side of a split brain. Sent as a notification, or as a request to leave in its favor immediately.
- */
+/** The other side of a split brain. Sent as a notification, or as a request to yield to it at once. */
 export const SplitMessage = Type.Object({
   v: Version,
   incarnation: Incarnation,
@@ -15,7 +13,6 @@ export const SplitMessage = Type.Object({
 });
 export type SplitMessage = Static<typeof SplitMessage>;
 
-/** Response of a host that leaves its side of a split brain. */
 export const YieldResponse = Type.Object({
   backup: Type.String({ minLength: 1, maxLength: 4096 }),
   only_here: Type.Union([

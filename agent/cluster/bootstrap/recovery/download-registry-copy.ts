@@ -22,7 +22,7 @@ export interface FetchDeps {
   readonly scram: Scram;
   readonly transport: Pick<JoinTransport, "openJoin">;
   readonly clock: Clock;
-  readonly packing?: CopyCompression | undefined;
+  readonly compression?: CopyCompression | undefined;
 }
 
 /**
@@ -52,7 +52,7 @@ export async function fetchCopy(
   }
   let state: RegistryState;
   try {
-    state = await unpackCopy(chunks.packed(), deps.packing ?? ZSTD, deps.clock);
+    state = await unpackCopy(chunks.packed(), deps.compression ?? ZSTD, deps.clock);
   } catch (error) {
     throw badResponseError(holder.peer, `a damaged copy: ${(error as Error).message}`);
   }
@@ -63,7 +63,6 @@ export async function fetchCopy(
   return state;
 }
 
-/** Runs the status query and authentication, after which chunks can be pulled. */
 async function openCopy(
   deps: FetchDeps,
   channel: NonMemberChannel,
@@ -78,7 +77,6 @@ async function openCopy(
   throw badResponseError(channel.remote, "another copy than it had told of");
 }
 
-/** Collects the chunks of a compressed registry copy in order. */
 class ChunkBuffer {
   readonly #from: MemberId;
   readonly #chunks: Buffer[] = [];

@@ -37,7 +37,7 @@ export type SurveyDeps = Pick<
   | "transport"
   | "scram"
   | "backups"
-  | "packing"
+  | "compression"
   | "clock"
   | "log"
   | "host"
@@ -47,7 +47,6 @@ export type SurveyDeps = Pick<
 
 export interface RecoverySource {
   readonly choice: CopyChoice;
-  /** State of the chosen registry copy. */
   readonly state: RegistryState;
   /** The local registry copy; null if this host is not a member or the copy is unreadable. */
   readonly own: LocalRegistryCopy | null;
@@ -98,13 +97,13 @@ class CopyFinder {
     const own = await this.#readOwn();
     await this.#readFile();
     const states = [...this.#copies.values()].filter((held) => "members" in held);
-    await this.#query([...(await this.#namedAgents()), ...states.flatMap(membersOf)]);
+    await this.#query([...(await this.#namedAgents()), ...states.flatMap(memberTargets)]);
     for (;;) {
       this.#signal.throwIfAborted();
       const choice = this.#choose();
       const state = await this.#stateOf(choice.chosen);
       if (state === null) continue; // The download failed; choose another copy.
-      const more = membersOf(state).filter(({ peer }) => !this.#queried.has(peer));
+      const more = memberTargets(state).filter(({ peer }) => !this.#queried.has(peer));
       if (more.length === 0 && this.#mayElect(state)) {
         await this.#waitForElection();
       } else if (more.length === 0) {
@@ -180,11 +179,11 @@ class CopyFinder {
   async #namedAgents(): Promise<QueryTarget[]> {
     const { resolvePeer, lookUp } = this.#deps;
     const { nodes, apiPort } = this.#request;
-    const places =
+    const endpoints =
       lookUp === undefined
         ? nodes.map((address) => ({ where: address, address }))
         : (await Promise.all(nodes.map((node) => resolveEndpoints(node, lookUp, this.#signal)))).flat();
-    return places.map(({ where, address, ...how }) => ({
+    return endpoints.map(({ where, address, ...how }) => ({
       where,
       peer: null,
       find: (signal) => resolvePeer(address, apiPort, signal, how),
@@ -257,12 +256,12 @@ class CopyFinder {
   async #stateOf(info: CopyInfo): Promise<RegistryState | null> {
     const held = this.#copies.get(info);
     if (held === undefined || "members" in held) return held ?? null;
-    const { host, scram, transport, packing, clock, log } = this.#deps;
-    const deps = { self: host.peer, scram, transport, clock, packing };
-    const desired = { info, credentials: this.#credentials ?? { username: "", password: "" } };
+    const { host, scram, transport, compression, clock, log } = this.#deps;
+    const deps = { self: host.peer, scram, transport, clock, compression };
+    const expected = { info, credentials: this.#credentials ?? { username: "", password: "" } };
     try {
       const state = await withResponseTimeout(clock, DOWNLOAD_TIMEOUT_MS, this.#signal, (downloadSignal) =>
-        fetchCopy(deps, held, desired, downloadSignal),
+        fetchCopy(deps, held, expected, downloadSignal),
       );
       this.#copies.set(info, state);
       return state;
@@ -276,8 +275,7 @@ class CopyFinder {
   }
 }
 
-/** Returns a query target for each member in the registry state, at its recorded addresses. */
-function membersOf(state: Readonly<RegistryState>): (QueryTarget & { readonly peer: MemberId })[] {
+function memberTargets(state: Readonly<RegistryState>): (QueryTarget & { readonly peer: MemberId })[] {
   return membersByUid(state).map(({ peer, name, addr, mesh_addrs }) => ({
     where: `${name} (${addr})`,
     peer,

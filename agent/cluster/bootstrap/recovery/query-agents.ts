@@ -95,7 +95,6 @@ export async function queryAgents(
   return { responses, unseen };
 }
 
-/** Describes why the registry copy at this address is unavailable. */
 export function unavailableCopyAt(address: string, error: unknown): UnavailableCopy {
   const denied =
     isKind(error, "access_denied") ||

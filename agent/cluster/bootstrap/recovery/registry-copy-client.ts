@@ -20,7 +20,6 @@ import type { MemberId } from "#shared/lib/ids.ts";
 /** Timeout for each response of the remote agent, which may have to read its whole log. */
 const RESPONSE_TIMEOUT_MS = 15_000;
 
-/** Queries which cluster the remote agent belongs to and whether it has a leader. */
 export async function queryCopyStatus(channel: NonMemberChannel, signal: AbortSignal): Promise<CopyReply> {
   await channel.send({ v: COPY_PROTOCOL_VERSION, ask: "copy" } satisfies CopyQuery);
   return receiveResponse(channel, CopyReply, receiveOptions(signal));
@@ -55,7 +54,6 @@ export async function authenticateForCopy(
   return head;
 }
 
-/** Fetches the chunk of the compressed registry at this byte offset. */
 export async function pullChunk(
   channel: NonMemberChannel,
   offset: number,

@@ -33,24 +33,20 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Timeout for each client message; the proof requires computing a password hash. */
 const CLIENT_TIMEOUT_MS = 10_000;
-/** How long the users are cached before they are read from the disk again. Milliseconds. */
-const USERS_CACHED_MS = 60_000;
+const USER_CACHE_TTL_MS = 60_000;
 
 interface Deps {
-  /** This agent's own peer id. */
   readonly self: MemberId;
   readonly runtime: Pick<ClusterRuntime, "copy" | "registry">;
   readonly identity: Pick<IdentityStore, "cluster">;
   readonly scram: Scram;
-  /** Rate limiter for failed password attempts by non-members. */
-  readonly guesses: LoginThrottle;
+  readonly loginThrottle: LoginThrottle;
   readonly clock: Clock;
   readonly log: Log;
   /** Whether this host is a member. A join or create in progress can still be rolled back. */
   readonly isMember: () => boolean;
-  /** Whether this host itself is recovering the cluster now. */
   readonly isRecovering: () => boolean;
-  readonly packing?: CopyCompression;
+  readonly compression?: CopyCompression;
 }
 
 /**
@@ -68,29 +64,27 @@ export class RegistryCopyServer {
     this.#deps = deps;
   }
 
-  /**
-   * Handles a registry download from its first message. Resolves when the client disconnects; rejects with the refusal.
-   */
-  async handle(channel: NonMemberChannel, question: CopyQuery): Promise<void> {
-    if (question.v !== COPY_PROTOCOL_VERSION) {
+  /** Serves a registry download. Resolves when the client disconnects; rejects with the refusal. */
+  async handle(channel: NonMemberChannel, query: CopyQuery): Promise<void> {
+    if (query.v !== COPY_PROTOCOL_VERSION) {
       throw new AppError("node_config_mismatch", {
         setting: "copy protocol version",
         expected: String(COPY_PROTOCOL_VERSION),
-        actual: String(question.v),
+        actual: String(query.v),
       });
     }
     const { clock, log } = this.#deps;
-    const identity = await this.#cluster();
+    const identity = await this.#requireCluster();
     const reply = this.#reply(identity);
     await channel.send(reply);
     if (reply.leader || reply.recovering) return;
     try {
       const copy = await this.#authenticate(channel, identity);
       if (copy === null) return;
-      const began = clock.monotonicMs();
+      const startedMs = clock.monotonicMs();
       const bytes = await this.#sendChunks(channel, copy);
       if (bytes === 0) return;
-      const tookMs = Math.round(clock.monotonicMs() - began);
+      const tookMs = Math.round(clock.monotonicMs() - startedMs);
       log.warn({ asker: channel.remote, bytes, tookMs }, "sent a copy of the registry for a recovery");
     } catch (error) {
       // A disconnect only means that the client needs nothing more.
@@ -98,8 +92,7 @@ export class RegistryCopyServer {
     }
   }
 
-  /** Returns this host's cluster identity. Rejects with `not_in_cluster` if it is not a member. */
-  async #cluster(): Promise<ClusterIdentity> {
+  async #requireCluster(): Promise<ClusterIdentity> {
     const { isMember, identity } = this.#deps;
     const cluster = isMember() ? await identity.cluster() : null;
     if (cluster === null) throw new AppError("not_in_cluster", {});
@@ -124,7 +117,7 @@ export class RegistryCopyServer {
     channel: NonMemberChannel,
     { clusterId, incarnation }: ClusterIdentity,
   ): Promise<LocalRegistryCopy | null> {
-    const { scram, self, guesses } = this.#deps;
+    const { scram, self, loginThrottle } = this.#deps;
     const client = channel.remote;
     const hello = await receive(channel, CopyHello, { timeoutMs: CLIENT_TIMEOUT_MS });
     const users = await this.#knownUsers();
@@ -138,7 +131,7 @@ export class RegistryCopyServer {
     await channel.send(challenge);
 
     const { proof } = await receive(channel, CopyProof, { timeoutMs: CLIENT_TIMEOUT_MS });
-    const signature = await guesses.attempt(
+    const signature = await loginThrottle.attempt(
       authRateLimitKeys(channel, "password"),
       async () => server.check(proof, copyBinding(client, self, hello, challenge)),
       (found) => found === null,
@@ -164,7 +157,7 @@ export class RegistryCopyServer {
 
   /** Serves chunk requests until the client disconnects. Resolves with the number of bytes sent. */
   async #sendChunks(channel: NonMemberChannel, copy: LocalRegistryCopy): Promise<number> {
-    const { packing = ZSTD, clock } = this.#deps;
+    const { compression = ZSTD, clock } = this.#deps;
     let packed: PackedCopy | null = null;
     let bytes = 0;
     for (;;) {
@@ -175,7 +168,7 @@ export class RegistryCopyServer {
         if (isKind(error, "peer_unreachable")) return bytes;
         throw error;
       }
-      packed ??= await packCopy(copy.state, packing, clock);
+      packed ??= await packCopy(copy.state, compression, clock);
       const chunk = chunkAt(packed, offset);
       if (chunk === null) throw new AppError("not_found", { what: "a piece of the copy beyond its end" });
       await channel.send(chunk);
@@ -185,17 +178,14 @@ export class RegistryCopyServer {
 
   async #knownUsers(): Promise<RegistryState["users"]> {
     const now = this.#deps.clock.monotonicMs();
-    if (this.#users === null || now - this.#users.atMs >= USERS_CACHED_MS) {
+    if (this.#users === null || now - this.#users.atMs >= USER_CACHE_TTL_MS) {
       const { state } = await this.#read();
       this.#users = { users: state.users, atMs: now };
     }
     return this.#users.users;
   }
 
-  /**
-   * Reads the registry from disk, sharing one read among concurrent callers. Rejects with `not_in_cluster` if there is
-   * none.
-   */
+  /** Concurrent callers share one disk read. Rejects with `not_in_cluster` if there is no registry. */
   #read(): Promise<LocalRegistryCopy> {
     this.#reading ??= this.#readOnce().finally(() => {
       this.#reading = null;

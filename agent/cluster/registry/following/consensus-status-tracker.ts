@@ -36,9 +36,7 @@ export class StatusTracker {
   readonly #startedMs: number;
   /** Earliest possible send time (monotonic) of each peer's latest Raft message in this term. */
   readonly #lastMessageMs = new Map<MemberId, number>();
-  /**
-   * Monotonic send time of the latest heartbeat that each peer acknowledged; the peer had no newer leader until then.
-   */
+  /** Monotonic send time of each peer's last acknowledged heartbeat; it had no newer leader until then. */
   readonly #lastAckedMs = new Map<MemberId, number>();
   /** Cached times of the latest quorum contact and quorum acknowledgement. Reset to null by every message. */
   #majority: { readonly config: VoterConfig; readonly heardMs: number; readonly followedMs: number } | null =
@@ -61,7 +59,6 @@ export class StatusTracker {
       : { leader: null, term };
   }
 
-  /** Returns how stale the local registry may be; see `RegistryStatus`. */
   ageMs(): number | null {
     const { clock, freshness } = this.#deps;
     const now = clock.monotonicMs();
@@ -137,10 +134,7 @@ export class StatusTracker {
     return loop.status.role === "leader" && loop.silent;
   }
 
-  /**
-   * Returns the latest quorum contact and acknowledgement times, counting this leader. Cached because every request
-   * needs them.
-   */
+  /** Latest quorum contact and ack times, counting this leader. Cached because every request needs them. */
   #majorityAt(now: number): { readonly heardMs: number; readonly followedMs: number } {
     const { loop } = this.#deps;
     const { config } = loop.status;

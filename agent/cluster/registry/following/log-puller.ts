@@ -18,8 +18,7 @@ import { fnv1a64 } from "#shared/registry/digest.ts";
 const RESPONSE_MARGIN_MS = 2000;
 /** How long a failed or stale peer is deprioritized as a log source. */
 const AVOIDED_MS = 5000;
-/** Delay before retrying when no peer is available or a pull failed. */
-const PAUSE_MS = 200;
+const RETRY_DELAY_MS = 200;
 /** A peer whose registry is staler than this is itself partitioned, so another peer is preferred. */
 const STALE_MS = 3000;
 
@@ -92,19 +91,18 @@ export class LogPuller {
         if (signal.aborted) return;
         log.debug({ peer, err: error }, "a pull failed");
         this.#avoid(peer);
-        await clock.sleep(PAUSE_MS, signal);
+        await clock.sleep(RETRY_DELAY_MS, signal);
       }
     }
   }
 
-  /** Resolves when a peer connects, or after a pause. */
   async #waitForPeer(signal: AbortSignal): Promise<void> {
     const { transport, clock } = this.#deps;
     const connected = Promise.withResolvers<void>();
     using _listening = transport.onPeer(({ type }) => {
       if (type === "up") connected.resolve();
     });
-    await Promise.race([connected.promise, clock.sleep(PAUSE_MS, signal)]);
+    await Promise.race([connected.promise, clock.sleep(RETRY_DELAY_MS, signal)]);
   }
 
   async #pull(peer: MemberId, signal: AbortSignal): Promise<void> {
@@ -158,9 +156,7 @@ export class LogPuller {
     this.#leadership = { leader, term, atMs: same ? Math.max(atMs, before.atMs) : atMs };
   }
 
-  /**
-   * Picks a peer from the most preferred group by hash. Other groups are not hashed, as there may be hundreds of peers.
-   */
+  /** Picks a peer by hash. Only the most preferred group is hashed, as there may be hundreds of peers. */
   #choose(): MemberId | null {
     const { loop, transport, clock } = this.#deps;
     const { voters } = loop.status.config;

@@ -18,8 +18,7 @@ import { nameOf } from "#shared/registry/queries/members.ts";
 /** Maximum time that a starting voter waits for other members, which may all be down. */
 const PEER_WAIT_MS = 3000;
 const PULL_TIMEOUT_MS = 1000;
-/** Retry delay when no peer is connected or none has responded. */
-const PAUSE_MS = 50;
+const RETRY_DELAY_MS = 50;
 const PEERS_MAX = 9;
 
 interface Deps {
@@ -74,7 +73,7 @@ export class StartupCatchUp {
       const peers = transport.connected().slice(0, PEERS_MAX);
       const responded = await Promise.all(peers.map((peer) => this.#tryCatchUp(peer)));
       if (responded.includes(true)) return;
-      await clock.sleep(PAUSE_MS, signal);
+      await clock.sleep(RETRY_DELAY_MS, signal);
     }
   }
 
@@ -151,10 +150,7 @@ export class StartupCatchUp {
   }
 }
 
-/**
- * Returns the error for a rolled-back disk: the peer's committed entries conflict with this host's, or are missing on
- * this leader.
- */
+/** Error for a peer whose committed entries conflict with this host's, or are missing on this leader. */
 export function diskRolledBackError({ state }: Pick<StateMachine, "state">, peer: MemberId): StoreDamaged {
   const name = nameOf(state, peer);
   return new StoreDamaged(

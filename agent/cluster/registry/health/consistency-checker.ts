@@ -14,15 +14,14 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { scrubRecords } from "#shared/registry/state-hash.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** How often this agent compares its state with another member's, so that a difference is found within a minute. Milliseconds. */
-const COMPARE_MS = 20_000;
-/** How soon to try again when a difference could not be settled, or a repair failed. Milliseconds. */
+/** State hashes are compared often enough to detect a divergence within a minute. */
+const COMPARE_INTERVAL_MS = 20_000;
 const RETRY_MS = 2000;
 /** Interval between checksum passes over local records, and the number of passes that covers them all. */
-const REVIEW_MS = 1000;
-const REVIEW_PARTS = 40;
+const SCRUB_INTERVAL_MS = 1000;
+const SCRUB_PASSES = 40;
 /** Records verified before yielding to the event loop; takes 1 to 2 ms. */
-const REVIEW_SLICE = 200;
+const SCRUB_SLICE = 200;
 /** Log indexes offered per hash comparison. Under load, the peer has rarely applied exactly the newest one. */
 const POINTS_MAX = 8;
 /** Maximum members queried to resolve a state hash mismatch. */
@@ -37,7 +36,7 @@ interface Deps {
   readonly random: () => number;
   readonly leader: () => MemberId | null;
   readonly voters: () => readonly MemberId[];
-  readonly replacement: Pick<StateRepair, "restoreFrom">;
+  readonly repair: Pick<StateRepair, "restoreFrom">;
 }
 
 /**
@@ -49,34 +48,34 @@ export class ConsistencyChecker {
   readonly #deps: Deps;
   readonly #stopped = new AbortController();
   #compareAtMs: number;
-  #reviewAtMs = 0;
-  #review: {
+  #scrubAtMs = 0;
+  #scrub: {
     readonly state: Readonly<RegistryState>;
     readonly steps: ReturnType<typeof scrubRecords>;
   } | null = null;
   /** Records left to verify in the current pass. */
-  #unreviewed = 0;
+  #unverified = 0;
   #busy: Promise<void> | null = null;
 
   constructor(deps: Deps) {
     this.#deps = deps;
     // Jitter, so that agents started together do not compare at the same time.
-    this.#compareAtMs = deps.clock.monotonicMs() + COMPARE_MS * deps.random();
+    this.#compareAtMs = deps.clock.monotonicMs() + COMPARE_INTERVAL_MS * deps.random();
   }
 
   /** Starts any checks that are due, in the background. Called frequently. */
   onTick(): void {
     const now = this.#deps.clock.monotonicMs();
     if (this.#busy !== null || this.#stopped.signal.aborted) return;
-    if (now >= this.#reviewAtMs) {
-      this.#reviewAtMs = now + REVIEW_MS;
-      this.#unreviewed = Math.ceil(
-        (this.#deps.machine.state.fingerprint.recordHashes.size + 1) / REVIEW_PARTS,
+    if (now >= this.#scrubAtMs) {
+      this.#scrubAtMs = now + SCRUB_INTERVAL_MS;
+      this.#unverified = Math.ceil(
+        (this.#deps.machine.state.fingerprint.recordHashes.size + 1) / SCRUB_PASSES,
       );
       this.#verifySlice();
     }
     if (now < this.#compareAtMs) return;
-    this.#compareAtMs = now + COMPARE_MS;
+    this.#compareAtMs = now + COMPARE_INTERVAL_MS;
     this.#busy = this.#compare()
       .catch((error: unknown) => {
         this.#compareAtMs = this.#deps.clock.monotonicMs() + RETRY_MS;
@@ -91,7 +90,7 @@ export class ConsistencyChecker {
 
   /** Responds to a peer's comparison with the local state hash at the newest offered index still available. */
   serve(body: Wire): Wire {
-    const { points } = requireSchema(check.stateQuestion, body, METHOD.stateHash);
+    const { points } = requireSchema(check.stateHashRequest, body, METHOD.stateHash);
     const { machine } = this.#deps;
     if (machine.halted !== null) return toWire({ point: null });
     for (const { index, hash } of points.toSorted((a, b) => b.index - a.index)) {
@@ -113,15 +112,15 @@ export class ConsistencyChecker {
     const { machine, clock } = this.#deps;
     if (machine.halted !== null || this.#stopped.signal.aborted) return;
     const { state } = machine;
-    if (this.#review?.state !== state) this.#review = { state, steps: scrubRecords(state) };
-    const { steps } = this.#review;
-    for (let slice = REVIEW_SLICE; slice > 0 && this.#unreviewed > 0; slice -= 1) {
-      this.#unreviewed -= 1;
+    if (this.#scrub?.state !== state) this.#scrub = { state, steps: scrubRecords(state) };
+    const { steps } = this.#scrub;
+    for (let slice = SCRUB_SLICE; slice > 0 && this.#unverified > 0; slice -= 1) {
+      this.#unverified -= 1;
       const { done, value: differs } = steps.next();
-      if (done === true) [this.#review, this.#unreviewed] = [null, 0];
+      if (done === true) [this.#scrub, this.#unverified] = [null, 0];
       else if (differs !== null) return this.#quarantine(`the record ${differs} is not what was written`);
     }
-    if (this.#unreviewed > 0) void clock.sleep(1).then(() => this.#verifySlice());
+    if (this.#unverified > 0) void clock.sleep(1).then(() => this.#verifySlice());
   }
 
   #quarantine(why: string): void {
@@ -174,11 +173,11 @@ export class ConsistencyChecker {
   }
 
   async #repair(holders: readonly (MemberId | null)[]): Promise<void> {
-    const { replacement, transport } = this.#deps;
+    const { repair, transport } = this.#deps;
     const connected = new Set(transport.connected());
     const peer = holders.find((one) => one !== null && connected.has(one)) ?? null;
     if (peer === null) throw new Error("nobody is there to fetch the registry from");
-    await replacement.restoreFrom(peer, this.#stopped.signal);
+    await repair.restoreFrom(peer, this.#stopped.signal);
   }
 
   /** Connected members, voters first, because their state is the newest. */
@@ -204,7 +203,7 @@ export class ConsistencyChecker {
         toWire({ points }),
         options,
       );
-      return requireSchema(check.stateResponse, body, METHOD.stateHash).point;
+      return requireSchema(check.stateHashResponse, body, METHOD.stateHash).point;
     } catch (error) {
       this.#deps.log.debug({ peer, err: error }, "failed to query a member's state hash");
       return null;

@@ -21,7 +21,6 @@ const SCRUB_ROUND_MS = 30_000;
 /** Longest that the disk may hang, or committed entries wait to be applied, before the agent should be restarted. */
 const UNHEALTHY_MS = 60_000;
 
-/** The consensus state and operations that the disk monitor uses. */
 export interface MonitoredConsensus extends Leader {
   /** How long the current consensus iteration has been blocked on the disk; 0 if it is not. */
   readonly waitsMs: number;
@@ -42,7 +41,6 @@ interface Deps {
   readonly log: Log;
   /** Returns the running consensus, or null if this host is not in a cluster. */
   readonly consensus: () => MonitoredConsensus | null;
-  /** Called when a scrub finds corrupted data. */
   readonly onDamage: (damage: StoreDamaged) => void;
   /** Reopens the stores and resumes consensus after a failed write. Rejects while the disk is still unwritable. */
   readonly resume: () => Promise<void>;

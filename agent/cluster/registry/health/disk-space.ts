@@ -7,15 +7,12 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 /** On a small disk this share is kept free instead of the configured reserve, which could be the whole disk. */
 const RESERVE_SHARE = 0.05;
-/** Timeout for querying a voter's free disk space. */
 const QUERY_TIMEOUT_MS = 1000;
 const TRANSFER_TIMEOUT_MS = 2000;
 
-/** The leader operations needed to move leadership away from a full disk. */
 export interface Leader {
   readonly leads: boolean;
   otherVoters(): readonly MemberId[];
-  /** Transfers leadership to one of these voters. */
   transfer(timeoutMs: number, among: ReadonlySet<MemberId>): Promise<void>;
 }
 
@@ -53,7 +50,6 @@ export class DiskSpace {
     return !this.enough && this.#noTransferTarget;
   }
 
-  /** Creates the `disk_full` error for callers. `host` is this host's name. */
   error(host: string): AppError<"disk_full"> {
     const { disk } = this.#deps;
     const free_bytes = Number.isFinite(this.#free) ? this.#free : 0;
@@ -103,7 +99,7 @@ export class DiskSpace {
       const body = await this.#deps.transport.request(peer, "control", METHOD.room, toWire({}), {
         timeoutMs: QUERY_TIMEOUT_MS,
       });
-      return requireSchema(check.roomResponse, body, METHOD.room).room;
+      return requireSchema(check.diskSpaceResponse, body, METHOD.room).room;
     } catch (error) {
       this.#deps.log.debug({ peer, err: error }, "failed to query a voter's disk space");
       return false;

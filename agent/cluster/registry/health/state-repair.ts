@@ -21,7 +21,7 @@ import { applyEntry } from "#shared/registry/apply-entry.ts";
 import { stateToBytes } from "#shared/registry/snapshot-async.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-const PULL_MS = 5000;
+const PULL_TIMEOUT_MS = 5000;
 /** Delay before pulling again from a peer that lacks the newest entries. */
 const PAUSE_MS = 100;
 const REBUILD_TIMEOUT_MS = 120_000;
@@ -35,7 +35,7 @@ interface Deps {
   readonly machine: StateMachine;
   readonly snapshotter: Snapshotter;
   readonly freshness: Freshness;
-  readonly packing?: SnapshotCompression | undefined;
+  readonly compression?: SnapshotCompression | undefined;
 }
 
 interface Copy {
@@ -70,7 +70,7 @@ export class StateRepair {
   }
 
   async #rebuild(peer: MemberId, signal: AbortSignal): Promise<Copy> {
-    const { transport, clock, loop, packing } = this.#deps;
+    const { transport, clock, loop, compression } = this.#deps;
     const endMs = clock.monotonicMs() + REBUILD_TIMEOUT_MS;
     let state = emptyState();
     let config: VoterConfig = { voters: [], outgoing: [], learners: [] };
@@ -80,11 +80,11 @@ export class StateRepair {
         "bulk",
         METHOD.pull,
         toWire({ from: state.index + 1, waitMs: 0 }),
-        { timeoutMs: PULL_MS, signal },
+        { timeoutMs: PULL_TIMEOUT_MS, signal },
       );
       const response = requireSchema(check.pullResponse, body, METHOD.pull);
       if (response.snapshot) {
-        const fetched = await fetchSnapshot({ transport, clock }, peer, signal, packing);
+        const fetched = await fetchSnapshot({ transport, clock }, peer, signal, compression);
         if (fetched.meta.index <= state.index) throw invalidPeerDataError(peer, "an old snapshot");
         state = fetched.state;
         config = fetched.meta.config;

@@ -26,9 +26,7 @@ export class ControllerRunner {
   #nextRunMs = 0;
   /** The term in which this agent is leader, and when that was first observed. */
   #lead = { term: -1, sinceMs: 0 };
-  /** Time of each member's last read index request. */
   readonly #readIndexRequestMs = new Map<MemberId, number>();
-  /** Debounces requests to run the controllers ahead of schedule. */
   readonly #earlyRun: Debouncer;
   #wasLeader = false;
 
@@ -41,7 +39,6 @@ export class ControllerRunner {
     });
   }
 
-  /** Returns the leader's current view of the cluster. */
   view(): LeaderView & ControllerView {
     const { loop, machine, clock, isAlive } = this.#deps;
     const { status } = loop;

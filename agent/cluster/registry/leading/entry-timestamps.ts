@@ -5,7 +5,6 @@ import type { StateMachine } from "#agent/cluster/registry/state/state-machine.t
 import type { MemberId } from "#shared/lib/ids.ts";
 import { entryTimestamp, medianVoterTime } from "#shared/registry/log-time.ts";
 
-/** How long the measured offset to the voters' clocks is cached. */
 const OFFSET_CACHE_MS = 1000;
 
 interface Deps {

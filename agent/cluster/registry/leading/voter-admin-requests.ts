@@ -9,19 +9,17 @@ import { METHOD, requireSchema, check } from "#agent/cluster/registry/protocol/r
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/**
- * Timeout for a leadership transfer: Raft abandons one after an election timeout, and an election takes as long again.
- */
-const TRANSFER_MS_MAX = 5000;
+/** Raft abandons a leadership transfer after an election timeout, and an election takes as long again. */
+const TRANSFER_TIMEOUT_MS = 5000;
 /** Timeout for demoting a voter; its replacement may have to catch up first. */
 const VOTE_OUT_MS_MAX = 12_000;
 /** Network time allowed for the leader's response, on top of the operation's timeout. */
 const RESPONSE_MARGIN_MS = 2000;
-/** How long to wait for a leader to be elected, and for a link to it. Milliseconds. */
+/** How long to wait for a leader to be elected, and for a link to it. */
 const LEADER_MS_MAX = 3000;
 const RETRY_MS = 100;
 /** Minimum attempts, even after `LEADER_MS_MAX`, in case leadership changes during a request. */
-const TRIES_MAX = 3;
+const ATTEMPTS_MIN = 3;
 
 interface Deps {
   readonly transport: Pick<Transport, "self" | "request">;
@@ -45,7 +43,7 @@ export class AdminRequests implements Voting {
   }
 
   async lead(to: MemberId | null): Promise<MemberId> {
-    const { leader } = await this.#request(METHOD.lead, { to }, TRANSFER_MS_MAX, () => this.#lead(to));
+    const { leader } = await this.#request(METHOD.lead, { to }, TRANSFER_TIMEOUT_MS, () => this.#lead(to));
     // Wait until this agent sees the new leader, or its next responses could still name the old one.
     await this.#pollLeader((known) => known === leader);
     return leader;
@@ -69,7 +67,7 @@ export class AdminRequests implements Voting {
   async #lead(to: MemberId | null): Promise<Outcome> {
     const { transfer, leadership, transport } = this.#deps;
     if (leadership().leader !== transport.self) return null;
-    const leader = await transfer.to(to, TRANSFER_MS_MAX);
+    const leader = await transfer.to(to, TRANSFER_TIMEOUT_MS);
     return leader === null ? null : { leader };
   }
 
@@ -87,7 +85,7 @@ export class AdminRequests implements Voting {
   ): Promise<{ readonly leader: MemberId }> {
     const { transport, clock } = this.#deps;
     const endMs = clock.monotonicMs() + LEADER_MS_MAX;
-    for (let tries = 0; tries < TRIES_MAX || clock.monotonicMs() < endMs; tries += 1) {
+    for (let tries = 0; tries < ATTEMPTS_MIN || clock.monotonicMs() < endMs; tries += 1) {
       const leader = await this.#waitForLeader();
       if (leader === null) break;
       const done =
@@ -114,7 +112,6 @@ export class AdminRequests implements Voting {
     }
   }
 
-  /** Returns the leader, waiting briefly for an election. */
   #waitForLeader(): Promise<MemberId | null> {
     return this.#pollLeader((known) => known !== null);
   }

@@ -16,7 +16,7 @@ import {
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 
-/** How long a new voter may take to catch up before another member is tried. Milliseconds. */
+/** How long a new voter may take to catch up before another member is tried. */
 const CATCH_UP_MS_MAX = 120_000;
 /** How long a member that failed to catch up is excluded from promotion to voter. */
 const SLOW_LEARNER_SKIP_MS = 300_000;
@@ -29,12 +29,10 @@ interface Deps {
   readonly log: Log;
 }
 
-/** The cluster as its leader sees it, and the state of consensus. */
 export interface LeaderView extends ClusterView {
   readonly status: CoreStatus;
 }
 
-/** A caller that waits until a member no longer votes. */
 interface DemotionWaiter {
   readonly peer: MemberId;
   readonly settle: (outcome: "done" | "not_leader") => void;
@@ -102,16 +100,16 @@ export class VoterReconciler {
     const { promise, resolve } = Promise.withResolvers<"done" | "not_leader">();
     const waiting: DemotionWaiter = { peer, settle: resolve };
     this.#waiting = [...this.#waiting, waiting];
-    const over = new AbortController();
-    const late = this.#deps.clock.sleep(timeoutMs, over.signal).then(() => "late" as const);
-    late.catch(() => undefined);
+    const done = new AbortController();
+    const timeout = this.#deps.clock.sleep(timeoutMs, done.signal).then(() => "late" as const);
+    timeout.catch(() => undefined);
     try {
-      const outcome = await Promise.race([promise, late]);
+      const outcome = await Promise.race([promise, timeout]);
       if (outcome !== "late") return outcome;
       this.#leavingUntil.delete(peer);
       throw new AppError("change_refused", { what, reason: `it was not done after ${timeoutMs} ms` });
     } finally {
-      over.abort();
+      done.abort();
       this.#waiting = this.#waiting.filter((other) => other !== waiting);
     }
   }

@@ -2,7 +2,6 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Message } from "#shared/cluster/consensus/raft-messages.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Maximum delay of a commit notification. */
 const HOLD_MS_MAX = 2;
 /**
  * A commit of this many entries is announced immediately, so the follower applies them in parallel with the leader
@@ -51,7 +50,7 @@ export class CommitNotices {
   send(message: Message): void {
     if (message.type === "commit" && !this.#isAwaited(message) && !this.#isLarge(message)) {
       this.#held.set(message.to, { message, sinceMs: this.#deps.clock.monotonicMs() });
-      if (!this.#timerRunning) void this.#releaseLate();
+      if (!this.#timerRunning) void this.#releaseExpired();
       return;
     }
     if (message.type === "append" || message.type === "heartbeat" || message.type === "commit") {
@@ -60,7 +59,6 @@ export class CommitNotices {
     this.#deps.send(message);
   }
 
-  /** Discards all delayed commit notifications. */
   drop(): void {
     this.#held.clear();
     this.#awaited.clear();
@@ -90,8 +88,7 @@ export class CommitNotices {
     this.#deps.send(message);
   }
 
-  /** Sends delayed notifications as they expire, until none is left. */
-  async #releaseLate(): Promise<void> {
+  async #releaseExpired(): Promise<void> {
     this.#timerRunning = true;
     while (this.#held.size > 0) {
       await this.#deps.clock.sleep(HOLD_MS_MAX);

@@ -51,7 +51,6 @@ export interface LoopDeps {
  */
 export class ConsensusLoop {
   readonly #deps: LoopDeps;
-  /** Send times of this agent's heartbeats as leader. */
   readonly rounds = new HeartbeatSendTimes();
   readonly #writer: LogWriter;
   readonly #notices: CommitNotices;
@@ -99,12 +98,10 @@ export class ConsensusLoop {
     return this.#failure;
   }
 
-  /** When the last synced write ended. Monotonic milliseconds. */
   get savedAtMs(): number {
     return this.#writer.savedAtMs;
   }
 
-  /** How long the current iteration has been blocked on the disk; 0 if it is not. */
   get waitsMs(): number {
     return this.#writer.waitsMs;
   }
@@ -117,10 +114,7 @@ export class ConsensusLoop {
     return this.#suspension !== null || this.waitsMs >= DISK_STALL_MS;
   }
 
-  /**
-   * Suspends ticks and messages until the promise settles, as a hung write would, so the other voters elect a new
-   * leader.
-   */
+  /** Suspends ticks and messages, as a hung write would, so that the other voters elect a new leader. */
   suspendUntil(until: Promise<unknown>): void {
     if (this.#ended || this.#suspension !== null) return;
     const { promise, resolve } = Promise.withResolvers<void>();
@@ -129,7 +123,6 @@ export class ConsensusLoop {
     this.#wake();
   }
 
-  /** Returns whether the Raft core would process this message; see `Consensus.hears`. */
   accepts(message: Message): boolean {
     return this.#deps.core.accepts(message);
   }
@@ -153,7 +146,6 @@ export class ConsensusLoop {
     if (!this.#tasks.includes(task)) this.do(task);
   }
 
-  /** Marks a log index as awaited by a client of this member, so its commit is announced without delay. */
   markAwaited(member: MemberId, index: number): void {
     if (!this.#ended) this.#notices.markAwaited(member, index);
   }
@@ -213,7 +205,7 @@ export class ConsensusLoop {
   }
 
   get #hasInput(): boolean {
-    return this.#inbox.length > 0 || this.#tasks.length > 0 || this.#ticker.hasWaiting;
+    return this.#inbox.length > 0 || this.#tasks.length > 0 || this.#ticker.hasQueuedTicks;
   }
 
   async #run(): Promise<void> {
@@ -291,10 +283,7 @@ export class ConsensusLoop {
     }
   }
 
-  /**
-   * Makes a follower campaign immediately (Raft dissertation §3.10) when this leader fails, avoiding an election
-   * timeout.
-   */
+  /** Makes a follower campaign at once, avoiding an election timeout (Raft dissertation §3.10). */
   #resign(): void {
     const { id, role, term } = this.#status;
     const to = role === "leader" ? chooseTransferee(this.#status) : null;

@@ -2,7 +2,6 @@
 const RESOLUTION_MS = 50;
 const SAMPLES_MAX = 100;
 
-/** One round of a leader's heartbeats. */
 interface Round {
   readonly term: number;
   readonly round: number;

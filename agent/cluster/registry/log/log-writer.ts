@@ -31,7 +31,6 @@ export class LogWriter {
     return this.#waitsSinceMs === null ? 0 : this.#deps.clock.monotonicMs() - this.#waitsSinceMs;
   }
 
-  /** Awaits a disk operation, recording when the wait started. */
   async waitFor(disk: Promise<void>): Promise<void> {
     this.#waitsSinceMs = this.#deps.clock.monotonicMs();
     try {

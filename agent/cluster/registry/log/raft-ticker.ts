@@ -8,11 +8,8 @@ import type { Consensus } from "#shared/cluster/consensus/raft-interface.ts";
 const TICKS_PER_TURN_MAX = 2;
 /** Ticks after which a loop iteration is forced, because some work is triggered only by time. */
 const QUIET_TICKS_MAX = 8;
-/** The most ticks that are skipped at a time. */
 const SLEEP_TICKS_MAX = 10;
-/**
- * Leader heartbeats are aligned to multiples of this monotonic time, when an idle agent wakes for other timers anyway.
- */
+/** Heartbeats align to multiples of this monotonic time, when an idle agent wakes for other timers anyway. */
 const HEARTBEAT_GRID_MS = 1000;
 
 interface Deps {
@@ -39,8 +36,7 @@ export class RaftTicker implements Disposable {
   #sleepTicks = 0;
   /** Ticks since the last loop iteration. */
   #quietTicks = 0;
-  /** Ticks queued during a loop iteration. */
-  #waiting = 0;
+  #queuedTicks = 0;
   #inTurn = false;
 
   constructor(deps: Deps) {
@@ -56,9 +52,8 @@ export class RaftTicker implements Disposable {
     this.#timer?.[Symbol.dispose]();
   }
 
-  /** Whether ticks wait for `deliver`. */
-  get hasWaiting(): boolean {
-    return this.#waiting > 0;
+  get hasQueuedTicks(): boolean {
+    return this.#queuedTicks > 0;
   }
 
   /** Before a loop iteration, delivers the no-op ticks that elapsed while sleeping. */
@@ -76,9 +71,9 @@ export class RaftTicker implements Disposable {
 
   /** Delivers the ticks queued during this iteration to the Raft core. Returns how many were dropped. */
   deliver(): number {
-    const ticks = Math.min(this.#waiting, TICKS_PER_TURN_MAX);
-    const dropped = this.#waiting - ticks;
-    this.#waiting = 0;
+    const ticks = Math.min(this.#queuedTicks, TICKS_PER_TURN_MAX);
+    const dropped = this.#queuedTicks - ticks;
+    this.#queuedTicks = 0;
     for (let i = 0; i < ticks; i += 1) this.#deps.core.tick();
     return dropped;
   }
@@ -104,7 +99,7 @@ export class RaftTicker implements Disposable {
     const counted = Math.max(0, Math.min(ticks, late > 0 ? this.#sleepTicks : this.#sleepTicks + 1));
     this.#sleepTicks = 0;
     if (this.#inTurn) {
-      this.#waiting += counted;
+      this.#queuedTicks += counted;
       return;
     }
     const { core, wake } = this.#deps;

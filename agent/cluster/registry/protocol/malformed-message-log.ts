@@ -1,7 +1,6 @@
 import type { Log } from "#agent/ports/log.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Maximum number of distinct warnings. */
 const WARNINGS_MAX = 1000;
 
 /** Warns of malformed messages: once per peer and reason, so that a hostile peer cannot fill the log. */

@@ -15,7 +15,6 @@ export const CONSENSUS = "raft";
 /** An entry's kind is sent as its index in this list, so the list is append-only. */
 export const CONSENSUS_ENTRY_KINDS: readonly Entry["kind"][] = ["noop", "command", "config"];
 
-/** Names of the requests. */
 export const METHOD = {
   propose: "registry.propose",
   pull: "registry.pull",
@@ -92,7 +91,6 @@ const VotingResponse = Type.Union([Type.Object({ leader: Type.String({ maxLength
 /** Whether the agent has enough disk space to become leader. */
 const DiskSpaceResponse = Type.Object({ room: Type.Boolean() });
 
-/** Compiled validators for the RPC schemas. */
 export const check = {
   message: lazyValidator(Message),
   proposeRequest: lazyValidator(ProposeRequest),
@@ -103,9 +101,9 @@ export const check = {
   readIndexResponse: lazyValidator(ReadIndexResponse),
   snapshotRequest: lazyValidator(SnapshotRequest),
   snapshotChunk: lazyValidator(SnapshotChunk),
-  stateQuestion: lazyValidator(StateHashRequest),
-  stateResponse: lazyValidator(StateHashResponse),
-  roomResponse: lazyValidator(DiskSpaceResponse),
+  stateHashRequest: lazyValidator(StateHashRequest),
+  stateHashResponse: lazyValidator(StateHashResponse),
+  diskSpaceResponse: lazyValidator(DiskSpaceResponse),
   leadRequest: lazyValidator(LeadRequest),
   voteOutRequest: lazyValidator(VoteOutRequest),
   votingResponse: lazyValidator(VotingResponse),
@@ -115,7 +113,6 @@ interface Checker<T> {
   Check(value: unknown): value is T;
 }
 
-/** Returns a peer's message if it matches the schema, otherwise throws `bad_request`. */
 export function requireSchema<T>(checker: Checker<T>, value: Wire, what: string): T {
   if (checker.Check(value)) return value;
   throw new AppError("bad_request", { field: what, rule: "has an unknown shape" });

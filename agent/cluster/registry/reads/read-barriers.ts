@@ -8,12 +8,9 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INDEX_WAITERS_MAX } from "#shared/lib/limits.ts";
 
-/** Delay before retrying an unsuccessful read index request. */
 const RETRY_MS = 50;
-/** Timeout of one read index request to the leader, after which it is retried. */
 const REQUEST_TIMEOUT_MS = 2000;
 
-/** A caller that waits for a barrier. */
 interface Reader {
   readonly deadlineMs: number;
   readonly resolve: (index: number) => void;
@@ -21,7 +18,7 @@ interface Reader {
   readonly release: () => void;
   /**
    * Whether the request came from another agent. Such requests are not forwarded, because the next leader must see
-   * their origin (`ControllerView.askedMs`).
+   * their origin (`ControllerView.lastBarrierMs`).
    */
   readonly isRemote: boolean;
   done: boolean;

@@ -21,12 +21,10 @@ interface Deps {
   readonly machine: StateMachine;
   readonly snapshotter: Snapshotter;
   readonly freshness: Freshness;
-  readonly packing?: SnapshotCompression | undefined;
+  readonly compression?: SnapshotCompression | undefined;
 }
 
-/**
- * Fetches snapshots from other members in the background, one at a time, and installs them within the consensus loop.
- */
+/** Fetches peers' snapshots in the background, one at a time, and installs them in the consensus loop. */
 export class SnapshotInstaller {
   readonly #deps: Deps;
   readonly #stopped = new AbortController();
@@ -38,10 +36,7 @@ export class SnapshotInstaller {
     this.#deps = deps;
   }
 
-  /**
-   * Fetches the snapshot that the leader offers after compacting entries missing here. Offers repeat, so failures are
-   * only logged.
-   */
+  /** Fetches the snapshot that the leader offers. Offers repeat, so failures are only logged. */
   onOffer(from: MemberId, meta: SnapshotMeta): void {
     if (meta.index <= this.#deps.loop.status.commit) return;
     this.fetch(from).catch((error: unknown) => {
@@ -77,8 +72,8 @@ export class SnapshotInstaller {
   }
 
   async #fetch(from: MemberId): Promise<void> {
-    const { transport, clock, loop, packing } = this.#deps;
-    const fetched = await fetchSnapshot({ transport, clock }, from, this.#stopped.signal, packing).catch(
+    const { transport, clock, loop, compression } = this.#deps;
+    const fetched = await fetchSnapshot({ transport, clock }, from, this.#stopped.signal, compression).catch(
       (error: unknown) => {
         // The snapshot needs a newer agent version, so this agent cannot catch up.
         if (error instanceof SnapshotTooNewError) this.#deps.machine.halt(error.message);

@@ -2,8 +2,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
 import { holdsClearLogins, loginKeyOf } from "#shared/registry/queries/logins.ts";
 
-/** How often a large state is searched for logins that are not encrypted yet. Milliseconds. */
-const SEARCH_EVERY_MS = 1000;
+const SCAN_INTERVAL_MS = 1000;
 
 /**
  * Tracks plaintext database logins, written by agents that could not encrypt them, that remain in old log entries and
@@ -33,7 +32,7 @@ export class PlaintextPurge {
     if (until <= this.#purgedUntil) return null;
     const nowMs = this.#clock.monotonicMs();
     if (nowMs < this.#searchAtMs) return null;
-    this.#searchAtMs = nowMs + SEARCH_EVERY_MS;
+    this.#searchAtMs = nowMs + SCAN_INTERVAL_MS;
     return holdsClearLogins(state) ? null : until;
   }
 

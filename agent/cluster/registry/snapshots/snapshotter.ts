@@ -56,7 +56,6 @@ export class Snapshotter {
     this.#lastBytes = options.lastSnapshotBytes;
   }
 
-  /** Counts a committed entry. */
   count(entry: Entry): void {
     this.#entries += 1;
     this.#bytes += entry.data.length;
@@ -72,9 +71,7 @@ export class Snapshotter {
     return this.#lastBytes + this.#bytes >= this.#options.fullBytes;
   }
 
-  /**
-   * Starts a snapshot if one is due. Called after each loop iteration, when state and core agree on the applied index.
-   */
+  /** Starts a snapshot if due. Runs after each loop iteration, when state and core agree on `applied`. */
   onTurn(applied: number): void {
     const { machine, core, loop } = this.#deps;
     if (this.#saving !== null || machine.halted !== null || loop.ended || machine.index !== applied) return;

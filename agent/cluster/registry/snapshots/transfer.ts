@@ -53,7 +53,7 @@ interface Packed {
 interface SnapshotServerDeps {
   readonly snapshots: SnapshotStore;
   readonly clock: Clock;
-  readonly packing?: SnapshotCompression | undefined;
+  readonly compression?: SnapshotCompression | undefined;
 }
 
 /** Serves this agent's newest snapshot in chunks. */
@@ -97,13 +97,13 @@ export class SnapshotServer {
   }
 
   async #pack(): Promise<Packed | null> {
-    const { snapshots, clock, packing = ZSTD } = this.#deps;
+    const { snapshots, clock, compression = ZSTD } = this.#deps;
     const snapshot = await snapshots.load();
     if (snapshot === null) return null;
     const { meta, body } = snapshot;
     const known = this.#packed.find(({ head }) => head.meta.index === meta.index);
     if (known !== undefined) return known;
-    const bytes = await packing.pack(body);
+    const bytes = await compression.pack(body);
     const head = { meta, bytes: body.length, sha256: await sha256(body, clock), packedBytes: bytes.length };
     const packed = { head, bytes, usedAtMs: clock.monotonicMs() };
     this.#packed = [...this.#packed, packed].slice(-CACHED_MAX);
@@ -123,7 +123,7 @@ export async function fetchSnapshot(
   { transport, clock }: { readonly transport: Pick<Transport, "request">; readonly clock: Clock },
   from: MemberId,
   signal: AbortSignal,
-  packing: SnapshotCompression = ZSTD,
+  compression: SnapshotCompression = ZSTD,
 ): Promise<FetchedSnapshot> {
   const requestChunk = async (index: number, offset: number): Promise<SnapshotChunk> => {
     const options = { timeoutMs: CHUNK_TIMEOUT_MS, signal };
@@ -148,21 +148,21 @@ export async function fetchSnapshot(
     chunks.push(await next);
     requestNext();
   }
-  return unpack(from, first, Buffer.concat(chunks), packing, clock);
+  return unpack(from, first, Buffer.concat(chunks), compression, clock);
 }
 
 async function unpack(
   from: MemberId,
   head: SnapshotChunk,
   packed: Uint8Array,
-  packing: SnapshotCompression,
+  compression: SnapshotCompression,
   clock: Clock,
 ): Promise<FetchedSnapshot> {
   if (packed.length !== head.packedBytes) throw invalidPeerDataError(from, "a snapshot of another size");
   let body: Uint8Array;
   let state: RegistryState;
   try {
-    body = await packing.unpack(packed, Math.max(1, head.bytes));
+    body = await compression.unpack(packed, Math.max(1, head.bytes));
     if ((await sha256(body, clock)) !== head.sha256) throw new Error("it does not match its hash");
     state = await stateFromBytes(body, clock);
   } catch (error) {

@@ -52,7 +52,6 @@ export class IndexWaiters {
     });
   }
 
-  /** Resolves the waiters for the entry that was just applied. */
   applied(index: number): void {
     this.#resolve(index, index);
   }

@@ -35,7 +35,6 @@ export class ChangeListeners {
     return add(this.#onReset, listener);
   }
 
-  /** Subscribes to changes of the voter set. */
   onVoters(listener: (voters: readonly MemberId[]) => void): Disposable {
     return add(this.#onVoters, listener);
   }

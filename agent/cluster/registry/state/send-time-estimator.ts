@@ -19,7 +19,6 @@ export class SendTimeEstimator {
     if (lateMs < STALL_MS) this.#stalledSinceMs = null;
   }
 
-  /** Returns the assumed send time of a message read now. */
   sentMs(nowMs: number): number {
     this.#detectStall(nowMs);
     return this.#stalledSinceMs ?? nowMs;

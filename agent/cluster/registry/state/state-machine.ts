@@ -52,7 +52,6 @@ export class StateMachine {
     return this.#state;
   }
 
-  /** Session number for this agent's next command. */
   get session(): number {
     return this.#session.next(this.#state, this.#self);
   }
@@ -158,9 +157,6 @@ export class StateMachine {
   }
 }
 
-/**
- * Entries between recorded state hashes. A fixed interval gives agents at slightly different indexes common points to
- * compare.
- */
+/** Hashing at a fixed interval gives agents at slightly different indexes common points to compare. */
 const HASH_INTERVAL_ENTRIES = 64;
 const HASHES_RETAINED = 64;

@@ -22,10 +22,8 @@ import type { Envelope } from "#shared/registry/envelope.ts";
 import type { CommandResult, StoredResult } from "#shared/registry/state.ts";
 
 /** How long a forwarded request may take before the leader counts as stuck and the commands are sent again. */
-const FORWARD_MS = 2000;
-/** Pause before commands that found no leader are tried again. */
+const FORWARD_TIMEOUT_MS = 2000;
 const RETRY_MS = 50;
-/** Characters of commands in one proposal or request. */
 const BATCH_CHARS_MAX = 512 * 1024;
 /** Requests with more than this travel on the bulk stream. */
 const CONTROL_CHARS_MAX = 32 * 1024;
@@ -126,7 +124,6 @@ export class Submitter {
     if (this.#waiting.length > 0 && leader !== null && (changed || now >= this.#retryAtMs)) this.#schedule();
   }
 
-  /** Fails all pending commands when the agent stops or leaves the cluster. */
   failAll(certain: AppError): void {
     for (const submission of this.#pending.values()) this.#giveUp(submission, () => certain);
   }
@@ -197,7 +194,7 @@ export class Submitter {
         streamFor(batch),
         METHOD.propose,
         toWire({ items }),
-        { timeoutMs: FORWARD_MS },
+        { timeoutMs: FORWARD_TIMEOUT_MS },
       );
       response = requireSchema(check.proposeResponse, body, METHOD.propose);
     } catch (error) {
@@ -233,10 +230,7 @@ export class Submitter {
     }
   }
 
-  /**
-   * Fails a batch that the leader declined, except commands that an earlier attempt may have appended; those are
-   * retried.
-   */
+  /** Fails a declined batch, but retries the commands that an earlier attempt may have appended. */
   #declined(batch: readonly Submission[], reason: AppError): void {
     for (const submission of batch) {
       if (submission.mayBeInLog) this.#requeue(submission);
@@ -295,7 +289,6 @@ function streamFor(batch: readonly Submission[]): StreamClass {
   return batch.reduce((sum, { chars }) => sum + chars, 0) > CONTROL_CHARS_MAX ? "bulk" : "control";
 }
 
-/** Splits commands, in order, into batches small enough for one proposal. */
 function batches(submissions: readonly Submission[]): Submission[][] {
   const out: Submission[][] = [];
   let current: Submission[] = [];

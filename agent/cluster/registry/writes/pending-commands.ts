@@ -7,7 +7,6 @@ import type { Via } from "#shared/registry/records/audit.ts";
 import type { Login } from "#shared/registry/records/user.ts";
 import type { StoredResult } from "#shared/registry/state.ts";
 
-/** A submitted command awaiting its result. */
 export interface Submission {
   /** Sequence number. Together with the session, it makes retries idempotent. */
   readonly seq: number;
@@ -20,11 +19,9 @@ export interface Submission {
   readonly key: string | undefined;
   readonly expect: Expectation | undefined;
   readonly deadlineMs: number;
-  readonly resolve: (given: StoredResult) => void;
+  readonly resolve: (result: StoredResult) => void;
   readonly reject: (error: unknown) => void;
-  /** Fires when the caller gives up. */
   readonly signal: AbortSignal | undefined;
-  /** Whether the command may have reached a leader's log. */
   mayBeInLog: boolean;
   /** `accepted` means that the command is in the log of the leader of `term`, which retains it while it leads. */
   phase: "waiting" | "sending" | "accepted" | "done";
@@ -69,8 +66,8 @@ export class PendingCommands {
     return oldest.done === true ? next : oldest.value;
   }
 
-  resolve(seq: number, given: StoredResult): void {
-    this.#take(seq)?.resolve(given);
+  resolve(seq: number, result: StoredResult): void {
+    this.#take(seq)?.resolve(result);
   }
 
   fail(seq: number, error: AppError | Error): void {

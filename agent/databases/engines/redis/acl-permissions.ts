@@ -11,7 +11,6 @@ interface Permission {
   readonly revokes: readonly string[];
 }
 
-/** Permission to replicate the data. */
 export const SYNC_PERMISSION: Permission = {
   commands: ["psync", "sync"],
   categories: ["@all", "@admin", "@dangerous", "@slow"],
@@ -51,7 +50,6 @@ export function mayWrite({ rules }: AclUser): boolean {
   return TYPICAL_WRITES.some((subjects) => isAllowed(rules, [...subjects, "@all", "@write"]));
 }
 
-/** Returns the user's ACL rules that mention the permission explicitly. */
 export function explicitRulesFor(permission: Permission, { rules }: AclUser): string[] {
   return rules.filter((rule) => mentions(permission, rule));
 }

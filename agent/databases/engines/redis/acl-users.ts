@@ -8,10 +8,7 @@ import { isVersionAtLeast } from "./parse-info.ts";
 /** The agent's user in each Redis that it creates, which leaves the default user to applications. */
 export const AGENT_USER = "muster-agent";
 
-/**
- * Applications may do everything except change the configuration, replication or fence. They need `ROLE` to find the
- * primary.
- */
+/** Applications may not change the configuration, replication or fence, but need `ROLE` to find the primary. */
 const APPLICATION_RULES = ["~*", "&*", "+@all", "-@admin", "+role"];
 /** Redis enforces this ACL rule inside scripts and transactions too. */
 const NO_WRITES = "-@write";
@@ -26,11 +23,7 @@ export interface AclUser {
   readonly rules: readonly string[];
 }
 
-/**
- * Returns the desired ACL users. Throws `CfgRefused` for invalid logins.
- *
- * @param ownUser The user that the agent logs in as.
- */
+/** Returns the desired ACL users; `ownUser` is the agent's. Throws `CfgRefused` for invalid logins. */
 export function usersOf(
   { user, replUser, replicaSet }: Omit<DesiredEngineState, "cfg">,
   ownUser = DEFAULT_USER,
@@ -91,7 +84,6 @@ export function passwordRule(password: string): string {
   return `#${createHash("sha256").update(password).digest("hex")}`;
 }
 
-/** Returns the command that creates or replaces an ACL user. */
 export function userCommand({ name, on, rules }: AclUser): readonly string[] {
   return ["ACL", "SETUSER", name, "reset", on ? "on" : "off", ...rules];
 }

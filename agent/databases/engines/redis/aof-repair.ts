@@ -9,9 +9,7 @@ import { redisPrograms } from "./binaries.ts";
 /** Generous upper bound on the data written since the append-only file was last synced. */
 const TORN_BYTES_MAX = 64 * 1024 * 1024;
 const READ_BYTES = 1024 * 1024;
-/** Timeout for `redis-check-aof`. */
 const CHECK_MS_MAX = 600_000;
-/** Number of final Redis log lines to search for the exit reason. */
 const LOG_TAIL_LINES = 3;
 
 /**
@@ -60,7 +58,6 @@ async function truncateTail(file: FileHandle, end: number): Promise<void> {
   await file.sync();
 }
 
-/** Whether Redis's last start failed because of a corrupt append-only file. */
 async function lastStartRejectedAof(workDir: string): Promise<boolean> {
   const lines = (await readOutputTail(workDir)).trimEnd().split("\n");
   return lines.slice(-LOG_TAIL_LINES).some((line) => line.includes("Bad file format reading"));

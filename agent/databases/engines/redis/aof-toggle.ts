@@ -8,7 +8,6 @@ import type { Info } from "./parse-info.ts";
 import { APPEND_ONLY } from "./options.ts";
 import type { RedisContext } from "./context.ts";
 
-/** Delay before retrying a failed attempt to enable or disable the append-only file. */
 const RETRY_MS = 300_000;
 /** Space needed for a new append-only file, as a multiple of the data size: it doubles before a rewrite. */
 const SPACE_FACTOR = 2;
@@ -38,7 +37,6 @@ export class AppendOnlyFile {
     this.#isDesired = isDesired;
   }
 
-  /** Takes the next step towards the desired state of the append-only file. */
   async reconcile(database: RedisContext, info: Info): Promise<Step> {
     const { redis, localState } = database;
     const isOn = info.get("aof_enabled") === "1";

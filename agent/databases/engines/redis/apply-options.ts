@@ -57,7 +57,6 @@ export async function validateOptions(database: RedisContext, requested: Options
   for (const { name, to } of changes) await database.redis.validateOption(name, to);
 }
 
-/** Returns option values as they would be without the read-only fence. */
 async function optionsIgnoringFence(
   { redis, localState }: RedisContext,
   names: readonly string[],

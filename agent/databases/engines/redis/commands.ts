@@ -16,7 +16,6 @@ export interface ConfigFilesState {
   isDirty: boolean;
 }
 
-/** A Redis command and the command that undoes it. */
 export interface TemporaryOverride {
   readonly set: readonly string[];
   readonly undo: readonly string[];
@@ -72,7 +71,6 @@ export class RedisCommands {
     return parseUsers((await this.#send(["ACL", "LIST"])) as string[]);
   }
 
-  /** Creates an ACL user, replacing any user of the same name. */
   async setUser(user: AclUser): Promise<void> {
     await this.#change(userCommand(user));
   }

@@ -2,7 +2,7 @@ import { dirname, resolve } from "node:path";
 
 import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import { CfgRefused } from "#agent/databases/engines/engine-interface.ts";
-import { globFiles, INCLUDES_MAX, parseConfig, type ConfigBase } from "./data-files.ts";
+import { globFiles, INCLUDE_DEPTH_MAX, parseConfig, type ConfigBase } from "./data-files.ts";
 
 // `CONFIG REWRITE` updates only the main config file, and included files apply again at each start. They can bring back
 // a stale primary, or duplicate users, which prevents Redis from starting.
@@ -74,12 +74,12 @@ async function modeOf(path: string, { locate }: ConfigBase): Promise<number> {
   return ((await (await locate(path)).stat())?.mode ?? 0o600) % 0o1000;
 }
 
-async function linesOf(file: string, base: ConfigBase, includesMax = INCLUDES_MAX): Promise<string[]> {
+async function linesOf(file: string, base: ConfigBase, depthMax = INCLUDE_DEPTH_MAX): Promise<string[]> {
   const lines: string[] = [];
   for (const line of (await textOf(file, base)).split("\n")) {
-    const files = includesMax > 0 ? await includedBy(line, base.workDir) : [];
+    const files = depthMax > 0 ? await includedBy(line, base.workDir) : [];
     if (files.length === 0) lines.push(line);
-    for (const other of files) lines.push(...(await linesOf(other, base, includesMax - 1)));
+    for (const other of files) lines.push(...(await linesOf(other, base, depthMax - 1)));
   }
   return lines;
 }

@@ -8,7 +8,6 @@ import { EngineUnreachable, type Login } from "#agent/databases/engines/engine-i
 import { errorCode } from "#shared/lib/error-code.ts";
 import { parseRedisFile, type RedisFile, type RedisFileContents } from "#shared/lib/redis-access-files.ts";
 
-/** The login, TLS material and command names needed to connect to a Redis. */
 export interface Access {
   /** Null if Redis needs no login, or uses the one that the agent generated. */
   readonly login: Login | null;

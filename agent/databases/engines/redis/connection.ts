@@ -44,15 +44,12 @@ interface OpenConnection {
 /** Error replies which mean that Redis cannot serve any command at the moment. */
 const UNAVAILABLE_REPLY = /^(?:LOADING|BUSY|NOAUTH|WRONGPASS) /;
 
-/** Errors seen when Redis has reached `maxclients`. */
 const MAX_CLIENTS_ERROR = /max number of clients|Socket closed|ECONNRESET/;
 /** How many times to request a higher `maxclients`, and how long each increase lasts. */
 const RAISE_LIMIT_ATTEMPTS = 5;
 const RAISED_LIMIT_MS = 100;
-/** Interval between connection attempts while Redis is at `maxclients`. */
 const CONNECT_RETRY_MS = 10;
 
-/** Returns a hint for the operator about a connection error, or null if the cause is unknown. */
 function connectErrorHint(message: string, { tls }: Access): string | null {
   if (/^(?:NOAUTH|WRONGPASS)/.test(message))
     return "`login_file` has to name a file with a login that it takes";
@@ -145,7 +142,6 @@ export class RedisConnection implements AsyncDisposable {
     }
   }
 
-  /** Whether the current connection uses TLS. */
   get isSecure(): boolean {
     return (this.#opened?.access.tls ?? null) !== null;
   }
@@ -206,7 +202,6 @@ export class RedisConnection implements AsyncDisposable {
   }
 }
 
-/** Sends a command, using its new name if it was renamed on this server. */
 function send({ client, access }: OpenConnection, [name = "", ...args]: readonly string[]): Promise<unknown> {
   return client.sendCommand([access.renamed.get(name) ?? name, ...args]);
 }

@@ -6,7 +6,6 @@ import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import { POSITION_FILE } from "./position-file.ts";
 
-/** The Redis options that name data files, with their defaults. */
 const DEFAULT_FILE_NAMES = {
   dbfilename: "dump.rdb",
   appendfilename: "appendonly.aof",
@@ -14,10 +13,8 @@ const DEFAULT_FILE_NAMES = {
 };
 /** Temporary files that Redis leaves behind when it exits during a write. */
 const TEMPORARY = /^temp-.*\.(?:rdb|aof)$/;
-/** Maximum nesting depth of `include` directives. */
-export const INCLUDES_MAX = 16;
+export const INCLUDE_DEPTH_MAX = 16;
 
-/** The base directory and validator for paths in a Redis configuration. */
 export interface ConfigBase {
   readonly workDir: string;
   readonly locate: Locate;
@@ -50,7 +47,6 @@ export async function redisFiles(
   return { directory, names, spaceFactor: 2.2, dump };
 }
 
-/** Returns the options that a command line starts Redis with. */
 export async function startOptions(
   base: ConfigBase,
   [, ...words]: readonly string[],
@@ -64,14 +60,14 @@ export async function startOptions(
 type Option = readonly [name: string, value: string];
 
 /** Reads the options of a config file and its includes, in the order in which Redis reads them. */
-async function readConfig(file: string, base: ConfigBase, includesMax = INCLUDES_MAX): Promise<Option[]> {
+async function readConfig(file: string, base: ConfigBase, depthMax = INCLUDE_DEPTH_MAX): Promise<Option[]> {
   const options: Option[] = [];
   for (const option of parseConfig(await (await base.locate(file, "include")).readText())) {
     const [name, value] = option;
     if (name !== "include") options.push(option);
-    else if (includesMax > 0)
+    else if (depthMax > 0)
       for (const path of await globFiles(value, base.workDir))
-        options.push(...(await readConfig(path, base, includesMax - 1)));
+        options.push(...(await readConfig(path, base, depthMax - 1)));
   }
   return options;
 }

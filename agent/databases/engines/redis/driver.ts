@@ -68,7 +68,6 @@ export { UNMANAGED_OWNERSHIP, ManagedOwnership } from "./port-ownership.ts";
 export { redisStateFile } from "./local-state.ts";
 export { configFileOf, prepareStart, clearUpstream, prepareCustomStart } from "./startup-config.ts";
 
-/** Interval between position checks while a promotion waits for the replica to catch up. */
 const POSITION_POLL_INTERVAL_MS = 10;
 
 const NOT_SAFE_OVER_TLS =
@@ -85,7 +84,6 @@ interface RedisEngineOptions {
   readonly localState: RedisStateFile;
   /** Working directory of the lease watchdog (guard.sh). Without one, Redis cannot take a lease. */
   readonly watchdogDirectory?: string;
-  /** Option values used unless `cfg` overrides them. */
   readonly defaults?: Options;
   /** Whether the agent prepares the Redis config file before each start. */
   readonly managesConfigFile?: boolean;
@@ -382,10 +380,7 @@ export class RedisEngine implements Engine {
     return [...changed, ...(await admitReplicas(database))];
   }
 
-  /**
-   * Throws `Diverged` if a former primary may have writes that the current one lacks, because a resync would silently
-   * discard them.
-   */
+  /** Throws `Diverged` if a former primary may have unreplicated writes, which a resync would silently drop. */
   async #requireNotDiverged(
     { redis, localState }: RedisContext,
     { master, from }: NonNullable<DesiredEngineState["replicaSet"]>,
@@ -431,9 +426,9 @@ export class RedisEngine implements Engine {
   async #reconcileAof(database: RedisContext, info: Info): Promise<readonly string[]> {
     const { isDirty } = this.#files;
     const step = await this.#appendOnlyFile.reconcile(database, info);
-    const isToSave = step === "complete" || step === "off";
-    this.#files.isDirty = isDirty || isToSave;
-    if (isToSave) await this.#save(database);
+    const needsSave = step === "complete" || step === "off";
+    this.#files.isDirty = isDirty || needsSave;
+    if (needsSave) await this.#save(database);
     return step === "on" || step === "off" ? [APPEND_ONLY] : [];
   }
 

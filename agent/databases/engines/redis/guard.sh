@@ -18,15 +18,15 @@ export LC_ALL=C # Byte lengths and English error messages.
 umask 077
 trap '' PIPE
 
-ends=0 sealed=false  # when the lease ends as far as the agent has told; whether Redis surely takes no writes
-armed="" told=0      # the prepared connection, and for which lease it is
-spare="" control=""  # the other two
-turn=0 asked=false   # the number of the last question to `control`, and whether its answer is still to come
-held="" covers=""    # since when writes may be waiting, and the number of the connection on which they can be let go on: see `arm`
-away="" sent=0       # in how many seconds clients are sent away from a Redis whose lease has ended (none: they may stay), and how often they were
-limit="" more=0      # how many connections Redis is to take, while it takes more; how many more it last had to
-slow=0               # how many milliseconds longer than usual Redis has lately taken to answer, as its clients keep it busy
-declare -A to=() part=() id=() # of each connection: where to write to, what has come of a line, its number in Redis
+expiry=0 fenced=false # Latest lease expiry from the agent; whether Redis is known to reject writes.
+armed="" armed_until=0 # The armed connection, and the expiry that it enforces.
+spare="" control=""
+turn=0 pending=false # Sequence number of the last request on `control`; whether its reply is outstanding.
+paused_since="" covers="" # Since when writes may be paused; client id of the connection that may unpause them (see `arm`).
+disconnect_in="" sent=0 # Seconds until a fenced Redis's clients are disconnected (empty: never); disconnections so far.
+limit="" more=0 # The `maxclients` value to restore while it is raised; the last increase needed.
+slow=0 # Extra milliseconds that a busy Redis has recently needed to reply.
+declare -A to=() part=() id=() # Per connection: write descriptor, partially read line, Redis client id.
 
 BR=$'\r\n'
 PAUSE_MS=600000 # Longer than it ever takes to unpause or fence.
@@ -35,7 +35,7 @@ TURNS=12
 SLOW_MS_MAX=1200
 
 # Reads a connection's next full line into `line`. A partial line read before a timeout is buffered.
-hear() { # CONNECTION [SECONDS]
+read_line() { # CONNECTION [SECONDS]
 	local status=0
 	IFS= read -r ${2:+-t "$2"} -u "$1" line 2>/dev/null || status=$?
 	line=${part[$1]-}$line part[$1]=""
@@ -48,7 +48,7 @@ hear() { # CONNECTION [SECONDS]
 await() { # CONNECTION [MILLISECONDS]
 	local status=0 ms=$((${2:-300} + slow)) seconds
 	printf -v seconds '%d.%03d' $((ms / 1000)) $((ms % 1000))
-	hear "$1" "$seconds" || status=$?
+	read_line "$1" "$seconds" || status=$?
 	[ "$status" -le 128 ] || slow_down
 	return "$status"
 }
@@ -59,11 +59,11 @@ slow_down() {
 
 # Sends TEXT in a single write. Further writes would be delayed by 40 ms, because a blocked Redis connection sends no
 # reply.
-say() { # CONNECTION TEXT
+send() { # CONNECTION TEXT
 	printf '%s' "$2" 2>/dev/null >&"${to[$1]}"
 }
 
-hang_up() { # CONNECTION (no-op if empty)
+close_connection() { # CONNECTION (no-op if empty)
 	local from=$1 into=${to[${1:-none}]-}
 	[ -n "$from" ] || return 0
 	unset "to[$from]" "part[$from]" "id[$from]"
@@ -71,38 +71,38 @@ hang_up() { # CONNECTION (no-op if empty)
 	exec {from}>&-
 }
 
-hear_agent() { # [SECONDS]
-	while hear 3 "$@"; do
+read_lease() { # [SECONDS]
+	while read_line 3 "$@"; do
 		case $line in
 		room) let_agent_in ;;
 		"" | *[!0-9]*) ;;
-		*) ends=$((10#$line)) sealed=false ;;
+		*) expiry=$((10#$line)) fenced=false ;;
 		esac
 		read -r -t 0 -u 3 || break # Drain the pipe: only the latest expiry matters.
 	done
 }
 
-catch_up() { # with what the agent has said meanwhile
-	! read -r -t 0 -u 3 || hear_agent 0.05
+catch_up() { # Reads pending lease updates without waiting.
+	! read -r -t 0 -u 3 || read_lease 0.05
 }
 
-look() { # how many milliseconds of the lease are left
+update_time_left() { # Sets `left` to the remaining lease time in milliseconds.
 	read -r now _ </proc/uptime
 	now=$((10#${now/./} * 10))
-	left=$((ends - now))
+	left=$((expiry - now))
 }
 
 # Records the armed expiry, overwriting the file in place because the disk may be full.
-tell_agent() {
-	printf '%-20s\n' "$told" 1<>armed
+record_expiry() {
+	printf '%-20s\n' "$armed_until" 1<>armed
 }
 
 # Loads the expected `run_id` and login from the agent's state, and operator credentials from `access`.
-know() {
+load_credentials() {
 	local known="" name
 	own="" user=default password="" tls=""
 	AUTH=AUTH CLIENT=CLIENT CONFIG=CONFIG INFO=INFO XREAD=XREAD
-	patience=300
+	timeout_ms=300
 	[ -r "$memory" ] && read -r known <"$memory"
 	[[ $known =~ \"ownRunId\":\"([^\"]+)\" ]] && own=${BASH_REMATCH[1]}
 	[[ $known =~ \"password\":\"([^\"]+)\" ]] && password=${BASH_REMATCH[1]}
@@ -117,19 +117,19 @@ know() {
 				;;
 			esac
 		done <access
-		[ -z "$tls" ] || patience=1000
+		[ -z "$tls" ] || timeout_ms=1000
 	fi
 }
 
-# Builds the fencing commands in `SEAL`. Before Redis 7.0 scripts bypass the fence, so the agent supplies extra
+# Builds the fencing commands in `FENCE`. Before Redis 7.0 scripts bypass the fence, so the agent supplies extra
 # commands that block them.
-word_seal() {
+build_fence() {
 	local silence=""
 	[ ! -r silence ] || silence=$(<silence)$'\n'
-	SEAL="$CONFIG SET min-replicas-to-write 2147483647$BR$silence$CLIENT KILL TYPE normal USER $user$BR"
+	FENCE="$CONFIG SET min-replicas-to-write 2147483647$BR$silence$CLIENT KILL TYPE normal USER $user$BR"
 }
 
-connect() { # to what has the port: `new`. 3: nobody has it
+connect() { # Opens `new`. Returns 3 if the connection is refused.
 	local options=(-quiet -no_ign_eof -nocommands -verify_return_error -CAfile ca.pem) place=$host from into
 	if ! { exec {new}<>"/dev/tcp/$host/$port"; } 2>/dev/null; then
 		[[ $({ : <>"/dev/tcp/$host/$port"; } 2>&1) != *refused* ]] || return 3
@@ -137,7 +137,7 @@ connect() { # to what has the port: `new`. 3: nobody has it
 	fi
 	to[$new]=$new
 	[ -n "$tls" ] || return 0
-	hang_up "$new"
+	close_connection "$new"
 	[ ! -r cert.pem ] || options+=(-cert cert.pem -key key.pem)
 	[[ $host != *:* ]] || place="[$host]"
 	{
@@ -152,24 +152,24 @@ connect() { # to what has the port: `new`. 3: nobody has it
 	to[$new]=$place
 }
 
-log_in() { # on `new`. 2: Redis takes no more connections
+log_in() { # Authenticates `new`. Returns 2 if Redis is at `maxclients`.
 	local text=""
 	[ -z "$password" ] || text="*3$BR\$${#AUTH}$BR$AUTH$BR\$${#user}$BR$user$BR\$${#password}$BR$password$BR"
-	say "$new" "$text$CLIENT ID$BR"
-	while await "$new" "$patience" && [ "$line" = +OK ]; do :; done
+	send "$new" "$text$CLIENT ID$BR"
+	while await "$new" "$timeout_ms" && [ "$line" = +OK ]; do :; done
 	if [[ $line == :* ]]; then
 		id[$new]=${line#:}
 		return
 	fi
-	hang_up "$new"
+	close_connection "$new"
 	# With TLS, a Redis at `maxclients` closes the connection without an error message.
 	[[ $line != *"max number of clients"* && -z $tls ]] || return 2
 	return 1
 }
 
-identify() { # who answers on `new`: `run`
-	say "$new" "$INFO server$BR"
-	while await "$new" "$patience" && [[ $line != -* && -n $line ]]; do
+identify() { # Sets `run` to the `run_id` of the server on `new`.
+	send "$new" "$INFO server$BR"
+	while await "$new" "$timeout_ms" && [[ $line != -* && -n $line ]]; do
 		case $line in
 		run_id:*) run=${line#*:} ;;
 		# Redis before 6.2 cannot pause writes.
@@ -180,9 +180,9 @@ identify() { # who answers on `new`: `run`
 
 # Opens `control`. Returns 3 if Redis is down or is not the agent's process (which always starts fenced). The password
 # is not sent to a server that reports another `run_id` without a login.
-reach() {
+open_control() {
 	local run=""
-	know
+	load_credentials
 	pauses=true
 	connect || return
 	identify
@@ -191,108 +191,108 @@ reach() {
 		[ -n "$run" ] || identify
 	fi
 	if [ -n "$run" ] && [ "${own:-$run}" = "$run" ]; then
-		control=$new asked=false
+		control=$new pending=false
 		return
 	fi
-	hang_up "$new"
+	close_connection "$new"
 	[ -z "$run" ] || return 3
 	return 1
 }
 
-answer() { # to the last question: `said`
+read_reply() { # Reads the reply to the last request into `reply`.
 	local status
-	said=""
+	reply=""
 	while await "$control" || ! status=$?; do
 		if [ "$line" = "turn:$turn" ]; then
-			asked=false
+			pending=false
 			return
 		fi
-		said+=$line$'\n'
+		reply+=$line$'\n'
 	done
 	if [ "$status" -le 128 ]; then
-		hang_up "$control"
+		close_connection "$control"
 		control=""
 	fi
 	return 1
 }
 
-# Sends commands on `control`, but only after Redis has replied to the previous ones. Fails like `reach`. An ECHO marks
+# Sends commands on `control`, but only after Redis has replied to the previous ones. Fails like `open_control`. An ECHO marks
 # the end of the replies, because PING is rejected while the disk is full.
-tell() { # TEXT
-	[ -n "$control" ] || reach || return
-	if $asked; then answer || return; fi
-	turn=$((turn + 1)) asked=true
-	say "$control" "${1}ECHO turn:$turn$BR"
+send_request() { # TEXT
+	[ -n "$control" ] || open_control || return
+	if $pending; then read_reply || return; fi
+	turn=$((turn + 1)) pending=true
+	send "$control" "${1}ECHO turn:$turn$BR"
 }
 
-ask() { # [TEXT]: the same, and waits for the answers
-	tell "${1-}" && answer
+request() { # [TEXT]: sends commands and waits for their replies.
+	send_request "${1-}" && read_reply
 }
 
 # Opens another connection, `new`. While `control` responds, no other process can own the port, so no identity check is
 # needed.
-join() { # [TEXT TEXT]: what is said right before and right after
+open_extra() { # [TEXT TEXT]: commands to send just before and after connecting.
 	local one
-	know
-	tell "${1-}" && connect || return
+	load_credentials
+	send_request "${1-}" && connect || return
 	one=$new
-	if ! ask "${2-}"; then
-		hang_up "$one"
+	if ! request "${2-}"; then
+		close_connection "$one"
 		return 1
 	fi
 	new=$one
 	log_in
 }
 
-# Opens a connection like `join`, briefly raising `maxclients` if it is reached. Raises it further if another client
+# Opens a connection like `open_extra`, briefly raising `maxclients` if it is reached. Raises it further if another client
 # takes the slot first.
-enter() {
+force_open_extra() {
 	local how=0 tries=0
-	join || how=$?
+	open_extra || how=$?
 	[ "$more" = 0 ] || more=$((more - 1))
-	while [ "$how" = 2 ] && [ "$tries" -lt 50 ] && learn_limit; do
+	while [ "$how" = 2 ] && [ "$tries" -lt 50 ] && read_limit; do
 		tries=$((tries + 1)) how=0
-		join "$CONFIG SET maxclients $((limit + more))$BR" "$CONFIG SET maxclients $limit$BR" || how=$?
+		open_extra "$CONFIG SET maxclients $((limit + more))$BR" "$CONFIG SET maxclients $limit$BR" || how=$?
 		[ "$how" != 2 ] || more=$((more + 1 + tries / 5))
 	done
-	put_back
+	restore_limit
 	return "$how"
 }
 
-learn_limit() { # how many connections Redis takes
+read_limit() { # Reads `maxclients` into `limit`.
 	[ -z "$limit" ] || return 0
-	ask "$CONFIG GET maxclients$BR" && [[ $said =~ maxclients$'\n'\$[0-9]+$'\n'([0-9]+) ]] && limit=${BASH_REMATCH[1]}
+	request "$CONFIG GET maxclients$BR" && [[ $reply =~ maxclients$'\n'\$[0-9]+$'\n'([0-9]+) ]] && limit=${BASH_REMATCH[1]}
 }
 
-put_back() {
-	[ -z "$limit" ] || { ask "$CONFIG SET maxclients $limit$BR" && limit=""; }
+restore_limit() {
+	[ -z "$limit" ] || { request "$CONFIG SET maxclients $limit$BR" && limit=""; }
 }
 
 let_agent_in() {
-	learn_limit || return 0
+	read_limit || return 0
 	more=$((more + 2))
-	ask "$CONFIG SET maxclients $((limit + more))$BR" && hear "$control" 0.1 # The read is only a delay.
-	put_back
+	request "$CONFIG SET maxclients $((limit + more))$BR" && read_line "$control" 0.1 # The read is only a delay.
+	restore_limit
 }
 
 # Closes an armed connection. If it has already fired, it has also killed `control`, and replaces it.
 release() { # CONNECTION [ended]: `ended` if Redis has closed it
 	local status=0
-	hear "$1" 0.1 || status=$?
+	read_line "$1" 0.1 || status=$?
 	if [ "$status" = 0 ] && [ -z "${2-}" ]; then
-		hang_up "$control"
-		control=$1 asked=false held=${held:-$now}
+		close_connection "$control"
+		control=$1 pending=false paused_since=${paused_since:-$now}
 	else
-		hang_up "$1"
-		[ "$status" = 1 ] || held=${held:-$now} # Only EOF without data proves that writes were not paused.
+		close_connection "$1"
+		[ "$status" = 1 ] || paused_since=${paused_since:-$now} # Only EOF without data proves that writes were not paused.
 	fi
 }
 
-notice() { # whether Redis has ended the writes by itself
+check_armed() { # Detects that the armed connection has fired.
 	[ -n "$armed" ] && read -r -t 0 -u "$armed" || return 0
 	release "$armed"
-	armed="" told=0
-	tell_agent
+	armed="" armed_until=0
+	record_expiry
 }
 
 # Arms the lease expiry in Redis. Before pausing writes, the armed connection kills `control`, so that an unread, stale
@@ -300,79 +300,79 @@ notice() { # whether Redis has ended the writes by itself
 # late, so the attempt is discarded. For a slow Redis, the timer is shortened by the possible delay.
 arm() {
 	local before former=$armed last early=0
-	ask || return
-	[ -n "$spare" ] || { enter && spare=$new; } || return
+	request || return
+	[ -n "$spare" ] || { force_open_extra && spare=$new; } || return
 	catch_up
-	look
+	update_time_left
 	before=$left
 	[ "$left" -gt 0 ] && [ -n "$control" ] || return 1
 	new=$spare spare=""
-	word_seal
-	last=$SEAL
+	build_fence
+	last=$FENCE
 	if $pauses; then
 		last="$CLIENT KILL ID ${id[$control]}$BR$CLIENT PAUSE $PAUSE_MS WRITE$BR"
 		early=$((slow > left / 2 ? left / 2 : slow))
 	fi
-	say "$new" "$CLIENT ID$BR$XREAD BLOCK $((left - early)) STREAMS muster:$RANDOM$RANDOM$RANDOM \$$BR$last"
+	send "$new" "$CLIENT ID$BR$XREAD BLOCK $((left - early)) STREAMS muster:$RANDOM$RANDOM$RANDOM \$$BR$last"
 	await "$new"
-	look
+	update_time_left
 	if [[ $line != :* ]] || [ $((before - left)) -gt $((200 + early)) ]; then
-		hang_up "$new"
+		close_connection "$new"
 		slow_down
-		held=${held:-$now}
+		paused_since=${paused_since:-$now}
 		return 1
 	fi
-	[ -n "$held" ] || [ $((before - left)) -gt 50 ] || slow=$((slow / 2))
-	armed=$new told=$ends covers=${id[$control]}
+	[ -n "$paused_since" ] || [ $((before - left)) -gt 50 ] || slow=$((slow / 2))
+	armed=$new armed_until=$expiry covers=${id[$control]}
 	if [ -n "$former" ]; then
-		if ask "$CLIENT KILL ID ${id[$former]}$BR"; then release "$former" ended; else release "$former"; fi
+		if request "$CLIENT KILL ID ${id[$former]}$BR"; then release "$former" ended; else release "$former"; fi
 	fi
-	tell_agent
+	record_expiry
 }
 
 # Unpauses writes that are paused despite a valid lease.
-let_go() {
+unpause() {
 	if [ -z "$control" ] || [ "$covers" != "${id[$control]-}" ]; then
-		told=0 # The lease expiry must be armed again.
-	elif ask "$CLIENT UNPAUSE$BR"; then
-		held=""
+		armed_until=0 # The lease expiry must be armed again.
+	elif request "$CLIENT UNPAUSE$BR"; then
+		paused_since=""
 	fi
 }
 
 # Succeeds once Redis is certain to reject writes. Also kills the agent's connections, so that pending commands from a
 # stalled agent cannot lift the fence.
-seal() {
+fence() {
 	local how=0
-	ask || how=$?
+	request || how=$?
 	if [ "$how" = 0 ]; then
-		word_seal
-		ask "$SEAL$CLIENT UNPAUSE$BR" && [[ $said == +OK* ]] || return 1
+		build_fence
+		request "$FENCE$CLIENT UNPAUSE$BR" && [[ $reply == +OK* ]] || return 1
 	elif [ "$how" != 3 ]; then
 		return 1
 	fi
-	hang_up "$armed"
-	hang_up "$spare"
-	armed="" spare="" told=0 held="" sealed=true
-	tell_agent
+	close_connection "$armed"
+	close_connection "$spare"
+	armed="" spare="" armed_until=0 paused_since="" fenced=true
+	record_expiry
 }
 
 # Disconnects the clients of a fenced primary, because they look up the primary only when connecting. They return if
 # there is no new one yet, so this repeats until Redis is a replica. Needed when the agent is dead or partitioned; a
 # healthy agent does this itself.
-send_away() {
+disconnect_clients() {
 	local how=0
-	ask "$INFO replication$BR" || how=$?
-	if [ "$how" = 3 ] || { [ "$how" = 0 ] && [[ $said != *role:master* ]]; }; then
-		away=""
+	request "$INFO replication$BR" || how=$?
+	if [ "$how" = 3 ] || { [ "$how" = 0 ] && [[ $reply != *role:master* ]]; }; then
+		disconnect_in=""
 		return
 	fi
-	[ "$how" != 0 ] || ask "$CLIENT KILL TYPE normal SKIPME yes$BR$CLIENT KILL TYPE pubsub SKIPME yes$BR"
+	[ "$how" != 0 ] || request "$CLIENT KILL TYPE normal SKIPME yes$BR$CLIENT KILL TYPE pubsub SKIPME yes$BR"
 	sent=$((sent + 1))
-	away=$((sent < 20 ? 3 : 30)) # Failover is usually quick; after that, disturb readers less often.
+	disconnect_in=$((sent < 20 ? 3 : 30)) # Failover is usually quick; after that, disturb readers less often.
 }
 
 # Kills the previous watchdog once Redis no longer needs it.
-succeed() {
+stop_predecessor() {
 	[ -r "$older/muster.pid" ] && [[ $(<"$older/muster.pid") =~ \"pid\":([0-9]+) ]] &&
 		[ "/proc/${BASH_REMATCH[1]}/cwd" -ef "$older" ] && kill -9 -- "-${BASH_REMATCH[1]}"
 	rm -rf -- "$older"
@@ -383,40 +383,40 @@ succeed() {
 echo >/dev/null
 # At startup, continue with the lease that the previous watchdog armed. Without a valid one, fence Redis before reading
 # the pipe. If there never was a lease, leave a fenced Redis alone: it cannot have overrun one.
-know
+load_credentials
 for last in armed ${older:+"$older/armed"}; do
-	[ -r "$last" ] && read -r ends _ <"$last" && break
+	[ -r "$last" ] && read -r expiry _ <"$last" && break
 done
-[[ $ends =~ ^[0-9]+$ ]] || ends=0
-look
+[[ $expiry =~ ^[0-9]+$ ]] || expiry=0
+update_time_left
 if [ "$left" -gt 20 ] && [ "$left" -lt 60000 ]; then
-	held=$now
-elif [ "$ends" = 0 ] && ask "$CONFIG GET min-replicas-to-write$BR" && [[ $said == *2147483647* ]]; then
-	sealed=true
+	paused_since=$now
+elif [ "$expiry" = 0 ] && request "$CONFIG GET min-replicas-to-write$BR" && [[ $reply == *2147483647* ]]; then
+	fenced=true
 else
-	ends=0
-	seal
+	expiry=0
+	fence
 fi
 [ -p lease ] || { rm -f lease && mkfifo lease; } || exit 1
 exec 3<>lease
 while :; do
-	notice
-	put_back
-	if [ -n "$older" ] && { $sealed || [ "$told" != 0 ]; }; then succeed; fi
+	check_armed
+	restore_limit
+	if [ -n "$older" ] && { $fenced || [ "$armed_until" != 0 ]; }; then stop_predecessor; fi
 	catch_up
-	look
-	if $sealed; then
-		hear_agent $away
-		if $sealed && [ -n "$away" ]; then send_away; fi
-	elif [ "$left" -le 20 ] || [ $((now - ${held:-$now})) -gt $((HELD_MS + TURNS * slow)) ]; then
-		if seal; then away=1 sent=0; else hear_agent 0.05; fi
+	update_time_left
+	if $fenced; then
+		read_lease $disconnect_in
+		if $fenced && [ -n "$disconnect_in" ]; then disconnect_clients; fi
+	elif [ "$left" -le 20 ] || [ $((now - ${paused_since:-$now})) -gt $((HELD_MS + TURNS * slow)) ]; then
+		if fence; then disconnect_in=1 sent=0; else read_lease 0.05; fi
 	else
-		[ "$told" = "$ends" ] || arm
-		if [ -n "$held" ] && [ "$told" != 0 ]; then let_go; fi
-		[ -n "$spare" ] || [ "$told" = 0 ] || { enter && spare=$new; }
-		look
-		if [ "$told" = "$ends" ]; then most=200; elif $asked; then most=10; else most=50; fi
+		[ "$armed_until" = "$expiry" ] || arm
+		if [ -n "$paused_since" ] && [ "$armed_until" != 0 ]; then unpause; fi
+		[ -n "$spare" ] || [ "$armed_until" = 0 ] || { force_open_extra && spare=$new; }
+		update_time_left
+		if [ "$armed_until" = "$expiry" ]; then most=200; elif $pending; then most=10; else most=50; fi
 		left=$((left - 20 > most ? most : left - 20))
-		if [ "$left" -gt 0 ]; then printf -v left '0.%03d' "$left" && hear_agent "$left"; fi
+		if [ "$left" -gt 0 ]; then printf -v left '0.%03d' "$left" && read_lease "$left"; fi
 	fi
 done

@@ -16,13 +16,11 @@ import { errorCode } from "#shared/lib/error-code.ts";
 /** The script that stops Redis writes on lease expiry. It documents its arguments and has its own directory. */
 export const WATCHDOG_SCRIPT = fileURLToPath(new URL("./guard.sh", import.meta.url));
 
-/** Poll interval and timeout while waiting for the watchdog to arm the lease expiry. */
 const ARMED_POLL_INTERVAL_MS = 2;
 const ARMED_MS_MAX = 400;
 
 const STOP_TIMEOUT_MS = 1000;
 
-/** Error codes from writing to a pipe that has no reader. */
 const NO_READER_CODES: readonly (string | null)[] = ["ENOENT", "ENXIO", "EPIPE"];
 
 /**
@@ -30,14 +28,14 @@ const NO_READER_CODES: readonly (string | null)[] = ["ENOENT", "ENXIO", "EPIPE"]
  * watchdog takes over. Returns that directory, which the new watchdog needs as an argument.
  */
 export async function moveLegacyWatchdog(supervisor: Supervisor, directory: string): Promise<string> {
-  const former = `${directory}-0.2.0`;
+  const legacyDirectory = `${directory}-0.2.0`;
   const running = await readPidFile(directory);
-  if (running !== null && isAlive(running) && !(await commandOf(running)).includes(former)) {
-    await supervisor.end(former, { timeoutMs: STOP_TIMEOUT_MS });
-    await rm(former, { recursive: true, force: true });
-    await rename(directory, former);
+  if (running !== null && isAlive(running) && !(await commandOf(running)).includes(legacyDirectory)) {
+    await supervisor.end(legacyDirectory, { timeoutMs: STOP_TIMEOUT_MS });
+    await rm(legacyDirectory, { recursive: true, force: true });
+    await rename(directory, legacyDirectory);
   }
-  return former;
+  return legacyDirectory;
 }
 
 async function commandOf({ pid }: ProcessIdentity): Promise<readonly string[]> {

@@ -113,7 +113,6 @@ export async function ensureAgentPassword(
   return password;
 }
 
-/** Returns a warning if Redis requires no login or has none for applications; otherwise null. */
 export async function missingLoginWarning(
   { redis, localState }: RedisContext,
   { user }: DesiredEngineState,
@@ -206,7 +205,6 @@ export async function evictUnauthenticated({ redis, localState }: RedisContext, 
   if (credentials.every((rule) => rule === passwordRule(password))) await redis.disconnect(DEFAULT_USER);
 }
 
-/** Sets the login that this Redis uses to replicate from its primary. */
 export async function setReplicationLogin(
   { redis }: RedisContext,
   login: Login | null,

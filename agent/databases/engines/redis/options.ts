@@ -9,10 +9,9 @@ export type Options = Readonly<Record<string, string>>;
 export const REPLICAS_NEEDED = "min-replicas-to-write";
 /** An unreachable replica count, which blocks all client writes. The largest value that Redis accepts. */
 export const FENCE_REPLICA_COUNT = "2147483647";
-/** Setting this option to zero would disable `min-replicas-to-write`. */
+/** Setting `min-replicas-max-lag` to zero would disable `min-replicas-to-write`. */
 export const REPLICA_LAG = "min-replicas-max-lag";
 
-/** The option that enables Redis's write log. Managed by `AppendOnlyFile`. */
 export const APPEND_ONLY = "appendonly";
 
 /** Options that `cfg` cannot change, with the reasons. Specifying the current value is allowed. */

@@ -17,7 +17,6 @@ export interface StartupPosition {
   readonly atMost: Position | null;
 }
 
-/** The fields of Redis's `INFO` reply. */
 export type Info = ReadonlyMap<string, string>;
 
 export function parseInfo(text: string): Info {
@@ -35,7 +34,6 @@ export function primaryOf(info: Info): string | null {
   return joinAddress(info.get("master_host") ?? "", info.get("master_port") ?? "");
 }
 
-/** Whether a replica has not connected to its primary since it started. */
 export function hasNeverConnected(info: Info): boolean {
   const downS = numberOf(info, "master_link_down_since_seconds");
   // If the link was never up, its downtime is negative or, in older versions, counted from 1970.

@@ -25,11 +25,7 @@ export interface Ownership {
    * port, rejects with an `EngineUnreachable` that names it.
    */
   checkSocket(): Promise<boolean>;
-  /**
-   * Rejects with `EngineUnreachable` if the `INFO` reply is not from the expected Redis.
-   *
-   * @param knownRunId The last verified `run_id`.
-   */
+  /** Rejects with `EngineUnreachable` if `INFO` is from another Redis. `knownRunId` is the last verified one. */
   checkInfo(info: Info, knownRunId: string | null): Promise<void>;
 }
 
@@ -42,7 +38,6 @@ const SLACK_S = 2;
 const SETTLED_S = 3;
 /** Clock ticks per second; see proc(5). */
 const TICKS_PER_SECOND = 100;
-/** Timeout for probing an unknown process on the database's port. */
 const PROBE_TIMEOUT_MS = 500;
 
 interface OwnershipOptions {

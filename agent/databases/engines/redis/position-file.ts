@@ -17,10 +17,7 @@ const PositionRecord = Type.Object({
   /** The `run_id` of the Redis process that this record describes. */
   run: Type.String(),
   position: Type.String(),
-  /**
-   * The in-memory position, while none is known to be durable. With `bytes`, it gives an estimate of the position after
-   * a restart.
-   */
+  /** The in-memory position while none is known to be durable. With `bytes`, gives an estimate after a restart. */
   seen: Type.Optional(Type.String()),
   /** When Redis was at this position, in Unix milliseconds. */
   at: Type.Number(),

@@ -18,7 +18,6 @@ import {
 import type { Options } from "./options.ts";
 import { readPosition, writePosition, type PositionRecord } from "./position-file.ts";
 
-/** The Redis options that `PositionTracker` needs. */
 export const NOTED_BY = ["dir", "dbfilename", "appendfsync"];
 
 /**
@@ -33,8 +32,7 @@ const SAMPLES_MAX = 100;
 interface Sample {
   readonly position: string;
   readonly bytes: number;
-  /** Redis's `aof_delayed_fsync` counter when the sample was taken. */
-  readonly delays: string;
+  readonly delayedFsyncs: string;
   readonly monotonicMs: number;
   readonly at: number;
 }
@@ -59,11 +57,7 @@ export class PositionTracker {
     this.#clock = clock;
   }
 
-  /**
-   * Samples the position; call frequently. Returns a restarted Redis's startup position until it receives new data.
-   *
-   * @param fenced Whether all client writes are blocked.
-   */
+  /** Samples the position; call frequently. Returns a restarted Redis's startup position until it gets new data. */
   async observe(info: Info, options: Options, fenced: boolean): Promise<StartupPosition | null> {
     const directory = await this.#directoryOf(options);
     const record = await this.#load(directory);
@@ -114,7 +108,6 @@ export class PositionTracker {
     await writePosition(directory, this.#record);
   }
 
-  /** Records the newest sampled position that is durable by now. */
   async #recordDurable(directory: WorkloadPath, info: Info, onDiskMs: number): Promise<void> {
     const run = runIdOf(info);
     // Redis may rewrite the append-only file at any time, and recreates it when syncing from a new primary.
@@ -130,7 +123,7 @@ export class PositionTracker {
     const now: Sample = {
       position: positionOf(info),
       bytes: aofBytes(info) + Number(info.get("aof_buffer_length") ?? 0),
-      delays: info.get("aof_delayed_fsync") ?? "",
+      delayedFsyncs: info.get("aof_delayed_fsync") ?? "",
       monotonicMs: nowMs,
       at: this.#clock.now(),
     };
@@ -138,10 +131,10 @@ export class PositionTracker {
     const isNew = last === undefined || nowMs - last.monotonicMs >= SAMPLE_INTERVAL_MS;
     if (isNew) this.#samples = [...this.#samples, now].slice(-SAMPLES_MAX);
     const safe = this.#samples.findLastIndex(
-      ({ monotonicMs, delays, position }) =>
+      ({ monotonicMs, delayedFsyncs, position }) =>
         nowMs - monotonicMs >= onDiskMs &&
         info.get("aof_pending_bio_fsync") === "0" &&
-        delays === now.delays &&
+        delayedFsyncs === now.delayedFsyncs &&
         hasReached(info, position),
     );
     const sample = this.#samples[safe];
@@ -154,10 +147,7 @@ export class PositionTracker {
     await this.#write(directory, { run, position, at, bytes, start: null });
   }
 
-  /**
-   * Records a provisional position in case all hosts lose power in the first seconds. Never overwrites a durable
-   * position.
-   */
+  /** Records a provisional position in case all hosts lose power soon. Never overwrites a durable position. */
   async #recordProvisional(
     directory: WorkloadPath,
     run: string,

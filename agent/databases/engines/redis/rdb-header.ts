@@ -1,6 +1,5 @@
 import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 
-/** How much to read from the start of an RDB file to get its metadata. */
 const HEADER_BYTES = 1024;
 /** Byte widths of binary-encoded RDB integers, by prefix byte. */
 const INTEGER_WIDTHS: Readonly<Record<number, number>> = { 0xc0: 1, 0xc1: 2, 0xc2: 4 };

@@ -20,10 +20,7 @@ export async function isFenced(redis: RedisCommands): Promise<boolean> {
   return (await redis.options([REPLICAS_NEEDED]))[REPLICAS_NEEDED] === FENCE_REPLICA_COUNT;
 }
 
-/**
- * Blocks writes from all clients, including administrators. Works on a full disk too: state that cannot be saved stays
- * in memory.
- */
+/** Blocks all writes, even by administrators. On a full disk, state that cannot be saved stays in memory. */
 export async function fenceWrites({ redis, localState }: RedisContext): Promise<void> {
   await localState.change({ promotion: null }).catch(ignore);
   const options = await redis.options([REPLICAS_NEEDED, REPLICA_LAG]);
@@ -49,10 +46,7 @@ async function blockScripts(redis: RedisCommands, localState: RedisStateFile): P
   for (const user of users) await redis.setUser(withoutPermission(SCRIPT_PERMISSION, user));
 }
 
-/**
- * Returns the commands that the watchdog must send when fencing, so that scripts cannot write. Empty if the fence
- * already stops scripts.
- */
+/** Returns the commands with which the watchdog stops scripts from writing; none if the fence does so. */
 export async function scriptBlockingCommands(redis: RedisCommands): Promise<readonly (readonly string[])[]> {
   if (!scriptsBypassFence(await redis.info())) return [];
   const users = (await redis.users()).filter((user) => user.on && hasPermission(SCRIPT_PERMISSION, user));
@@ -64,7 +58,6 @@ export async function scriptBlockingCommands(redis: RedisCommands): Promise<read
   ]);
 }
 
-/** Restores the scripting permissions that the read-only fence revoked. */
 export async function allowScripts({ redis, localState }: RedisContext): Promise<void> {
   const { silenced } = await localState.read();
   if (Object.keys(silenced).length === 0) return;
@@ -181,22 +174,22 @@ async function blockReplicaOverrides(
 ): Promise<readonly TemporaryOverride[]> {
   const { replicationUser, barred: before } = await localState.read();
   const users = (await redis.users()).filter(({ on }) => on);
-  const copying = users.filter((user) => hasPermission(SYNC_PERMISSION, user));
-  const scripting = scriptsBypassFence(await redis.info())
+  const syncUsers = users.filter((user) => hasPermission(SYNC_PERMISSION, user));
+  const scriptUsers = scriptsBypassFence(await redis.info())
     ? users.filter((user) => hasPermission(SCRIPT_PERMISSION, user))
     : [];
   const own = [
     ...users.flatMap(({ name }) => (before[name] === undefined ? [] : [[name, before[name]] as const])),
-    ...copying.map((user) => [user.name, explicitRulesFor(SYNC_PERMISSION, user)] as const),
+    ...syncUsers.map((user) => [user.name, explicitRulesFor(SYNC_PERMISSION, user)] as const),
   ];
   await localState.change({
     barred: Object.fromEntries(own),
-    silenced: await savedScriptRules(localState, scripting),
+    silenced: await savedScriptRules(localState, scriptUsers),
   });
   return users
-    .filter((user) => copying.includes(user) || scripting.includes(user))
+    .filter((user) => syncUsers.includes(user) || scriptUsers.includes(user))
     .map((user) => {
-      const withoutScripts = scripting.includes(user) ? withoutPermission(SCRIPT_PERMISSION, user) : user;
+      const withoutScripts = scriptUsers.includes(user) ? withoutPermission(SCRIPT_PERMISSION, user) : user;
       const blocked =
         user.name === replicationUser
           ? { ...user, on: false }

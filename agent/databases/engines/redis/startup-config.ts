@@ -69,11 +69,7 @@ async function recoverAgentPassword(file: string, text: string, localState: Redi
   await writeFileAtomic(file, text.replaceAll(hash, passwordRule(password)), 0o600);
 }
 
-/**
- * Removes `replicaof` from a stopped Redis's config, so that its old primary cannot overwrite replaced data.
- *
- * @param command The command line, including the config file if there is one.
- */
+/** Removes `replicaof` from a stopped Redis's config, so its old primary cannot overwrite replaced data. */
 export async function clearUpstream(
   base: ConfigBase,
   command: readonly string[],
@@ -100,7 +96,6 @@ export async function prepareCustomStart(
   return [];
 }
 
-/** Returns the config file in a Redis command line, or null if none can be identified. */
 export function configFileOf([, file]: readonly string[], workDir: string): string | null {
   return file === undefined || file.startsWith("-") ? null : resolve(workDir, file);
 }

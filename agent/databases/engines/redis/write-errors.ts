@@ -16,7 +16,6 @@ export async function writeErrorOf(redis: RedisCommands, info: Info): Promise<st
 /** Client buffers count towards `maxmemory`, so almost all writes fail with less free memory than this. */
 const HEADROOM_BYTES = 65_536;
 
-/** Whether Redis has reached `maxmemory` and has no keys to evict. */
 function isOutOfMemory(info: Info): boolean {
   const [limit = 0, used = 0, uncounted = 0] = ["maxmemory", "used_memory", "mem_not_counted_for_evict"].map(
     (name) => Number(info.get(name) ?? 0),

@@ -1,12 +1,9 @@
-/** An error message from `box.cfg`, and the offending option if known. */
 interface CfgError {
   readonly option?: string;
   readonly reason: string;
 }
 
-/**
- * Extracts the option from "Incorrect value for option 'readahead': …" or "Can't set option 'wal_mode' dynamically".
- */
+/** Matches "Incorrect value for option 'readahead': …" and "Can't set option 'wal_mode' dynamically". */
 const OPTION_IN_MESSAGE = /option '([^']+)'(?:: (.*))?/s;
 
 export function parseCfgError({ option, reason }: CfgError): {

@@ -1,5 +1,5 @@
 import type { ManagedLogin, RunningState } from "./response-schemas.ts";
-import { changedLogins, uriOf, desiredLogins } from "./logins.ts";
+import { changedLogins, replicationUri, desiredLogins } from "./logins.ts";
 import { formatPosition } from "./vector-clock.ts";
 import { conflictOf } from "./status-report.ts";
 import { checkOptions, fixedOptions, type Option } from "./options.ts";
@@ -14,7 +14,6 @@ export interface TarantoolInstance {
   /** The listen address, unless an option overrides it. */
   readonly listen: string;
   readonly hostMemoryBytes: number;
-  /** Tarantool's version string. */
   readonly version: string;
 }
 
@@ -205,11 +204,12 @@ function targetOf(self: TarantoolInstance, desired: DesiredEngineState): Target 
   if (others.length > 0 && cfg["wal_mode"] === "none")
     throw new CfgRefused("wal_mode", "a database that replicates needs its journal");
   const sources =
-    replUser === null ? [] : others.map(({ address }) => ({ address, uri: uriOf(replUser, address) }));
+    replUser === null
+      ? []
+      : others.map(({ address }) => ({ address, uri: replicationUri(replUser, address) }));
   return { options, logins, sources, isMaster: replicaSet.master.uuid === self.uuid };
 }
 
-/** Returns the replica set's other members, primary first. */
 function othersOf(
   self: TarantoolInstance,
   { master, peers }: NonNullable<DesiredEngineState["replicaSet"]>,

@@ -8,10 +8,7 @@ import { hasSocket, unixListeners, type Socket } from "#agent/host/supervision/l
 import { readOwnPidFile } from "#agent/host/supervision/pid-file.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
 
-/**
- * Verifies that an admin console belongs to the Tarantool that the agent started, which exits if another process
- * already holds the socket.
- */
+/** Verifies that the admin console belongs to the agent's Tarantool, which exits if the socket is taken. */
 export class ConsoleOwnership {
   readonly #workDir: string;
   #verified: ProcessIdentity | null = null;

@@ -228,7 +228,6 @@ async function readProgram(): Promise<string> {
   return (await Promise.all(parts)).join("");
 }
 
-/** Throws `Diverged` if the database's data conflicts with its primary's. */
 function requireNotDiverged(state: InstanceState): void {
   const reason = isRunning(state) ? (state.diverged ?? conflictOf(state)) : null;
   if (reason !== null) throw new Diverged(reason);

@@ -3,7 +3,7 @@
 local own_uuid, set, memory = arg[1], arg[2], tonumber(arg[3])
 local SCHEMA, CLUSTER, OWN_SPACES = 272, 320, 512
 
-local function answer(result)
+local function respond(result)
     print(json.encode(result))
     os.exit(0)
 end
@@ -22,7 +22,7 @@ end
 
 local snapshots = fio.glob('*.snap')
 table.sort(snapshots)
-if fits(snapshots[#snapshots]) then answer({files = json.null}) end
+if fits(snapshots[#snapshots]) then respond({files = json.null}) end
 
 load_data({
     memtx_memory = memory,
@@ -48,4 +48,4 @@ if members.index.uuid:get(own_uuid) == nil then
 end
 call_set(set)
 box.snapshot()
-answer({files = box.backup.start()})
+respond({files = box.backup.start()})

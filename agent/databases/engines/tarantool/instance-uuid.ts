@@ -4,7 +4,6 @@ import { AppError } from "#shared/errors/app-error.ts";
 /** A data file's header contains the uuid of the instance that wrote it. */
 const HEADER_BYTES = 1024;
 
-/** Returns the newest snapshot in a directory, or null if there is none. Rejects with `path_error`. */
 async function newestSnapshot(directory: WorkloadPath): Promise<WorkloadPath | null> {
   const names = await directory.list().catch((error: unknown) => {
     throw new AppError("path_error", { path: directory.text, cause: String(error) });

@@ -25,7 +25,7 @@ local function watch_lease()
     watched[0] = is_open and kept.lease.ends or 0
 end
 
-local function seal()
+local function fence_writes()
     kept.orders = kept.orders + 1
     kept.lease = nil
     box.cfg({read_only = true})
@@ -118,7 +118,7 @@ local function register_at(connection, uuid)
 end
 
 -- Returns the first set member to bootstrap from, or nil and each member's error.
-local function find_source(sources, wanted_set, uuid)
+local function find_source(sources, expected_set, uuid)
     local wrong = {}
     for _, source in ipairs(sources) do
         local connection = netbox.connect(source.uri, {connect_timeout = CONNECT_S})
@@ -127,7 +127,7 @@ local function find_source(sources, wanted_set, uuid)
             ok, err = pcall(function()
                 local uuid_there
                 uuid_there, source.set_uuid = set_uuids_at(connection)
-                if uuid_there ~= wanted_set then error('belongs to another replica set', 0) end
+                if uuid_there ~= expected_set then error('belongs to another replica set', 0) end
                 register_at(connection, uuid)
             end)
         end
@@ -264,7 +264,7 @@ end
 
 function calls.change(change)
     kept.master, kept.master_uuid = change.master, change.master_uuid
-    if change.seals then seal() end
+    if change.seals then fence_writes() end
     if change.founds ~= nil then
         local was_read_only = box.cfg.read_only
         open_writes()
@@ -291,8 +291,8 @@ local UNLOADED = {unavailable = 'its data is not loaded: configure it first'}
 
 -- Validates option names and types. `box.cfg` checks all options before setting any, so adding unknown ones prevents
 -- any change. The check order depends on the names and their count, hence several attempts.
-function calls.judge(wanted)
-    for _, option in ipairs(wanted.options) do
+function calls.judge(params)
+    for _, option in ipairs(params.options) do
         for try = 1, 32 do
             local cfg = {[option.name] = option.value}
             for more = 1, try % 2 == 0 and 1 or 3 do cfg[('muster_asks_%d_%d'):format(try, more)] = true end
@@ -307,7 +307,7 @@ end
 
 function calls.seal()
     if not is_loaded() then return UNLOADED end
-    seal()
+    fence_writes()
     return {position = position()}
 end
 
@@ -468,10 +468,10 @@ end
 local ONE_AT_A_TIME = {start = true, change = true, shard = true}
 
 local function carry_out()
-    local wanted = json.decode(request)
-    if not ONE_AT_A_TIME[call] then return calls[call](wanted) end
+    local params = json.decode(request)
+    if not ONE_AT_A_TIME[call] then return calls[call](params) end
     if not kept.turn:put(true, 0) then return {unavailable = 'it still carries out an earlier change'} end
-    local ok, result = pcall(calls[call], wanted)
+    local ok, result = pcall(calls[call], params)
     kept.turn:get()
     if not ok then error(result, 0) end
     return result

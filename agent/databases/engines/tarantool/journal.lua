@@ -18,18 +18,18 @@ local FLAGS = {get = 0x80086601, set = 0x40086602, sync = 8}
 pcall(ffi.cdef, 'int ioctl(int fd, unsigned long request, ...);')
 
 -- Sets or clears a file's sync attribute. Returns false if that is not possible.
-local function write_through(path, is_wanted)
+local function write_through(path, should_sync)
     local file = fio.open(path, {'O_RDONLY'})
     if file == nil then return false end
     local flags = ffi.new('long[1]')
     local function has_flag()
         return ffi.C.ioctl(file.fh, FLAGS.get, flags) == 0 and bit.band(tonumber(flags[0]), FLAGS.sync) ~= 0
     end
-    if has_flag() ~= is_wanted then
+    if has_flag() ~= should_sync then
         flags[0] = bit.bxor(tonumber(flags[0]), FLAGS.sync)
         ffi.C.ioctl(file.fh, FLAGS.set, flags)
     end
-    local is_so = has_flag() == is_wanted
+    local is_so = has_flag() == should_sync
     file:close()
     return is_so
 end
@@ -43,10 +43,10 @@ end
 local function settle_journal()
     -- The sync attribute may still be set from an earlier process.
     if kept.is_safe == nil or kept.writes_through == false and not kept.is_safe then return end
-    local is_wanted = kept.is_safe and is_left_to_kernel()
-    local is_so = write_through(box.cfg.wal_dir, is_wanted)
-    for _, path in ipairs(newest_journals()) do is_so = write_through(path, is_wanted) and is_so end
-    kept.writes_through = is_wanted and is_so
+    local should_sync = kept.is_safe and is_left_to_kernel()
+    local is_so = write_through(box.cfg.wal_dir, should_sync)
+    for _, path in ipairs(newest_journals()) do is_so = write_through(path, should_sync) and is_so end
+    kept.writes_through = should_sync and is_so
 end
 
 local function writes_through()

@@ -35,9 +35,9 @@ local function each_grant(change, name, purpose)
 end
 
 -- Users are disabled but never dropped, because dropping a user also drops its spaces.
-local function set_logins(wanted)
+local function set_logins(desired)
     local stays, has = {}, {}
-    for _, login in ipairs(wanted) do
+    for _, login in ipairs(desired) do
         stays[login.name] = true
         has[login.purpose .. ':' .. login.name] = true
     end
@@ -48,7 +48,7 @@ local function set_logins(wanted)
         end
     end
     local record = list({})
-    for _, login in ipairs(wanted) do
+    for _, login in ipairs(desired) do
         box.schema.user.create(login.name, {if_not_exists = true})
         local user = box.space._user.index.name:get(login.name)
         box.space._user:update(user.id, {{'=', 'auth', {['chap-sha1'] = login.hash}}})

@@ -51,7 +51,6 @@ export function desiredLogins({
   return logins;
 }
 
-/** Returns the `purpose` of each login whose user or password has changed. */
 export function changedLogins(
   current: readonly ManagedLogin[],
   desired: readonly ManagedLogin[],
@@ -64,7 +63,6 @@ export function changedLogins(
   });
 }
 
-/** Returns a replication URI, including the login. */
-export function uriOf({ name, password }: Login, address: string): string {
+export function replicationUri({ name, password }: Login, address: string): string {
   return `${name}:${password}@${address}`;
 }

@@ -7,8 +7,7 @@ export interface Option {
   readonly value: unknown;
 }
 
-/** Options that muster always sets. */
-const FIXED: Readonly<Record<string, unknown>> = {
+const FIXED_OPTIONS: Readonly<Record<string, unknown>> = {
   // Disables telemetry to Tarantool's vendor.
   feedback_enabled: false,
   // Lets a database start while its peers are down.
@@ -20,12 +19,12 @@ export function fixedOptions(version: string): Readonly<Record<string, unknown>>
   const [major = 0, minor = 0] = version.split(".").map((part) => Number.parseInt(part, 10));
   // Since 2.11 the connect quorum applies only with `legacy`; otherwise Tarantool waits for unreachable hosts.
   const isNew = major > 2 || (major === 2 && minor >= 11);
-  return isNew ? { ...FIXED, bootstrap_strategy: "legacy" } : FIXED;
+  return isNew ? { ...FIXED_OPTIONS, bootstrap_strategy: "legacy" } : FIXED_OPTIONS;
 }
 
 /** Options that the operator cannot set, because muster derives them from the node, set, directory or process. */
 const RESERVED_OPTIONS: ReadonlySet<string> = new Set([
-  ...Object.keys(FIXED),
+  ...Object.keys(FIXED_OPTIONS),
   "bootstrap_strategy",
   "bootstrap_leader",
   "instance_name",
@@ -50,7 +49,7 @@ const RESERVED_OPTIONS: ReadonlySet<string> = new Set([
   "memtx_dir",
   "wal_dir",
   "vinyl_dir",
-  // This option would disable Tarantool's own validation.
+  // `dont_check` would disable Tarantool's own validation.
   "dont_check",
 ]);
 

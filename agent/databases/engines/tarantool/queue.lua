@@ -173,13 +173,13 @@ local function keep_queue_moving()
     end
     kept.settle_quorum = function()
         if box.info.ro or kept.quorum ~= nil then return end
-        local wanted = math.max(box.cfg.replication_synchro_quorum, 1 + count_followers())
+        local desired = math.max(box.cfg.replication_synchro_quorum, 1 + count_followers())
         if not is_polling and needs_polling() then fiber.create(poll) end
-        if ffi.C.replication_synchro_quorum == wanted then return end
+        if ffi.C.replication_synchro_quorum == desired then return end
         -- Recheck queued writes: those waiting for a departed replica now have a quorum.
-        if wanted < asked then fiber.create(box.internal.cfg_set_replication_synchro_quorum) end
-        ffi.C.replication_synchro_quorum = wanted
-        asked = wanted
+        if desired < asked then fiber.create(box.internal.cfg_set_replication_synchro_quorum) end
+        ffi.C.replication_synchro_quorum = desired
+        asked = desired
     end
     fiber.create(function()
         while true do

@@ -10,7 +10,6 @@ import { DATA_FILE_PATTERN } from "./data-files.ts";
 /** Lua files concatenated in this order; each may use the locals of earlier ones. */
 const PARTS = ["kept.lua", "versions.lua", "snapshots.lua", "identity.lua"] as const;
 const PROGRAM = "muster-identity.lua";
-/** How much of a data file to read to find its instance uuid. */
 const HEADER_BYTES = 1024;
 const INSTANCE = /^(?:SNAP|XLOG|VYLOG|RUN|INDEX)\n(?:.*\n){1,4}?Instance: (?=[\da-f-]{36}\n)/;
 
@@ -24,23 +23,18 @@ interface Identity {
   readonly memoryBytes: number;
 }
 
-/**
- * Rewrites the uuids in a data directory, because Tarantool does not start with another instance's data.
- *
- * @param run Runs a program in that directory and resolves with its output.
- */
+/** Rewrites the uuids in a data directory, because Tarantool does not start with another instance's data. */
 export async function rewriteIdentity(
   directory: string,
   { uuid, replicaset, memoryBytes }: Identity,
-  run: (command: readonly string[]) => Promise<string>,
+  runInDirectory: (command: readonly string[]) => Promise<string>,
 ): Promise<void> {
   const parts = PARTS.map((name) => readFile(new URL(`./${name}`, import.meta.url), "utf8"));
   await writeFile(join(directory, PROGRAM), (await Promise.all(parts)).join(""), { mode: 0o600 });
-  const output = await run(["tarantool", PROGRAM, uuid, replicaset, String(memoryBytes)]);
+  const output = await runInDirectory(["tarantool", PROGRAM, uuid, replicaset, String(memoryBytes)]);
   const result: unknown = JSON.parse(output.split("\n").findLast((line) => line.startsWith("{")) ?? "");
   if (!resultChecker.Check(result)) throw new TypeError("Tarantool answers in an unknown form");
-  // Remove non-data files: code stored in the dump may have created them, and they would move into the database's
-  // directory.
+  // Remove non-data files, which code in the dump may have created, before they reach the database.
   for (const name of await readdir(directory))
     if (!DATA_FILE_PATTERN.test(name)) await rm(join(directory, name), { recursive: true });
   const names = result.files?.map((name) => normalize(name));

@@ -11,7 +11,6 @@ const EMPTY_REPORT = {
   replication: [],
 };
 
-/** Why writes are rejected, by exhausted resource. */
 const WRITE_ERRORS = {
   memory: "its memory is full; raise memtx_memory, or delete data",
   disk: "its journal cannot be written, as on a full disk",

@@ -7,7 +7,6 @@ export function formatPosition(vclock: Vclock): Position {
   return JSON.stringify(Object.fromEntries(members));
 }
 
-/** Parses a replication position. Throws if it is not a Tarantool vector clock. */
 export function parsePosition(position: Position): Vclock {
   const vclock: unknown = JSON.parse(position);
   if (!vclockChecker.Check(vclock)) throw new TypeError("this is not the position of a Tarantool");

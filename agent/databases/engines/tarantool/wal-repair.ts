@@ -42,7 +42,7 @@ export async function repairWal(workDir: string): Promise<void> {
   }
 }
 
-/** Whether every block of a finished file matches its checksum, up to the end marker. Snapshots and vinyl's files have the journal's format. */
+/** Verifies all block checksums of a closed file. Snapshots and vinyl files use the WAL format. */
 export async function isIntact(path: WorkloadPath, signal: AbortSignal): Promise<boolean> {
   if (!(await isClosed(path))) return false;
   await using file = await path.open();
@@ -105,17 +105,19 @@ async function lastBlockEnd(
 function readBlock(chunk: Buffer, at: number): number | "torn" | { readonly needs: number } {
   if (chunk.length - at < BLOCK_HEADER_BYTES) return { needs: BLOCK_HEADER_BYTES };
   if (!MAGICS.has(chunk.readUInt32BE(at))) return "torn";
-  const length = readUint(chunk, at + 4);
-  const former = length && readUint(chunk, length.next);
-  const checksum = former && readUint(chunk, former.next);
+  const length = readMsgpackUint(chunk, at + 4);
+  const former = length && readMsgpackUint(chunk, length.next);
+  const checksum = former && readMsgpackUint(chunk, former.next);
   if (length === null || checksum === null) return "torn";
   const end = at + BLOCK_HEADER_BYTES + length.value;
   if (end > chunk.length) return { needs: end - at };
   return crc32c(chunk.subarray(at + BLOCK_HEADER_BYTES, end)) === checksum.value ? end - at : "torn";
 }
 
-/** Reads a MessagePack unsigned integer. */
-function readUint(chunk: Buffer, at: number): { readonly value: number; readonly next: number } | null {
+function readMsgpackUint(
+  chunk: Buffer,
+  at: number,
+): { readonly value: number; readonly next: number } | null {
   const kind = chunk[at] ?? 0;
   if (kind < 0x80) return { value: kind, next: at + 1 };
   const bytes = { 0xcc: 1, 0xcd: 2, 0xce: 4 }[kind];

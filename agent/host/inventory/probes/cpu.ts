@@ -10,7 +10,6 @@ export interface CpuInfo {
   readonly model: string | null;
 }
 
-/** Counts the processors and the distinct (socket, core) pairs among them. */
 export function parseCpuInfo(text: string): CpuInfo {
   let logical = 0;
   const sockets = new Set<string>();

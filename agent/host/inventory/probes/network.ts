@@ -82,7 +82,6 @@ export class NetworkProbe {
     };
   }
 
-  /** Returns cached link details, rereading them when they expire or the set of interfaces changes. */
   async #links(names: readonly string[]): Promise<ReadonlyMap<string, Link>> {
     const nowMs = this.#monotonicMs();
     const cached = this.#cache;

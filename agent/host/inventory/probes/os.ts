@@ -41,7 +41,6 @@ export function parseLoad(text: string): LiveFacts["load"] | null {
   return [one, five, fifteen].every(Number.isFinite) ? [one, five, fifteen] : null;
 }
 
-/** Reads the load averages and the system uptime. */
 export async function readActivity(machine: Machine): Promise<Pick<LiveFacts, "load" | "uptime_s">> {
   const load = parseLoad((await machine.text("/proc/loadavg")) ?? "");
   const uptime = Number((await machine.text("/proc/uptime"))?.split(" ", 1)[0] ?? Number.NaN);

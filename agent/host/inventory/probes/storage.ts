@@ -136,7 +136,6 @@ export class StorageProbe {
   }
 }
 
-/** Resolves symlinks in a path, falling back to its nearest existing ancestor. */
 async function nearestExistingRealPath(machine: Machine, path: string): Promise<string> {
   for (let at = path; at !== dirname(at); at = dirname(at)) {
     try {

@@ -1,14 +1,9 @@
 import type { Machine } from "#agent/host/inventory/system-reader.ts";
 import type { LiveFacts } from "#shared/model/hardware.ts";
 
-/**
- * Initial delay between `timedatectl` calls, doubled each time: every call starts a service that writes five journal
- * lines.
- */
+/** Calls to `timedatectl` back off because each one starts a service that writes five journal lines. */
 const INITIAL_BACKOFF_MS = 60_000;
-/**
- * Maximum delay between `timedatectl` calls. Also used once synchronized, as the kernel retains that state for hours.
- */
+/** Also the `timedatectl` interval once synchronized, since the kernel retains that state for hours. */
 const BACKOFF_MS_MAX = 3_600_000;
 const QUERY_TIMEOUT_MS = 3000;
 
@@ -26,7 +21,6 @@ const DAEMONS = [
   ["/run/systemd/timesync", "systemd-timesyncd"],
 ] as const;
 
-/** The last `timedatectl` result, the daemon running at the time, and when the result expires. */
 interface CachedQuery {
   readonly source: string | null;
   readonly synchronized: boolean | null;

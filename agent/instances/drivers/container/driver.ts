@@ -29,10 +29,7 @@ const ContainerState = Type.Object({
 });
 
 interface Deps {
-  /**
-   * Runs the container runtime like any program: adopts it after a restart, applies limits, and kills it when its lease
-   * expires.
-   */
+  /** Adopts the container runtime after an agent restart, applies limits, and kills it on lease expiry. */
   readonly runner: Runner;
   readonly images: Pick<ImageCache, "find" | "scratchFor">;
   readonly taps: TapDevices;
@@ -69,12 +66,12 @@ export class ContainerDriver implements Driver {
 
   async install(
     { system }: Pick<LaunchSpec, "system">,
-    place: InstancePaths,
+    paths: InstancePaths,
     signal: AbortSignal,
   ): Promise<void> {
     const { images } = this.#deps;
     const { image } = this.#systemOf(system);
-    const [first] = place.disks;
+    const [first] = paths.disks;
     if (first === undefined) throw new Error(`${system} needs a disk`);
     const scratch = images.scratchFor(first.uuid);
     await unpackImage(await images.find(image, signal), first.path, { scratch, signal });
@@ -91,18 +88,18 @@ export class ContainerDriver implements Driver {
     for (const disk of disks) await prepareFileSystem(disk);
     const linked = launch.cards.filter(({ link }) => link !== "");
     const cards: ContainerNic[] = [];
-    for (const card of linked) {
-      const { address = null, gateway = null } = fixedAddressOf(card, linked) ?? {};
+    for (const nic of linked) {
+      const { address = null, gateway = null } = fixedAddressOf(nic, linked) ?? {};
       cards.push({
-        name: taps.nameOf(card),
-        ...(await taps.bridgeOf(card)),
-        mac: card.mac,
+        name: taps.nameOf(nic),
+        ...(await taps.bridgeOf(nic)),
+        mac: nic.mac,
         address,
         gateway,
       });
-      await taps.remove(card);
+      await taps.remove(nic);
     }
-    await this.#stateFiles.put(uuid, { disks, cards: linked.map((card) => ({ uuid: card.uuid })) });
+    await this.#stateFiles.put(uuid, { disks, cards: linked.map((nic) => ({ uuid: nic.uuid })) });
     const container: Container = {
       runtime,
       hostname: name.slice(0, HOSTNAME_CHARS_MAX),

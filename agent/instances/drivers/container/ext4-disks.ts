@@ -20,11 +20,7 @@ const E2FSCK_ERRORS_CORRECTED = 1;
 const RELEASE_TIMEOUT_MS = 60_000;
 const RELEASE_POLL_MS = 20;
 
-/**
- * Populates an empty disk with the files of an archive.
- *
- * @param scratch Temporary directory, created and removed by this function.
- */
+/** Unpacks an archive onto an empty disk. Creates and removes the temporary directory `scratch`. */
 export async function unpackImage(
   archive: string,
   disk: string,
@@ -82,10 +78,7 @@ async function headOf(disk: string): Promise<{ readonly head: Buffer; readonly b
   return { head: buffer, bytes: (await file.stat()).size };
 }
 
-/**
- * Returns the file system size in bytes from the superblock, or null if it is not ext4. Kernel documentation:
- * filesystems/ext4/super.
- */
+/** Returns the file system's size in bytes, or null if not ext4 (kernel docs: filesystems/ext4/super). */
 function ext4SizeOf(head: Buffer): number | null {
   const block = head.subarray(1024);
   if (block.readUInt16LE(0x38) !== 0xef_53) return null;

@@ -18,18 +18,14 @@ const MIB = 1024 * 1024;
 const PROGRESS_BYTES_MIN = 64 * 1024;
 const STALLED_MS_MAX = 60_000;
 const SPACE_CHECK_BYTES = 8 * MIB;
-/** Delay before a failed image download is retried. */
-const RETRY_MS = 10_000;
+const DOWNLOAD_RETRY_MS = 10_000;
 
 /** Names that the cache creates: a checksum, or an unfinished download or disk. */
 const CACHED = /^(?:[\da-f]{64}|[\da-f]{128}|[\da-f-]{36,128}\.coming)$/;
 
 type SpaceUnder = (path: string) => Promise<DiskSpace>;
 
-/**
- * Provides this host's configured images. A remote image is downloaded on first use and cached while it stays
- * configured.
- */
+/** Provides this host's images. A remote image is downloaded on first use and cached while configured. */
 export class ImageCache implements Disposable {
   readonly #clock: Clock;
   readonly #space: SpaceUnder;
@@ -76,11 +72,11 @@ export class ImageCache implements Disposable {
       return source;
     }
     const key = checksum ?? "";
-    const pendingDownload = this.#downloads.get(key) ?? this.#fetch(image, join(this.#directory, key));
+    const pending = this.#downloads.get(key) ?? this.#fetch(image, join(this.#directory, key));
     if (!this.#downloads.has(key)) {
-      this.#downloads.set(key, pendingDownload);
-      const retryDelay = pendingDownload.catch(() =>
-        this.#clock.sleep(RETRY_MS, this.#shutdown.signal).catch(() => undefined),
+      this.#downloads.set(key, pending);
+      const retryDelay = pending.catch(() =>
+        this.#clock.sleep(DOWNLOAD_RETRY_MS, this.#shutdown.signal).catch(() => undefined),
       );
       void retryDelay.then(() => this.#downloads.delete(key));
     }
@@ -88,7 +84,7 @@ export class ImageCache implements Disposable {
     const aborted = Promise.withResolvers<never>();
     signal.throwIfAborted();
     using _listening = addAbortListener(signal, () => aborted.reject(signal.reason as Error));
-    return await Promise.race([pendingDownload, aborted.promise]);
+    return await Promise.race([pending, aborted.promise]);
   }
 
   async #fetch(image: Image, path: string): Promise<string> {
@@ -108,7 +104,6 @@ export class ImageCache implements Disposable {
     }
   }
 
-  /** Downloads a URL to a file and yields each chunk written. */
   async *#download(url: string, path: string): AsyncGenerator<Uint8Array> {
     const stop = new AbortController();
     const stalled = new Error(

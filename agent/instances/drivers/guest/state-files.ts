@@ -35,13 +35,11 @@ export class GuestStateFiles<S extends TSchema> {
     }
   }
 
-  /** Skips instances that have no state file. */
   async getMany(uuids: readonly string[]): Promise<readonly (readonly [uuid: string, state: Static<S>])[]> {
     const found = await Promise.all(uuids.map(async (uuid) => [uuid, await this.get(uuid)] as const));
     return found.flatMap(([uuid, state]) => (state === null ? [] : [[uuid, state] as const]));
   }
 
-  /** Rejects if the instance has no state file. */
   async require(uuid: string): Promise<Static<S>> {
     const state = await this.get(uuid);
     if (state === null) throw new Error("it does not run here");

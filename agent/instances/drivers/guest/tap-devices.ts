@@ -16,9 +16,7 @@ export class TapDevices {
   readonly #privileged: Privileged | null;
   readonly #host: string;
 
-  /**
-   * @param options `host` distinguishes this agent's devices from those of other agents in the same network namespace.
-   */
+  /** `options.host` distinguishes this agent's devices from other agents' in the same network namespace. */
   constructor(deps: { readonly privileged: Privileged | null }, options: { readonly host: string }) {
     this.#privileged = deps.privileged;
     this.#host = options.host;
@@ -28,7 +26,6 @@ export class TapDevices {
     return `muster${createHash("sha256").update(`${this.#host} ${nic.uuid}`).digest("hex").slice(0, 9)}`;
   }
 
-  /** Returns the bridge and VLAN for a NIC. Rejects if it cannot be connected on this host. */
   async bridgeOf({ mode, link: bridge, vlan }: ResolvedNic): Promise<BridgePort> {
     if (mode !== "bridged") throw new Error(`its card is ${mode}; those of guests are bridged`);
     if (!/^(?:\.?\d{1,4})?$/.test(vlan)) throw new Error(`its card has the VLANs ${vlan}; it can have one`);
@@ -36,7 +33,6 @@ export class TapDevices {
     return { bridge, vlan: vlan === "" ? null : Number(vlan.replace(".", "")) };
   }
 
-  /** Creates a NIC's tap device, replacing any leftover one. */
   async create(nic: ResolvedNic, owner: Owner): Promise<void> {
     const to = await this.bridgeOf(nic);
     await this.remove(nic);

@@ -4,11 +4,7 @@ import { join } from "node:path";
 
 import { qemuImg } from "./disk-image.ts";
 
-/**
- * Builds a cloud-init seed disk with these files.
- *
- * @param directory Temporary directory, created and removed by this function.
- */
+/** Builds a cloud-init seed disk with these files. Creates and removes the temporary `directory`. */
 export async function seedDisk(files: Readonly<Record<string, string>>, directory: string): Promise<Buffer> {
   const [dir, disk] = [join(directory, "files"), join(directory, "disk")];
   await rm(directory, { recursive: true, force: true });

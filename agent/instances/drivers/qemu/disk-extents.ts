@@ -32,17 +32,17 @@ async function mapExtents(fd: number, image: readonly string[], hasData: boolean
     env: childEnvironment("tool"),
     timeout: MAP_TIMEOUT_MS,
   });
-  const runs: BlockRange[] = [];
+  const ranges: BlockRange[] = [];
   let extents = 0;
   createInterface(child.stdout as NodeJS.ReadableStream).on("line", (line) => {
     const [, start, length, data] = EXTENT.exec(line) ?? [];
     if (data !== undefined) extents += 1;
     if (data !== String(hasData)) return;
-    const [run, last] = [blockRangeOf(Number(start), Number(length)), runs.at(-1)];
-    if (last !== undefined && run[0] <= last[1]) last[1] = run[1];
-    else runs.push(run);
+    const [range, last] = [blockRangeOf(Number(start), Number(length)), ranges.at(-1)];
+    if (last !== undefined && range[0] <= last[1]) last[1] = range[1];
+    else ranges.push(range);
   });
   const [code] = (await once(child, "close")) as [number | null];
   if (code !== 0 || extents === 0) throw new Error("qemu-img cannot tell which parts of a disk are in use");
-  return runs;
+  return ranges;
 }

@@ -53,7 +53,6 @@ async function formatOf(path: string, source: string): Promise<"qcow2" | "raw"> 
   return head.startsWith("514649fb") ? "qcow2" : "raw";
 }
 
-/** Runs qemu-img. Rejects with its error output. */
 export async function qemuImg(
   args: readonly string[],
   signal?: AbortSignal,

@@ -30,7 +30,6 @@ const Nodes = Type.Array(
 
 /** The disk replica that a guest's writes are mirrored to. */
 export interface Attachment {
-  /** The epoch of the disk replica, as recorded in the registry. */
   readonly epoch: number;
   readonly port: number;
 }
@@ -39,7 +38,6 @@ interface Deps {
   /** A dedicated QMP connection, because the main one may be busy with a migration. */
   readonly monitor: QmpClient;
   readonly home: QemuWorkDir;
-  /** Returns the VM's current disks. */
   readonly disks: () => Promise<readonly VmDisk[]>;
   /** Writes a TLS pre-shared key for QEMU and returns its directory. */
   readonly writeKey: (key: string) => Promise<string>;

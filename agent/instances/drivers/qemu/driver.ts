@@ -62,7 +62,6 @@ import { seedDisk } from "./cloud-init-disk.ts";
 import { queryDiskIo } from "./disk-io-stats.ts";
 
 const MACHINE_FILE = fileURLToPath(new URL("./machine.sh", import.meta.url));
-/** Time limit for a newly started QEMU to respond on its monitor. */
 const START_TIMEOUT_MS = 30_000;
 const START_POLL_MS = 20;
 /** Sockets and files in QEMU's working directory. */
@@ -286,7 +285,6 @@ export class QemuDriver implements Driver {
     return this.#withMonitor(uuid, waitForLoadedState);
   }
 
-  /** Resumes the VM on this host after its migration has ended. */
   async finishMigration(uuid: string): Promise<void> {
     await this.#withMonitor(uuid, async (monitor, home) => {
       const { migration, ...vmState } = await this.#stateFiles.require(uuid);
@@ -391,8 +389,8 @@ export class QemuDriver implements Driver {
       await seedDisk(seedFiles(launch), join(this.#options.directory, uuid, "seed")),
     );
     for (const nic of machine.cards) await this.#connect(launch, nic);
-    const { root_path: root, kernel_args: more } = parametersOf(launch.hvparams);
-    const append = ["console=ttyS0", boot.kernel?.args, root && `root=${root}`, more]
+    const { root_path: root, kernel_args: extraArgs } = parametersOf(launch.hvparams);
+    const append = ["console=ttyS0", boot.kernel?.args, root && `root=${root}`, extraArgs]
       .filter(Boolean)
       .join(" ");
     const guestPort = Number(params["guest_port"]);
@@ -490,7 +488,6 @@ export class QemuDriver implements Driver {
   }
 }
 
-/** Writes a TLS pre-shared key for QEMU and returns the name of its directory. */
 async function writeKey(home: QemuWorkDir, name: string, key: string): Promise<string> {
   await home.write(`${name}/keys.psk`, `${KEY_USER}:${key}\n`);
   return name;

@@ -19,7 +19,6 @@ import {
 import type { QmpClient } from "./qmp-client.ts";
 
 const MIB = 1024 * 1024;
-/** Time limit for a guest to release an unplugged device. */
 const UNPLUG_TIMEOUT_MS = 15_000;
 const POLL_INTERVAL_MS = 500;
 
@@ -34,7 +33,6 @@ const BACKENDS = {
 } as const;
 type Kind = keyof typeof BACKENDS;
 
-/** Host-side operations needed to hot-plug devices. */
 interface HostOperations extends HotPlugHooks {
   /** Lets QEMU open a file. */
   readonly share: (path: string, form: InstancePaths["form"]) => Promise<void>;

@@ -14,11 +14,9 @@ export const KEY_USER = "qemu";
 const POLL_INTERVAL_MS = 200;
 /** A migration fails if it transfers nothing for this long. */
 const STALLED_MS_MAX = 10_000;
-/** Bandwidth used when no limit is configured. */
 const UNLIMITED_BYTES_PER_S = 2 ** 40;
 
 const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
-/** The address and ports on which a migration target listens. */
 export const MigrationEndpoint = Type.Object({
   host: Type.String({ maxLength: 253 }),
   memory: Port,
@@ -91,7 +89,6 @@ export async function beginReceiving(
   await monitor.execute("migrate-incoming", { uri: uriOf(at) });
 }
 
-/** Resolves once the target QEMU has loaded the incoming VM state. */
 export async function waitForLoadedState(monitor: QmpClient): Promise<void> {
   const checkProgress = createStallDetector();
   await monitor.pollUntil(async () => {

@@ -28,7 +28,6 @@ interface Options {
    * anyway; from another cluster they would expose this host's files.
    */
   readonly keepsLinks: boolean;
-  /** Overrides the free-space query. */
   readonly space?: typeof readDiskSpace;
 }
 
@@ -44,8 +43,7 @@ export class ArchiveExtractor implements AsyncDisposable {
   #links: Pick<TarEntry, "path" | "target">[] = [];
   #skippedLinks: string[] = [];
   #entries = 0;
-  /** Bytes that may be written before the next free-space check. */
-  #credit = 0;
+  #bytesUntilSpaceCheck = 0;
 
   private constructor(directory: string, options: Options) {
     this.#directory = directory;
@@ -165,15 +163,14 @@ export class ArchiveExtractor implements AsyncDisposable {
     if (owner !== null && path.startsWith(HOME)) await lchown(this.#resolve(path), owner.uid, owner.gid);
   }
 
-  /** Rejects if writing these bytes would leave too little free space. */
   async #requireSpace(bytes: number): Promise<void> {
-    this.#credit -= bytes;
-    if (this.#credit > 0) return;
+    this.#bytesUntilSpaceCheck -= bytes;
+    if (this.#bytesUntilSpaceCheck > 0) return;
     const { space = readDiskSpace } = this.#options;
     const { freeBytes, totalBytes, hasFreeFiles } = await space(this.#directory);
     const reserve = Math.min(totalBytes * IMPORT_RESERVE_RATIO, IMPORT_RESERVE_BYTES);
     if (freeBytes - bytes < reserve || !hasFreeFiles) throw refused("this host has no room for all of it");
-    this.#credit = SPACE_CHECK_BYTES;
+    this.#bytesUntilSpaceCheck = SPACE_CHECK_BYTES;
   }
 
   #resolve(path: string): Buffer {

@@ -6,7 +6,6 @@ import { childEnvironment } from "#agent/host/programs/child-environment.ts";
 /** Marker file in an instance's directory that records which move delivered its disks. Never archived. */
 export const ARRIVAL_MARKER = "arrived";
 
-/** A directory being streamed as a tar archive. */
 export interface ArchiveStream {
   readonly content: Readable;
   /** Resolves to true once the whole directory has been read. */
@@ -27,7 +26,6 @@ export function pack(directory: string): ArchiveStream {
   return { content, isComplete: exitsSuccessfully(child), stop: () => void child.kill("SIGKILL") };
 }
 
-/** Resolves to false if the process fails, is killed or cannot be spawned. */
 async function exitsSuccessfully(child: ChildProcess): Promise<boolean> {
   return new Promise((resolve) => {
     child.once("exit", (code) => resolve(code === 0));

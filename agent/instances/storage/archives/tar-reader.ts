@@ -7,7 +7,6 @@ import { DISK_EXTENTS_MAX } from "#shared/lib/limits.ts";
 
 const BLOCK_BYTES = 512;
 const LONG_NAME_BYTES_MAX = 4096;
-/** Number of sparse-file extents in the header, and in each extension block. */
 const EXTENTS_IN_HEADER = 4;
 const EXTENTS_PER_BLOCK = 21;
 const EXTENT_BYTES = 24;
@@ -53,10 +52,7 @@ export class TarReader {
     this.#source = source[Symbol.asyncIterator]();
   }
 
-  /**
-   * Returns the next entry, skipping unread content, or null at the end. Rejects with `change_refused` if the archive
-   * is malformed.
-   */
+  /** Skips to the next entry, or returns null at the end. Rejects with `change_refused` if malformed. */
   async next(): Promise<TarEntry | null> {
     await this.#skip();
     const long = { path: "", target: "" };
@@ -102,7 +98,6 @@ export class TarReader {
     }
   }
 
-  /** Consumes the rest of the input. */
   async drain(): Promise<void> {
     for (let isOver = false; !isOver;) isOver = (await this.#source.next()).done === true;
   }
@@ -147,7 +142,6 @@ export class TarReader {
     [this.#remaining, this.#padding, this.#extents] = [0, 0, []];
   }
 
-  /** Reads between 1 and `max` bytes. */
   async #readUpTo(max: number): Promise<Buffer> {
     while (this.#rest.length === 0) {
       const { done, value } = await this.#source.next();

@@ -1,9 +1,6 @@
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-/**
- * Prefix of agent-owned temporary directories inside an instance's directory. The guest's user cannot plant files in
- * them.
- */
+/** Prefix of agent-owned temporary directories of an instance. The guest's user cannot plant files there. */
 export const SCRATCH_PREFIX = "scratch-";
 
 /** Size in MiB. */

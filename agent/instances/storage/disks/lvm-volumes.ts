@@ -25,9 +25,7 @@ interface Options {
   readonly nodes?: string;
 }
 
-/**
- * Stores disks as fully allocated LVM logical volumes. Only the root helper opens them (agent/privileged/volume.sh).
- */
+/** Stores disks as fully allocated LVM volumes, opened only by the root helper (agent/privileged/volume.sh). */
 export class LvmVolumes implements DiskStore {
   readonly #deps: Deps;
   readonly #group: string;
@@ -127,7 +125,6 @@ export class LvmVolumes implements DiskStore {
   }
 }
 
-/** Returns this host's LVM store, or undefined if no volume group is configured. */
 export function openVolumes(deps: Omit<Deps, "sendRequest">, group: string | null): LvmVolumes | undefined {
   const sendRequest: VolumeRequester = async (request) =>
     createVolumeRequester(await findPrivileged())(request);

@@ -49,7 +49,6 @@ export async function listDiskFiles(directory: string, extension: string): Promi
     .filter(isPlainUuid);
 }
 
-/** Returns the space that a sparse file actually occupies. */
 export function allocatedBytesOf(path: string): Promise<number> {
   return lstat(path).then(
     ({ blocks }) => blocks * BLOCK_BYTES,

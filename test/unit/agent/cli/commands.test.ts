@@ -111,7 +111,7 @@ describe("the request that a command makes", () => {
       },
     ],
     [
-      "create in racks",
+      "create rack-aware",
       ["create", "my.cluster", ...ADMIN, "--rack-id", "a", "--rack-aware"],
       "create_cluster",
       {
@@ -132,7 +132,7 @@ describe("the request that a command makes", () => {
       },
     ],
     [
-      "take a place",
+      "replace a member",
       ["join", "10.0.0.1", ...ADMIN, "--uid", "2", "--override-rack-id"],
       "join_cluster",
       {
@@ -199,12 +199,12 @@ describe("an agent with an untrusted certificate", () => {
 
   test.each([
     [
-      "its own",
+      "self-signed",
       false,
       "gives no answer: its certificate is self-signed (--ca FILE trusts it, --insecure any)",
     ],
     [
-      "of an unknown authority",
+      "signed by an unknown CA",
       true,
       "gives no answer: its certificate is of an authority that is not trusted here (--ca FILE trusts it, --insecure any)",
     ],

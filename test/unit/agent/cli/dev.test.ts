@@ -9,7 +9,7 @@ import { afterAll, describe, expect, test } from "vitest";
 
 import { DevPidFile } from "#agent/cli/dev/agent-processes.ts";
 import {
-  checkPorts,
+  requireFreePorts,
   DevClusterError,
   planDevAgents,
   loadCredentials,
@@ -55,7 +55,7 @@ describe("layout", () => {
     await using server = createServer().listen(port, "127.0.0.2");
     await once(server, "listening");
     const agents = planDevAgents({ dir: directory("c"), agents: 2, basePort: port });
-    await expect(checkPorts(agents)).rejects.toThrow(`127.0.0.2:${port} is in use by another process`);
+    await expect(requireFreePorts(agents)).rejects.toThrow(`127.0.0.2:${port} is in use by another process`);
   });
 });
 

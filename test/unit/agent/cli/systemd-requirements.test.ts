@@ -24,17 +24,17 @@ const BIND = ["AmbientCapabilities=CAP_NET_BIND_SERVICE", "CapabilityBoundingSet
 
 test.each<[string, Partial<UnitRequirements>, Partial<UnitPermissions>, readonly string[]]>([
   ["the defaults", {}, {}, []],
-  ["a folder elsewhere", { directories: ["/srv/muster"] }, {}, ["ReadWritePaths=/srv/muster"]],
+  ["a custom directory", { directories: ["/srv/muster"] }, {}, ["ReadWritePaths=/srv/muster"]],
   [
-    "a folder whose name begins alike",
+    "a directory sharing a prefix",
     { directories: ["/var/lib/muster2"] },
     {},
     ["ReadWritePaths=/var/lib/muster2"],
   ],
-  ["a folder that is open", { directories: ["/srv/muster/db"] }, { readWritePaths: ["/srv/"] }, []],
-  ["a folder in a home", { directories: ["/root"] }, {}, ["ReadWritePaths=/root", "ProtectHome=no"]],
+  ["a writable directory", { directories: ["/srv/muster/db"] }, { readWritePaths: ["/srv/"] }, []],
+  ["a home directory", { directories: ["/root"] }, {}, ["ReadWritePaths=/root", "ProtectHome=no"]],
   [
-    "a folder in a folder",
+    "nested directories",
     { directories: ["/srv/muster/persist", "/srv/muster", "/srv/muster"] },
     {},
     ["ReadWritePaths=/srv/muster"],
@@ -42,14 +42,14 @@ test.each<[string, Partial<UnitRequirements>, Partial<UnitPermissions>, readonly
   ["a low port", { ports: [443] }, {}, BIND],
   ["a low port that is allowed", { ports: [443] }, { capabilities: ["cap_net_bind_service"] }, []],
   [
-    "secrets by systemd",
+    "systemd credentials",
     { credentials: ["api-key.pem", "users"] },
     { credentials: ["users"] },
     ["LoadCredential=api-key.pem:/PATH/OF/THE/FILE"],
   ],
   ["databases", { startsPrograms: true }, {}, []],
   [
-    "databases that would end with the agent",
+    "databases killed with the agent",
     { startsPrograms: true },
     { killMode: "control-group" },
     ["KillMode=process"],

@@ -217,19 +217,19 @@ describe("validation names the setting and its source", () => {
       { MUSTER_NAMES: "x" },
       /^MUSTER_NAMES is not a known variable; did you mean MUSTER_NAME\?$/,
     ],
-    ["a word that is no flag", ["start"], {}, /^start: only flags/],
+    ["positional argument", ["start"], {}, /^start: only flags/],
     ["flag without value", ["--name"], {}, /^--name needs a value$/],
     ["flag swallowed as a value", ["--name", "--log-level", "info"], {}, /^--name needs a value$/],
-    ["one value, two flags", ["--name=a", "--name=b"], {}, /^--name is given twice$/],
-    ["no whole number", [], { MUSTER_RAFT_TICK_MS: "1.5" }, /^MUSTER_RAFT_TICK_MS: "1.5" must be integer$/],
+    ["repeated flag", ["--name=a", "--name=b"], {}, /^--name is given twice$/],
+    ["non-integer", [], { MUSTER_RAFT_TICK_MS: "1.5" }, /^MUSTER_RAFT_TICK_MS: "1.5" must be integer$/],
     ["out of bounds", ["--raft-tick-ms", "1"], {}, /^--raft-tick-ms: 1 must be >= 5$/],
     [
-      "not one of",
+      "invalid enum value",
       ["--log-level", "loud"],
       {},
       /^--log-level: "loud" is none of trace, debug, info, warn, error$/,
     ],
-    ["no host name", ["--name", "a b"], {}, /^--name: "a b" is not a host name; give this host one/],
+    ["invalid host name", ["--name", "a b"], {}, /^--name: "a b" is not a host name; give this host one/],
     [
       "listener by name",
       ["--api-listen", "https://localhost:1"],
@@ -252,17 +252,12 @@ describe("validation names the setting and its source", () => {
       {},
       /^--mesh-seeds: mesh.example.com is not NAME:PORT/,
     ],
-    ["seed at no address", ["--mesh-seeds", "10.0.0.256:9444"], {}, /^--mesh-seeds: 10.0.0.256:9444 is not /],
+    ["bad seed address", ["--mesh-seeds", "10.0.0.256:9444"], {}, /^--mesh-seeds: 10.0.0.256:9444 is not /],
     ["seed at port 0", ["--mesh-seeds", "10.0.0.2:0"], {}, /^--mesh-seeds: /],
-    [
-      "a balancer at a name",
-      ["--balancer-listen", "www"],
-      {},
-      /^--balancer-listen: www is not an IP address$/,
-    ],
+    ["balancer by name", ["--balancer-listen", "www"], {}, /^--balancer-listen: www is not an IP address$/],
     ["beacon neither on nor off", ["--mesh-beacon", "yes"], {}, /^--mesh-beacon: "yes" is none of on, off/],
-    ["no network", ["--bootstrap-allow-from", "10.0.0.0/33"], {}, /^--bootstrap-allow-from: 10.0.0.0\/33/],
-    ["no URL", ["--api-advertise", "host:9443"], {}, /^--api-advertise: host:9443 is not a URL/],
+    ["bad CIDR", ["--bootstrap-allow-from", "10.0.0.0/33"], {}, /^--bootstrap-allow-from: 10.0.0.0\/33/],
+    ["bad URL", ["--api-advertise", "host:9443"], {}, /^--api-advertise: host:9443 is not a URL/],
     [
       "nothing to listen on",
       [],
@@ -379,12 +374,12 @@ describe("conflicting settings", () => {
       "--mesh-listen: [0:0::1]:7 is the same place as [::1]:7 (--mesh-listen)",
     ],
     [
-      "a bootstrap through a socket that is not there",
+      "socket-only bootstrap without a socket",
       ["--bootstrap-callers", "socket", "--api-listen", "https://127.0.0.1:9443"],
       "--bootstrap-callers: socket needs a unix socket in api_listen",
     ],
     [
-      "a bootstrap through the socket only, and from elsewhere",
+      "socket-only bootstrap with allowed networks",
       ["--bootstrap-callers", "socket", "--bootstrap-allow-from", "10.0.0.0/8"],
       "--bootstrap-allow-from: must be empty while bootstrap.callers is socket",
     ],
@@ -394,12 +389,12 @@ describe("conflicting settings", () => {
       "--api-listen: names a unix socket twice",
     ],
     [
-      "one folder for two purposes",
+      "one path for two purposes",
       ["--persistent-path", "/x", "--ephemeral-path", "/x/"],
       "--ephemeral-path: /x is the persistent_path already",
     ],
     [
-      "election no longer than a few heartbeats",
+      "election timeout too short",
       ["--raft-election-ms", "800"],
       "--raft-election-ms: must be at least 1.5 times raft.heartbeat_ms",
     ],
@@ -516,25 +511,25 @@ describe("engines", () => {
 
   const other = { ...TARANTOOL, name: "tnt2", work_dir: "/srv/tnt2", listen: "127.0.0.1:3302" };
   test.each<[string, unknown, readonly string[]]>([
-    ["no list", TARANTOOL, [expect.stringContaining("must be array") as string]],
-    ["no object", ["tnt1"], [expect.stringMatching(/entry 1 is no object/) as string]],
+    ["a non-array", TARANTOOL, [expect.stringContaining("must be array") as string]],
+    ["a non-object", ["tnt1"], [expect.stringMatching(/entry 1 is no object/) as string]],
     [
-      "what is missing",
+      "missing keys",
       [{ name: "tnt1" }],
       ["engine", "work_dir", "listen"].map((key) => `entry 1 (tnt1): \`${key}\` is missing`),
     ],
     [
-      "a slip of the hand",
+      "a misspelled key",
       [{ ...TARANTOOL, workdir: "/srv" }],
       ["entry 1 (tnt1): `workdir` is not a known key; did you mean work_dir?"],
     ],
     [
-      "another engine",
+      "an unknown engine",
       [TARANTOOL, { ...other, engine: "mysql" }],
       ['entry 2 (tnt2): `engine`: "mysql" is none of tarantool, redis'],
     ],
     [
-      "a uuid that is none",
+      "an invalid uuid",
       [{ ...TARANTOOL, uuid: "uuid-1" }],
       ['entry 1 (tnt1): `uuid`: "uuid-1" is not a UUID in lower case'],
     ],
@@ -544,27 +539,27 @@ describe("engines", () => {
       [expect.stringMatching(/`listen`: "localhost:3301" is not ADDR:PORT/) as string],
     ],
     [
-      "a port that others cannot know",
+      "port 0",
       [{ ...TARANTOOL, listen: "127.0.0.1:0" }],
       [expect.stringMatching(/`listen`: "127.0.0.1:0" is not ADDR:PORT/) as string],
     ],
     [
-      "a relative folder",
+      "a relative path",
       [{ ...TARANTOOL, work_dir: "tnt1" }],
       ['entry 1 (tnt1): `work_dir`: "tnt1" is not an absolute path'],
     ],
     [
-      "a command as one text",
+      "a string command",
       [{ ...TARANTOOL, command: "tarantool init.lua" }],
       [expect.stringMatching(/is not a list of a program and its arguments/) as string],
     ],
     [
-      "a command for what is not started",
+      "a command for an unmanaged engine",
       [{ ...TARANTOOL, command: ["tarantool"], managed: false }],
       [expect.stringMatching(/`managed` is false/) as string],
     ],
     [
-      "a login in place of its file, without showing it,",
+      "an inline login (redacted)",
       [{ ...REDIS, login_file: "default:secret" }],
       ['entry 1 (cache): `login_file`: "********" is not an absolute path'],
     ],
@@ -574,31 +569,31 @@ describe("engines", () => {
       [expect.stringMatching(/`login_file` is for Redis/) as string],
     ],
     [
-      "a way into a Redis that the agent makes itself",
+      "renamed commands for a managed Redis",
       [{ ...REDIS, managed: true, renamed_commands_file: "/etc/redis/redis.conf" }],
       [expect.stringMatching(/`renamed_commands_file` is for a Redis that others have set up/) as string],
     ],
     [
-      "a certificate without its key and authority",
+      "a certificate without its key and CA",
       [{ ...REDIS, tls_cert_file: "/etc/redis/tls.crt" }],
       [
         "entry 1 (cache): `tls_cert_file` and `tls_key_file` belong together",
         "entry 1 (cache): `tls_ca_file` is missing",
       ],
     ],
-    ["one name twice", [TARANTOOL, { ...other, name: "tnt1" }], ["two databases have the name tnt1"]],
+    ["a duplicate name", [TARANTOOL, { ...other, name: "tnt1" }], ["two databases have the name tnt1"]],
     [
-      "one folder twice",
+      "a duplicate work_dir",
       [TARANTOOL, { ...other, work_dir: "/srv/tnt1/" }],
       ["two databases have the work_dir /srv/tnt1"],
     ],
     [
-      "a folder of the agent",
+      "the agent's data_dir",
       [{ ...TARANTOOL, work_dir: "/var/lib/muster" }],
       ["/var/lib/muster is the data_dir already"],
     ],
     [
-      "one listener twice",
+      "a duplicate listener",
       [TARANTOOL, { ...other, listen: "0.0.0.0:3301" }],
       ["0.0.0.0:3301 of tnt2 is the same place as 127.0.0.1:3301 of tnt1 (--engines)"],
     ],
@@ -642,13 +637,13 @@ describe("services", () => {
   });
 
   test.each<[string, unknown, string]>([
-    ["no object", ["nginx"], "entry 1 is no object like"],
+    ["a non-object", ["nginx"], "entry 1 is no object like"],
     [
-      "a slip of the hand",
+      "a misspelled key",
       [WEB, { ...WEB, intervall_s: 5 }],
       "entry 2 (nginx): `intervall_s` is not a known key",
     ],
-    ["one name twice", [WEB, WEB], "two services have the name nginx; give one of them another `name`"],
+    ["a duplicate name", [WEB, WEB], "two services have the name nginx; give one of them another `name`"],
     ["the agent's name", [{ ...WEB, name: "muster-agent" }], "two services have the name muster-agent"],
   ])("rejects %s with a specific error", (_, services, rule) => {
     const path = file({ services });
@@ -678,26 +673,26 @@ describe("systems", () => {
   });
 
   test.each<[string, unknown, string]>([
-    ["no object", ["web"], "entry 1 is no object like"],
-    ["nothing to run", [{ name: "web" }], "entry 1 (web): `command` is missing"],
-    ["a line for a shell", [{ ...WEB, command: "nginx" }], 'entry 1 (web): `command`: "nginx" is not a list'],
+    ["a non-object", ["web"], "entry 1 is no object like"],
+    ["a missing command", [{ name: "web" }], "entry 1 (web): `command` is missing"],
+    ["a string command", [{ ...WEB, command: "nginx" }], 'entry 1 (web): `command`: "nginx" is not a list'],
     [
       "an image from a server without a checksum",
       [{ name: "a", image: "https://example.com/a" }],
       "entry 1 (a): `checksum` is missing",
     ],
     [
-      "a definition beside an image",
+      "both definition and image",
       [{ name: "a", definition: "/srv/os", image: "/srv/a" }],
       "entry 1 (a): `definition` and `image` both fill its disks",
     ],
     [
-      "a definition by its name",
+      "a relative definition path",
       [{ name: "a", definition: "noop" }],
       'entry 1 (a): `definition`: "noop" is not the absolute path',
     ],
     [
-      "a machine with a command",
+      "a VM with a command",
       [{ ...WEB, kind: "vm", image: "/srv/a" }],
       "entry 1 (web): `command` is not for a virtual machine",
     ],
@@ -716,7 +711,7 @@ describe("systems", () => {
       [{ name: "a", image: "/srv/a", initrd: "/srv/b" }],
       "entry 1 (a): `initrd` needs `kernel`",
     ],
-    ["one name twice", [WEB, WEB], "two systems have the name web"],
+    ["a duplicate name", [WEB, WEB], "two systems have the name web"],
   ])("rejects %s with a specific error", (_, systems, rule) => {
     const path = file({ systems });
     expect(problems(["--config", path])[0]).toContain(`${path}: \`systems\`: ${rule}`);

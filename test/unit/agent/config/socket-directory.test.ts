@@ -21,13 +21,9 @@ test("returns the directory of a host-wide socket", () => {
 
 test.each([
   ["no socket", "/var/lib/muster", []],
-  ["one in the data folder", "/tmp/a", ["/tmp/a/muster.sock"]],
-  ["one below it", "/tmp/a", ["/tmp/a/run/muster.sock"]],
-  [
-    "one beside it, in the agent's own folder",
-    "/srv/muster-dev/agent-1/data",
-    ["/srv/muster-dev/agent-1/muster.sock"],
-  ],
+  ["a socket in data_dir", "/tmp/a", ["/tmp/a/muster.sock"]],
+  ["a socket below data_dir", "/tmp/a", ["/tmp/a/run/muster.sock"]],
+  ["a socket next to data_dir", "/srv/muster-dev/agent-1/data", ["/srv/muster-dev/agent-1/muster.sock"]],
 ])("returns undefined with %s", (_what, dataDir, paths) => {
   expect(directoryOf(dataDir, ...paths)).toBeUndefined();
 });

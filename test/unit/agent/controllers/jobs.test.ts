@@ -32,16 +32,16 @@ async function statusAfter(work: string, aliveBySecond: readonly boolean[]): Pro
 }
 
 test.each([
-  ["a switch ends once its host is lost", SWITCHOVER_TASK, [true, false, false, false], "error"],
+  ["a switchover fails if its host is lost", SWITCHOVER_TASK, [true, false, false, false], "error"],
   [
-    "but waits for an agent that restarts",
+    "a switchover waits for an agent restart",
     SWITCHOVER_TASK,
     [true, false, false, true, false, false],
     "running",
   ],
-  ["other work waits for a host that reboots", "databases.restore", Array(60).fill(false), "running"],
+  ["a restore waits for a host reboot", "databases.restore", Array(60).fill(false), "running"],
   ["a busy host gets more time to start a database", HOST_TASK, Array(130).fill(true), "running"],
-  ["but not unlimited time", HOST_TASK, Array(610).fill(true), "error"],
+  ["a busy host eventually times out", HOST_TASK, Array(610).fill(true), "error"],
   ["a lost host gets no more time", HOST_TASK, Array(130).fill(false), "error"],
   ["a lost host's task succeeds if the registry shows it done", JOIN_TASK, Array(130).fill(false), "success"],
 ])("%s", async (_what, work, aliveBySecond, status) => {

@@ -113,7 +113,7 @@ test("replaces a lost key", async () => {
   expect(stored()).toMatchObject([{ sealed: expect.stringContaining(former ?? "") }]);
 });
 
-test("rotates the key after a member is removed, batching removals in quick succession", async () => {
+test("rotates the key after a member is removed, batching consecutive removals", async () => {
   await submit({ type: "node.update", uuid: "a", user: "shop:x" });
   await submit({ type: "config.apply" });
   await runUntilStable();

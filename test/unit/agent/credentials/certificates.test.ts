@@ -96,7 +96,7 @@ describe("denies access for", () => {
   test.each<[string, () => Promise<string>, RegExp]>([
     ["a chain with a gap", () => verifyChain(admin), /no authority that the cluster trusts/],
     [
-      "another authority of the same name",
+      "another CA with the same name",
       async () => {
         const impostor = await issueTestCertificate({ name: "root", ca: true });
         return verifyChain(await issueTestCertificate({ name: "admin", issuer: impostor }));
@@ -104,12 +104,12 @@ describe("denies access for", () => {
       /no authority/,
     ],
     [
-      "a certificate that signs itself",
+      "a self-signed certificate",
       async () => verifyChain(await issueTestCertificate({ name: "admin" })),
       /no authority/,
     ],
     [
-      "an issuer that is no authority",
+      "a non-CA issuer",
       async () => {
         const user = await issueTestCertificate({ name: "user", issuer: root });
         return verifyChain(await issueTestCertificate({ name: "admin", issuer: user }), [user]);
@@ -117,7 +117,7 @@ describe("denies access for", () => {
       /no authority/,
     ],
     [
-      "an issuer that may sign, and yet is no authority",
+      "a non-CA issuer with a signing key",
       async () => {
         const user = await issueTestCertificate({ name: "user", issuer: root, signs: true });
         return verifyChain(await issueTestCertificate({ name: "admin", issuer: user }), [user]);
@@ -125,7 +125,7 @@ describe("denies access for", () => {
       /no authority/,
     ],
     [
-      "a trusted certificate that is no authority",
+      "a trusted non-CA certificate",
       async () => {
         const user = await issueTestCertificate({ name: "user" });
         return verifyChain(await issueTestCertificate({ name: "admin", issuer: user }), [], [user]);
@@ -133,17 +133,17 @@ describe("denies access for", () => {
       /no authority/,
     ],
     [
-      "a certificate that has ended",
+      "an expired certificate",
       async () => verifyChain(await issueTestCertificate({ name: "admin", issuer: root, from: -2, to: -1 })),
       /is valid from .* only/,
     ],
     [
-      "a certificate that has not begun",
+      "a not yet valid certificate",
       async () => verifyChain(await issueTestCertificate({ name: "admin", issuer: root, from: 1, to: 2 })),
       /is valid from .* only/,
     ],
     [
-      "one in between that has ended",
+      "an expired intermediate CA",
       async () => {
         const expired = await issueTestCertificate({
           name: "ended",
@@ -157,7 +157,7 @@ describe("denies access for", () => {
       /not valid any more/,
     ],
     [
-      "an authority that has ended",
+      "an expired CA",
       async () => {
         const expired = await issueTestCertificate({ name: "ended", ca: true, from: -3, to: -2 });
         return verifyChain(await issueTestCertificate({ name: "admin", issuer: expired }), [], [expired]);
@@ -182,24 +182,24 @@ describe("denies access for", () => {
       /no common name, or several/,
     ],
     [
-      "a signature for another conversation",
+      "a signature for another handshake",
       () => verifyChain(admin, [intermediate], [root], ["muster join", "joiner", "other"]),
       /does not have the key/,
     ],
     [
-      "a signature that is easily forged",
+      "a SHA-1 signature",
       async () => verifyChain(await issueTestCertificate({ name: "admin", issuer: root, digest: "SHA-1" })),
       /can be forged/,
     ],
     [
-      "an authority with a weak key",
+      "a CA with a weak key",
       async () => {
         const weak = await issueTestCertificate({ name: "weak", ca: true, keys: "rsa1024" });
         return verifyChain(await issueTestCertificate({ name: "admin", issuer: weak }), [], [weak]);
       },
       /no authority/,
     ],
-    ["nobody trusted", () => verifyChain(admin, [intermediate], []), /no authority/],
+    ["no trusted CA", () => verifyChain(admin, [intermediate], []), /no authority/],
   ])("%s", async (_what, attempt, message) => {
     await expect(Promise.resolve().then(attempt)).rejects.toThrow(denied(message));
   });
@@ -240,7 +240,7 @@ describe("rejects invalid joiner credentials", () => {
     ["no certificate", "", admin.key, "credentials.client_cert"],
     ["a key for a certificate", admin.key, admin.key, "credentials.client_cert"],
     ["no key", admin.certificate, "", "credentials.client_key"],
-    ["another one's key", admin.certificate, root.key, "credentials.client_key"],
+    ["a mismatched key", admin.certificate, root.key, "credentials.client_key"],
     ["a certificate for a key", admin.certificate, admin.certificate, "credentials.client_key"],
   ])("%s", (_what, certificate, key, field) => {
     expect(() => certificates.holder({ certificate, key })).toThrow(unusable(field));

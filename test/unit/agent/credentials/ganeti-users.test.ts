@@ -36,11 +36,11 @@ jessica {HA1}7046452df2cbb530877058712cf17bd4 write
 `;
 
 test.each([
-  ["as it is", (text: string) => Buffer.from(text)],
+  ["verbatim", (text: string) => Buffer.from(text)],
   ["with a byte-order mark", (text: string) => Buffer.from(`\uFEFF${text}`)],
-  ["with the line ends of Windows", (text: string) => Buffer.from(text.replaceAll("\n", "\r\n"))],
+  ["with CRLF line endings", (text: string) => Buffer.from(text.replaceAll("\n", "\r\n"))],
   ["in UTF-16", (text: string) => Buffer.from(`\uFEFF${text}`, "utf16le")],
-  ["in UTF-16 without a mark", (text: string) => Buffer.from(text, "utf16le")],
+  ["in UTF-16 without a BOM", (text: string) => Buffer.from(text, "utf16le")],
   [
     "with tabs and blanks",
     (text: string) => Buffer.from(text.replaceAll(" ", "\t ").replaceAll("\n", " \n  ")),

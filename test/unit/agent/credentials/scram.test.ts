@@ -113,8 +113,8 @@ test("the client rejects a server that lacks the verifier", async () => {
 });
 
 test.each([
-  ["proved right is not hashed again for the first login", true, 0],
-  ["that nobody confirmed is hashed", false, 1],
+  ["that was confirmed is not rehashed at first login", true, 0],
+  ["that is unconfirmed is hashed", false, 1],
 ] as const)("a password %s", async (_what, confirmed, expected) => {
   const own = new ScryptQueue();
   const joiner = new ScramSha256({ kdf: own }, { nMin: 1024 });
@@ -152,11 +152,11 @@ describe("an unknown user", () => {
 test.each([
   ["too cheap", { n: 1 << 13, r: 8, p: 1 }],
   ["too little memory", { n: 1 << 14, r: 1, p: 1 }],
-  ["no power of two", { n: 20_000, r: 8, p: 1 }],
+  ["not a power of two", { n: 20_000, r: 8, p: 1 }],
   ["too much memory", { n: 1 << 20, r: 8, p: 1 }],
   ["too much work", { n: 1 << 15, r: 8, p: 100 }],
-  ["no number", { n: Number.NaN, r: 8, p: 1 }],
-  ["absurd", { n: 2 ** 60, r: 8, p: 1 }],
+  ["NaN", { n: Number.NaN, r: 8, p: 1 }],
+  ["huge N", { n: 2 ** 60, r: 8, p: 1 }],
 ])("the client rejects the challenge cost: %s", async (_what, cost) => {
   const strict = new ScramSha256({ kdf });
   const client = strict.client({ username: "admin", password: "correct horse" });

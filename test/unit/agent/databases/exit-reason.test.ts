@@ -37,7 +37,7 @@ wrong number of arguments
 `,
     "*** FATAL CONFIG FILE ERROR (Redis 7.0.15) ***; Reading the configuration file, at line 1; wrong number of arguments",
   ],
-  ["nothing wrong", "21300:M 21 Dec 2026 05:03:13.992 * Ready to accept connections\n", ""],
+  ["a clean log", "21300:M 21 Dec 2026 05:03:13.992 * Ready to accept connections\n", ""],
 ])("extracts the engine's error lines for %s", (_, output, expected) => {
   expect(extractLogErrors(output)).toBe(expected);
 });

@@ -27,9 +27,9 @@ test("serves local database reports and fetches remote ones", async () => {
 });
 
 test.each([
-  ["is none", [{ ...STATUS, applied: "3" }]],
+  ["is malformed", [{ ...STATUS, applied: "3" }]],
   ["is too long", Array.from({ length: ENGINES_PER_HOST_MAX + 1 }, () => STATUS)],
-  ["has too long a text", [{ ...STATUS, error: "x".repeat(5000) }]],
+  ["has an overlong string", [{ ...STATUS, error: "x".repeat(5000) }]],
 ])("rejects a response that %s", async (_, engines) => {
   const [here, there] = connectedPair();
   there.serve(async () => engines as EngineStatus[]);

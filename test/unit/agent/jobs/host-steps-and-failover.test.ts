@@ -46,7 +46,7 @@ class Workers {
     this.#works.set(host.peer, work);
     const tasks = new HostTasks(
       { registry: host.replica, clock, log: host.log },
-      { self: host.peer, works: [work] },
+      { self: host.peer, handlers: [work] },
     );
     this.#tasks.set(host.peer, tasks);
     tasks.start();

@@ -20,7 +20,7 @@ beforeEach(async () => {
   await registry.submit(cluster, { by: "agent" });
   await registry.submit({ type: "level.raise", to: 2 }, { by: "agent" });
   const deps = { registry, clock: new SystemClock(), log: new RecordingLog() };
-  tasks = new HostTasks(deps, { self: SELF, works: [work] });
+  tasks = new HostTasks(deps, { self: SELF, handlers: [work] });
   tasks.start();
 });
 afterEach(() => tasks[Symbol.asyncDispose]());

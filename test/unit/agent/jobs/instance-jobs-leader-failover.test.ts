@@ -125,7 +125,7 @@ class InstanceCluster {
         state: await reconciler.settled(signal),
       }),
     };
-    const tasks = new HostTasks({ registry, clock, log }, { self, works: [settle] });
+    const tasks = new HostTasks({ registry, clock, log }, { self, handlers: [settle] });
     tasks.start();
     this.#agentRuns.set(self, { tasks, reconciler });
   }

@@ -29,35 +29,35 @@ test("accepts a valid request unchanged", () => {
 });
 
 test.each([
-  ["another order", { do: "run" }],
-  ["a unit of somebody else's", { unit: "../ssh" }],
+  ["an unknown action", { do: "run" }],
+  ["a foreign unit", { unit: "../ssh" }],
   ["an option in place of a unit", { unit: "--property=User=root" }],
   ["the name of an installation's unit", { unit: "install-0123456789abcdef" }],
   ["a signal to the unit that fences instances", { do: "signal", unit: "fence-instances" }],
   ["a start-up file for bash", { variables: { BASH_ENV: "/srv/cache/mine" } }],
   ["no command", { command: [] }],
   ["a command that is a shell line", { command: "redis-server; id" }],
-  ["a folder above", { folders: [{ path: "/srv/../etc" }], workDir: "/srv/../etc" }],
-  ["a relative folder", { folders: [{ path: "srv" }], workDir: "srv" }],
-  ["two folders in one", { folders: [{ path: "/srv /etc" }], workDir: "/srv /etc" }],
-  ["a folder that is mounted elsewhere", { folders: [{ path: "/srv:/etc" }], workDir: "/srv:/etc" }],
-  ["a line more", { folders: [{ path: "/srv\nUser=root" }], workDir: "/srv\nUser=root" }],
-  ["a folder that it may not write", { workDir: "/etc" }],
-  ["a variable that is none", { variables: { "A=B": "c" } }],
+  ["path traversal", { folders: [{ path: "/srv/../etc" }], workDir: "/srv/../etc" }],
+  ["a relative path", { folders: [{ path: "srv" }], workDir: "srv" }],
+  ["a space in a path", { folders: [{ path: "/srv /etc" }], workDir: "/srv /etc" }],
+  ["bind-mount syntax in a path", { folders: [{ path: "/srv:/etc" }], workDir: "/srv:/etc" }],
+  ["a newline in a path", { folders: [{ path: "/srv\nUser=root" }], workDir: "/srv\nUser=root" }],
+  ["a non-writable work directory", { workDir: "/etc" }],
+  ["a bad variable name", { variables: { "A=B": "c" } }],
   ["a library to preload", { variables: { LD_PRELOAD: "/srv/cache/a.so" } }],
-  ["a variable that is no text", { variables: { HOME: 1 } }],
-  ["limits that are none", { limits: { memory: "1\nUser=root", vcpus: 1 } }],
-  ["room that is no size", { room: "1 0 0 /" }],
-  ["a place in the journal that is none", { do: "tell", after: "s=1 --merge" }],
-  ["another signal", { do: "signal", signal: "SIGSTOP" }],
+  ["a non-string variable", { variables: { HOME: 1 } }],
+  ["invalid limits", { limits: { memory: "1\nUser=root", vcpus: 1 } }],
+  ["an invalid disk quota", { room: "1 0 0 /" }],
+  ["an invalid journal cursor", { do: "tell", after: "s=1 --merge" }],
+  ["a disallowed signal", { do: "signal", signal: "SIGSTOP" }],
 ])("rejects a request with %s", (_what, change) => {
   expect(() => parseHelperRequest(JSON.stringify({ ...START, ...change }))).toThrow("not understood");
 });
 
 test.each([
-  ["a folder above", { folder: "/srv/../tmp" }],
+  ["path traversal", { folder: "/srv/../tmp" }],
   ["a variable for a disk", { disks: [{ path: "$OSP_A", size: 1 }] }],
-  ["a disk that is none", { disks: [null] }],
+  ["a null disk", { disks: [null] }],
 ])("rejects an install request with %s", (_what, change) => {
   const order = { do: "install", folder: "/srv/os", disks: [{ path: "/srv/a disk", size: 1 }] };
   expect(parseHelperRequest(JSON.stringify(order))).toEqual(order);
@@ -187,8 +187,8 @@ const TAP = { do: "tap", name: "muster0123abcde", to: { bridge: "br0", vlan: 7 }
 test.each([
   ["a device of the host", { name: "eth0", to: null }],
   ["an option in place of a bridge", { to: { bridge: "-force", vlan: null } }],
-  ["a VLAN that is none", { to: { bridge: "br0", vlan: "1 self" } }],
-  ["nothing to connect it to", { to: undefined }],
+  ["an invalid VLAN", { to: { bridge: "br0", vlan: "1 self" } }],
+  ["no target", { to: undefined }],
 ])("rejects a tap request with %s", (_what, change) => {
   expect(parseHelperRequest(JSON.stringify(TAP))).toEqual(TAP);
   expect(() => parseHelperRequest(JSON.stringify({ ...TAP, ...change }))).toThrow("not understood");
@@ -213,16 +213,16 @@ const CONTAINER = {
 test.each([
   ["another program as its runtime", { runtime: "/srv/cache/runc" }],
   ["a disk of the host", { disks: ["/dev/sda"] }],
-  ["a disk above its folder", { disks: ["/srv/cache/.."] }],
+  ["a disk outside its directory", { disks: ["/srv/cache/.."] }],
   ["a disk in a sibling directory with the same prefix", { disks: ["/srv/cache2/disk-1"] }],
   ["a disk in a subdirectory", { disks: ["/srv/cache/link/disk-1"] }],
   ["a foreign disk next to its own", { disks: ["/srv/cache/disk-1", "/srv/other/disk-1"] }],
   ["no disk", { disks: [] }],
-  ["a line more in its hosts", { hostname: "a\nb" }],
-  ["a time that is a sum", { untilS: "a[$(id)]" }],
-  ["a card that is the host's", { cards: [{ ...NIC, name: "eth0" }] }],
-  ["more words for ip", { cards: [{ ...NIC, address: "10.0.0.2/24 dev lo" }] }],
-  ["more words after its gateway", { cards: [{ ...NIC, gateway: "fe80::1%a b" }] }],
+  ["a newline in its hostname", { hostname: "a\nb" }],
+  ["an expression as deadline", { untilS: "a[$(id)]" }],
+  ["a host NIC", { cards: [{ ...NIC, name: "eth0" }] }],
+  ["extra `ip` arguments", { cards: [{ ...NIC, address: "10.0.0.2/24 dev lo" }] }],
+  ["arguments after its gateway", { cards: [{ ...NIC, gateway: "fe80::1%a b" }] }],
 ])("rejects a container with %s", (_what, change) => {
   const order = { ...START, container: CONTAINER };
   expect(parseHelperRequest(JSON.stringify(order))).toEqual(order);

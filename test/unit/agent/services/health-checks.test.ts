@@ -25,28 +25,28 @@ type UnitPoll = readonly [afterS: number, state: string, restarts: number, expec
 
 test.each<readonly [string, readonly UnitPoll[]]>([
   [
-    "that starts in order has not failed",
+    "that starts normally does not fail",
     [
       [0, "activating start", 0, "warning"],
       [5, "active running", 0, "pass"],
     ],
   ],
   [
-    "that waits for its next start has failed",
+    "awaiting an auto-restart fails",
     [
       [0, "active running", 0, "pass"],
       [5, "activating auto-restart", 1, "fail"],
     ],
   ],
   [
-    "that starts again after a failure does not work yet",
+    "restarting after a failure fails until it runs",
     [
       [0, "activating start", 1, "fail"],
       [5, "active running", 1, "pass"],
     ],
   ],
   [
-    "that runs for moments only has failed",
+    "in a crash loop fails",
     [
       [0, "active running", 7, "pass"],
       [10, "active running", 8, "pass"],
@@ -55,7 +55,7 @@ test.each<readonly [string, readonly UnitPoll[]]>([
     ],
   ],
   [
-    "that an operator has started anew is well",
+    "restarted by an operator passes",
     [
       [0, "active running", 7, "pass"],
       [10, "active running", 9, "fail"],

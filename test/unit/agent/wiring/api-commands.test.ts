@@ -50,7 +50,7 @@ beforeEach(async () => {
     departure: {
       leave: recordingStub("leave", undefined),
       remove: recordingStub("remove", undefined),
-      yieldIncarnation: recordingStub("giveWay", { to: 2, hosts: [], notReached: [] }),
+      yieldIncarnation: recordingStub("yieldIncarnation", { to: 2, hosts: [], notReached: [] }),
     },
     passwords: new FakePasswords(),
     tokens: joinProofs().tokens,
@@ -100,11 +100,11 @@ test("creates a join token with the caller's name and idempotency key", async ()
 test("passes the caller and force flag to leave and remove", async () => {
   await commands.leave({ by: ALICE, force: false, signal });
   await commands.removeMember("peer-2", { by: ALICE, key: "k", force: true });
-  expect(await commands.giveWay()).toMatchObject({ to: 2 });
+  expect(await commands.yieldIncarnation()).toMatchObject({ to: 2 });
   expect(calls).toStrictEqual([
     ["leave", { by: "alice", force: false, signal }],
     ["remove", "peer-2", { by: "alice", key: "k", force: true }],
-    ["giveWay"],
+    ["yieldIncarnation"],
   ]);
 });
 

@@ -98,17 +98,17 @@ describe("detects injected anomalies", () => {
       /node n: not linearizable/,
     ],
     [
-      "a linearizable read older than what others were shown, though the value is right",
+      "a linearizable read with the right value but a stale index",
       [call(40, 41, NODE, responded(12, uri("b")), { agent: "host-2", read: "linearizable" })],
       /index: stale: .* index 12 linearizably, after .* index 13/,
     ],
     [
-      "an agent that goes back",
+      "a read index that regresses",
       [call(40, 41, NODE, responded(12, uri("b")), plain)],
       /index: .*index 12: after .*index 13/,
     ],
     [
-      "a write's answer that goes back",
+      "a write index that regresses",
       [call(40, 41, { type: "create_zone", name: "z4" }, responded(12, { type: "id", id: 4 }), at1)],
       /index 12: after/,
     ],
@@ -118,7 +118,7 @@ describe("detects injected anomalies", () => {
       /index: .*below its min_index 14/,
     ],
     [
-      "a value that an answered write replaced",
+      "a value replaced by an acknowledged write",
       [call(40, 41, NODE, responded(13, uri("a")), plain)],
       /view: .*: a, though b replaced it at 7/,
     ],
@@ -131,7 +131,7 @@ describe("detects injected anomalies", () => {
       /view: .*: a after b/,
     ],
     [
-      "a value that nobody wrote",
+      "a value never written",
       [call(40, 41, NODE, responded(13, uri("x")), plain)],
       /view: .*: x was not written by then/,
     ],
@@ -159,7 +159,7 @@ describe("detects injected anomalies", () => {
       /view: .*without zone 1, created at 5/,
     ],
     [
-      "a zone that nobody created",
+      "a zone never created",
       [call(40, 41, LIST, responded(13, { type: "zones", zones: [{ id: 9, name: "ghost" }] }), plain)],
       /view: .*zone 9 ghost was created by nobody/,
     ],
@@ -170,12 +170,12 @@ describe("detects injected anomalies", () => {
       /^lost: the delete of zone 2$/,
     ],
     [
-      "an id given twice",
+      "a duplicate id",
       [call(40, 41, { type: "create_zone", name: "z4" }, responded(14, { type: "id", id: 1 }), at1)],
       /^doubled: id 1$/,
     ],
     [
-      "a create that met itself",
+      "a create applied twice",
       [
         call(
           40,
@@ -214,7 +214,7 @@ describe("detects injected anomalies", () => {
       /^lost: the zone of node n: register_node, 1; it is null$/,
     ],
     [
-      "a uri that is back",
+      "an old uri reappearing",
       [
         call(40, 41, set("c"), responded(14, DONE)),
         call(42, 43, NODE, responded(14, uri("c")), strict),
@@ -254,7 +254,7 @@ describe("final state of node writes", () => {
 
   test.each<[what: string, more: readonly Call[]]>([
     [
-      "of two at once, either may have been the last",
+      "either of two concurrent writes may win",
       [
         call(40, 43, set("c"), responded(14, DONE)),
         call(41, 42, set("d"), responded(15, DONE)),
@@ -262,7 +262,7 @@ describe("final state of node writes", () => {
       ],
     ],
     [
-      "a write without an answer may take effect after one that was answered",
+      "an unacknowledged write may apply after an acknowledged one",
       [
         call(46, 47, set("e"), lost),
         call(48, 49, set("f"), responded(16, DONE)),
@@ -270,7 +270,7 @@ describe("final state of node writes", () => {
       ],
     ],
     [
-      "so may an unregistration",
+      "an unacknowledged unregistration may apply late",
       [
         call(52, 53, { type: "unregister_node", node: "n" }, lost),
         call(54, 55, set("g"), responded(18, DONE)),

@@ -53,9 +53,9 @@ const REGISTERED: Line = [0, 1, register("a"), DONE];
 
 describe("accepts linearizable histories", () => {
   test.each<[what: string, model: Model<unknown, Action, Result>, lines: Line[]]>([
-    ["nothing at all", nodeModel, []],
+    ["an empty history", nodeModel, []],
     [
-      "a read of a write that has not ended",
+      "a read of an in-flight write",
       nodeModel,
       [REGISTERED, [2, 9, set("b"), DONE], [3, 4, READ, uriOf("b")]],
     ],
@@ -75,7 +75,7 @@ describe("accepts linearizable histories", () => {
       [REGISTERED, [2, 3, set("b")], [4, 5, READ, uriOf("a")]],
     ],
     [
-      "calls and answers of the same moment overlap",
+      "simultaneous calls and responses overlap",
       nodeModel,
       [REGISTERED, [2, 3, set("b"), DONE], [3, 4, READ, uriOf("a")]],
     ],
@@ -89,7 +89,7 @@ describe("accepts linearizable histories", () => {
       ],
     ],
     [
-      "concurrent creates, answered in another order",
+      "concurrent creates that return out of order",
       counterModel,
       [
         [0, 9, create("a"), id(2)],
@@ -115,7 +115,7 @@ describe("accepts linearizable histories", () => {
       ],
     ],
     [
-      "an unknown delete between",
+      "an unknown delete applied late",
       placementModel,
       [
         [0, 1, create("a"), id(1)],
@@ -160,7 +160,7 @@ describe("detects injected anomalies", () => {
       ],
       5,
     ],
-    ["value that nobody wrote", nodeModel, [REGISTERED, [2, 3, READ, uriOf("z")]], 1],
+    ["value never written", nodeModel, [REGISTERED, [2, 3, READ, uriOf("z")]], 1],
     ["effect before the call", nodeModel, [REGISTERED, [2, 3, READ, uriOf("b")], [4, 5, set("b"), DONE]], 1],
     [
       "effect of an unknown write before its call",
@@ -178,7 +178,7 @@ describe("detects injected anomalies", () => {
       1,
     ],
     [
-      "id given twice",
+      "duplicate id",
       counterModel,
       [
         [0, 9, create("a"), id(1)],
@@ -187,7 +187,7 @@ describe("detects injected anomalies", () => {
       0,
     ],
     [
-      "ids against the order of time",
+      "ids out of order",
       counterModel,
       [
         [0, 1, create("a"), id(2)],
@@ -195,7 +195,7 @@ describe("detects injected anomalies", () => {
       ],
       0,
     ],
-    ["create that meets itself", zonesModel, [[0, 1, create("a"), error("zone_exists")]], 0],
+    ["create applied twice", zonesModel, [[0, 1, create("a"), error("zone_exists")]], 0],
     [
       "acknowledged zone is missing",
       zonesModel,
@@ -216,7 +216,7 @@ describe("detects injected anomalies", () => {
       2,
     ],
     [
-      "id given again after a delete",
+      "id reused after a delete",
       zonesModel,
       [
         [0, 1, create("a"), id(1)],
@@ -226,7 +226,7 @@ describe("detects injected anomalies", () => {
       2,
     ],
     [
-      "list that shows two halves",
+      "list missing an earlier zone",
       zonesModel,
       [
         [0, 9, create("a"), id(1)],
@@ -278,7 +278,7 @@ describe("detects injected anomalies", () => {
       2,
     ],
     [
-      "node unregistered though nobody asked",
+      "node unregistered without a request",
       placementModel,
       [
         [0, 1, create("a"), id(1)],

@@ -36,7 +36,7 @@ const lines = (first: number) =>
 
 test.each<[string, unknown, unknown, Patch]>([
   [
-    "a curve of a whole day",
+    "a day's time series",
     [...from(0, 1440), 0.5],
     [...from(1, 1440), 0.25],
     { from: 1, to: 1441, at: [[1439, { is: 1440 }]], add: [0.25] },

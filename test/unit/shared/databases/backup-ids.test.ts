@@ -12,11 +12,11 @@ const untagged = id.replace(/\.\w+$/, "");
 
 test.each([
   ["its own", { id }, true],
-  ["its own second one in a second", { id: newBackupId(state, origin, new Set([id])) }, true],
+  ["its second within one second", { id: newBackupId(state, origin, new Set([id])) }, true],
   ["another cluster's with the same names", { id: foreign }, false],
-  ["one that a member made with 0.3", { id: untagged }, true],
-  ["one that another host made with 0.3", { id: untagged, host: "other" }, false],
-  ["one that is older than the cluster", { id: "old", at: origin.at - 2000 }, false],
+  ["created by a member with 0.3", { id: untagged }, true],
+  ["created by another host with 0.3", { id: untagged, host: "other" }, false],
+  ["older than the cluster", { id: "old", at: origin.at - 2000 }, false],
 ])("a cluster recognizes a backup: %s", (_, backup, isOwn) => {
   expect(isOwnBackup(state, { ...origin, ...backup })).toBe(isOwn);
 });

@@ -16,17 +16,17 @@ const setMember = (node: string, more: Partial<BackupCandidate> = {}): BackupCan
 
 test.each<[what: string, setMembers: BackupCandidate[], inTurn: string]>([
   [
-    "replicas come before the master",
+    "replicas precede the primary",
     [setMember("a", { isMaster: true }), setMember("b"), setMember("c")],
     "b0 c15 a30",
   ],
-  ["one that is there for it comes first", [setMember("b"), setMember("c", { isSpare: true })], "c0 b15"],
+  ["a spare replica comes first", [setMember("b"), setMember("c", { isSpare: true })], "c0 b15"],
   [
-    "one that is not well comes last",
+    "an unhealthy replica comes last",
     [setMember("a", { isMaster: true }), setMember("b", { isHealthy: false })],
     "a15 b15",
   ],
-  ["a master alone waits for nobody", [setMember("a", { isMaster: true })], "a0"],
+  ["a lone primary does not wait", [setMember("a", { isMaster: true })], "a0"],
 ])("backup order: %s", (_, setMembers, inTurn) => {
   const delays = setMembers.map(({ node }) => [node, backupDelayMs(setMembers, node) / MINUTE] as const);
   const sorted = delays.toSorted((one, other) => one[1] - other[1]);
@@ -60,24 +60,16 @@ const backupReport = (
   return { newestMs, ownMs: null, isLate, error: null, ...failure };
 };
 test.each<[what: string, of: Parameters<typeof mergeBackupStatuses>[0], is: object | null]>([
-  ["nobody backs it up", [], null],
+  ["no reports", [], null],
+  ["one host has a newer backup", [backupReport(5, true), backupReport(9)], { newestMs: 9, isAlarm: false }],
+  ["only old backups", [backupReport(5, true), backupReport(null, true)], { newestMs: 5, isAlarm: true }],
   [
-    "one host knows of a newer one",
-    [backupReport(5, true), backupReport(9)],
-    { newestMs: 9, isAlarm: false },
-  ],
-  [
-    "all know of old ones only",
-    [backupReport(5, true), backupReport(null, true)],
-    { newestMs: 5, isAlarm: true },
-  ],
-  [
-    "it fails, though the last one is not old",
+    "a failure after a recent backup",
     [backupReport(5), backupReport(5, false, { error: "no room", failedMs: 7 })],
     { newestMs: 5, failedMs: 7, error: "no room", isAlarm: true },
   ],
   [
-    "another host has made one since it failed",
+    "another host succeeded after a failure",
     [backupReport(9), backupReport(5, false, { error: "no room", failedMs: 7 })],
     { newestMs: 9, failedMs: null, error: null, isAlarm: false },
   ],
@@ -88,10 +80,10 @@ test.each<[what: string, of: Parameters<typeof mergeBackupStatuses>[0], is: obje
 
 test.each<[what: string, beforeMs: number, lacksBytes: number, removed: string[]]>([
   ["nothing is old", 0, 0, []],
-  ["older ones go", 3, 0, ["1", "2"]],
+  ["old backups are removed", 3, 0, ["1", "2"]],
   ["the newest stays, however old", 100, 0, ["1", "2", "3"]],
-  ["room is made by the oldest", 0, 15, ["1", "2"]],
-  ["the newest makes no room", 0, 1000, ["1", "2", "3"]],
+  ["the oldest go to free space", 0, 15, ["1", "2"]],
+  ["the newest stays on a full disk", 0, 1000, ["1", "2", "3"]],
 ])("backup retention: %s", (_, beforeMs, lacksBytes, removed) => {
   const backups = [3, 1, 4, 2].map((at) => ({ id: String(at), at, bytes: 10 }));
   expect(backupsToRemove(backups, { beforeMs, lacksBytes })).toEqual(removed);
@@ -99,14 +91,14 @@ test.each<[what: string, beforeMs: number, lacksBytes: number, removed: string[]
 
 const MIB = 2 ** 20;
 test.each<[what: string, target: Partial<Parameters<typeof whyNotRestorable>[1]>, why: string | null]>([
-  ["an equal one", {}, null],
-  ["a newer one", { version: "7.2.1" }, null],
-  ["one that does not run", { version: null }, null],
+  ["same version", {}, null],
+  ["newer version", { version: "7.2.1" }, null],
+  ["not running", { version: null }, null],
   ["another engine", { engine: "tarantool" }, "this database is a tarantool"],
-  ["an older one", { version: "6.2.19" }, "runs 6.2: upgrade that first"],
-  ["a small one", { cfg: { maxmemory: "99mb" } }, "100 MiB of memory, more than maxmemory"],
-  ["a large one", { cfg: { maxmemory: 100 * MIB } }, null],
-  ["an unlimited one", { cfg: { maxmemory: 0 } }, null],
+  ["older version", { version: "6.2.19" }, "runs 6.2: upgrade that first"],
+  ["too little memory", { cfg: { maxmemory: "99mb" } }, "100 MiB of memory, more than maxmemory"],
+  ["enough memory", { cfg: { maxmemory: 100 * MIB } }, null],
+  ["no memory limit", { cfg: { maxmemory: 0 } }, null],
 ])("compatibility of a Redis 7.0 backup with a restore target: %s", (_, target, why) => {
   const backup = { engine: "redis", engineVersion: "7.0.15", memoryBytes: 100 * MIB } as const;
   const found = whyNotRestorable(backup, { engine: "redis", version: "7.0.2", cfg: {}, ...target });

@@ -32,8 +32,8 @@ describe("desired capacity after an adjustment", () => {
 describe("a non-strict resize is clamped to the size limits", () => {
   const loose = { adjustment: null, minSize: null, maxSize: null, strict: false };
   test.each([
-    ["more than there may be", 2, { adjustment: by("EXACT_CAPACITY", 9) }, { desired: 5, maxSize: 5 }],
-    ["fewer than there must be", 2, { adjustment: by("CHANGE_IN_CAPACITY", -9) }, { desired: 1 }],
+    ["a size above the maximum", 2, { adjustment: by("EXACT_CAPACITY", 9) }, { desired: 5, maxSize: 5 }],
+    ["a size below the minimum", 2, { adjustment: by("CHANGE_IN_CAPACITY", -9) }, { desired: 1 }],
     ["a higher minimum", 2, { minSize: 4 }, { desired: 4, minSize: 4 }],
     ["a lower maximum", 5, { maxSize: 3 }, { desired: 3, maxSize: 3 }],
     ["no maximum any more", 5, { maxSize: -1, adjustment: by("EXACT_CAPACITY", 9) }, { desired: 9 }],

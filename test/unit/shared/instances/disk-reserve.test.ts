@@ -26,11 +26,11 @@ test("polls a disk before the fastest writer could fill it", () => {
 });
 
 test.each([
-  ["who has taken most since", usage(5, { a: 1, b: 30 }), usage(1.5, { a: 4, b: 30.5 }), "a"],
-  ["nobody while the reserve is whole", usage(5, { a: 1 }), usage(3, { a: 3 }), null],
-  ["nobody when others fill the disk", usage(5, { a: 1 }), usage(1, { a: 1.5 }), null],
-  ["nobody when nothing is taken any more", usage(1, { a: 1 }), usage(1, { a: 1 }), null],
-  ["nobody for what it had before it began", usage(5, { a: 1 }), usage(1.5, { a: 1, b: 40 }), null],
+  ["the one that grew most", usage(5, { a: 1, b: 30 }), usage(1.5, { a: 4, b: 30.5 }), "a"],
+  ["none while the reserve is intact", usage(5, { a: 1 }), usage(3, { a: 3 }), null],
+  ["none if other files fill the disk", usage(5, { a: 1 }), usage(1, { a: 1.5 }), null],
+  ["none if usage stops growing", usage(1, { a: 1 }), usage(1, { a: 1 }), null],
+  ["not a new one with existing data", usage(5, { a: 1 }), usage(1.5, { a: 1, b: 40 }), null],
 ])("the instance to stop is %s", (_, before, now, filler) => {
   expect(instanceFillingDisk(before, now)).toBe(filler);
 });

@@ -248,7 +248,7 @@ describe("a host", () => {
     const certificate = {
       path: "/c.pem",
       notAfter: NOW + days * 86_400_000,
-      maker: "operator",
+      origin: "operator",
       lacksKey: false,
     } as const;
     expect(detectAgentIssues({ ...HEALTHY, certificate }, [], NOW).map(({ kind }) => kind)).toEqual(expected);
@@ -256,10 +256,10 @@ describe("a host", () => {
 
   const link = { uuid: "on-a", address: null, state: "online", lagS: 0, error: null };
   test.each([
-    ["follows", { replication: [link] }, []],
-    ["has lost its master", { replication: [{ ...link, error: "down" }] }, ["database_adrift"]],
-    ["follows another one", { replication: [{ ...link, uuid: "on-c" }] }, ["database_adrift"]],
-    ["has other data", { replication: [link], diverged: true }, ["database_adrift"]],
+    ["replicates", { replication: [link] }, []],
+    ["is disconnected", { replication: [{ ...link, error: "down" }] }, ["database_adrift"]],
+    ["follows the wrong node", { replication: [{ ...link, uuid: "on-c" }] }, ["database_adrift"]],
+    ["has diverged", { replication: [link], diverged: true }, ["database_adrift"]],
     ["warns", { replication: [link], warning: "no login" }, ["database_faulty"]],
   ])("classifies a replica that %s", (_how, report, expected) => {
     const status: EngineStatus = {

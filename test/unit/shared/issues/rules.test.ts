@@ -49,11 +49,11 @@ describe("an instance", () => {
   });
 
   test.each<[string, Parameters<typeof addInstance>]>([
-    ["whose replica has all", ["mirrored"]],
+    ["whose replica is mirrored", ["mirrored"]],
     ["whose replica is equal", ["equal"]],
     ["without a replica", [null]],
-    ["that is being made", ["behind", { made: false }]],
-    ["that is to be down", ["behind", { wanted: "down" }]],
+    ["being created", ["behind", { made: false }]],
+    ["stopped on request", ["behind", { wanted: "down" }]],
   ])("%s is not listed", (_how, how) => {
     addInstance(...how);
     expect(listed(/^instance/)).toEqual([]);
@@ -104,8 +104,8 @@ describe("a service", () => {
 
   test.each<[string, Partial<ServiceReport>]>([
     ["only warns", { state: "warning" }],
-    ["nobody has looked at yet", { since: null }],
-    ["is out of use", { disabled: true }],
+    ["is not checked yet", { since: null }],
+    ["is disabled", { disabled: true }],
     ["is the agent", { name: "muster-agent", binary: "muster-agent" }],
     ["is a database", { name: "shop", binary: "redis" }],
   ])("that %s is not listed", (_how, more) => {
@@ -118,7 +118,7 @@ describe("a certificate", () => {
   const CERTIFICATE_KINDS = /^(?:certificate|authority)/;
   const SET = { type: "authority.set", certificate: "c", key: "k" } as const;
 
-  function serve(peer: string, more: Pick<CertificateStatus, "maker"> & Partial<CertificateStatus>): void {
+  function serve(peer: string, more: Pick<CertificateStatus, "origin"> & Partial<CertificateStatus>): void {
     const certificate = { path: "/c.pem", notAfter: Infinity, lacksKey: false, ...more };
     const healthy = { halted: null, diskFull: null, ageMs: 0, storage: [], backupFailure: null };
     const now = api.clock.now();
@@ -131,8 +131,8 @@ describe("a certificate", () => {
   }
 
   test("from before the upgrade is listed once a CA exists, until the CA issues to all hosts", async () => {
-    serve(A, { maker: "operator" });
-    serve(B, { maker: "older" });
+    serve(A, { origin: "operator" });
+    serve(B, { origin: "older" });
     expect(listed(CERTIFICATE_KINDS)).toEqual([]);
     await submit(SET);
     expect(listed(CERTIFICATE_KINDS)).toMatchObject([{ kind: "certificate_self_signed", hosts: ["b"] }]);
@@ -141,8 +141,8 @@ describe("a certificate", () => {
   });
 
   test("that lacks a name because of the CA's name constraints is listed with that name", () => {
-    serve(A, { maker: "operator", forbidden: ["a.example"] });
-    serve(B, { maker: "authority", forbidden: ["b.example"] });
+    serve(A, { origin: "operator", forbidden: ["a.example"] });
+    serve(B, { origin: "authority", forbidden: ["b.example"] });
     expect(listed(CERTIFICATE_KINDS)).toMatchObject([
       { kind: "authority_constrained", summary: expect.stringContaining("b.example") },
     ]);
@@ -150,8 +150,8 @@ describe("a certificate", () => {
 
   test("blocked by a missing CA key is listed after a grace period, unless operator-supplied", async () => {
     await submit(SET);
-    serve(A, { maker: "operator", lacksKey: true });
-    serve(B, { maker: "agent", lacksKey: true });
+    serve(A, { origin: "operator", lacksKey: true });
+    serve(B, { origin: "agent", lacksKey: true });
     expect(listed(CERTIFICATE_KINDS)).toEqual([]);
     await api.clock.advance(60_000);
     expect(listed(CERTIFICATE_KINDS)).toMatchObject([{ kind: "authority_unreadable", hosts: ["b"] }]);
@@ -160,8 +160,8 @@ describe("a certificate", () => {
   test.each([
     ["authority", "muster authority renew"],
     ["operator", "put a new one at /c.pem"],
-  ] as const)("from the %s that expires gets the doctor remedy: %s", (maker, remedy) => {
-    const certificate = { path: "/c.pem", notAfter: 1, maker, lacksKey: false };
+  ] as const)("from the %s that expires gets the doctor remedy: %s", (origin, remedy) => {
+    const certificate = { path: "/c.pem", notAfter: 1, origin, lacksKey: false };
     const healthy = {
       host: "a",
       now: 0,

@@ -49,9 +49,9 @@ test("matches the reference implementation for sorted and unsorted keys, keeping
 
 test.each([
   ["a date", { at: new Date(0) }, '{"at":{}}'],
-  ["bytes", Buffer.from("ab"), '{"0":97,"1":98}'],
+  ["a buffer", Buffer.from("ab"), '{"0":97,"1":98}'],
   ["a function", { a: () => 1 }, '{"a":null}'],
-  ["what says itself how it is written", { a: { toJSON: () => 1 } }, '{"a":{"toJSON":null}}'],
+  ["an object with toJSON", { a: { toJSON: () => 1 } }, '{"a":{"toJSON":null}}'],
 ])("serializes %s by its keys, unlike JSON.stringify", (_what, value, text) => {
   expect(canonicalJson(value)).toBe(text);
 });

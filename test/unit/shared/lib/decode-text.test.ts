@@ -10,13 +10,13 @@ const utf16 = (text: string) => Buffer.from(text, "utf16le");
 
 test.each([
   ["UTF-8", utf8("Größe\n2\n")],
-  ["UTF-8 with a mark", utf8("\uFEFFGröße\n2\n")],
+  ["UTF-8 with a BOM", utf8("\uFEFFGröße\n2\n")],
   ["UTF-16", utf16("Größe\n2\n")],
-  ["UTF-16 with a mark", utf16("\uFEFFGröße\n2\n")],
-  ["UTF-16 with the bytes the other way round", utf16("\uFEFFGröße\n2\n").swap16()],
-  ["the line ends of Windows", utf8("Größe\r\n2\r\n")],
-  ["the line ends of old Macs", utf8("Größe\r2\r")],
-  ["several line ends", utf8("Größe\r\n2\r")],
+  ["UTF-16 with a BOM", utf16("\uFEFFGröße\n2\n")],
+  ["big-endian UTF-16", utf16("\uFEFFGröße\n2\n").swap16()],
+  ["UTF-8 with CRLF", utf8("Größe\r\n2\r\n")],
+  ["UTF-8 with CR", utf8("Größe\r2\r")],
+  ["UTF-8 with mixed line endings", utf8("Größe\r\n2\r")],
 ])("decodes text in %s", (_how, bytes) => {
   expect(decodeTextFile(bytes)).toBe("Größe\n2\n");
 });

@@ -23,9 +23,9 @@ test("the failed login count resets after 15 minutes without a failure", () => {
 });
 
 test.each([
-  ["who has guessed least", [12, 0, 11], 1, 0],
-  ["of equals who came last", [5, 5, 5], 2, 0],
-  ["the only one", [7], 0, 0],
+  ["fewest failures first", [12, 0, 11], 1, 0],
+  ["newest first on a tie", [5, 5, 5], 2, 0],
+  ["a single login", [7], 0, 0],
 ])("picks the queued login to serve next and the one to evict: %s", (_what, waiting, next, last) => {
   expect([indexToAdmit(waiting), indexToEvict(waiting)]).toEqual([next, last]);
 });

@@ -1,18 +1,18 @@
 import { expect, test } from "vitest";
 
-import { addressNumber, addressText, offsetInSubnet, subnetOf } from "#shared/lib/ipv4.ts";
+import { parseIpv4, formatIpv4, offsetInSubnet, subnetOf } from "#shared/lib/ipv4.ts";
 
 test.each([
   ["0.0.0.0", 0],
   ["192.0.2.1", 3_221_225_985],
   ["255.255.255.255", 2 ** 32 - 1],
 ])("%s is %i", (text, number) => {
-  expect(addressNumber(text)).toBe(number);
-  expect(addressText(number)).toBe(text);
+  expect(parseIpv4(text)).toBe(number);
+  expect(formatIpv4(number)).toBe(text);
 });
 
 test.each(["", "1.2.3", "1.2.3.4.5", "256.0.0.1", "1.2.3.4 ", "::1"])("rejects the address %j", (text) => {
-  expect(addressNumber(text)).toBeNull();
+  expect(parseIpv4(text)).toBeNull();
 });
 
 test.each([

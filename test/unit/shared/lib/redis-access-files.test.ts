@@ -6,11 +6,11 @@ const utf8 = (text: string) => new TextEncoder().encode(text);
 const utf16 = (text: string) => new Uint8Array(Buffer.from(`\uFEFF${text}`, "utf16le"));
 
 test.each([
-  ["as it should be", utf8("default:Old-pass-1")],
-  ["with a line end", utf8("default:Old-pass-1\n")],
-  ["as Windows saves it", utf8("\uFEFFdefault:Old-pass-1\r\n")],
-  ["among empty lines", utf8("\r\ndefault:Old-pass-1\r\n  \r\n")],
-  ["as Notepad once did", utf16("default:Old-pass-1\r\n")],
+  ["in plain UTF-8", utf8("default:Old-pass-1")],
+  ["with a newline", utf8("default:Old-pass-1\n")],
+  ["with a BOM and CRLF", utf8("\uFEFFdefault:Old-pass-1\r\n")],
+  ["with blank lines", utf8("\r\ndefault:Old-pass-1\r\n  \r\n")],
+  ["in UTF-16", utf16("default:Old-pass-1\r\n")],
 ])("parses a login file %s", (_, bytes) => {
   expect(parseRedisFile("login_file", bytes)).toEqual({ name: "default", password: "Old-pass-1" });
 });

@@ -55,8 +55,8 @@ describe("an agent's self-signed certificate", () => {
 test.each<[string, ApiCertificate, string, boolean]>([
   ["valid and complete", generatedAt("2026-01-01T00:00:00Z"), "2026-12-01T00:00:00Z", false],
   ["expired", generatedAt("2026-01-01T00:00:00Z"), "2037-01-01T00:00:00Z", true],
-  ["made by a clock that was behind", generatedBy010("2010-01-01T00:00:00Z"), "2026-12-01T00:00:00Z", true],
-  ["made by a clock that was ahead", generatedAt("2099-01-01T00:00:00Z"), "2026-12-01T00:00:00Z", true],
+  ["issued with the clock behind", generatedBy010("2010-01-01T00:00:00Z"), "2026-12-01T00:00:00Z", true],
+  ["issued with the clock ahead", generatedAt("2099-01-01T00:00:00Z"), "2026-12-01T00:00:00Z", true],
   ["the clock is wrong now", generatedAt("2026-01-01T00:00:00Z"), "1970-01-01T00:00:10Z", false],
   [
     "for other addresses",

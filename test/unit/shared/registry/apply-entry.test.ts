@@ -72,11 +72,11 @@ describe("unknown and malformed entries", () => {
   });
 
   test.each([
-    ["no JSON", "{"],
-    ["no object", "[]"],
+    ["invalid JSON", "{"],
+    ["a non-object", "[]"],
     ["null", "null"],
     ["no version", "{}"],
-    ["a version that is no number", '{"v":"2"}'],
+    ["a non-numeric version", '{"v":"2"}'],
     [
       "a field of the wrong type",
       '{"v":1,"origin":"p","session":"1","seq":1,"ack":1,"by":"a","at":1,"command":{}}',
@@ -94,8 +94,8 @@ describe("unknown and malformed entries", () => {
     ["a wrong type", { type: "zone.create", name: 7 }, "command.name"],
     ["an empty name", zone(""), "command.name"],
     ["no type", { name: "a" }, "command.type"],
-    ["a type that is no text", { type: 7 }, "command.type"],
-    ["no object", "zone.create", "command.type"],
+    ["a non-string type", { type: 7 }, "command.type"],
+    ["a non-object body", "zone.create", "command.type"],
     ["nesting that could exhaust a stack", deep(JSON_DEPTH_MAX), "command"],
   ])("a command with %s is refused", (_what, command, field) => {
     const log = new RegistryLog();

@@ -88,11 +88,11 @@ describe("while a member has failed", () => {
   });
 
   test.each<[string, Partial<NewMember>, number]>([
-    ["the oldest, of those that fit equally", {}, 2],
-    ["the oldest, when the rack is nobody's", { rack_id: "rack-c" }, 2],
-    ["one of its rack, however that is spelt", { rack_id: "RACK-B" }, 3],
-    ["the host of its name, for it can be no other", { rack_id: "rack-b", name: "tnt5.public.i" }, 5],
-    ["the very host", { rack_id: "rack-b", name: "tnt5.public.i", uuid: "uuid-4" }, 4],
+    ["the oldest on a tie", {}, 2],
+    ["the oldest if no rack matches", { rack_id: "rack-c" }, 2],
+    ["in the same rack, ignoring case", { rack_id: "RACK-B" }, 3],
+    ["the member with the same name", { rack_id: "rack-b", name: "tnt5.public.i" }, 5],
+    ["the member with the same uuid", { rack_id: "rack-b", name: "tnt5.public.i", uuid: "uuid-4" }, 4],
   ])("the replacement candidate is %s", (_what, facts, candidate) => {
     const log = fail(cluster(), 5, 4, 3, 2);
     const other = decodeState(encodeState(log.state));
@@ -244,14 +244,14 @@ describe("replacing a failed member", () => {
   });
 
   test.each<[string, CommandOf<"member.add">, object]>([
-    ["of nobody", { ...add(9), want_uid: 77 }, uidRule("the cluster has no node 77")],
+    ["of an unknown uid", { ...add(9), want_uid: 77 }, uidRule("the cluster has no node 77")],
     [
-      "of one that is alive",
+      "of a live member",
       { ...add(9), want_uid: 4 },
       uidRule("the node 4 (tnt4.public.i) has not failed; only a failed one is replaced"),
     ],
     [
-      "of one that joins still",
+      "of a joining member",
       { ...add(9), want_uid: 6 },
       uidRule("the node 6 (tnt6.public.i) has not failed; only a failed one is replaced"),
     ],
@@ -261,7 +261,7 @@ describe("replacing a failed member", () => {
       uidRule("this host is the node 4 of the cluster already"),
     ],
     [
-      "by a host with a third one's name",
+      "by a host with another member's name",
       { ...add(9, { name: "tnt4.public.i" }), want_uid: 3 },
       { kind: "member_name_exists", facts: { name: "tnt4.public.i" } },
     ],
@@ -281,14 +281,14 @@ describe("a replacement's size", () => {
   test.each<[string, Partial<NewMember>, object | null]>([
     ["is equal", facts, null],
     ["is greater", { memory_bytes: 64 * GIB, flash_bytes: 65 * GIB }, null],
-    ["lacks a 32nd part", { memory_bytes: 31 * GIB, flash_bytes: 62 * GIB }, null],
+    ["is 1/32 smaller", { memory_bytes: 31 * GIB, flash_bytes: 62 * GIB }, null],
     [
-      "lacks one byte more of memory",
+      "is 1 byte below the memory minimum",
       { memory_bytes: 31 * GIB - 1, flash_bytes: 62 * GIB },
       { kind: "insufficient_node_memory", facts: { required_memory: 31 * GIB } },
     ],
     [
-      "lacks one byte more of flash",
+      "is 1 byte below the flash minimum",
       { memory_bytes: 31 * GIB, flash_bytes: 62 * GIB - 1 },
       { kind: "insufficient_node_flash", facts: { required_flash: 62 * GIB } },
     ],
@@ -297,7 +297,7 @@ describe("a replacement's size", () => {
       { memory_bytes: 32 * GIB },
       { kind: "insufficient_node_flash", facts: { required_flash: 62 * GIB } },
     ],
-    ["does not tell its memory", { flash_bytes: 64 * GIB }, null],
+    ["omits memory", { flash_bytes: 64 * GIB }, null],
   ])("%s", (_what, own, refusal) => {
     const log = fail(cluster(facts), 3);
     const command: Command = { ...add(9, own), want_uid: 3 };
@@ -338,18 +338,18 @@ describe("racks", () => {
 
   test.each<[string, CommandOf<"member.add">, string | object]>([
     ["kept by a replacement that names none", { ...add(9), want_uid: 3 }, "rack-b"],
-    ["kept by one that names it otherwise", { ...add(9, { rack_id: "RACK-B" }), want_uid: 3 }, "rack-b"],
+    ["kept if only the case differs", { ...add(9, { rack_id: "RACK-B" }), want_uid: 3 }, "rack-b"],
     [
       "not changed by a replacement",
       { ...add(9, { rack_id: "Rack-a" }), want_uid: 3 },
       { kind: "config_error", facts: { field: "node.identity.rack_id", rule: RULE } },
     ],
     [
-      "changed by a replacement that wants to",
+      "changed by a replacement with override",
       { ...add(9, { rack_id: "RACK-A" }), want_uid: 3, override_rack_id: true },
       "Rack-a",
     ],
-    ["kept also then, when none is named", { ...add(9), want_uid: 3, override_rack_id: true }, "rack-b"],
+    ["kept by an override that names none", { ...add(9), want_uid: 3, override_rack_id: true }, "rack-b"],
     ["kept by a host that joins again and names none", add(3), "rack-b"],
     [
       "not changed by a host that joins again",
@@ -357,7 +357,7 @@ describe("racks", () => {
       { kind: "config_error", facts: { field: "node.identity.rack_id", rule: RULE } },
     ],
     [
-      "changed by one that joins again and wants to",
+      "changed by a rejoining host with override",
       { ...add(3, { rack_id: "c" }), override_rack_id: true },
       "c",
     ],

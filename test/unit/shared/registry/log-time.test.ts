@@ -7,12 +7,12 @@ const NOW = 1_800_000_000_000;
 const YEAR_MS = 365 * 24 * 3_600_000;
 
 test.each([
-  ["alone, by its own clock", NOW, [], NOW],
+  ["alone", NOW, [], NOW],
   ["ahead of both others", NOW + YEAR_MS, [-YEAR_MS, -YEAR_MS - 20], NOW],
-  ["right, and one other is ahead", NOW, [YEAR_MS, 10], NOW + 10],
-  ["ahead, and one other is known", NOW + YEAR_MS, [-YEAR_MS], NOW],
-  ["right, and the one other that is known is behind", NOW, [-YEAR_MS], NOW],
-  ["right, and the one other that is known is ahead", NOW, [YEAR_MS], NOW],
+  ["correct, with one of two peers ahead", NOW, [YEAR_MS, 10], NOW + 10],
+  ["ahead of its only known peer", NOW + YEAR_MS, [-YEAR_MS], NOW],
+  ["correct, with its only known peer behind", NOW, [-YEAR_MS], NOW],
+  ["correct, with its only known peer ahead", NOW, [YEAR_MS], NOW],
 ])("estimates the voters' time at a leader that is %s", (_what, ownMs, offsets, expected) => {
   expect(medianVoterTime(ownMs, offsets, epochMs(NOW - 60_000))).toBe(expected);
 });

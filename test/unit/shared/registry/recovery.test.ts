@@ -133,11 +133,11 @@ test("a new host takes over a member's uid and registration, and the old peer is
 
 test.each<[string, Partial<Recovery>, number]>([
   ["its peer is known", { member: makeMember(2) }, 2],
-  ["its peer is known and named", { member: makeMember(2), uid: 2 }, 2],
+  ["its peer and uid match", { member: makeMember(2), uid: 2 }, 2],
   ["its uuid is known", { member: makeMember(8, { uuid: "uuid-3" }) }, 3],
   ["its name is known", { member: makeMember(8, { name: "tnt3.public.i" }) }, 3],
-  ["nothing of it is known", { member: makeMember(8) }, 1],
-  ["it says which", { member: makeMember(8), uid: 4 }, 4],
+  ["the host is unknown", { member: makeMember(8) }, 1],
+  ["a uid is given", { member: makeMember(8), uid: 4 }, 4],
 ])("chooses the recovering host's uid when %s", (_when, how, uid) => {
   const state = recoverState(cluster().state, recovery(how));
   expect(state.members.get(recovery(how).member.peer)?.uid).toBe(uid);
@@ -151,14 +151,14 @@ describe("rejects recovery with", () => {
   });
 
   test.each<[string, Partial<Recovery>, object]>([
-    ["a node that the copy does not have", { member: makeMember(8), uid: 77 }, at("the copy has no node 77")],
+    ["an unknown uid", { member: makeMember(8), uid: 77 }, at("the copy has no node 77")],
     [
-      "another node than it is",
+      "another member's uid",
       { member: makeMember(2), uid: 1 },
       at("this host is the node 2 of the cluster already"),
     ],
     [
-      "a node while it has another one's name",
+      "a uid and name of different members",
       { member: makeMember(8, { name: "tnt3.public.i" }), uid: 1 },
       at("this host has the name or the uuid of the node 3 (tnt3.public.i)"),
     ],
@@ -168,7 +168,7 @@ describe("rejects recovery with", () => {
       { kind: "member_removed", facts: { peer: "peer-9" } },
     ],
     [
-      "a setting that all share",
+      "a shared setting mismatch",
       { member: makeMember(1, { use_internal_ipv6: true }) },
       {
         kind: "node_config_mismatch",

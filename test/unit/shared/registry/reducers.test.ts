@@ -83,7 +83,7 @@ const REFUSED: readonly Refused[] = [
   },
   ...(["member.activate", "member.update", "member.remove"] as const).flatMap((type): Refused[] => [
     {
-      when: `${type} names a stranger`,
+      when: `${type} names a non-member`,
       command: { type, peer: "peer-9" },
       refusal: { kind: "member_not_found", facts: { peer: "peer-9" } },
     },
@@ -143,12 +143,12 @@ const REFUSED: readonly Refused[] = [
     refusal: { kind: "zones_weights_error", facts: { reason: 'these zones do not exist: "4"' } },
   },
   {
-    when: "a zone is written another way, so that it could stand there twice",
+    when: "a zone id is not in canonical form",
     command: { type: "zones.set_weights", weights: { "01": { 2: 1 }, 1: { "2.0": 1 } } },
     refusal: { kind: "zones_weights_error", facts: { reason: 'these zones do not exist: "01", "2.0"' } },
   },
   {
-    when: "a name of Object.prototype stands for a zone",
+    when: "a zone id is an Object.prototype key",
     command: { type: "zones.set_weights", weights: JSON.parse('{"__proto__":{"1":1},"constructor":{}}') },
     refusal: {
       kind: "zones_weights_error",
@@ -156,7 +156,7 @@ const REFUSED: readonly Refused[] = [
     },
   },
   {
-    when: "a zone is away from itself",
+    when: "a zone's self-weight is not 0",
     command: { type: "zones.set_weights", weights: { 1: { 1: 0 }, 3: { 3: 2 }, 2: { 2: 1 } } },
     refusal: {
       kind: "zones_weights_error",
@@ -164,7 +164,7 @@ const REFUSED: readonly Refused[] = [
     },
   },
   {
-    when: "the node is nobody's, whatever its zone",
+    when: "the node is unknown, whatever its zone",
     command: register("uuid-9", 9),
     refusal: { kind: "node_not_discovered", facts: { node: "uuid-9" } },
   },

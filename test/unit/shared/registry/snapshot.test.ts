@@ -219,23 +219,19 @@ describe("rejects an invalid snapshot with a reason", () => {
   const OTHER_STILL = { peer: "q", uuid: "v", name: "o", uid: 3 };
 
   test.each<[string, unknown, string]>([
-    ["no JSON", undefined, "it is no JSON"],
-    ["no object", [], "damaged"],
+    ["invalid JSON", undefined, "it is no JSON"],
+    ["a non-object", [], "damaged"],
     ["a later format", { ...good, format: 5 }, "has format 5, this version reads 4; upgrade this agent"],
-    ["no level where there must be one", { ...good, format: 4 }, "has no level"],
-    ["an empty text of format 2", { format: 2 }, "not what format 2 prescribes"],
-    ["an empty text of format 1", { format: 1 }, "not what format 1 prescribes"],
-    [
-      "a text of format 2 with a wrong type",
-      { ...good, format: 2, nextUid: "2" },
-      "/nextUid must be integer",
-    ],
+    ["a missing rules level", { ...good, format: 4 }, "has no level"],
+    ["an empty format 2 snapshot", { format: 2 }, "not what format 2 prescribes"],
+    ["an empty format 1 snapshot", { format: 1 }, "not what format 1 prescribes"],
+    ["a wrong type in format 2", { ...good, format: 2, nextUid: "2" }, "/nextUid must be integer"],
     ["no format", { ...good, format: undefined }, "must have required properties format"],
     ["a missing part", { ...good, zones: undefined }, "/zones must be array"],
     ["a wrong type", { ...good, nextUid: "2" }, "/nextUid must be integer"],
-    ["a member twice", { ...good, members: [member, member] }, "two members have the same key"],
+    ["a duplicate member", { ...good, members: [member, member] }, "two members have the same key"],
     [
-      "two members of one name",
+      "a duplicate member name",
       { ...good, members: [member, { ...member, peer: "p", uid: 2 }] },
       "are equal",
     ],
@@ -250,15 +246,11 @@ describe("rejects an invalid snapshot with a reason", () => {
       },
       "does not give its hash",
     ],
-    ["an answer that was changed", { ...good, chain: "0123456789abcdef" }, "does not give its hash"],
-    ["a zone from the future", { ...good, nextZoneId: 2 }, "the id 2 of zones is not below the next one"],
-    [
-      "a uid that will be given again",
-      { ...good, nextUid: 5 },
-      "the uid 5 of members is not below the next one",
-    ],
-    ["a uid from the future", { ...good, nextUid: 2 }, "is not below the next one"],
-    ["a user from the future", { ...good, nextUserUid: 2 }, "the uid 2 of users is not below the next one"],
+    ["a modified hash chain", { ...good, chain: "0123456789abcdef" }, "does not give its hash"],
+    ["an unallocated zone id", { ...good, nextZoneId: 2 }, "the id 2 of zones is not below the next one"],
+    ["a uid that would be reused", { ...good, nextUid: 5 }, "the uid 5 of members is not below the next one"],
+    ["an unallocated member uid", { ...good, nextUid: 2 }, "is not below the next one"],
+    ["an unallocated user uid", { ...good, nextUserUid: 2 }, "the uid 2 of users is not below the next one"],
     ["a node in a missing zone", { ...good, nodes: [{ ...node, zoneId: 9 }] }, "in the missing zone 9"],
     ["weights of a missing zone", { ...good, weights: { 9: {} } }, "the weights name the missing zone 9"],
     [
@@ -280,18 +272,18 @@ describe("rejects an invalid snapshot with a reason", () => {
       "has no rack in a rack-aware cluster",
     ],
     [
-      "a failed member that never took part",
+      "a failed member that is still joining",
       { ...good, members: [{ ...member, status: "joining", failedAt: 1 }] },
       "has failed without ever having taken part",
     ],
-    ["a cluster that nobody can administer", { ...good, users: [] }, "there is no administrator"],
+    ["no administrator", { ...good, users: [] }, "there is no administrator"],
     [
-      "two users of one uid",
+      "a duplicate user uid",
       { ...good, users: [user, { ...user, name: "twin" }] },
       "two uids of users are equal",
     ],
     [
-      "a token that nobody used at some time",
+      "a token with `usedAt` but no `usedBy`",
       { ...good, tokens: [{ ...token, usedAt: 9 }] },
       "is used and not used",
     ],
@@ -301,13 +293,13 @@ describe("rejects an invalid snapshot with a reason", () => {
       "used out of its time",
     ],
     [
-      "a token that expires before it is made",
+      "a token that expires before creation",
       { ...good, tokens: [{ ...token, expiresAt: 1 }] },
       "out of its time",
     ],
-    ["a second token of one id", { ...good, tokens: [token, token] }, "two tokens have the same key"],
+    ["a duplicate token id", { ...good, tokens: [token, token] }, "two tokens have the same key"],
     [
-      "an answer that should be forgotten",
+      "a retained acknowledged result",
       {
         ...good,
         sessions: [

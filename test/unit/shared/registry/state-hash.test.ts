@@ -67,7 +67,7 @@ describe("the hash of a state", () => {
 
   test.each<[string, (log: RegistryLog) => void]>([
     ["a zone's name", ({ state }) => state.zones.set(2, { id: 2, name: "owt" })],
-    ["a removal", ({ state }) => state.tombstones.set("peer-3", 4)],
+    ["a tombstone", ({ state }) => state.tombstones.set("peer-3", 4)],
     ["a counter", ({ state }) => (state.nextZoneId += 1)],
     ["a version", ({ state }) => state.versions.set("zones/2", 1)],
     ["the weights", ({ state }) => (state.weights = {})],
@@ -78,7 +78,7 @@ describe("the hash of a state", () => {
       ({ state }) => (state.cluster = { ...(state.cluster as ClusterInfo), license: "x" }),
     ],
     ["a counter of users", ({ state }) => (state.nextUserUid += 1)],
-    ["a member that is not there", ({ state }) => state.members.delete("peer-2")],
+    ["the member list", ({ state }) => state.members.delete("peer-2")],
   ])("detects a difference in %s", (_what, change) => {
     const [a, b] = [populatedLog(), populatedLog()];
     change(b);
@@ -99,7 +99,7 @@ describe("scrubbing the records", () => {
   });
 
   test.each<[string, string, (log: RegistryLog) => void]>([
-    ["a record put in another's place", "zones/2", ({ state }) => state.zones.set(2, { id: 2, name: "owt" })],
+    ["a replaced record", "zones/2", ({ state }) => state.zones.set(2, { id: 2, name: "owt" })],
     [
       "a record changed in place",
       "nodes/uuid-1",
@@ -108,7 +108,7 @@ describe("scrubbing the records", () => {
         node.uri = "u:2";
       },
     ],
-    ["a record that went", "members/peer-2", ({ state }) => state.members.delete("peer-2")],
+    ["a deleted record", "members/peer-2", ({ state }) => state.members.delete("peer-2")],
   ])("finds %s", (_what, key, damage) => {
     const log = populatedLog();
     damage(log);

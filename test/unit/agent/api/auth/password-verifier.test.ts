@@ -54,7 +54,7 @@ describe("per-connection login cache", () => {
     verifier = new PasswordVerifier({
       clock,
       passwords,
-      guesses: new QueuedLoginThrottle({ clock }),
+      loginThrottle: new QueuedLoginThrottle({ clock }),
       users: () => users,
       catchUp,
     });
@@ -183,7 +183,7 @@ describe("during a distributed brute-force attack on a user", () => {
     verifier = new PasswordVerifier({
       clock,
       passwords: hashes,
-      guesses: new QueuedLoginThrottle({ clock }),
+      loginThrottle: new QueuedLoginThrottle({ clock }),
       users: () => new Map([["ann", ann]]),
       catchUp: async () => undefined,
     });

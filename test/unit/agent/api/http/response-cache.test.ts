@@ -8,7 +8,7 @@ function createCache() {
   const made: string[] = [];
   const responses = new ResponseCache(
     { version: () => source.version, updateCount: () => source.news },
-    { toText: (value) => Buffer.from(String(value).padEnd(10)), bytesMax: 25 },
+    { serialize: (value) => Buffer.from(String(value).padEnd(10)), bytesMax: 25 },
   );
   const get = (name: string): string =>
     responses

@@ -53,7 +53,7 @@ beforeEach(async () => {
   const { secrets } = new LoginEncryption({ registry, files, exchange, clock });
   renewer = new CertificateRenewer(
     { log, clock, serve: ({ certificate }) => served.push(new X509Certificate(certificate)) },
-    { directory, hostname: "one.example", calledBy: ["api.example"], addresses: () => addresses },
+    { directory, hostname: "one.example", apiNames: ["api.example"], addresses: () => addresses },
   );
   authority = new ClusterCa({ registry, secrets, renewer, clock, log });
   await submit(makeCluster(makeMember(1, { software_version: "0.3.0" })));
@@ -182,9 +182,9 @@ test.each<[string, Partial<CertificateSpec>, string]>([
   ],
   ["constraints to other subjects", { permits: "O=team" }, "name constraints"],
   ["a short key", { keys: "rsa1024" }, "is too weak"],
-  ["its time to come", { from: 1, to: 2 }, "is not valid yet"],
-  ["its time gone by", { from: -2, to: -1 }, "has expired"],
-  ["a use for clients only", { uses: ["clientAuth"] }, "may not sign for servers"],
+  ["a future start date", { from: 1, to: 2 }, "is not valid yet"],
+  ["a past expiry date", { from: -2, to: -1 }, "has expired"],
+  ["client-only usage", { uses: ["clientAuth"] }, "may not sign for servers"],
   ["a key that may not sign", { signs: false }, "is none of an authority"],
 ])("rejects a CA certificate with %s", async (_with, spec, why) => {
   const issuer = await issueTestCertificate({ name: "root", ca: true });

@@ -142,15 +142,15 @@ describe("rejects an invalid request immediately without changes", () => {
   test.each([
     ["a create without a name", "create_cluster", request()],
     ["a join without nodes", "join_cluster", request()],
-    ["a node that is no address", "join_cluster", request({ nodes: ["https://10.0.0.1"] })],
+    ["an invalid node address", "join_cluster", request({ nodes: ["https://10.0.0.1"] })],
     [
       "another host's address",
       "create_cluster",
       { ...CREATE, identity: { addr: "10.9.9.9", externalAddrs: [] } },
     ],
-    ["no address at all", "create_cluster", { ...CREATE, identity: { addr: "eth0", externalAddrs: [] } }],
-    ["an external address that is none", "create_cluster", { ...CREATE, identity: { externalAddrs: ["x"] } }],
-    ["a recovery from nothing", "recover_cluster", CREATE],
+    ["an invalid address", "create_cluster", { ...CREATE, identity: { addr: "eth0", externalAddrs: [] } }],
+    ["an invalid external address", "create_cluster", { ...CREATE, identity: { externalAddrs: ["x"] } }],
+    ["a recovery with no source", "recover_cluster", CREATE],
   ] as const)("%s", async (_what, action, body) => {
     await expect(host.driver.start(action, body)).rejects.toSatisfy(ofKind("config_error"));
     expect(host.driver.state).toEqual({ name: "idle" });
@@ -263,16 +263,16 @@ describe("a restart", () => {
   test.each<[string, BootstrapState, boolean, string, readonly string[]]>([
     ["idle", { name: "idle" }, false, "idle", []],
     ["initiated", { name: "initiated", ...attempt }, false, "error", ["forget"]],
-    ["running, nothing entered yet", { name: "running", ...attempt }, false, "error", ["forget"]],
-    ["running, entered", { name: "running", ...attempt }, true, "error", ["forget"]],
+    ["running, no identity saved", { name: "running", ...attempt }, false, "error", ["forget"]],
+    ["running, identity saved", { name: "running", ...attempt }, true, "error", ["forget"]],
     [
-      "error, not yet taken back",
+      "error, not yet rolled back",
       { name: "error", ...attempt, failure, endedAt: at },
       true,
       "error",
       ["forget"],
     ],
-    ["removed, not yet forgotten", { name: "idle", reason: "removed" }, true, "idle", ["forget"]],
+    ["removed, not yet erased", { name: "idle", reason: "removed" }, true, "idle", ["forget"]],
     ["completed", { name: "completed", ...attempt, endedAt: at }, true, "completed", []],
     ["completed, but the record is gone", { name: "completed", ...attempt, endedAt: at }, false, "error", []],
   ])("resolves the persisted state: %s", async (_what, state, entered, name, steps) => {

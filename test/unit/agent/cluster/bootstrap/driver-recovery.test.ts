@@ -181,7 +181,7 @@ describe("a member whose cluster has no leader", () => {
     });
     expect(driver.state).toMatchObject({ name: "completed", action: "recover_cluster" });
     expect([driver.uid, host.disk.durable.cluster?.incarnation]).toEqual([1, 2]);
-    expect(host.log.matching("restart the agent if it does not lead")).toHaveLength(1);
+    expect(host.log.matching("restart the agent if it does not become leader")).toHaveLength(1);
   });
 
   test("applies a concurrent removal after the recovery fails", async () => {

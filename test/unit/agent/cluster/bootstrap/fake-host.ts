@@ -266,7 +266,7 @@ export class FakeHost {
         identity,
         scram,
         proofs,
-        guesses: this.guesses,
+        loginThrottle: this.guesses,
         clock,
         log,
         isMember,

@@ -7,9 +7,9 @@ const WHO = { peer: "b", member: "host b" };
 
 test.each([
   ["within half the round trip", { offsetMs: 800, rttMs: 1600 }, false],
-  ["less than the limit beyond it", { offsetMs: -800, rttMs: 1102 }, false],
-  ["beyond it by the limit", { offsetMs: -800, rttMs: 1100 }, true],
-  ["far away and certain", { offsetMs: 250, rttMs: 0 }, true],
+  ["just below the limit plus RTT/2", { offsetMs: -800, rttMs: 1102 }, false],
+  ["at the limit plus RTT/2", { offsetMs: -800, rttMs: 1100 }, true],
+  ["at the limit with zero RTT", { offsetMs: 250, rttMs: 0 }, true],
 ])("evaluates the clock alarm for an offset %s", (_what, measured, alarms) => {
   const log = new RecordingLog();
   const monitor = new ClockSkewMonitor({ log });

@@ -235,11 +235,11 @@ test("ignores a removed member", async () => {
 });
 
 test.each([
-  ["no object", "x"],
+  ["a non-object", "x"],
   ["no message", { facts: 1 }],
   ["an unknown type", { message: { type: "boo", incarnation: 1, rumours: [] } }],
   [
-    "an incarnation beyond refuting",
+    "an out-of-range incarnation",
     {
       message: {
         type: "gossip",

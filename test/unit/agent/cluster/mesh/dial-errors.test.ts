@@ -7,21 +7,21 @@ const other = new Error("Payload identity key A does not match expected remote i
 const late = Object.assign(new Error("late"), { name: "TimeoutError" });
 
 test.each<[string, unknown, string]>([
-  ["nobody listens", refused, "B cannot be reached: the connection was refused"],
-  ["somebody else's key", other, "B cannot be reached: another agent answers there"],
-  ["silence", late, "B cannot be reached: no answer in time"],
+  ["connection refused", refused, "B cannot be reached: the connection was refused"],
+  ["another peer's key", other, "B cannot be reached: another agent answers there"],
+  ["timeout", late, "B cannot be reached: no answer in time"],
   [
-    "several, one of another agent",
+    "several errors, one a wrong key",
     new AggregateError([refused, other]),
     "B cannot be reached: another agent answers there",
   ],
   [
-    "several, of which one tells something",
+    "several errors, one recognized",
     new AggregateError([new Error("?"), refused]),
     "B cannot be reached: the connection was refused",
   ],
-  ["something else", new Error("out of order"), "B cannot be reached"],
-  ["no error at all", "?", "B cannot be reached"],
+  ["an unknown error", new Error("out of order"), "B cannot be reached"],
+  ["a non-Error value", "?", "B cannot be reached"],
 ])("%s", (_what, error, message) => {
   expect(peerUnreachableError("B", error)).toMatchObject({
     kind: "peer_unreachable",

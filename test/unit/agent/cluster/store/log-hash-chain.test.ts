@@ -48,7 +48,7 @@ async function expectDamage(): Promise<StoreDamaged> {
 describe("detection of valid but misplaced records", () => {
   test.each<[string, (db: RawDatabase) => Promise<void>, string]>([
     [
-      "one replaced by another of the same index",
+      "an entry replaced at the same index",
       async (db) => {
         const before = hashOf(await get(db, 5));
         await db.put(key(6), encodeEntry(entry(6, 1, "forged"), before).record);
@@ -56,22 +56,22 @@ describe("detection of valid but misplaced records", () => {
       "the log entry 7 does not follow",
     ],
     [
-      "one replaced by what an earlier leader had there",
+      "an entry replaced by an earlier leader's",
       async (db) => db.put(key(6), encodeEntry(entry(6, 1, "older"), CHAIN_START).record),
       "the log entry 6 does not follow",
     ],
     [
-      "the last one replaced",
+      "last entry replaced",
       async (db) => db.put(key(10), encodeEntry(entry(10, 1, "older"), CHAIN_START).record),
       "the log entry 10 does not follow",
     ],
     [
-      "the first one replaced",
+      "first entry replaced",
       async (db) => db.put(key(1), encodeEntry(entry(1, 1, "other"), CHAIN_START).record),
       "the log entry 2 does not follow",
     ],
     [
-      "two swapped",
+      "two entries swapped",
       async (db) => {
         const [fourth, fifth] = [await get(db, 4), await get(db, 5)];
         await db.put(key(4), fifth);
@@ -79,8 +79,8 @@ describe("detection of valid but misplaced records", () => {
       },
       "the record of log entry 4 is not the one",
     ],
-    ["one missing", (db) => db.del(key(4)), "log entries 4 to 4 are missing"],
-    ["the first one missing", (db) => db.del(key(1)), "log entries 1 to 1 are missing"],
+    ["an entry missing", (db) => db.del(key(4)), "log entries 4 to 4 are missing"],
+    ["first entry missing", (db) => db.del(key(1)), "log entries 1 to 1 are missing"],
     ["no anchor", (db) => db.del(KEYS.anchor), "no record of where it begins"],
   ])("%s", async (_what, change, words) => {
     await append(1, 10);

@@ -166,7 +166,7 @@ describe("the write counter", () => {
 
 describe("without CURRENT", () => {
   test.each([
-    ["the log of writes", /\.log$/],
+    ["the write-ahead log", /\.log$/],
     ["a manifest", /^MANIFEST/],
     ["tables", /\.ldb$/],
   ])("a database with only %s left is reported as damaged, not recreated", async (_what, kept) => {

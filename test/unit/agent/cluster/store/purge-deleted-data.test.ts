@@ -41,8 +41,8 @@ async function filesWith(text: string, root: string): Promise<string[]> {
 
 test.each([
   ["a few entries, just written", [5], 500],
-  ["entries of several lives", [5, 5, 5], 500],
-  ["more than memory takes, so that there are many tables", [60, 60, 60], 50_000],
+  ["entries from several runs", [5, 5, 5], 500],
+  ["entries spread over many tables", [60, 60, 60], 50_000],
 ])("leaving a cluster erases its data from all files: %s", async (_what, runs, bytes) => {
   await using directory = await StoreFixture.create();
   let next = 1;

@@ -62,7 +62,7 @@ async function flipByte(path: string, at: number): Promise<void> {
 
 describe("scrubbing detects a bit flip in an open store within a minute", () => {
   test.each([
-    ["the log of writes", /\.log$/],
+    ["the write-ahead log", /\.log$/],
     ["a table", /\.ldb$/],
     ["the manifest", /^MANIFEST/],
     ["CURRENT", /^CURRENT$/],

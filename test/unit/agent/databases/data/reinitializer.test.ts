@@ -130,24 +130,24 @@ test("flushes, stops, moves the data aside and restarts empty", async () => {
 });
 
 test.each<[what: string, set: () => unknown, reason: string]>([
-  ["somebody else runs it", () => (reinitializer = build(false)), "end it, move 1.snap out of"],
-  ["its master does not answer", () => (primary = null), "until its master takes writes"],
+  ["the node is unmanaged", () => (reinitializer = build(false)), "end it, move 1.snap out of"],
+  ["the primary is unresponsive", () => (primary = null), "until its master takes writes"],
   [
-    "its master takes no writes",
+    "the primary rejects writes",
     () => (primary = { ...HEALTHY_PRIMARY, takesWrites: false }),
     "takes writes",
   ],
-  ["its master has no data", () => (primary = { takesWrites: true }), "its master has none"],
+  ["the primary has no data", () => (primary = { takesWrites: true }), "its master has none"],
   [
-    "its master has not loaded its data",
+    "the primary is still loading",
     () => (primary = { ...HEALTHY_PRIMARY, history: [] }),
     "its master has none",
   ],
-  ["there is no majority", () => (registry.quorum = false), "majority"],
-  ["it has become the master itself", () => grant("b"), "it is the master"],
-  ["its disk has no room for both", () => (primary = { ...HEALTHY_PRIMARY, dataBytes: 1e18 }), "make room"],
-  ["its process does not end", () => (failsToStop = true), "does not end"],
-  ["it does not answer", () => instance.stop(), "does not answer"],
+  ["there is no quorum", () => (registry.quorum = false), "majority"],
+  ["the node has become primary", () => grant("b"), "it is the master"],
+  ["the disk is too full", () => (primary = { ...HEALTHY_PRIMARY, dataBytes: 1e18 }), "make room"],
+  ["the process does not stop", () => (failsToStop = true), "does not end"],
+  ["the node is unresponsive", () => instance.stop(), "does not answer"],
 ])("keeps the data if %s", async (_, set, reason) => {
   await set();
   expect(await reinitializer.reinitialize("it differs", "a", signal)).toContain(reason);
@@ -225,7 +225,7 @@ describe("a staged backup", () => {
   });
 
   test.each<[when: string, before: () => Promise<unknown>]>([
-    ["it was ordered", async () => {}],
+    ["the restore was committed", async () => {}],
     [
       "the former data was moved",
       async () =>
@@ -237,7 +237,7 @@ describe("a staged backup", () => {
         }),
     ],
     [
-      "a part of it was there",
+      "the backup was partly moved in",
       async () => {
         const metadata = (await reinitializer.staged.readMetadata()) as Staged;
         await reinitializer.staged.moveIn(metadata, () => rm(join(directory, "1.snap")));

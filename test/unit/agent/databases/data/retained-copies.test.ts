@@ -70,20 +70,20 @@ test("completes an interrupted move, or ignores it if it had not started", async
 });
 
 test.each<[what: string, config: string, args: string[], names: string[]]>([
-  ["as it is by default", "", [], ["appendonlydir", "dump.rdb", "temp-7.rdb"]],
+  ["at default paths", "", [], ["appendonlydir", "dump.rdb", "temp-7.rdb"]],
   [
-    "as its file says",
+    "via redis.conf",
     'dir "./db"\r\nDBFILENAME other.rdb\nappendfilename "own.aof"\n# dbfilename dump.rdb\n',
     [],
     ["other.rdb", "own.aof"],
   ],
   [
-    "as the files say that its file includes",
+    "via included config files",
     "dir /nowhere\ninclude 'conf.d/*.conf'\nappendfilename own.aof\n",
     [],
     ["other.rdb", "own.aof"],
   ],
-  ["as its program is told", "dir /nowhere\n", ["--port", "7001", "--dir", "db"], ["dump.rdb"]],
+  ["via its arguments", "dir /nowhere\n", ["--port", "7001", "--dir", "db"], ["dump.rdb"]],
 ])("Redis's files are found %s", async (_, config, args, names) => {
   await writeFile(join(directory, "redis.conf"), config);
   for (const name of ["dump.rdb", "temp-7.rdb", "users.acl"]) await writeFile(join(directory, name), "");

@@ -141,7 +141,7 @@ test("logs a port in use once and serves on the other port", async () => {
   await sentinel.start();
   await vi.waitFor(() => sendSentinelCommand(HOST, "PING", port + 1));
   for (let n = 0; n < 3; n += 1) await clock.advance(1000);
-  expect(log.matching("clients of Redis cannot ask here").map(({ fields }) => fields)).toEqual([
+  expect(log.matching("cannot listen for Redis Sentinel clients").map(({ fields }) => fields)).toEqual([
     { listen: `${HOST}:${port}`, cause: "another program has the port" },
   ]);
   expect(sentinel.address).toBe(`${HOST}:${port + 1}`);

@@ -54,7 +54,7 @@ beforeEach(async () => {
 });
 afterEach(() => {
   for (const socket of clients.splice(0)) socket.destroy();
-  set.close({ hangsUp: true });
+  set.close({ disconnectClients: true });
   for (const server of servers.splice(0)) server.close();
 });
 

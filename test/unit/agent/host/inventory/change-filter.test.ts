@@ -41,13 +41,13 @@ test("does not publish changes in time or load", () => {
 });
 
 test.each([
-  ["memory, less than a twentieth", { memory: 9.6 * GIB }, NEVER],
-  ["memory, more than a twentieth", { memory: 9.4 * GIB }, IF_IT_LASTS],
-  ["memory, more of it", { memory: 10.6 * GIB }, IF_IT_LASTS],
-  ["memory, more than half of it gone", { memory: 4.9 * GIB }, AT_ONCE],
-  ["disk, less than a twentieth", { disk: 96 * GIB }, NEVER],
-  ["disk, more than a twentieth", { disk: 94 * GIB }, IF_IT_LASTS],
-  ["disk, not known any more", { disk: null }, AT_ONCE],
+  ["memory down less than 5%", { memory: 9.6 * GIB }, NEVER],
+  ["memory down more than 5%", { memory: 9.4 * GIB }, IF_IT_LASTS],
+  ["memory up more than 5%", { memory: 10.6 * GIB }, IF_IT_LASTS],
+  ["memory down more than half", { memory: 4.9 * GIB }, AT_ONCE],
+  ["disk down less than 5%", { disk: 96 * GIB }, NEVER],
+  ["disk down more than 5%", { disk: 94 * GIB }, IF_IT_LASTS],
+  ["disk no longer known", { disk: null }, AT_ONCE],
   ["the clock has lost its source", { clock: { synchronized: false, source: null } }, AT_ONCE],
 ] as const)("%s", (_, live, afterMs) => {
   expect(publishDelayMs(facts(), facts(live))).toBe(afterMs);

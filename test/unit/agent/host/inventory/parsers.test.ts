@@ -21,7 +21,7 @@ describe("parseCpuInfo", () => {
       { logical: 4, physical: 2, sockets: 2, model: "AMD EPYC 7B13" },
     ],
     ["arm64: no topology, no name", arm, { logical: 2, physical: null, sockets: null, model: null }],
-    ["nothing", "", { logical: 0, physical: null, sockets: null, model: null }],
+    ["empty input", "", { logical: 0, physical: null, sockets: null, model: null }],
   ])("%s", (_, text, expected) => {
     expect(parseCpuInfo(text)).toEqual(expected);
   });

@@ -36,15 +36,15 @@ test("reads trimmed text and directory entries, and returns null for missing fil
 describe("cpu", () => {
   test.each([
     ["no quota", {}, 8],
-    ["v2 quota of 1.5 cores is two", { "/sys/fs/cgroup/a/cpu.max": "150000 100000\n" }, 2],
+    ["a 1.5-core quota rounds up", { "/sys/fs/cgroup/a/cpu.max": "150000 100000\n" }, 2],
     [
-      "a quota above binds too",
+      "a parent quota applies",
       { "/sys/fs/cgroup/a/cpu.max": "max 100000", "/sys/fs/cgroup/cpu.max": "300000 100000" },
       3,
     ],
     ["a quota beyond the cores", { "/sys/fs/cgroup/a/cpu.max": "9900000 100000" }, 8],
     [
-      "beside a v1 controller that some program has mounted for itself",
+      "alongside an unrelated v1 controller",
       { "/proc/self/cgroup": "1:net_cls:/\n0::/a\n", "/sys/fs/cgroup/a/cpu.max": "200000 100000" },
       2,
     ],

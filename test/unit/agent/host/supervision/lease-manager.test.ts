@@ -113,10 +113,10 @@ test("all lease holders share one read barrier per interval, whenever they start
 });
 
 test.each([
-  ["at a beat", 1000, 1500],
-  ["between two, as it was woken", 1300, 1500],
+  ["on a tick", 1000, 1500],
+  ["between ticks", 1300, 1500],
   ["a little too early", 990, 1500],
-  ["so long ago that it has missed one", 400, 1000],
+  ["so long ago that a tick was missed", 400, 1000],
 ])("aligns the next renewal to the interval when the last one started %s", async (_when, fromMs, nextMs) => {
   await clock.advance(1000);
   expect(1000 + manager.nextRenewalInMs(fromMs)).toBe(nextMs);

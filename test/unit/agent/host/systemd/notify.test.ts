@@ -41,7 +41,7 @@ test.each([
 
 describe("settings from the environment", () => {
   test.each<[string, Record<string, string>, ReturnType<typeof notifySettings>]>([
-    ["nobody listens", {}, null],
+    ["no socket", {}, null],
     ["an empty socket", { NOTIFY_SOCKET: "" }, null],
     ["no watchdog", { NOTIFY_SOCKET: "/s" }, { socket: "/s", watchdogMs: null }],
     ["a watchdog", { NOTIFY_SOCKET: "/s", WATCHDOG_USEC: "30000000" }, { socket: "/s", watchdogMs: 30_000 }],
@@ -55,7 +55,7 @@ describe("settings from the environment", () => {
       { NOTIFY_SOCKET: "/s", WATCHDOG_USEC: "2000", WATCHDOG_PID: "8" },
       { socket: "/s", watchdogMs: null },
     ],
-    ["nonsense", { NOTIFY_SOCKET: "/s", WATCHDOG_USEC: "soon" }, { socket: "/s", watchdogMs: null }],
+    ["a bad interval", { NOTIFY_SOCKET: "/s", WATCHDOG_USEC: "soon" }, { socket: "/s", watchdogMs: null }],
   ])("%s", (_, env, settings) => {
     expect(notifySettings(env, 7)).toEqual(settings);
   });

@@ -46,7 +46,7 @@ test("rejects a symlink in place of a disk or home directory", async () => {
 test.each(["../outside", "..", "a/b", ""])("rejects the instance or disk ID %j", async (uuid) => {
   await expect(storage.ensure({ ...instance, disks: [], uuid })).rejects.toThrow("malformed");
   await expect(storage.ensure({ ...instance, disks: [{ ...disk, uuid }] })).rejects.toThrow("malformed");
-  await expect(storage.discard(uuid)).rejects.toThrow("malformed");
+  await expect(storage.discardArriving(uuid)).rejects.toThrow("malformed");
 });
 
 const retired = (...names: readonly string[]) => join(root, "disks", "muster-retired", ...names);

@@ -203,8 +203,8 @@ test("catches up with the registry before rejecting a request for an unknown job
 });
 
 test.each<[string, (request: () => Promise<unknown>) => unknown]>([
-  ["nobody asks for it any more", () => clock.advance(120_000)],
-  ["whoever asks has begun anew", (request) => request()],
+  ["the requests stop", () => clock.advance(120_000)],
+  ["the receiver starts over", (request) => request()],
   ["the agent stops", () => (hosts.get("peer-1") as DiskTransfers)[Symbol.dispose]()],
 ])("resumes an instance paused for a copy when %s", async (_why, trigger) => {
   submitTask(EXPORT_TASK, "peer-3", { uuid: UUID, from: "peer-1" });

@@ -37,17 +37,17 @@ async function memberOfTwo() {
   return {
     clock,
     cluster,
-    told: memberUpdates,
+    memberUpdates,
     doubted,
     membership,
     other: other.peer,
-    hear: gossipAddresses,
+    gossipAddresses,
     local,
   };
 }
 
 test("dials a member's gossiped address before the registry has it", async () => {
-  const { told: memberUpdates, other, hear: gossipAddresses } = await memberOfTwo();
+  const { memberUpdates, other, gossipAddresses } = await memberOfTwo();
   expect(memberUpdates.at(-1)).toEqual([{ peer: other, meshAddrs: [OLD] }]);
   gossipAddresses(other, [NEW]);
   expect(memberUpdates.at(-1)).toEqual([{ peer: other, meshAddrs: [NEW, OLD] }]);
@@ -56,7 +56,7 @@ test("dials a member's gossiped address before the registry has it", async () =>
 });
 
 test("ignores unchanged addresses and non-members", async () => {
-  const { cluster, told: memberUpdates, other, hear: gossipAddresses } = await memberOfTwo();
+  const { cluster, memberUpdates, other, gossipAddresses } = await memberOfTwo();
   const before = memberUpdates.length;
   gossipAddresses(other, [OLD]);
   gossipAddresses("a stranger", [NEW]);
@@ -67,7 +67,7 @@ test("ignores unchanged addresses and non-members", async () => {
 });
 
 test("a change of the registry leaves the reported addresses in place", async () => {
-  const { clock, told: memberUpdates, other, hear: gossipAddresses, local } = await memberOfTwo();
+  const { clock, memberUpdates, other, gossipAddresses, local } = await memberOfTwo();
   gossipAddresses(other, [NEW]);
   await local.submit({ type: "member.update", peer: other, mesh_addrs: [NEW] }, BY);
   await clock.advance(250);
@@ -75,7 +75,7 @@ test("a change of the registry leaves the reported addresses in place", async ()
 });
 
 test("passes members from a snapshot to the transport immediately", async () => {
-  const { told: memberUpdates, other, local } = await memberOfTwo();
+  const { memberUpdates, other, local } = await memberOfTwo();
   local.applyAsSnapshot({ type: "member.add", member: makeMember(3, { mesh_addrs: [THIRD] }) });
   expect(memberUpdates.at(-1)).toEqual([
     { peer: other, meshAddrs: [OLD] },
@@ -84,7 +84,7 @@ test("passes members from a snapshot to the transport immediately", async () => 
 });
 
 test("batches rapid member additions, as during log replay", async () => {
-  const { clock, told: memberUpdates, local } = await memberOfTwo();
+  const { clock, memberUpdates, local } = await memberOfTwo();
   const before = memberUpdates.length;
   for (let n = 3; n < 60; n += 1) await local.submit({ type: "member.add", member: makeMember(n) }, BY);
   expect(memberUpdates.length).toBeLessThanOrEqual(before + 1);
@@ -94,7 +94,7 @@ test("batches rapid member additions, as during log replay", async () => {
 });
 
 test("flags a connection as suspect only when its member is declared dead", async () => {
-  const { doubted, membership, other, hear: gossipAddresses } = await memberOfTwo();
+  const { doubted, membership, other, gossipAddresses } = await memberOfTwo();
   gossipAddresses(other, [OLD]);
   membership.setLiveness(other, "suspect");
   expect(doubted).toEqual([]);

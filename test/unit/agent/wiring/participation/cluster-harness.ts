@@ -62,7 +62,7 @@ export class ClusterHarness {
       ...member,
       scram,
       proofs,
-      guesses: new QueuedLoginThrottle({ clock }),
+      loginThrottle: new QueuedLoginThrottle({ clock }),
       isMember: () => bootstrap.state.name === "completed",
       isAlive: () => true,
       copies: { handle: () => Promise.reject(new Error("nobody asks for copies here")) },

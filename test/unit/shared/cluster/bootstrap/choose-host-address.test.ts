@@ -18,7 +18,7 @@ const asMeshSees = (one: AddressCandidate): AddressCandidate => ({ ...one, bridg
 
 describe("without a requested address", () => {
   test.each<[string, readonly AddressCandidate[], readonly AddressCandidate[], string]>([
-    ["the only one", [inner], [inner], "10.0.0.5"],
+    ["the only address", [inner], [inner], "10.0.0.5"],
     ["private before public", [outer, inner], [outer, inner], "10.0.0.5"],
     ["public before a bridge", [docker, outer], [docker, outer].map(asMeshSees), "203.0.113.5"],
     ["IPv4 before IPv6", [inner6, inner], [inner6, inner], "10.0.0.5"],
@@ -26,7 +26,7 @@ describe("without a requested address", () => {
     ["the first interface among equals", [inner2, inner], [inner, inner2], "10.0.1.5"],
     ["only where the mesh listens", [inner, outer6], [outer6], "2001:db8::5"],
     ["loopback when the mesh listens nowhere else", [inner], [loop], "127.0.0.2"],
-    ["any of the host when nobody knows where the mesh listens", [outer], [], "203.0.113.5"],
+    ["any host address when mesh addresses are unknown", [outer], [], "203.0.113.5"],
   ])("%s", (_what, host, mesh, address) => {
     expect(chooseAddress({ requested: null, host, mesh })).toEqual({ ok: true, address });
   });
@@ -61,7 +61,7 @@ describe("when IPv6 is required", () => {
   test.each<[string, readonly AddressCandidate[], readonly AddressCandidate[], string]>([
     ["IPv6 though IPv4 is better", [inner, outer6], [inner, outer6], "2001:db8::5"],
     ["private before public", [outer6, inner6], [outer6, inner6], "fd00::5"],
-    ["another one when the mesh listens on IPv4 alone", [inner, inner6], [inner], "fd00::5"],
+    ["a non-mesh address when the mesh is IPv4-only", [inner, inner6], [inner], "fd00::5"],
   ])("%s", (_what, host, mesh, address) => {
     expect(chooseAddress({ requested: null, family: "ipv6", host, mesh })).toEqual({ ok: true, address });
   });

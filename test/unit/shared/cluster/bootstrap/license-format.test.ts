@@ -9,16 +9,16 @@ const LINES = ["SGVsbG8sIHRoaXMgaXMgYSBsaWNlbnNlIHRoYXQgbm9ib2R5IGNoZWNrcy4uLi4u
 
 describe("accepts a well-formed or empty license", () => {
   test.each([
-    ["none", ""],
+    ["empty", ""],
     ["blanks", " \n"],
-    ["lines", [START, ...LINES, END].join("\n")],
+    ["multiple lines", [START, ...LINES, END].join("\n")],
     ["with a final line break", `${[START, ...LINES, END].join("\n")}\n`],
-    ["lines as Windows ends them", [START, ...LINES, END].join("\r\n")],
+    ["CRLF line endings", [START, ...LINES, END].join("\r\n")],
     ["one line", [START, ...LINES, END].join(" ")],
     ["the reference's example", `${START}\ndi+iK...KniI9\n${END}\n`],
     ["without padding", `${START}\nAAAA\n${END}`],
     ["markers without blanks", `-----LICENSE START-----\nAAAA\n-----LICENSE END-----`],
-    ["as long as it may be", `${START}\n${"A".repeat(4000)}\n${END}`.padEnd(LICENSE_CHARS_MAX)],
+    ["maximum length", `${START}\n${"A".repeat(4000)}\n${END}`.padEnd(LICENSE_CHARS_MAX)],
   ])("%s", (_what, text) => {
     expect(licenseViolation(text)).toBeNull();
   });

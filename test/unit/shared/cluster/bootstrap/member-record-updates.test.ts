@@ -40,23 +40,15 @@ const UPDATE = {
 };
 
 test.each<[string, Member | undefined, object | null]>([
-  ["says nothing when all is true", RECORD, null],
-  ["says nothing without a record", undefined, null],
-  [
-    "takes another order of addresses for no difference",
-    { ...RECORD, mesh_addrs: RECORD.mesh_addrs.toReversed() },
-    null,
-  ],
+  ["skips an up-to-date record", RECORD, null],
+  ["skips a missing record", undefined, null],
+  ["ignores address order", { ...RECORD, mesh_addrs: RECORD.mesh_addrs.toReversed() }, null],
   ["activates a joining member", { ...RECORD, status: "joining" }, { type: "member.activate", peer: "p1" }],
-  ["renews mesh addresses", { ...RECORD, mesh_addrs: ["/ip4/10.0.0.9/tcp/9444"] }, UPDATE],
-  [
-    "notices an address that went away",
-    { ...RECORD, mesh_addrs: [...OWN.meshAddrs, "/ip4/10.0.0.9/tcp/1"] },
-    UPDATE,
-  ],
-  ["renews URLs", { ...RECORD, api_urls: [] }, UPDATE],
-  ["renews the version", { ...RECORD, software_version: "0.9.0" }, UPDATE],
-  ["renews before it activates", { ...RECORD, status: "joining", api_urls: [] }, UPDATE],
+  ["updates mesh addresses", { ...RECORD, mesh_addrs: ["/ip4/10.0.0.9/tcp/9444"] }, UPDATE],
+  ["drops a removed address", { ...RECORD, mesh_addrs: [...OWN.meshAddrs, "/ip4/10.0.0.9/tcp/1"] }, UPDATE],
+  ["updates URLs", { ...RECORD, api_urls: [] }, UPDATE],
+  ["updates the version", { ...RECORD, software_version: "0.9.0" }, UPDATE],
+  ["updates before activating", { ...RECORD, status: "joining", api_urls: [] }, UPDATE],
 ])("%s", (_what, record, command) => {
   expect(nextMemberUpdate(record, OWN, 2)).toEqual(command);
 });
@@ -66,14 +58,14 @@ const FLASH = 1_000_000_000_000;
 const KNOWN = { ...RECORD, memory_bytes: MEMORY, flash_bytes: FLASH };
 
 test.each<[string, Member, Partial<OwnMemberFacts>, object | null]>([
-  ["tells sizes that are not recorded", RECORD, { memoryBytes: MEMORY }, { memory_bytes: MEMORY }],
-  ["says nothing when the sizes are true", KNOWN, { memoryBytes: MEMORY, flashBytes: FLASH }, null],
+  ["reports unrecorded sizes", RECORD, { memoryBytes: MEMORY }, { memory_bytes: MEMORY }],
+  ["skips unchanged sizes", KNOWN, { memoryBytes: MEMORY, flashBytes: FLASH }, null],
   ["keeps what is recorded when a size is not known now", KNOWN, {}, null],
-  ["takes a little less memory for the same", KNOWN, { memoryBytes: MEMORY * 0.99 }, null],
-  ["tells of memory taken out", KNOWN, { memoryBytes: MEMORY / 2 }, { memory_bytes: MEMORY / 2 }],
-  ["tells of memory put in", KNOWN, { memoryBytes: MEMORY * 2 }, { memory_bytes: MEMORY * 2 }],
+  ["ignores a small drop in memory", KNOWN, { memoryBytes: MEMORY * 0.99 }, null],
+  ["reports removed memory", KNOWN, { memoryBytes: MEMORY / 2 }, { memory_bytes: MEMORY / 2 }],
+  ["reports added memory", KNOWN, { memoryBytes: MEMORY * 2 }, { memory_bytes: MEMORY * 2 }],
   [
-    "tells both when one has changed",
+    "reports both sizes if one changes",
     KNOWN,
     { memoryBytes: MEMORY, flashBytes: 2 * FLASH },
     { memory_bytes: MEMORY, flash_bytes: 2 * FLASH },
@@ -85,11 +77,11 @@ test.each<[string, Member, Partial<OwnMemberFacts>, object | null]>([
 });
 
 test.each<[string, string | undefined, string | undefined, string | null]>([
-  ["the same folder", "/run/muster", "/run/muster", null],
-  ["none, as before", undefined, undefined, null],
-  ["another folder", "/run/muster", "/run/other", "/run/other"],
-  ["a first one", undefined, "/run/muster", "/run/muster"],
-  ["none any more", "/run/muster", undefined, ""],
+  ["unchanged", "/run/muster", "/run/muster", null],
+  ["still unset", undefined, undefined, null],
+  ["changed", "/run/muster", "/run/other", "/run/other"],
+  ["newly set", undefined, "/run/muster", "/run/muster"],
+  ["removed", "/run/muster", undefined, ""],
 ])("announces a changed socket directory: %s", (_what, recorded, now, expected) => {
   const record = recorded === undefined ? RECORD : { ...RECORD, socket_directory: recorded };
   const own = now === undefined ? OWN : { ...OWN, socketDirectory: now };
@@ -101,18 +93,12 @@ test.each<[string, string | undefined, string | undefined, string | null]>([
 const DB = { uuid: "db-1", name: "main", engine: "tarantool" } as const;
 
 test.each<[string, Partial<Member>, Partial<OwnMemberFacts>, number, object | null]>([
-  ["the first ones", {}, { engines: [DB] }, 2, { engines: [DB] }],
-  ["none, as before", {}, { engines: [] }, 2, null],
-  ["the same ones", { engines: [DB] }, { engines: [{ ...DB }] }, 2, null],
-  [
-    "another name",
-    { engines: [DB] },
-    { engines: [{ ...DB, name: "b" }] },
-    2,
-    { engines: [{ ...DB, name: "b" }] },
-  ],
-  ["none any more", { engines: [DB] }, {}, 2, { engines: [] }],
-  ["nothing to a cluster whose rules do not know them", {}, { engines: [DB] }, 1, null],
+  ["added", {}, { engines: [DB] }, 2, { engines: [DB] }],
+  ["still none", {}, { engines: [] }, 2, null],
+  ["unchanged", { engines: [DB] }, { engines: [{ ...DB }] }, 2, null],
+  ["renamed", { engines: [DB] }, { engines: [{ ...DB, name: "b" }] }, 2, { engines: [{ ...DB, name: "b" }] }],
+  ["removed", { engines: [DB] }, {}, 2, { engines: [] }],
+  ["skipped at rules level 1", {}, { engines: [DB] }, 1, null],
 ])("announces changes to the declared engines: %s", (_what, recorded, own, level, expected) => {
   const command = nextMemberUpdate({ ...RECORD, ...recorded }, { ...OWN, ...own }, level);
   expect(command).toEqual(expected === null ? null : { ...UPDATE, ...expected });

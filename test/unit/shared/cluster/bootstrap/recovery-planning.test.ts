@@ -71,7 +71,7 @@ function refusal(seen: Survey, request: { clusterName?: string; nodes?: readonly
 describe("chooses the newest registry copy (Raft dissertation §3.6.1)", () => {
   test.each([
     ["a later incarnation", { incarnation: 2, term: 1, index: 1 }],
-    ["a greater term, though it is shorter", { term: 4, index: 1 }],
+    ["a greater term with a lower index", { term: 4, index: 1 }],
     ["a greater index in the same term", { index: 101 }],
   ])("%s", (_what, more) => {
     const newer = copy("10.0.0.9", more);

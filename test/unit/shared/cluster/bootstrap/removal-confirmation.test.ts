@@ -25,26 +25,26 @@ const removedResponse = (peer: string, more: Partial<MembershipResponse> = {}): 
 const notRemovedResponse = (peer: string): MembershipResponse => removedResponse(peer, { removedAt: null });
 
 test.each<[string, string, MembershipResponse[], boolean]>([
-  ["nobody answers", "abc", [], false],
-  ["the only other member says so", "a", [removedResponse("a")], true],
-  ["of two others one says so, the other is silent", "ab", [removedResponse("a")], false],
-  ["of two others both say so", "ab", [removedResponse("a"), removedResponse("b")], true],
-  ["of two others one says no", "ab", [removedResponse("a"), notRemovedResponse("b")], false],
-  ["two of four, the others are silent", "abcd", [removedResponse("a"), removedResponse("b")], true],
+  ["no responses", "abc", [], false],
+  ["the only other member confirms", "a", [removedResponse("a")], true],
+  ["one of two confirms, one is unresponsive", "ab", [removedResponse("a")], false],
+  ["two of two confirm", "ab", [removedResponse("a"), removedResponse("b")], true],
+  ["one confirms, one denies", "ab", [removedResponse("a"), notRemovedResponse("b")], false],
+  ["two confirm, two are unresponsive", "abcd", [removedResponse("a"), removedResponse("b")], true],
   [
-    "two say so, two do not",
+    "two confirm, two deny",
     "abcd",
     [removedResponse("a"), removedResponse("b"), notRemovedResponse("c"), notRemovedResponse("d")],
     false,
   ],
   [
-    "three say so, one does not",
+    "three confirm, one denies",
     "abcd",
     [removedResponse("a"), removedResponse("b"), removedResponse("c"), notRemovedResponse("d")],
     true,
   ],
-  ["one says so twice", "abc", [removedResponse("a"), removedResponse("a")], false],
-  ["strangers say so", "abc", [removedResponse("a"), removedResponse("x"), removedResponse("y")], false],
+  ["one confirms twice", "abc", [removedResponse("a"), removedResponse("a")], false],
+  ["non-members confirm", "abc", [removedResponse("a"), removedResponse("x"), removedResponse("y")], false],
   [
     "members of another cluster",
     "ab",
@@ -58,43 +58,43 @@ test.each<[string, string, MembershipResponse[], boolean]>([
     false,
   ],
   [
-    "a removal from before what it has seen of itself",
+    "a removal that predates the local state",
     "ab",
     [removedResponse("a"), removedResponse("b", { removedAt: 100 })],
     false,
   ],
-  ["in a cluster of one nobody can", "", [removedResponse("a")], false],
+  ["a single-member cluster", "", [removedResponse("a")], false],
 ])("isRemoved: %s", (_what, others, responses, expected) => {
   expect(isRemoved(own(others), responses)).toBe(expected);
 });
 
 test.each<[string, string, MembershipResponse[], boolean]>([
-  ["one says so, nobody else answers", "abc", [removedResponse("a")], true],
-  ["one says so, another one says no", "abc", [removedResponse("a"), notRemovedResponse("b")], false],
-  ["nobody answers", "abc", [], false],
-  ["a stranger says so", "abc", [removedResponse("x")], false],
+  ["the only response confirms", "abc", [removedResponse("a")], true],
+  ["one confirms, one denies", "abc", [removedResponse("a"), notRemovedResponse("b")], false],
+  ["no responses", "abc", [], false],
+  ["a non-member confirms", "abc", [removedResponse("x")], false],
 ])("after a minute without the cluster: %s", (_what, others, responses, expected) => {
   expect(isRemoved(own(others, 60_000), responses)).toBe(expected);
   expect(isRemoved(own(others, 59_999), responses)).toBe(false);
 });
 
 test.each<[string, string, MembershipResponse[], string | null]>([
-  ["nobody answers", "ab", [], null],
+  ["no responses", "ab", [], null],
   ["members of this incarnation", "ab", [removedResponse("a"), notRemovedResponse("b")], null],
   [
-    "one member of a later one, though others are of this",
+    "only one member has a later incarnation",
     "abc",
     [notRemovedResponse("a"), removedResponse("b", { incarnation: 3 })],
     "b 3",
   ],
   [
-    "several: the latest",
+    "the latest of several",
     "ab",
     [removedResponse("a", { incarnation: 3 }), removedResponse("b", { incarnation: 4 })],
     "b 4",
   ],
-  ["an earlier one", "ab", [removedResponse("a", { incarnation: 1 })], null],
-  ["a stranger", "ab", [removedResponse("x", { incarnation: 3 })], null],
+  ["an earlier incarnation", "ab", [removedResponse("a", { incarnation: 1 })], null],
+  ["a non-member", "ab", [removedResponse("x", { incarnation: 3 })], null],
   ["another cluster", "ab", [removedResponse("a", { clusterId: "other", incarnation: 3 })], null],
 ])("detects a later incarnation: %s", (_what, others, responses, expected) => {
   const by = findNewerIncarnation(own(others), responses);

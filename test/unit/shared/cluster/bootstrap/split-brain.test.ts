@@ -14,19 +14,14 @@ const DEAD: LeaderEvidence = { led: false, ledMsAgo: 900_000, leaderlessMs: ELEC
 const LATER: LaterIncarnation = { recoveredMsAgo: 600_000, knowsSplit: false };
 
 test.each<[string, Partial<LeaderEvidence>, Partial<LaterIncarnation>, SplitDecision]>([
-  ["what was left of a lost cluster", {}, {}, "gives_way"],
-  ["one that never had a leader", { ledMsAgo: null }, {}, "gives_way"],
-  ["one that has just come back", { leaderlessMs: ELECTION_MS - 1 }, {}, "waits"],
-  ["one that has a leader", { led: true, ledMsAgo: 0, leaderlessMs: 0 }, {}, "stands"],
-  [
-    "one with a leader, of a recovery a moment ago",
-    { led: true, ledMsAgo: 0 },
-    { recoveredMsAgo: 0 },
-    "stands",
-  ],
-  ["one that had a leader after the recovery", { ledMsAgo: 599_999 }, {}, "stands"],
-  ["one that lost it in the moment of the recovery", { ledMsAgo: 600_000 }, {}, "gives_way"],
-  ["one that cannot reach its own, which others have met", {}, { knowsSplit: true }, "stands"],
+  ["a survivor of a lost cluster", {}, {}, "gives_way"],
+  ["never had a leader", { ledMsAgo: null }, {}, "gives_way"],
+  ["only briefly leaderless", { leaderlessMs: ELECTION_MS - 1 }, {}, "waits"],
+  ["has a leader", { led: true, ledMsAgo: 0, leaderlessMs: 0 }, {}, "stands"],
+  ["has a leader just after the recovery", { led: true, ledMsAgo: 0 }, { recoveredMsAgo: 0 }, "stands"],
+  ["had a leader after the recovery", { ledMsAgo: 599_999 }, {}, "stands"],
+  ["lost its leader at the time of the recovery", { ledMsAgo: 600_000 }, {}, "gives_way"],
+  ["leaderless, but the split is already known", {}, { knowsSplit: true }, "stands"],
 ])("reaction to a later incarnation: %s", (_who, own, later, expected) => {
   expect(decideOnSplit({ ...DEAD, ...own }, { ...LATER, ...later })).toBe(expected);
 });

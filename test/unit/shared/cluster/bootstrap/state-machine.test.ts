@@ -325,7 +325,7 @@ describe("a recovery on a non-member host", () => {
   });
 
   test.each([
-    ["before it began, whatever lies there", begins, withIdentity],
+    ["before it began, despite a stored identity", begins, withIdentity],
     ["before it reached the disk", runs, fresh],
   ])("is rolled back %s", (_what, state, event) => {
     expect(stepBootstrap(state, event)).toMatchObject({ state: { name: "error" }, effects: [forget] });

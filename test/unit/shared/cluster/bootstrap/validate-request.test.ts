@@ -65,7 +65,7 @@ describe("accepts requests that real clients send", () => {
       { ...JOIN, ...withCredentials({ clientCert: CERTIFICATE, clientKey: KEY, trustedCa: CERTIFICATE }) },
     ],
     [
-      "a certificate with a chain and what openssl writes around it",
+      "a certificate chain with openssl headers",
       "join_cluster",
       {
         ...JOIN,
@@ -73,7 +73,7 @@ describe("accepts requests that real clients send", () => {
       },
     ],
     [
-      "empty texts beside a password",
+      "empty strings with a password",
       "join_cluster",
       { ...JOIN, ...withCredentials({ ...ADMIN, token: "", clientCert: "", clientKey: "", trustedCa: "" }) },
     ],
@@ -97,8 +97,8 @@ describe("accepts requests that real clients send", () => {
     ],
     ["no license", "create_cluster", { ...CREATE, license: "" }],
     ["a version", "join_cluster", { ...JOIN, requiredVersion: "7.4.2-54" }],
-    ["the most tries and waits", "join_cluster", { ...JOIN, maxRetries: 100, retryTimeS: 3600 }],
-    ["a recovery from a file, by nobody", "recover_cluster", RECOVER],
+    ["maximum retries and delay", "join_cluster", { ...JOIN, maxRetries: 100, retryTimeS: 3600 }],
+    ["a file recovery without credentials", "recover_cluster", RECOVER],
     [
       "the documented recovery, with credentials and uid",
       "recover_cluster",

@@ -13,12 +13,12 @@ function followers(matches: Readonly<Record<string, number>>, silent: readonly s
 }
 
 test.each([
-  ["the voter whose log is furthest", followers({ b: 5, c: 7, d: 6 }), undefined, "c"],
-  ["the first voter when several are equally far", followers({ b: 7, c: 7, d: 7 }), undefined, "b"],
-  ["a voter that answers, though a silent one is further", followers({ b: 9, c: 7 }, ["b"]), undefined, "c"],
+  ["the most up-to-date voter", followers({ b: 5, c: 7, d: 6 }), undefined, "c"],
+  ["the first voter on a tie", followers({ b: 7, c: 7, d: 7 }), undefined, "b"],
+  ["a responsive voter over an unresponsive one ahead", followers({ b: 9, c: 7 }, ["b"]), undefined, "c"],
   ["no learner", followers({ b: 5, learner: 9 }), undefined, "b"],
-  ["only one of those given", followers({ b: 5, c: 7, d: 6 }), new Set(["b", "d"]), "d"],
-  ["nobody when no voter answers", followers({ b: 5, c: 7 }, ["b", "c"]), undefined, null],
+  ["only an allowed voter", followers({ b: 5, c: 7, d: 6 }), new Set(["b", "d"]), "d"],
+  ["none if no voter responds", followers({ b: 5, c: 7 }, ["b", "c"]), undefined, null],
 ])("chooses %s", (_what, progress, among, chosen) => {
   expect(chooseTransferee(progress, among)).toBe(chosen);
 });

@@ -12,8 +12,8 @@ describe("§4.1, §4.3 planning the next configuration", () => {
     { what: "one voter more", voters: ["a", "b", "c", "d"], learners: ["l"], outgoing: [] },
     { what: "one voter fewer", voters: ["a", "b"], learners: ["l"], outgoing: [] },
     { what: "learners only", voters: ["a", "b", "c"], learners: [], outgoing: [] },
-    { what: "one replaced", voters: ["a", "b", "d"], learners: [], outgoing: ["a", "b", "c"] },
-    { what: "two fewer", voters: ["a"], learners: ["b", "c"], outgoing: ["a", "b", "c"] },
+    { what: "one voter replaced", voters: ["a", "b", "d"], learners: [], outgoing: ["a", "b", "c"] },
+    { what: "two voters fewer", voters: ["a"], learners: ["b", "c"], outgoing: ["a", "b", "c"] },
   ])("$what", ({ voters, learners, outgoing }) => {
     expect(planChange(settled, { voters, learners })).toEqual({ voters, learners, outgoing });
   });

@@ -34,7 +34,7 @@ describe("§3.5 log replication at a follower", () => {
       expected: { ok: true, index: 3, last: 3, lastTerm: 6, commit: 2 },
     },
     {
-      what: "nothing new: it answers for what was compared, not for its whole log",
+      what: "no new entries: acknowledges only the matched prefix",
       log: [1, 4, 4],
       prev: [2, 1],
       entries: [],
@@ -42,7 +42,7 @@ describe("§3.5 log replication at a follower", () => {
       expected: { ok: true, index: 2, last: 4, lastTerm: 4, commit: 2 },
     },
     {
-      what: "entries it has already, from an old message: the rest stays",
+      what: "duplicate entries from an old message: keeps the tail",
       log: [1, 6, 6],
       prev: [1, 1],
       entries: [entry(2, 1)],
@@ -50,7 +50,7 @@ describe("§3.5 log replication at a follower", () => {
       expected: { ok: true, index: 2, last: 4, lastTerm: 6, commit: 1 },
     },
     {
-      what: "an entry that differs: it and all after it go",
+      what: "a conflicting entry: truncates from there",
       log: [1, 2, 2, 2],
       prev: [2, 1],
       entries: [entry(3, 6)],
@@ -58,7 +58,7 @@ describe("§3.5 log replication at a follower", () => {
       expected: { ok: true, index: 3, last: 3, lastTerm: 6, commit: 3 },
     },
     {
-      what: "entries are missing: it tells where it ends",
+      what: "missing entries: reports its last index",
       log: [1],
       prev: [8, 5],
       entries: [entry(9, 6)],
@@ -66,7 +66,7 @@ describe("§3.5 log replication at a follower", () => {
       expected: { ok: false, index: 2, last: 2, lastTerm: 1, commit: 1 },
     },
     {
-      what: "the entry before differs: it skips the whole term (§3.3)",
+      what: "a conflicting previous entry: skips the whole term (§3.3)",
       log: [1, 5, 5, 5],
       prev: [5, 4],
       entries: [],

@@ -146,7 +146,7 @@ describe("probes (SWIM, sections 4.1 and 4.3)", () => {
   test.each([
     ["is suspected", 2, (chatty: SwimHarness): void => chatty.receive("b", gossip, [suspect("a", "b")])],
     [
-      "is judged by an agent that stood still",
+      "is monitored by an agent that stalled",
       1, // Only one probe is expected, since its ack restores local health.
       (chatty: SwimHarness): void =>
         chatty.step({ type: "tick", nowMs: chatty.nowMs, wallMs: chatty.nowMs, lateMs: 1000 }),

@@ -55,27 +55,27 @@ function roles(what: {
 
 // In the expected roles, `l` means leader in the first position (member `a`) and learner elsewhere.
 test.each([
-  ["voters, and all others stand by", { members: "abcde", voters: "abc" }, "lvvss"],
+  ["non-voters are standbys", { members: "abcde", voters: "abc" }, "lvvss"],
   [
-    "who is drained or barred only learns",
+    "drained or barred members are learners",
     { members: "abcde", voters: "abc", drained: "d", never: "e" },
     "lvvll",
   ],
   [
-    "a candidate by name stands by in a full pool, too",
+    "a pinned candidate is a standby even in a full pool",
     { members: "abcde", voters: "abc", pool: 3, always: "e" },
     "lvvls",
   ],
-  ["the pool is full: the rest learns", { members: "abcdef", voters: "abc", pool: 4 }, "lvvsll"],
+  ["members beyond the pool are learners", { members: "abcdef", voters: "abc", pool: 4 }, "lvvsll"],
   ["a pool of two: one voter, one standby", { members: "abc", voters: "a", pool: 2 }, "lsl"],
   ["a pool that is smaller than the voters", { members: "abcd", voters: "abc", pool: 1 }, "lvvl"],
   [
-    "joining, failed and dead members are no candidates",
+    "joining, failed and dead members are ineligible",
     { members: "abcDef", voters: "abc", failed: "e", dead: "f" },
     "lvvlll",
   ],
   [
-    "whoever is being caught up stands by first",
+    "a member catching up is the first standby",
     { members: "abcde", voters: "abc", learners: "e", pool: 4 },
     "lvvls",
   ],
@@ -84,7 +84,7 @@ test.each([
     { members: "abcde", voters: "abc", zones: "xyzxw", pool: 4 },
     "lvvls",
   ],
-  ["a dead voter is still one", { members: "abc", voters: "abc", dead: "c" }, "lvv"],
+  ["a dead voter stays a voter", { members: "abc", voters: "abc", dead: "c" }, "lvv"],
 ])("%s", (_what, input, expected) => {
   expect(roles(input)).toBe(expected);
 });

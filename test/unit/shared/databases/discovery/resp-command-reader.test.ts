@@ -41,13 +41,13 @@ test("parses inline commands with quotes and either line ending", () => {
 });
 
 test.each([
-  ["a list of no number", "*x\r\n"],
+  ["a non-numeric length", "*x\r\n"],
   ["a negative length", "*1\r\n$-1\r\n"],
-  ["something else in a list", "*1\r\n:1\r\n"],
-  ["too many parts", "*100000\r\n"],
-  ["too long a part", "*1\r\n$1000000\r\n"],
-  ["a number without an end", `*${"1".repeat(40)}`],
-  ["a line without an end", "x".repeat(20_000)],
-  ["too long a line", `${"x".repeat(20_000)}\r\n`],
-  ["too many words", `${"x ".repeat(1000)}\r\n`],
+  ["a non-string argument", "*1\r\n:1\r\n"],
+  ["an oversized array", "*100000\r\n"],
+  ["an overlong argument", "*1\r\n$1000000\r\n"],
+  ["an unterminated number", `*${"1".repeat(40)}`],
+  ["an unterminated line", "x".repeat(20_000)],
+  ["an overlong line", `${"x".repeat(20_000)}\r\n`],
+  ["a line with too many words", `${"x ".repeat(1000)}\r\n`],
 ])("%s is refused", (_what, sent) => expect(() => read(sent)).toThrow(RespProtocolError));

@@ -119,35 +119,35 @@ const query = (...nodes: string[]) => ({ type: "ask", nodes });
 describe("a replica set with a primary", () => {
   test.each<[string, Case, object | null]>([
     ["is left alone", {}, null],
-    ["is left alone when a newer version names the same one", { version: 2 }, null],
+    ["is unchanged if a newer version names the same primary", { version: 2 }, null],
     [
-      "follows a newer version that names another one",
+      "follows a newer version naming another primary",
       { version: 2, configuredPrimary: "b" },
       release("b", 2),
     ],
-    ["does not try a version again that was tried", { version: 1, configuredPrimary: "b" }, null],
+    ["does not retry a version", { version: 1, configuredPrimary: "b" }, null],
     [
-      "waits for a wished master whose host is down",
+      "waits for a requested primary on a down host",
       { version: 2, configuredPrimary: "b", changeCounts: { a: 9, c: 9 } },
       null,
     ],
     [
-      "asks a wished master that does not answer",
+      "queries an unresponsive requested primary",
       { version: 2, configuredPrimary: "b", changeCounts: { a: 9, b: null } },
       query("b", "a"),
     ],
     [
-      "waits for a wished master that has not begun to replicate",
+      "waits for a requested primary to start replicating",
       { version: 2, configuredPrimary: "b", changeCounts: { a: 9, b: 0 } },
       query("b", "a"),
     ],
     [
-      "hands an empty set on",
+      "switches over when empty",
       { version: 2, configuredPrimary: "b", changeCounts: { a: 0, b: 0 } },
       release("b", 2),
     ],
     [
-      "does not take a master away that still waits for the data of the one before",
+      "keeps a primary that still awaits its predecessor's data",
       {
         version: 2,
         configuredPrimary: "b",
@@ -156,42 +156,42 @@ describe("a replica set with a primary", () => {
       },
       query("b", "a"),
     ],
-    ["releases one whose host is dead", { changeCounts: { b: 9, c: 9 } }, release(null, 1)],
+    ["releases a primary on a dead host", { changeCounts: { b: 9, c: 9 } }, release(null, 1)],
     [
-      "takes a version for followed whose master is dead",
+      "marks a version applied if its primary is dead",
       { version: 2, changeCounts: { b: 9 } },
       release(null, 2),
     ],
     [
-      "keeps a wish open that could not be followed when the master died",
+      "keeps an unmet request pending when the primary dies",
       { version: 2, configuredPrimary: "b", changeCounts: { c: 9 } },
       release(null, 1),
     ],
-    ["releases one that has taken no writes for long", { idleMs: IDLE_MS_MAX }, release(null, 1)],
+    ["releases a primary that stays unwritable", { idleMs: IDLE_MS_MAX }, release(null, 1)],
     [
-      "keeps it while nobody else could go on",
+      "keeps an unwritable primary with no candidate",
       { idleMs: IDLE_MS_MAX, changeCounts: { a: 9 }, isDown: () => false },
       null,
     ],
     [
-      "keeps it while nobody has written yet",
+      "keeps an unwritable primary while empty",
       { begun: false, idleMs: IDLE_MS_MAX, changeCounts: { a: 0, b: 0 } },
       null,
     ],
-    ["releases nobody when nobody can tell", { changeCounts: { b: 9 }, isDown: () => false }, null],
-    ["releases nobody without failover", { changeCounts: { b: 9 }, failover: false }, null],
+    ["keeps a primary not known to be down", { changeCounts: { b: 9 }, isDown: () => false }, null],
+    ["keeps a dead primary without failover", { changeCounts: { b: 9 }, failover: false }, null],
     [
-      "does what an operator says when it is dead, without failover, too",
+      "replaces a dead primary on request, even without failover",
       { changeCounts: { b: 9 }, failover: false, version: 2, configuredPrimary: "b" },
       release("b", 2),
     ],
     [
-      "releases one that was taken out of the set",
+      "releases a primary removed from the set",
       { nodes: ["b", "c"], version: 2, configuredPrimary: "b" },
       release(null, 1),
     ],
     [
-      "releases one that another host declares by now, whoever decides about failures",
+      "releases a primary now on another host, even without failover",
       { master: { host: "host-z" }, failover: false },
       release(null, 1),
     ],
@@ -212,18 +212,18 @@ describe("a configuration version that names another primary", () => {
     });
 
   test.each<[string, Partial<EngineReport>]>([
-    ["is a former master that has restarted", { position: "old:950", restored: true }],
-    ["has writes that the master lacks", { position: "new:950", diverged: true }],
-    ["still gets its first data", { position: "own:1", replication: [down] }],
-    ["has lost its master", { position: "new:800", replication: [{ ...down, error: "down for 9 s" }] }],
-    ["follows the master before", { position: "old:800", replication: [{ ...LINK, uuid: "c" }] }],
+    ["is a restarted former primary", { position: "old:950", restored: true }],
+    ["has writes the primary lacks", { position: "new:950", diverged: true }],
+    ["is in its initial sync", { position: "own:1", replication: [down] }],
+    ["is disconnected", { position: "new:800", replication: [{ ...down, error: "down for 9 s" }] }],
+    ["follows the former primary", { position: "old:800", replication: [{ ...LINK, uuid: "c" }] }],
   ])("does not cause a switchover while the target %s", (_what, report) =>
     expect(named(report)).toEqual(query("b", "a")),
   );
 
   test.each<[string, Partial<EngineReport>]>([
-    ["gets the writes as they are made", { position: "new:800", replication: [LINK] }],
-    ["has all of them already", { position: "new:900", replication: [down] }],
+    ["is streaming writes", { position: "new:800", replication: [LINK] }],
+    ["already has all writes", { position: "new:900", replication: [down] }],
   ])("causes a switchover when the target %s", (_what, report) =>
     expect(named(report)).toEqual(release("b", 2)),
   );
@@ -243,24 +243,24 @@ describe("a configuration version that names another primary", () => {
 describe("a replica set whose primary's host is drained", () => {
   const behind = { ...LINK, lagS: 60 };
   test.each<[string, Case, object | null]>([
-    ["hands the writes on to one that gets all of them", {}, release("b", 1)],
-    ["first of all in its zone", { zones: { b: 2 } }, release("c", 1)],
+    ["switches over to an in-sync replica", {}, release("b", 1)],
+    ["prefers the same zone", { zones: { b: 2 } }, release("c", 1)],
     [
-      "waits until one does",
+      "waits for an in-sync replica",
       { reportOf: (node) => reportWith(behind, node === "a" ? 9 : 5) },
       query("b", "c", "a"),
     ],
     ["does not take an idle link for lag", { reportOf: () => reportWith(behind) }, release("b", 1)],
-    ["stays where all are drained", { drained: ["a", "b", "c"] }, null],
-    ["stays while nobody else is there", { changeCounts: { a: 9 } }, null],
-    ["stays where only operators decide", { failover: false }, null],
-    ["stays for a while when it has just become the master", { recordAgeMs: DRAIN_AFTER_MS - 1 }, null],
+    ["is unchanged if all are drained", { drained: ["a", "b", "c"] }, null],
+    ["is unchanged with no replica up", { changeCounts: { a: 9 } }, null],
+    ["is unchanged without failover", { failover: false }, null],
+    ["keeps a newly promoted primary for a while", { recordAgeMs: DRAIN_AFTER_MS - 1 }, null],
   ])("%s", (_what, testCase, step) => expect(decide({ drained: ["a"], ...testCase })).toEqual(step));
 
   test.each<[string, Case, object | null]>([
-    ["is wished for in vain", {}, null],
-    ["unless all are drained", { drained: ["a", "b", "c"] }, release("b", 2)],
-    ["or only operators decide", { failover: false }, release("b", 2)],
+    ["is not promoted", {}, null],
+    ["is promoted if all are drained", { drained: ["a", "b", "c"] }, release("b", 2)],
+    ["is promoted without failover", { failover: false }, release("b", 2)],
   ])("a requested primary on a drained host: %s", (_what, testCase, step) =>
     expect(decide({ version: 2, configuredPrimary: "b", drained: ["b"], ...testCase })).toEqual(step),
   );
@@ -302,9 +302,9 @@ describe("a former primary that may still write", () => {
 
 describe("a replica set without a primary", () => {
   test.each<[string, Case, object | null]>([
-    ["waits until nobody takes writes any more", { master: FREE, vacantMs: -1 }, null],
+    ["waits until no node can accept writes", { master: FREE, vacantMs: -1 }, null],
     [
-      "waits while its former master may go on with the consent of the others, who get more data from it",
+      "waits while the former primary may hold a failsafe lease",
       {
         master: { ...FREE, released: false },
         reportOf: (node) =>
@@ -313,32 +313,32 @@ describe("a replica set without a primary", () => {
       query("a", "b", "c"),
     ],
     [
-      "begins with the wished one",
+      "starts with the requested primary",
       { master: null, changeCounts: { a: 0, b: 0 } },
       grant("a", { term: 0, position: null }),
     ],
     [
-      "does not begin before its wished master has had time",
+      "gives the requested primary time to start",
       { master: null, changeCounts: { a: null, b: 0 } },
       query("a", "c"),
     ],
     [
-      "begins with another one when the wished one is down; it is still wished for",
+      "starts with another node if the requested one is down; the request stays",
       { master: null, changeCounts: { b: 0, c: 0 } },
       grant("b", { term: 0, position: null, version: 0 }),
     ],
     [
-      "waits for its first master without failover",
+      "waits for its first primary without failover",
       { master: null, changeCounts: { b: 0 }, failover: false },
       query("a", "c"),
     ],
     [
-      "begins with the one that has data, whoever is wished for",
+      "starts with the node that has data, despite the request",
       { master: null, reportOf: (node) => reportWithHistory(node === "b" ? ["x"] : []) },
       grant("b", { term: 0, position: null, version: 0 }),
     ],
     [
-      "does not begin while one has not told yet what it has",
+      "does not start until every node reports its data",
       {
         master: null,
         reportOf: (node) => ({ ...reportWithHistory([]), ...(node === "b" ? { history: [] } : {}) }),
@@ -346,36 +346,40 @@ describe("a replica set without a primary", () => {
       query("b"),
     ],
     [
-      "does not begin where two have different data",
+      "does not start if two nodes' data differs",
       { master: null, reportOf: (node) => reportWithHistory(node === "a" ? [] : [node]) },
       { type: "rivals", nodes: ["b", "c"] },
     ],
     [
-      "begins on a host in service, if there is one",
+      "starts on an undrained host if possible",
       { master: null, changeCounts: { a: 0, b: 0, c: 0 }, drained: ["a", "b"] },
       grant("c", { term: 0, position: null, version: 0 }),
     ],
-    ["gets the one with the most data", { master: FREE, changeCounts: { a: 8, b: 8, c: 9 } }, grant("c")],
-    ["also on a drained host", { master: FREE, changeCounts: { b: 8, c: 9 }, drained: ["c"] }, grant("c")],
-    ["prefers one whose host is in service", { master: FREE, drained: ["b"] }, grant("c")],
-    ["asks all whose hosts are up", { master: FREE, changeCounts: { a: null, b: 9, c: 9 } }, query("a")],
+    ["elects the node with most data", { master: FREE, changeCounts: { a: 8, b: 8, c: 9 } }, grant("c")],
     [
-      "does not wait for them for ever",
+      "elects the node with most data even if drained",
+      { master: FREE, changeCounts: { b: 8, c: 9 }, drained: ["c"] },
+      grant("c"),
+    ],
+    ["prefers an undrained host", { master: FREE, drained: ["b"] }, grant("c")],
+    ["queries all nodes on live hosts", { master: FREE, changeCounts: { a: null, b: 9, c: 9 } }, query("a")],
+    [
+      "times out waiting for reports",
       { master: FREE, changeCounts: { a: null, b: 9 }, vacantMs: REPORTS_MS_MAX },
       grant("b"),
     ],
-    ["does not wait for dead ones", { master: FREE, changeCounts: { b: 9 } }, grant("b")],
-    ["prefers others to the one that has just given up", { master: FREE }, grant("b")],
-    ["or that was replaced without a word", { master: { ...FREE, released: false } }, grant("b")],
-    ["prefers the former master's zone", { master: FREE, zones: { a: 2, c: 2 } }, grant("c")],
-    ["prefers the wished one after that", { master: FREE, configuredPrimary: "c" }, grant("c")],
+    ["does not wait for dead nodes", { master: FREE, changeCounts: { b: 9 } }, grant("b")],
+    ["avoids the primary that just stepped down", { master: FREE }, grant("b")],
+    ["avoids the primary that was just deposed", { master: { ...FREE, released: false } }, grant("b")],
+    ["prefers the former primary's zone", { master: FREE, zones: { a: 2, c: 2 } }, grant("c")],
+    ["prefers the requested node on a tie", { master: FREE, configuredPrimary: "c" }, grant("c")],
     [
-      "never gets an empty one while another one may have data",
+      "never elects an empty node while another may have data",
       { master: FREE, changeCounts: { b: 0, c: 0 }, vacantMs: 1e9 },
       query("a", "b", "c"),
     ],
     [
-      "takes one that got its data at once and has followed no write since",
+      "elects a node with no writes since its full sync",
       {
         master: FREE,
         changeCounts: { b: 0 },
@@ -385,22 +389,22 @@ describe("a replica set without a primary", () => {
       grant("b", { position: '{"1":0}' }),
     ],
     [
-      "goes on with the former one where nobody else has anything",
+      "re-elects the former primary if no other node has data",
       { master: FREE, changeCounts: { a: 0, b: 0, c: 0 } },
       grant("a", { position: '{"1":0}' }),
     ],
     [
-      "waits for what the former one had beyond the others",
+      "waits for the former primary's unreplicated writes",
       { master: { ...FREE, position: '{"1":10}' }, vacantMs: REPORTS_MS_MAX },
       query("a", "b", "c"),
     ],
     [
-      "gives that up at last",
+      "times out waiting for catch-up",
       { master: { ...FREE, position: '{"1":10}' }, vacantMs: CATCH_UP_MS_MAX },
       grant("b"),
     ],
     [
-      "prefers who has all of it to who has more of something else",
+      "prefers the former primary's writes to more unrelated ones",
       {
         master: { ...FREE, position: '{"1":9}' },
         changeCounts: { b: 9, c: 50 },
@@ -409,17 +413,17 @@ describe("a replica set without a primary", () => {
       grant("b"),
     ],
     [
-      "begins anew where the former one had nothing",
+      "starts over if the former primary was empty",
       { begun: false, master: FREE, changeCounts: { a: 0, b: 0 }, configuredPrimary: "b" },
       grant("b", { position: null }),
     ],
     [
-      "waits for the former one without failover",
+      "waits for the former primary without failover",
       { master: FREE, failover: false, changeCounts: { b: 9, c: 9 } },
       query("a"),
     ],
     [
-      "does not, once an operator has named another one",
+      "elects an operator's choice without failover",
       { master: FREE, failover: false, changeCounts: { b: 9 }, version: 2, configuredPrimary: "b" },
       grant("b", { version: 2 }),
     ],
@@ -430,12 +434,12 @@ describe("a node with stale data", () => {
   const lost = { ...FREE, synced: ["b"], endedIn: 4 };
   test.each<[string, Case, object | null]>([
     [
-      "is not chosen, however long nobody else comes",
+      "is not elected, however long the vacancy",
       { master: lost, changeCounts: { c: 9 }, vacantMs: 1e9 },
       query("a", "b", "c"),
     ],
     [
-      "although it has written more",
+      "is not elected for having more writes",
       {
         master: lost,
         changeCounts: { b: 9, c: 50 },
@@ -445,17 +449,17 @@ describe("a node with stale data", () => {
       grant("b"),
     ],
     [
-      "unlike one that has all that the others have, and more",
+      "is elected if it has all the others' writes and more",
       { master: lost, changeCounts: { a: 9, b: 9, c: 10 } },
       grant("c", { position: '{"1":10}' }),
     ],
     [
-      "but not while another one does not answer, which may have even more",
+      "is not elected while an unresponsive node may have more",
       { master: lost, changeCounts: { a: 9, c: 10 } },
       grant("a"),
     ],
     [
-      "nor although the one that had most comes back empty",
+      "is not elected if the former primary returns empty",
       { master: lost, changeCounts: { a: 0, c: 9 }, vacantMs: 1e9 },
       query("a", "b", "c"),
     ],
@@ -465,37 +469,29 @@ describe("a node with stale data", () => {
       grant("c", { version: 5 }),
     ],
     [
-      "not where that was before the others were lost",
+      "is not elected if named before the others were lost",
       { master: lost, changeCounts: { c: 9 }, version: 4, configuredPrimary: "c", vacantMs: 1e9 },
       query("a", "b", "c"),
     ],
-    ["is no reason to end a master that was cut off", { master: { synced: [] }, idleMs: IDLE_MS_MAX }, null],
+    ["does not displace an isolated primary", { master: { synced: [] }, idleMs: IDLE_MS_MAX }, null],
   ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
 });
 
 describe("a node excluded or ranked lower by replica-priority", () => {
   test.each<[string, Case, object | null]>([
     [
-      "gets no writes when the master is lost",
+      "is not elected in a failover",
       { master: FREE, changeCounts: { b: 50, c: 9 }, priorities: { b: 0 } },
       grant("c"),
     ],
     [
-      "not even where nobody else is left",
+      "is not elected as the last node left",
       { master: FREE, changeCounts: { b: 9 }, priorities: { b: 0 }, vacantMs: 1e9 },
       query("a", "b", "c"),
     ],
-    ["nor those of a drained host", { drained: ["a"], priorities: { b: 0 } }, release("c", 1)],
-    [
-      "is followed when it is wished for",
-      { version: 2, configuredPrimary: "b", priorities: { b: 0 } },
-      release("b", 2),
-    ],
-    [
-      "comes after others with as much data by its number",
-      { master: FREE, priorities: { b: 101 } },
-      grant("c"),
-    ],
+    ["is not elected in a drain", { drained: ["a"], priorities: { b: 0 } }, release("c", 1)],
+    ["is promoted on request", { version: 2, configuredPrimary: "b", priorities: { b: 0 } }, release("b", 2)],
+    ["ranks by priority among nodes with equal data", { master: FREE, priorities: { b: 101 } }, grant("c")],
   ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
 });
 
@@ -505,26 +501,34 @@ describe("election when a Redis that stayed up lacks the latest writes", () => {
   const writer = restarted("old:900", "old:9000");
   const began = { at: "new:5000", after: "b" };
   test.each<[string, Readonly<Record<string, object>>, string, object?]>([
-    ["the last master goes on, not the one before it", { a: writer, b: running("old:5000") }, "a"],
-    ["though that one has written more after it was deposed", { a: writer, b: running("old:90000") }, "a"],
+    ["the last primary beats its predecessor", { a: writer, b: running("old:5000") }, "a"],
+    ["the last primary beats a deposed one that kept writing", { a: writer, b: running("old:90000") }, "a"],
     [
-      "or before the last one has told where it began",
+      "the last primary wins with no start position reported",
       { a: writer, b: running("old:5000") },
       "a",
       { began: undefined },
     ],
-    ["nor a replica that lagged", { a: restarted("new:5500", "new:9000"), b: running("new:6000") }, "a"],
-    ["but a replica that may have all does", { a: writer, b: running("new:7950") }, "b"],
     [
-      "and the one before, where the last one has lost what it began with",
+      "the last primary beats a lagging replica",
+      { a: restarted("new:5500", "new:9000"), b: running("new:6000") },
+      "a",
+    ],
+    ["a replica that may have all writes wins", { a: writer, b: running("new:7950") }, "b"],
+    [
+      "the predecessor wins if the last primary lost its initial data",
       { a: restarted("old:900", "old:5500"), b: running("old:5000") },
       "b",
     ],
-    ["a replica of the last one comes first", { b: running("old:90000"), c: running("new:5100") }, "c"],
-    ["after a power cut of all, too", { a: writer, b: restarted("old:900", "old:90000") }, "a"],
-    ["also one that has restarted", { b: running("old:90000"), c: writer }, "c"],
     [
-      "a deposed master that has restarted does not",
+      "the last primary's replica beats a deposed primary",
+      { b: running("old:90000"), c: running("new:5100") },
+      "c",
+    ],
+    ["the last primary wins if all restarted", { a: writer, b: restarted("old:900", "old:90000") }, "a"],
+    ["a restarted replica beats a deposed primary", { b: running("old:90000"), c: writer }, "c"],
+    [
+      "a restarted deposed primary loses",
       { b: restarted("old:900", "old:90000"), c: running("new:5100") },
       "c",
     ],
@@ -556,12 +560,12 @@ describe("election after all nodes restarted, as in a power cut", () => {
   });
   test.each<[string, Case, object | null]>([
     [
-      "the former master goes on, which has all that others have",
+      "re-elects the former primary, which has all writes",
       after({ a: [8, 0], b: [9, 900], c: [9, 900] }),
       grant("a", { position: '{"1":8}' }),
     ],
     [
-      "unless more of what it had written is on the disk of another one",
+      "elects a replica with more of the primary's writes on disk",
       {
         master: FREE,
         changeCounts: { a: 9, b: 9, c: 9 },
@@ -579,19 +583,15 @@ describe("election after all nodes restarted, as in a power cut", () => {
       },
       grant("c", { position: "h:9" }),
     ],
-    ["unless its data is older", after({ a: [8, 0], b: [9, 60_000], c: [8, 0] }), grant("b")],
+    ["skips a former primary with older data", after({ a: [8, 0], b: [9, 60_000], c: [8, 0] }), grant("b")],
+    ["waits for a replica that may have stayed up", after({ a: [8, 0], b: [9, 900] }), query("a", "b", "c")],
     [
-      "a replica is waited for that may have had power all the time",
-      after({ a: [8, 0], b: [9, 900] }),
-      query("a", "b", "c"),
-    ],
-    [
-      "not one that lacked data before",
+      "does not wait for a stale replica",
       { ...after({ a: [8, 0], b: [9, 900] }), master: { ...FREE, synced: ["b"] } },
       grant("a", { position: '{"1":8}' }),
     ],
     [
-      "not one that goes on from what another one had written last",
+      "skips a former primary that is behind a running replica",
       {
         master: { ...FREE, synced: [] },
         changeCounts: { a: 9, b: 9, c: 9 },
@@ -603,7 +603,7 @@ describe("election after all nodes restarted, as in a power cut", () => {
       grant("c"),
     ],
     [
-      "not even where it seems to have more, as it counted otherwise before",
+      "skips a former primary that leads only in another history",
       {
         master: { ...FREE, synced: ["c"] },
         changeCounts: { a: 9, b: 9, c: 9 },
@@ -615,7 +615,7 @@ describe("election after all nodes restarted, as in a power cut", () => {
       grant("c"),
     ],
     [
-      "it goes on also where it has forgotten how much it had",
+      "re-elects a former primary that lost its position",
       {
         master: FREE,
         changeCounts: { a: 9, b: 9, c: 9 },
@@ -630,7 +630,7 @@ describe("election after all nodes restarted, as in a power cut", () => {
       grant("a", { position: "its-own:0" }),
     ],
     [
-      "another one does not that has forgotten it",
+      "skips a replica that lost its position",
       {
         master: FREE,
         changeCounts: { a: 9, b: 9, c: 9 },
@@ -644,8 +644,12 @@ describe("election after all nodes restarted, as in a power cut", () => {
       },
       grant("a", { position: "of-a:8" }),
     ],
-    ["it is waited for", after({ b: [9, 0], c: [8, 0] }), query("a", "b", "c")],
-    ["not for ever", { ...after({ b: [9, 0], c: [8, 0] }), vacantMs: RETURN_MS_MAX }, grant("b")],
+    ["waits for the former primary", after({ b: [9, 0], c: [8, 0] }), query("a", "b", "c")],
+    [
+      "times out waiting for the former primary",
+      { ...after({ b: [9, 0], c: [8, 0] }), vacantMs: RETURN_MS_MAX },
+      grant("b"),
+    ],
   ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
 });
 
@@ -659,11 +663,11 @@ describe("election among restarted Tarantools while c is unresponsive", () => {
     },
   });
   test.each<[string, Case, object]>([
-    ["waits: c may have what the master has lost", after({ a: 600 }), query("a", "b", "c")],
-    ["or what a replica has lost", after({ b: 1 }), query("a", "b", "c")],
-    ["not for ever", { ...after({ a: 1 }), vacantMs: RETURN_MS_MAX }, grant("a")],
-    ["not where the replica has restarted long ago", after({ b: 600 }), grant("b")],
-    ["not where each write was on the disk first", { ...after({ a: 1 }), quorum: 2 }, grant("a")],
+    ["waits if c may have writes the primary lost", after({ a: 600 }), query("a", "b", "c")],
+    ["waits if c may have writes a replica lost", after({ b: 1 }), query("a", "b", "c")],
+    ["times out waiting for c", { ...after({ a: 1 }), vacantMs: RETURN_MS_MAX }, grant("a")],
+    ["proceeds if the replica restarted long ago", after({ b: 600 }), grant("b")],
+    ["proceeds if every write was synced to disk", { ...after({ a: 1 }), quorum: 2 }, grant("a")],
   ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
 });
 
@@ -674,29 +678,25 @@ describe("a replica set being restored from a backup", () => {
     ...more,
   });
   test.each<[string, Case, object | null]>([
+    ["waits for the target node", { master: awaiting("b"), changeCounts: { a: 99, c: 99 } }, query("b")],
     [
-      "waits for the node that gets it",
-      { master: awaiting("b"), changeCounts: { a: 99, c: 99 } },
-      query("b"),
-    ],
-    [
-      "waits until that has loaded it",
+      "waits for the backup to load",
       { master: awaiting("b"), reportOf: () => ({ history: [], position: "" }) as unknown as EngineReport },
       query("b"),
     ],
     [
-      "goes on there, however little that is",
+      "elects the target even with less data",
       { master: awaiting("b"), changeCounts: { a: 99, b: 2 } },
       grant("b", { position: '{"1":2}' }),
     ],
-    ["not while the former master may take writes", { master: awaiting("b"), vacantMs: -1 }, null],
+    ["waits while the former primary may write", { master: awaiting("b"), vacantMs: -1 }, null],
     [
-      "nor where that one would not ask the node for its consent",
+      "waits if the failsafe lease does not depend on the target",
       { master: awaiting("b", { released: false, among: ["c"] }) },
       query("b"),
     ],
     [
-      "follows no version meanwhile",
+      "ignores a requested primary",
       { master: awaiting("b"), version: 4, configuredPrimary: "c" },
       grant("b", { version: 4 }),
     ],
@@ -729,24 +729,28 @@ describe("a replica set with a write quorum", () => {
   });
   test.each<[string, Case, object]>([
     [
-      "waits until all but fewer than those have told what they have",
+      "waits for enough reports to overlap every write quorum",
       { changeCounts: { b: 9 } },
       query("a", "b", "c"),
     ],
-    ["goes on with those that have", { changeCounts: { b: 9, c: 5 } }, grant("b")],
-    ["takes the one with most, whoever was known to have all", { changeCounts: { b: 8, c: 9 } }, grant("c")],
+    ["proceeds with enough reports", { changeCounts: { b: 9, c: 5 } }, grant("b")],
     [
-      "takes who has the writes of the last master, not who has more",
+      "elects the node with most data, regardless of in-sync status",
+      { changeCounts: { b: 8, c: 9 } },
+      grant("c"),
+    ],
+    [
+      "prefers the last primary's writes to a higher position",
       from({ b: { turn: 6 }, c: { turn: 5, position: '{"1":20}' } }),
       grant("b"),
     ],
     [
-      "counts nobody who has diverged",
+      "does not count diverged nodes",
       from({ b: {}, c: { diverged: true, position: '{"1":20}' } }),
       query("a", "b", "c"),
     ],
     [
-      "goes on without a last master that cannot, and without what only that has",
+      "skips a stuck primary and its unreplicated writes",
       {
         ...from({ a: { stuck: true, turn: 7, position: '{"1":20}' }, b: {}, c: {} }),
         master: { ...FREE, position: '{"1":20}' },
@@ -754,29 +758,33 @@ describe("a replica set with a write quorum", () => {
       grant("b"),
     ],
     [
-      "or with one alone that has all of that",
+      "elects a lone replica with all of a stuck primary's writes",
       { ...from({ a: { stuck: true }, b: {} }), master: { ...FREE, position: '{"1":9}' } },
       grant("b"),
     ],
-    ["but not with too few", from({ a: { stuck: true }, b: {} }), query("a", "b", "c")],
-    ["counts nobody without data", { changeCounts: { b: 9, c: 0 } }, query("a", "b", "c")],
     [
-      "gives the data of one that is not to lead to the next master",
+      "waits with a stuck primary and too few reports",
+      from({ a: { stuck: true }, b: {} }),
+      query("a", "b", "c"),
+    ],
+    ["does not count empty nodes", { changeCounts: { b: 9, c: 0 } }, query("a", "b", "c")],
+    [
+      "has the next primary catch up from a priority-0 node",
       { changeCounts: { b: 8, c: 9 }, priorities: { c: 0 } },
       grant("b"),
     ],
     [
-      "does what an operator asks for",
+      "elects an operator's choice",
       { changeCounts: { c: 5 }, configuredPrimary: "c", version: 2 },
       grant("c", { position: '{"1":5}', version: 2 }),
     ],
     [
-      "needs more answers where the set has grown",
+      "needs more reports after the set has grown",
       { nodes: ["a", "b", "c", "d", "e"], quorum: 3, changeCounts: { d: 9, e: 9, b: 9 } },
       query("a", "b", "c", "d", "e"),
     ],
     [
-      "needs all where a write was answered by the master alone",
+      "needs all reports with a write quorum of 1",
       { quorum: 1, changeCounts: { b: 9, c: 9 } },
       query("a", "b", "c"),
     ],
@@ -798,46 +806,46 @@ describe("a replica set with a write quorum", () => {
     const waits = query("a", "b", "c");
     test.each<[string, Parameters<typeof from>[0], object, Partial<Primary>?]>([
       [
-        "goes on with the last master, from where that is, though a replica has noted more",
+        "re-elects the last primary at its position, though a replica recorded more",
         { a: restarted(100, 1300), b: restarted(230, 1290), c: restarted(90, 1200) },
         at("a", 100),
       ],
       [
-        "also where a replica seems to have more on its disk",
+        "re-elects the last primary over a replica with more on disk",
         { a: restarted(100, 1300), b: restarted(900, 1990), c: restarted(90, 1200) },
         at("a", 100),
       ],
       [
-        "and where one has kept its power, but may have lagged",
+        "re-elects the last primary over a running replica that may lag",
         { a: restarted(100, 1300), b: restarted(90, 1290), c: running(2000) },
         at("a", 100),
       ],
       [
-        "goes on with who has written last, not with one that was about to",
+        "elects the last writer, not a primary that never wrote",
         { a: restarted(200, 1300), b: restarted(100, 1290), c: restarted(90, 1200) },
         at("b", 100),
         { writer: { node: "b", term: 5 } },
       ],
       [
-        "waits for the last master where the others have restarted",
+        "waits for the last primary if all replicas restarted",
         { b: restarted(9, 99), c: restarted(9, 99) },
         waits,
       ],
-      ["or one of them", { b: restarted(9, 99), c: running(50) }, waits],
+      ["waits for the last primary if one replica restarted", { b: restarted(9, 99), c: running(50) }, waits],
       [
-        "not where they have got nothing after what they had noted",
+        "proceeds if the replicas' recorded positions are exact",
         { b: restarted(9, 99, { isAll: true }), c: restarted(23, 99, { isAll: true }) },
         at("c", 23),
       ],
-      ["nor where they have not restarted", { b: running(60), c: running(50) }, at("b", 60)],
+      ["proceeds if no replica restarted", { b: running(60), c: running(50) }, at("b", 60)],
       [
-        "takes no last master whose disk is from an earlier time",
+        "skips a last primary with an outdated disk",
         { a: restarted(100, 1300), b: restarted(900, 1990, { dataAt: 60_000 }), c: restarted(90, 1200) },
         at("b", 900),
       ],
-      ["nor one that is far behind", { a: restarted(100, 1300), c: running(1e6) }, at("c", 1e6)],
+      ["skips a last primary that is far behind", { a: restarted(100, 1300), c: running(1e6) }, at("c", 1e6)],
       [
-        "nor one without data",
+        "skips an empty last primary",
         { a: { position: "new:0" }, b: restarted(230, 1290), c: restarted(90, 1200) },
         at("b", 230),
       ],

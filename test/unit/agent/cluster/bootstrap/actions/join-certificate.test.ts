@@ -42,7 +42,7 @@ const trust = (pem: string) =>
 
 describe("with an administrator's certificate", () => {
   test.each([
-    ["EC, by one in between", ADMIN],
+    ["EC, via an intermediate CA", ADMIN],
     ["RSA", { clientCert: rsa.certificate, clientKey: rsa.key }],
   ])("%s: a host joins without a password", async (_what, credentials) => {
     await trust(root.certificate);
@@ -130,9 +130,9 @@ describe("rejects a certificate join", () => {
   });
 
   test.each([
-    ["a key of another one", { ...ADMIN, clientKey: viewer.key }, "credentials.client_key"],
-    ["no certificate in the text", { ...ADMIN, clientCert: INVALID_PEM }, "credentials.client_cert"],
-    ["no authority in the text", { ...ADMIN, trustedCa: INVALID_PEM }, "credentials.trusted_ca"],
+    ["a mismatched key", { ...ADMIN, clientKey: viewer.key }, "credentials.client_key"],
+    ["an invalid certificate", { ...ADMIN, clientCert: INVALID_PEM }, "credentials.client_cert"],
+    ["an invalid CA", { ...ADMIN, trustedCa: INVALID_PEM }, "credentials.trusted_ca"],
   ])("with %s, before contacting any host", async (_what, credentials, field) => {
     expect(await attemptJoin(joiner, joinWith(credentials, NODES))).toMatchObject(
       errorState("config_error", { field }),

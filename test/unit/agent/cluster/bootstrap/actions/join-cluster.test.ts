@@ -283,7 +283,7 @@ describe("permanent rejections", () => {
 
   test.each<[string, (admin: User, verifier: User["verifier"]) => User | null]>([
     ["has another password", (admin, verifier) => ({ ...admin, verifier })],
-    ["is no administrator", (admin) => ({ ...admin, role: "viewer" })],
+    ["is demoted", (admin) => ({ ...admin, role: "viewer" })],
     ["is deleted", () => null],
   ])("rejects a user who %s by the time of the proof", async (_what, change) => {
     const proof = await joinUntilProof(PASSWORD);
@@ -482,7 +482,7 @@ describe("a man in the middle", () => {
     ["name", 0, ["member", "name"], "other-host"],
     ["addresses", 0, ["member", "mesh_addrs"], ["/ip4/6.6.6.6/tcp/9444"]],
     ["peer id", 0, ["member", "peer"], "12D3KooWEvil"],
-    ["wanted uid", 0, ["want_uid"], 1],
+    ["requested uid", 0, ["want_uid"], 1],
     ["sponsor's nonce", 1, ["nonce"], "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"],
     ["salt", 1, ["salt"], "AAAAAAAAAAAAAAAAAAAAAA=="],
     ["cost", 1, ["n"], 2048],

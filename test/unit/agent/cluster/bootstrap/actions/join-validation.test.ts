@@ -54,7 +54,7 @@ describe("a join dry run", () => {
 
   test.each<[string, Partial<BootstrapRequest>, string, object]>([
     ["a wrong password", { credentials: { username: "admin", password: "wrong" } }, "access_denied", {}],
-    ["nobody there", { nodes: ["10.0.0.6"] }, "connect_error", { tried: [{ address: "10.0.0.6" }] }],
+    ["an unreachable node", { nodes: ["10.0.0.6"] }, "connect_error", { tried: [{ address: "10.0.0.6" }] }],
     ["another cluster's name", { clusterName: "other.cluster" }, "config_error", { field: "cluster.name" }],
     [
       "a version that the cluster does not have",
@@ -69,7 +69,7 @@ describe("a join dry run", () => {
       {},
     ],
     [
-      "a uid that nobody has",
+      "an unknown uid",
       { identity: { externalAddrs: [], uid: 9 } },
       "config_error",
       { field: "node.identity.uid" },
@@ -260,10 +260,10 @@ describe("an unsupported opening message", () => {
   });
 
   test.each<[string, Wire]>([
-    ["this version without the rest", { v: 2 }],
-    ["an unknown question", { v: 2, ask: "password" }],
-    ["no version", { hello: true }],
-    ["nothing", null],
+    ["a version-only message", { v: 2 }],
+    ["an unknown request", { v: 2, ask: "password" }],
+    ["a missing version", { hello: true }],
+    ["null", null],
   ])("rejects %s as a protocol violation", async (_what, opening) => {
     const received = await responseTo(opening);
     expect(received).toMatchObject({ refused: { code: "connect_error" } });

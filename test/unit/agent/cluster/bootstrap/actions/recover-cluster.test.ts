@@ -264,11 +264,11 @@ describe("a dishonest source", () => {
 
   test.each<[string, (chunk: { data: string; sha256: string; packed_bytes: number }) => Wire]>([
     ["a damaged copy", (chunk) => ({ ...chunk, data: chunk.data.replace(/^..../, "AAAA") })],
-    ["another copy than its hash says", (chunk) => ({ ...chunk, sha256: "0".repeat(64) })],
-    ["a copy that is larger than it said", (chunk) => ({ ...chunk, bytes: 10 })],
+    ["a copy with a wrong hash", (chunk) => ({ ...chunk, sha256: "0".repeat(64) })],
+    ["a copy larger than declared", (chunk) => ({ ...chunk, bytes: 10 })],
     ["a copy of absurd size", (chunk) => ({ ...chunk, packed_bytes: 2 ** 40 })],
-    ["pieces of a byte", (chunk) => ({ ...chunk, data: "AA==", packed_bytes: 2 * COPY_CHUNK_BYTES })],
-    ["nothing of the kind", () => "what?"],
+    ["one-byte chunks", (chunk) => ({ ...chunk, data: "AA==", packed_bytes: 2 * COPY_CHUNK_BYTES })],
+    ["a malformed chunk", () => "what?"],
   ])("is skipped and reported for sending %s", async (_what, tamper) => {
     let chunks = 0;
     const host = await withTamperedChunks((chunk) => {

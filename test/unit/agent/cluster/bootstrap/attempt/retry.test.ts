@@ -62,8 +62,8 @@ test("throws the last error after `maxRetries` retries", async () => {
 });
 
 test.each([
-  ["what does not pass", PERMANENT],
-  ["a defect", new Error("odd")],
+  ["a permanent error", PERMANENT],
+  ["an unexpected error", new Error("odd")],
 ])("does not retry after %s", async (_what, error) => {
   const { done, settle } = attempt({ maxRetries: 9, retryTimeS: 5 }, [TRANSIENT, error]);
   await settle();

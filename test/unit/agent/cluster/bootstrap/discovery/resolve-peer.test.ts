@@ -91,7 +91,7 @@ describe("reports a specific error for", () => {
     ],
     ["another server", "<html>", 404, /^what answers there is no muster agent \(status 404\)$/],
     ["a redirect", "", 302, /status 302/],
-    ["no JSON", "<html>", 200, /its answer is no JSON/],
+    ["invalid JSON", "<html>", 200, /its answer is no JSON/],
     ["other JSON", "{}", 200, /^what answers there is no muster agent$/],
     [
       "wrong types",
@@ -99,7 +99,7 @@ describe("reports a specific error for", () => {
       200,
       /^what answers there is no muster agent$/,
     ],
-    ["far too much", " ".repeat(100_000), 200, /its answer has no end/],
+    ["an oversized body", " ".repeat(100_000), 200, /its answer has no end/],
   ])("%s", async (_what, body, status, cause) => {
     await expect(resolvePeer(await startFakeAgent(body, status), 1, never)).rejects.toThrow(cause);
   });
@@ -152,8 +152,8 @@ describe("with a trusted CA", async () => {
   });
 
   test.each<[string, Partial<CertificateSpec>, RegExp]>([
-    ["of another one", { issuer: other }, /does not come from credentials.trusted_ca/],
-    ["that has ended", { from: -2, to: -1 }, /has expired/],
+    ["from another CA", { issuer: other }, /does not come from credentials.trusted_ca/],
+    ["that has expired", { from: -2, to: -1 }, /has expired/],
     ["that is not valid yet", { from: 1, to: 2 }, /not valid yet/],
     ["for clients", { uses: ["clientAuth"] }, /./],
     ["of another server", { hosts: ["127.0.0.9", "other.example"] }, /is for other names and addresses/],

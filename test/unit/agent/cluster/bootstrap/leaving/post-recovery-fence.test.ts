@@ -87,9 +87,9 @@ test("leaves with rejoin instructions when a member reports a later incarnation"
 });
 
 test.each([
-  ["a stranger", "peer-9", 4],
+  ["a non-member", "peer-9", 4],
   ["a member of this incarnation", "peer-1", 3],
-  ["a member of an earlier one", "peer-1", 2],
+  ["an earlier incarnation", "peer-1", 2],
 ])("ignores a report from %s", async (_who, peer, incarnation) => {
   await reportIncarnation(peer, incarnation);
   expect([steps, requests]).toEqual([[], []]);

@@ -58,7 +58,7 @@ function startResponder(peer: string, registry = others, identity: ClusterIdenti
     identity: { ...openMemoryStores(new MemoryDisk()).identity, cluster: () => Promise.resolve(identity) },
     scram,
     proofs,
-    guesses: new QueuedLoginThrottle({ clock }),
+    loginThrottle: new QueuedLoginThrottle({ clock }),
     clock,
     log: new RecordingLog(),
     isMember: () => true,
@@ -99,9 +99,9 @@ describe("a host that has lost contact with its cluster", () => {
   });
 
   test.each<[string, () => void]>([
-    ["one member alone, where there are more", () => startResponder("a")],
+    ["a report from only one of several members", () => startResponder("a")],
     [
-      "one of two, when the other one knows it as a member",
+      "a report that another member contradicts",
       () => {
         startResponder("a");
         startResponder("b", own);
@@ -114,13 +114,13 @@ describe("a host that has lost contact with its cluster", () => {
       },
     ],
     [
-      "a removal that members of another incarnation tell of",
+      "a removal reported by another incarnation",
       () => {
         for (const peer of ["a", "b", "c"]) startResponder(peer, others, { ...IDENTITY, incarnation: 2 });
       },
     ],
     [
-      "answers that are no answers",
+      "malformed responses",
       () => {
         for (const peer of ["a", "b", "c"]) startResponder(peer);
         joinNetwork.intercept = ({ count, body }) => (count === 0 ? body : { removed_at: 99 });

@@ -83,8 +83,8 @@ describe("storage directories", () => {
   });
 
   test.each<[string, string, Partial<BootstrapRequest>]>([
-    ["one folder for two purposes", "ephemeral_path", { paths: { persistent: "/x", ephemeral: "/x/" } }],
-    ["the bigstore among the others", "bigstore_path", { paths: { ephemeral: "/x", bigstore: "/x/y/.." } }],
+    ["one path for two purposes", "ephemeral_path", { paths: { persistent: "/x", ephemeral: "/x/" } }],
+    ["a shared bigstore path", "bigstore_path", { paths: { ephemeral: "/x", bigstore: "/x/y/.." } }],
   ])("%s: refused at once", async (_what, field, more) => {
     const error = { kind: "config_error", facts: { field: `node.paths.${field}` } };
     await expect(preflight(host.deps, { ...CREATE, ...more }, never)).rejects.toMatchObject(error);

@@ -44,11 +44,11 @@ test("stays within the size limit for any number of peers and addresses", () => 
 
 describe("rejects an invalid token without echoing it", () => {
   test.each([
-    ["nothing", ""],
+    ["an empty string", ""],
     ["a password", "correct horse"],
     ["another prefix", encodeToken(CONTENT).replace("muster1", "muster2")],
-    ["half of one", encodeToken(CONTENT).slice(0, 40)],
-    ["no JSON", `muster1.${Buffer.from("hello").toString("base64url")}`],
+    ["a truncated token", encodeToken(CONTENT).slice(0, 40)],
+    ["invalid JSON", `muster1.${Buffer.from("hello").toString("base64url")}`],
     ["no secret", encoded({ ...wire, secret: undefined })],
     ["a short secret", encoded({ ...wire, secret: "short" })],
     ["no peers", encoded({ ...wire, peers: [] })],

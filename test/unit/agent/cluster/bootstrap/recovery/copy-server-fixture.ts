@@ -56,7 +56,7 @@ export class CopyServerFixture {
       },
       identity: { cluster: () => Promise.resolve(this.copy.identity) },
       scram,
-      guesses: this.guesses,
+      loginThrottle: this.guesses,
       clock,
       log,
       isMember: () => this.isMember,

@@ -19,11 +19,11 @@ function createFixture(self: string, status: Partial<CoreStatus> = {}) {
 }
 
 test.each([
-  ["a voter that hears its leader", "a", {}, false],
-  ["a learner that hears its leader", "d", {}, false],
-  ["a member that is neither", "e", {}, true],
-  ["a voter that is being voted out", "e", { config: { ...VOTERS, outgoing: ["b", "e"] } }, true],
-  ["a leader that is being voted out", "e", { role: "leader", leader: "e" } as const, false],
+  ["a voter with a live leader", "a", {}, false],
+  ["a learner with a live leader", "d", {}, false],
+  ["a member outside the Raft group", "e", {}, true],
+  ["an outgoing voter", "e", { config: { ...VOTERS, outgoing: ["b", "e"] } }, true],
+  ["an outgoing leader", "e", { role: "leader", leader: "e" } as const, false],
 ])("selects the log source for %s", (_what, self, status, pulls) => {
   const { source, seen } = createFixture(self, status);
   source.onTurn();

@@ -376,8 +376,8 @@ describe("health reported to the watchdog", () => {
   });
 
   test.each<[string, Partial<MonitoredConsensus>]>([
-    ["what is committed is not applied", { status: () => ({ applied: 5, commit: 6, halted: null }) }],
-    ["a turn waits for the disk", { waitsMs: 60_000 }],
+    ["committed entries stay unapplied", { status: () => ({ applied: 5, commit: 6, halted: null }) }],
+    ["Raft is blocked on disk", { waitsMs: 60_000 }],
   ])("is unhealthy when %s for a minute", async (_what, part) => {
     const { watch, clock } = createFixture(part);
     await clock.advance(70_000);

@@ -34,9 +34,9 @@ describe("leadership transfer", () => {
   });
 
   test.each([
-    ["one that does not vote", (replicas: RegistryCluster) => replicas.host(4), "it does not vote"],
+    ["a non-voter", (replicas: RegistryCluster) => replicas.host(4), "it does not vote"],
     [
-      "one that is dead",
+      "a dead voter",
       async (replicas: RegistryCluster) => {
         const dead = followerOf(replicas);
         await replicas.kill(dead);

@@ -87,10 +87,10 @@ test("queues ticks that arrive during an iteration", () => {
   beatAt(100);
   beatAt(200);
   expect(seen).toMatchObject({ ticks: 1, wakes: 1 });
-  expect(ticker.hasWaiting).toBe(true);
+  expect(ticker.hasQueuedTicks).toBe(true);
   expect(ticker.deliver()).toBe(0);
   expect(seen.ticks).toBe(2);
-  expect(ticker.hasWaiting).toBe(false);
+  expect(ticker.hasQueuedTicks).toBe(false);
 });
 
 test("delivers two ticks after a delayed iteration and drops the rest", () => {

@@ -54,22 +54,22 @@ describe("a consensus message on the wire", () => {
   });
 
   test.each<[string, Wire]>([
-    ["nothing", null],
-    ["a text", "h"],
+    ["null", null],
+    ["a string", "h"],
     ["an empty list", []],
-    ["a letter nobody has", ["z", 1]],
+    ["an unknown type tag", ["z", 1]],
     ["a list that is too short", ["h", 1]],
-    ["a text for a number", ["h", "1", 2, 3]],
+    ["a string for a number", ["h", "1", 2, 3]],
     ["a negative index", ["c", 1, -1]],
     ["a fraction", ["c", 1, 1.5]],
-    ["entries that are none", ["a", 1, 0, 0, 0, "many"]],
-    ["an entry that is none", ["a", 1, 0, 0, 0, [null]]],
+    ["non-array entries", ["a", 1, 0, 0, 0, "many"]],
+    ["a null entry", ["a", 1, 0, 0, 0, [null]]],
     ["an entry of no known kind", ["a", 1, 0, 0, 0, [[1, 9, ""]]]],
-    ["an entry at no place", ["a", 1, "x", 0, 0, [[1, 1, ""]]]],
-    ["a kind nobody has", { type: "coup", term: 1 }],
-    ["the name of something every object has", ["constructor", 1]],
-    ["somebody who speaks for another", { ...ALL.vote_answer, from: "peer-z" }],
-    ["somebody who speaks to another", { type: "timeout_now", term: 1, to: "peer-z" }],
+    ["a non-numeric index", ["a", 1, "x", 0, 0, [[1, 1, ""]]]],
+    ["an unknown type", { type: "coup", term: 1 }],
+    ["an Object.prototype key as tag", ["constructor", 1]],
+    ["a forged sender", { ...ALL.vote_answer, from: "peer-z" }],
+    ["a wrong recipient", { type: "timeout_now", term: 1, to: "peer-z" }],
   ])("rejects %s", (_name, body) => {
     expect(decodeViaJson(body)).toBeNull();
   });

@@ -45,10 +45,10 @@ test("one user can serve both the application and replication", () => {
 
 test.each<[string, string, Partial<DesiredEngineState>]>([
   ["a name with a space", "user", { user: { name: "the shop", password: "secret" } }],
-  ["no name", "replUser", { replUser: { name: "", password: "secret" } }],
-  ["the name of Redis's own user", "user", { user: { name: "default", password: "secret" } }],
+  ["an empty name", "replUser", { replUser: { name: "", password: "secret" } }],
+  ["Redis's default user name", "user", { user: { name: "default", password: "secret" } }],
   ["one user with two passwords", "replUser", { replUser: { name: "shop", password: "other" } }],
-  ["a set whose databases could not log in", "replUser", { replUser: null }],
+  ["a set without a replication user", "replUser", { replUser: null }],
 ])("rejects %s without revealing the password", (_, option, change) => {
   const act = () => usersOf({ ...DESIRED, ...change });
   expect(act).toThrow(expect.objectContaining({ name: "CfgRefused", option }));

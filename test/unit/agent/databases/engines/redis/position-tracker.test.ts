@@ -88,8 +88,8 @@ describe("the persisted replication position", () => {
     });
 
     test.each([
-      ["more than was seen", 5000, "h:6024"],
-      ["less", 1000, "h:2024"],
+      ["grown", 5000, "h:6024"],
+      ["shrunk", 1000, "h:2024"],
     ])(
       "only as an upper bound in the first seconds, for a file that has %s",
       async (_what, bytes, atMost) => {

@@ -22,18 +22,18 @@ describe("Redis startup arguments", () => {
   };
 
   test.each<[string, string, readonly (readonly [string, string])[], readonly string[]]>([
-    ["none is wanted", "appendonly no\n", [], []],
-    ["it is there", "appendonly yes\n", [["appendonlydir/appendonly.aof.manifest", "file …"]], []],
-    ["an older version has written it", "appendonly yes\n", [["appendonly.aof", "*1"]], []],
+    ["disabled", "appendonly no\n", [], []],
+    ["present", "appendonly yes\n", [["appendonlydir/appendonly.aof.manifest", "file …"]], []],
+    ["written by an older version", "appendonly yes\n", [["appendonly.aof", "*1"]], []],
     [
-      "it has another name",
+      "custom name",
       'appendonly yes\nappendfilename "my log"\n',
       [["appendonlydir/my log.manifest", "…"]],
       [],
     ],
-    ["it is not there", "hz 10\r\nappendonly yes\r\n", [["dump.rdb", "REDIS"]], ["--appendonly", "no"]],
-    ["it is empty", "appendonly YES\n", [["appendonly.aof", ""]], ["--appendonly", "no"]],
-    ["the last line wants none", "appendonly yes\nappendonly no\n", [["dump.rdb", "REDIS"]], []],
+    ["missing", "hz 10\r\nappendonly yes\r\n", [["dump.rdb", "REDIS"]], ["--appendonly", "no"]],
+    ["empty", "appendonly YES\n", [["appendonly.aof", ""]], ["--appendonly", "no"]],
+    ["disabled by the last line", "appendonly yes\nappendonly no\n", [["dump.rdb", "REDIS"]], []],
   ])("the append-only file: %s", async (_, text, files, args) => {
     await put("redis.conf", text);
     for (const [name, content] of files) await put(name, content);

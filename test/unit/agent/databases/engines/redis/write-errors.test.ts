@@ -8,7 +8,7 @@ const FULL = ["maxmemory:1000000", "used_memory:1300000", "mem_not_counted_for_e
 const SAVES = { save: "3600 1", "stop-writes-on-bgsave-error": "yes" };
 
 test.each<[string, readonly string[], Readonly<Record<string, string>>, string | null]>([
-  ["all is well", ["aof_enabled:1", "aof_last_write_status:ok", "rdb_last_bgsave_status:ok"], SAVES, null],
+  ["it is healthy", ["aof_enabled:1", "aof_last_write_status:ok", "rdb_last_bgsave_status:ok"], SAVES, null],
   [
     "its append-only file cannot be written",
     ["aof_enabled:1", "aof_last_write_status:err"],
@@ -18,28 +18,33 @@ test.each<[string, readonly string[], Readonly<Record<string, string>>, string |
   ["it has no append-only file any more", ["aof_enabled:0", "aof_last_write_status:err"], SAVES, null],
   ["it cannot save", ["rdb_last_bgsave_status:err"], SAVES, "MISCONF"],
   [
-    "it cannot save, and does not mind",
+    "save errors are ignored",
     ["rdb_last_bgsave_status:err"],
     { ...SAVES, [Object.keys(SAVES)[1] ?? ""]: "no" },
     null,
   ],
-  ["it cannot save, and is not to", ["rdb_last_bgsave_status:err"], { ...SAVES, save: "" }, null],
+  ["a save failed but saving is off", ["rdb_last_bgsave_status:err"], { ...SAVES, save: "" }, null],
   ["its memory is full", [...FULL, "maxmemory_policy:noeviction"], SAVES, "OOM"],
-  ["its memory is full of what it may give up", [...FULL, "maxmemory_policy:allkeys-lru"], SAVES, null],
-  ["nothing in it expires", [...FULL, "maxmemory_policy:volatile-ttl", "db0:keys=9,expires=0"], SAVES, "OOM"],
+  ["its memory is full of evictable keys", [...FULL, "maxmemory_policy:allkeys-lru"], SAVES, null],
   [
-    "something in it expires",
+    "full with no expiring key",
+    [...FULL, "maxmemory_policy:volatile-ttl", "db0:keys=9,expires=0"],
+    SAVES,
+    "OOM",
+  ],
+  [
+    "full with an expiring key",
     [...FULL, "maxmemory_policy:volatile-ttl", "db0:keys=9,expires=1"],
     SAVES,
     null,
   ],
   [
-    "the rest is not counted",
+    "only uncounted memory exceeds the limit",
     ["maxmemory:1200000", ...FULL.slice(1), "maxmemory_policy:noeviction"],
     SAVES,
     null,
   ],
-  ["there is no limit", ["maxmemory:0", ...FULL.slice(1), "maxmemory_policy:noeviction"], SAVES, null],
+  ["maxmemory is 0", ["maxmemory:0", ...FULL.slice(1), "maxmemory_policy:noeviction"], SAVES, null],
 ])("determines why Redis rejects writes when %s", async (_, lines, options, word) => {
   const redis = { options: async () => options } as unknown as RedisCommands;
   const refusal = await writeErrorOf(redis, parseInfo(lines.join("\r\n")));

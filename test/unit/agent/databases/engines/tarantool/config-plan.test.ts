@@ -76,8 +76,8 @@ describe("a start plan", () => {
 
 describe("a change plan", () => {
   test.each([
-    ["alone", ALONE],
-    ["a master", inSet(A, [B])],
+    ["standalone", ALONE],
+    ["a primary", inSet(A, [B])],
     ["a replica", inSet(B, [B, C])],
     ["with options", { ...ALONE, cfg: { readahead: 1024, listen: "3302" } }],
   ])("is empty in the desired state: %s", (_name, desired) => {

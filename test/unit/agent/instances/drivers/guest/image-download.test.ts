@@ -60,7 +60,7 @@ test.each<[string, RequestListener, string]>([
   ["redirects in a loop", (_, out) => out.writeHead(302, { location: "/" }).end(), "more than 20 times"],
   ["declares too much", (_, out) => out.end(Buffer.alloc(DISK_BYTES)), "exceeds the 11 MiB"],
   ["streams too much", (_, out) => out.writeHead(200).end(Buffer.alloc(DISK_BYTES)), "exceeds the 5 MiB"],
-  ["breaks off", (_, out) => out.write("ima", () => out.destroy()), "cannot be fetched"],
+  ["disconnects", (_, out) => out.write("ima", () => out.destroy()), "cannot be fetched"],
 ])("a download fails when the server %s", async (_what, listener, message) => {
   await expect(download(listener)).rejects.toThrow(message);
 });

@@ -4,7 +4,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import { Exports } from "#agent/instances/storage/archives/exports.ts";
+import { Exports } from "#agent/instances/transfer/exports.ts";
 import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 
 let directory: string;

@@ -21,7 +21,6 @@ import { adoptDirectory, ARRIVING_SUFFIX, renameDisks } from "#agent/instances/s
 import { parseOrBadRequest, PlainName, PlainUuid } from "#agent/instances/input-validation.ts";
 import type { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";
 
-/** The file that describes the exported instance. */
 const MANIFEST = "instance.json";
 const SUBMIT_TIMEOUT_MS = 10_000;
 
@@ -67,7 +66,6 @@ export class Exports {
     return join(this.#rootDirectory, name.toLowerCase());
   }
 
-  /** Returns the exports whose manifests are readable. */
   async list(): Promise<readonly InstanceExport[]> {
     const names = await readdir(this.#rootDirectory).catch(() => []);
     const found = await Promise.all(
@@ -141,7 +139,7 @@ export class Exports {
     await new WorkloadPath(unfinished).below(MANIFEST).remove();
     await renameDisks(unfinished, instance.disks, files);
     await adoptDirectory(unfinished, directory, instance);
-    const hasVmParams = hvparams !== undefined && INSTANCE_KINDS[instance.kind].isMachine;
+    const hasVmParams = hvparams !== undefined && INSTANCE_KINDS[instance.kind].isVm;
     const change = {
       type: "instance.change",
       uuid,

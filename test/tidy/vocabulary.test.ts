@@ -1,0 +1,123 @@
+import { parseSync, Visitor, type ESTree } from "rolldown/utils";
+import { expect, test } from "vitest";
+
+import { read, repositoryFiles } from "./repository-files.ts";
+
+/** Retired words, as regular expressions, and the terms to use instead. */
+const RETIRED: readonly (readonly [pattern: string, instead: string])[] = [
+  ["anew", "again, restart, reinitialize"],
+  ["(un)?answer(s|ed|ing)?", "response, return, acknowledge"],
+  ["apart", "isolated"],
+  ["consent(s|ed|ers)?", "failsafe lease"],
+  ["demand(s|ed)?", "require"],
+  ["doors?", "listener"],
+  ["dut(y|ies)", "controller"],
+  ["farewells?", "deletion hook"],
+  ["folders?", "directory"],
+  ["founding|founder", "create"],
+  ["gathering", "debounce"],
+  ["heirs?", "candidate, in-sync replica"],
+  ["judg(e|es|ed|ing|ement)", "validate, classify"],
+  ["keepers?", "reconciler, scheduler, renewer"],
+  ["knock(s|ed)?", "probe"],
+  ["mastership|reigns?", "primary role, term"],
+  ["mend(s|ed|ing)?", "repair"],
+  ["metronome", "ticker"],
+  ["offices?", "manager"],
+  ["passages?", "proxy connection"],
+  ["patience", "timeout"],
+  ["scenes?", "cluster view"],
+  ["(un|re)?seal(s|ed|ing)?", "read-only fence, encrypt"],
+  ["seats?", "set member"],
+  ["(some|no|any|every)body|whoever", "the name of the subject"],
+  ["succession", "election"],
+  ["tell(s|ing)?|(un)?told|said", "report, send, log"],
+  ["troubles?", "host issue"],
+  ["(un)?wanted", "desired"],
+  ["wish(es|ed)?", "spec, request"],
+];
+
+/**
+ * Released names of API fields, flags, settings, labels, log fields, stored records and messages, and keys of recorded
+ * fixtures. Each may name a property, but not a variable, function or type.
+ */
+const PUBLIC_PROPERTIES: ReadonlySet<string> = new Set(
+  `anew answer answered_version answers apart append_answer consented DatabaseWish duty folder folders
+  heartbeat_answer knocks mastership pre_vote_answer said sealed sealed_repl_user sealed_user sealedAt seals tells
+  trouble Trouble troubles Troubles vote_answer wanted wish`.split(/\s+/),
+);
+/** Released names of files in the package. */
+const PACKAGED_FILES: ReadonlySet<string> = new Set(["succession.lua"]);
+
+const RULES = RETIRED.map(([pattern, instead]) => ({ pattern: new RegExp(`^(${pattern})$`, "i"), instead }));
+const ANY_RULE = new RegExp(RETIRED.map(([pattern]) => pattern).join("|"), "i");
+
+/** Returns one message for each retired word in a name or in prose. Quoted text and flags are exempt. */
+function retiredWordsIn(text: string): string[] {
+  if (!ANY_RULE.test(text) || PACKAGED_FILES.has(text)) return [];
+  const words =
+    text.replaceAll(/`[^`]*`|"[^"]*"|--\w+|\$\w+/g, " ").match(/[A-Z]+(?![a-z])|[A-Z]?[a-z]+/g) ?? [];
+  return words.flatMap((word) =>
+    RULES.filter(({ pattern }) => pattern.test(word)).map(
+      ({ instead }) => `"${word}" in "${text.trim()}": use ${instead}`,
+    ),
+  );
+}
+
+/** Returns the comments, identifiers, test titles and log messages of a module, without public property names. */
+function textsOfModule(path: string, source: string): string[] {
+  const { program, comments } = parseSync(path, source);
+  const texts = comments.map(({ value }) => value);
+  const keys = new Set<ESTree.Node>();
+  const addKey = ({ key }: { key: ESTree.Node }) => void keys.add(key);
+  const addString = (node?: ESTree.Node) => {
+    if (node?.type === "Literal") texts.push(String(node.value));
+    if (node?.type === "TemplateLiteral") texts.push(...node.quasis.map(({ value }) => value.raw));
+  };
+  new Visitor({
+    Property: addKey,
+    TSPropertySignature: addKey,
+    MemberExpression: ({ property }) => void keys.add(property),
+    PrivateIdentifier: ({ name }) => void texts.push(name),
+    Identifier: (node) => {
+      if (!keys.has(node) || !PUBLIC_PROPERTIES.has(node.name)) texts.push(node.name);
+    },
+    CallExpression: ({ callee, arguments: args }) => {
+      const name = source.slice(callee.start, callee.end);
+      if (/^(test|describe|scenario)\b/.test(name)) addString(args[0]);
+      if (/\blog\.(debug|info|warn|error|fatal)$/.test(name)) addString(args.at(-1));
+    },
+  }).visit(program);
+  return texts;
+}
+
+function violationsIn(path: string, source: string): string[] {
+  const texts = /\.(tsx?|js)$/.test(path)
+    ? textsOfModule(path, source)
+    : (source.match(/(?<=(^|\s)(#|--) ).*/g) ?? []);
+  return [...new Set([...path.split("/"), ...texts])]
+    .flatMap(retiredWordsIn)
+    .map((text) => `${path}: ${text}`);
+}
+
+test("no file name, identifier, comment, test title or log message uses a retired word", () => {
+  const paths = repositoryFiles().filter((path) =>
+    /^(agent|shared|web|test|packaging)\/.*\.(tsx?|js|sh|lua|pl)$/.test(path),
+  );
+  expect(paths).toContain("agent/main.ts");
+  expect(paths.flatMap((path) => violationsIn(path, read(path)))).toEqual([]);
+});
+
+test.each([
+  ["heir-watch.ts", "", 1],
+  ["a.ts", "const nextHeir = 1, HEIRS_MAX = 2;", 2],
+  ["a.ts", "class A { #keeper = 1 }", 1],
+  ["a.ts", "// Starts anew.", 1],
+  ["a.sh", "true # Starts anew.", 1],
+  ["a.ts", 'test("starts anew", () => {});', 1],
+  ["a.ts", 'log.warn({}, "starting anew");', 1],
+  ["a.ts", "const { wanted } = instance;", 1],
+  ["a.ts", "const theirs = { wanted: instance.wanted }; // Copies `wanted`.", 0],
+])("%s containing %j has %i violations", (path, source, count) => {
+  expect(violationsIn(path, source)).toHaveLength(count);
+});
