@@ -41,7 +41,7 @@ local function load_data(cfg)
     end
     -- A space exists only after its record is applied, so its flag is cleared at the next record. Index records follow
     -- space records.
-    local function report_progress()
+    local function clear_sync_flags()
         for id in pairs(sync) do
             set_sync(id, false)
             waiting[id] = true
@@ -51,13 +51,13 @@ local function load_data(cfg)
 
     local function before_space(_, space)
         if not is_in_snapshot() then return space end
-        report_progress()
+        clear_sync_flags()
         if space[6].is_sync then sync[space[1]] = true end
         return space
     end
     local function before_index(_, index)
         if not is_in_snapshot() then return index end
-        report_progress()
+        clear_sync_flags()
         local id = index[1]
         if waiting[id] and triggers[id] == nil then triggers[id] = box.space[id]:before_replace(before_record) end
         return index

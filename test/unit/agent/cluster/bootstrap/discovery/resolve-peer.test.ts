@@ -191,9 +191,9 @@ test("waits up to 15 s for a response once connected", async () => {
   });
   const address = await listenOnLoopback(server);
   const slow = resolvePeer(address, 9443, never);
-  const answer = await asked.promise;
+  const respond = await asked.promise;
   vi.advanceTimersByTime(14_000);
-  answer();
+  respond();
   await expect(slow).resolves.toMatchObject({ peer: RESPONSE.peer_id });
 
   server.removeAllListeners("request");
