@@ -28,6 +28,7 @@ export const UNTESTED_COMMANDS: readonly { readonly why: string; readonly comman
       "npm run results",
       "npm run sim:scale",
       "npm run test:databases",
+      "npm run test:extended",
       "npm run test:mutations",
     ],
   },
