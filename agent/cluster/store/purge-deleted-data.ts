@@ -24,6 +24,7 @@ export class DeletedDataPurger {
   /** Set `removed` if records were just deleted. Never rejects, since the deletion itself succeeded. */
   async clear({ removed }: { readonly removed: boolean }): Promise<void> {
     if (this.#cleared && !removed) return;
+    this.#cleared = false;
     const { db, writes, log } = this.#deps;
     try {
       await writes.clearJournal();

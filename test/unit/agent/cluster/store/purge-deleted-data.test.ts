@@ -2,9 +2,11 @@ import { randomBytes } from "node:crypto";
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
 
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 
+import { createLevelDatabase } from "#agent/cluster/store/leveldb.ts";
 import type { DiskStores } from "#agent/cluster/store/open-stores.ts";
+import { DeletedDataPurger } from "#agent/cluster/store/purge-deleted-data.ts";
 import { StoreFixture } from "#test/unit/agent/cluster/store/store-fixture.ts";
 
 /** Random marker, so that table compression cannot hide it from a byte search. */
@@ -76,4 +78,20 @@ test("leaving a cluster erases its data despite concurrent reads", async () => {
     await Promise.all(readers);
     expect(await filesWith(secret, directory.root)).toEqual([]);
   });
+});
+
+test("a failed purge is retried although nothing more was deleted", async () => {
+  await using directory = await StoreFixture.create();
+  await using db = createLevelDatabase(directory.dir);
+  await db.open();
+  const clearJournal = vi.fn<() => Promise<void>>().mockResolvedValue();
+  const purger = new DeletedDataPurger({ db, writes: { clearJournal }, log: directory.log });
+  await purger.clear({ removed: true });
+  clearJournal.mockRejectedValueOnce(new Error("ENOSPC"));
+  await purger.clear({ removed: true });
+
+  clearJournal.mockClear();
+  await purger.clear({ removed: false });
+  await purger.clear({ removed: false });
+  expect(clearJournal).toHaveBeenCalledOnce();
 });
