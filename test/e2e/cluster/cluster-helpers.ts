@@ -1,5 +1,6 @@
 import { rm } from "node:fs/promises";
 
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { AUTH, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
 /** A member as returned by `GET /muster/v1/members`. */
@@ -38,6 +39,17 @@ export async function untilClusterHealthy(agent: AgentProcess, size: number): Pr
       voting.some(({ role }) => role === "leader")
     );
   });
+}
+
+/** Waits until all members report a healthy cluster at the newest level and serve linearizable reads. */
+export async function untilSettled(members: readonly AgentProcess[]): Promise<void> {
+  for (const agent of members) {
+    await agent.until("is up to date", async () => {
+      if ((await agent.get("/api/v1/zone?consistency=linearizable")).status !== 200) return false;
+      return (await agent.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
+    });
+    await untilClusterHealthy(agent, members.length);
+  }
 }
 
 const CREDENTIALS = { username: "admin@example.com", password: "correct horse battery" };
