@@ -1,21 +1,15 @@
-import { once } from "node:events";
 import { stat } from "node:fs/promises";
-import { request, type IncomingMessage } from "node:http";
 import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
-import {
-  AUTH,
-  leaderOf,
-  TestFleet,
-  untilVoters,
-  type AgentProcess,
-} from "#test/support/fleet/agent-processes.ts";
-import { basic, call } from "#test/support/clients/http-client.ts";
+import { AUTH, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { call } from "#test/support/clients/http-client.ts";
 
-// Tests a cluster of three agents, later four, with real processes, libp2p and disks. Tests run in order and share
-// state.
+import { untilSettled } from "./cluster-helpers.ts";
+
+// Tests a cluster of three agents with real processes, libp2p and disks. This file is part of `npm test`, so tests
+// that start more agents or wait for an election belong elsewhere.
 
 let fleet: TestFleet;
 let agents: AgentProcess[];
@@ -24,6 +18,8 @@ const at = (index: number): AgentProcess => agents[index] as AgentProcess;
 beforeAll(async () => {
   fleet = await TestFleet.create();
   agents = await fleet.startCluster(3);
+  expect((await at(0).post("/api/v1/zone", { name: "zone 1" })).json.data.id).toBe(1);
+  await untilSettled(agents);
 });
 
 afterAll(async () => {
@@ -65,18 +61,20 @@ describe("a new cluster of three", () => {
   });
 
   test("a zone written through one agent is read from the others", async () => {
-    const written = await at(1).post("/api/v1/zone", { name: "zone 1" });
+    const before = (await at(1).get("/api/v1/zone?consistency=linearizable")).json.data as unknown[];
+    const zone = { id: before.length + 1, name: "replicated" };
+    const written = await at(1).post("/api/v1/zone", { name: zone.name });
     expect(written.status).toBe(200);
     expect(written.json).toMatchObject({
       status: true,
-      data: { id: 1, name: "zone 1" },
+      data: zone,
       error: { code: 0, message: "ok" },
     });
     const index = Number(written.headers["x-muster-index"]);
     expect(index).toBeGreaterThan(0);
     for (const agent of agents) {
-      const read = await agent.get(`/api/v1/zone/1?min_index=${index}`);
-      expect(read.json.data).toEqual([{ id: 1, name: "zone 1" }]);
+      const read = await agent.get(`/api/v1/zone/${zone.id}?min_index=${index}`);
+      expect(read.json.data).toEqual([zone]);
       expect(Number(read.headers["x-muster-index"])).toBeGreaterThanOrEqual(index);
       expect(read.headers["x-muster-leader"]).toBeTruthy();
       expect(Number(read.headers["x-muster-age-ms"])).toBeGreaterThanOrEqual(0);
@@ -84,7 +82,7 @@ describe("a new cluster of three", () => {
     for (const agent of agents) {
       const read = await agent.get("/api/v1/zone?consistency=linearizable");
       expect(read.status).toBe(200);
-      expect(read.json.data).toEqual([{ id: 1, name: "zone 1" }]);
+      expect(read.json.data).toEqual([...before, zone]);
     }
   });
 
@@ -177,128 +175,5 @@ describe("a new cluster of three", () => {
 
   test("logs do not contain the administrator's password", () => {
     for (const agent of agents) expect(agent.output).not.toContain("correct horse battery");
-  });
-});
-
-describe("joining", () => {
-  test("a wrong password ends in access_denied, and the joiner can try again", async () => {
-    const joiner = await fleet.add();
-    agents.push(joiner);
-    await joiner.start();
-    expect((await joiner.join([at(0)], { username: "admin@example.com", password: "wrong" })).status).toBe(
-      200,
-    );
-    const failed = await joiner.untilState("error");
-    expect(failed.json.bootstrap_status.error_code).toBe("access_denied");
-    await at(1).until("has the refusal in its audit", async () =>
-      /"mesh"[^}]*"login.refused"/.test((await at(1).get("/muster/v1/audit")).text),
-    );
-
-    expect((await joiner.join([at(1)])).status).toBe(200);
-    await joiner.untilState("completed");
-    const uid = (await joiner.get("/v1/bootstrap")).json.local_node_info.uid;
-    expect(uid).toBe(4);
-  });
-
-  test("an unreachable node fails with connect_error and the address tried", async () => {
-    const lonely = await fleet.add();
-    await lonely.start();
-    const unstarted = await fleet.add();
-    expect((await lonely.join([unstarted])).status).toBe(200);
-    const failed = await lonely.untilState("error");
-    expect(failed.json.bootstrap_status.error_code).toBe("connect_error");
-    expect(failed.text).toContain(unstarted.address);
-    await lonely.stop();
-  });
-
-  test("the fourth agent becomes a non-voting standby and serves reads and writes", async () => {
-    const fourth = at(3);
-    await untilVoters(agents, 3);
-    await fourth.until("stands by", async () => {
-      const { members } = (await fourth.get("/muster/v1/members")).json;
-      const all = members as { name: string; role: string }[];
-      return all.find(({ name }) => name === fourth.name)?.role === "standby";
-    });
-    const written = await fourth.post("/api/v1/zone", { name: "by the fourth" });
-    expect(written.status).toBe(200);
-    const index = String(written.headers["x-muster-index"]);
-    const everywhere = await Promise.all(
-      agents.map((agent) => agent.get(`/api/v1/zone/${written.json.data.id}?min_index=${index}`)),
-    );
-    for (const response of everywhere) expect(response.json.data[0].name).toBe("by the fourth");
-    const strict = await fourth.get("/api/v1/zone?consistency=linearizable");
-    expect(strict.status).toBe(200);
-    expect((await fourth.get("/muster/v1/status")).json.registry.role).toBe("learner");
-  });
-});
-
-describe("stop and start", () => {
-  test("on SIGTERM the leader transfers leadership, finishes in-flight requests and exits with 0", async () => {
-    const leader = await leaderOf(agents);
-    // A request with an unfinished body keeps the leader from exiting.
-    const body = JSON.stringify({ name: "begun before the end" });
-    const inFlight = request(`${leader.plainUrl}/api/v1/zone`, {
-      method: "POST",
-      headers: {
-        authorization: basic(AUTH),
-        "content-type": "application/json",
-        "content-length": body.length,
-        expect: "100-continue",
-      },
-    });
-    inFlight.flushHeaders();
-    await once(inFlight, "continue");
-    const responded = once(inFlight, "response") as Promise<[IncomingMessage]>;
-    responded.catch(() => undefined); // The promise is awaited below.
-    const code = leader.stop("SIGTERM");
-    const rest = agents.filter((agent) => agent !== leader);
-    const next = await leaderOf(rest);
-    expect(leader.running).toBe(true);
-    inFlight.end(body);
-    const [{ statusCode }] = await responded;
-    expect(statusCode).toBe(200);
-    expect(await code).toBe(0);
-    expect((await next.post("/api/v1/zone", { name: "while one is away" })).status).toBe(200);
-    await leader.start();
-    await leader.until("has caught up", async () => {
-      const zones = (await leader.get("/api/v1/zone")).json?.data as { name: string }[] | undefined;
-      return zones?.some(({ name }) => name === "while one is away") ?? false;
-    });
-  });
-
-  test("the cluster recovers after all agents are killed and restarted", async () => {
-    const before = (await at(0).get("/api/v1/zone?consistency=linearizable")).json.data;
-    await Promise.all(agents.map((agent) => agent.stop("SIGKILL")));
-    await Promise.all(agents.map((agent) => agent.start()));
-    await leaderOf(agents);
-    for (const agent of agents) {
-      await agent.until("serves the registry again", async () => {
-        const response = await agent.get("/api/v1/zone?consistency=linearizable");
-        return response.status === 200 && JSON.stringify(response.json.data) === JSON.stringify(before);
-      });
-    }
-    expect((await at(2).post("/api/v1/zone", { name: "after the power cut" })).status).toBe(200);
-  });
-
-  test("without a quorum, reads succeed and writes fail with 503 naming the missing hosts", async () => {
-    const [alive, ...others] = agents as [AgentProcess, ...AgentProcess[]];
-    await Promise.all(others.map((agent) => agent.stop("SIGKILL")));
-    await alive.until("knows that the majority is gone", async () => {
-      const response = await alive.post("/api/v1/zone", { name: `never ${Date.now()}` });
-      return (
-        response.status === 503 &&
-        response.headers["retry-after"] !== undefined &&
-        /host-\d/.test(response.text)
-      );
-    });
-    const read = await alive.get("/api/v1/zone");
-    expect(read.status).toBe(200);
-    expect(read.json.data.length).toBeGreaterThan(30);
-    const strict = await alive.get("/api/v1/zone?consistency=linearizable");
-    expect(strict.status).toBe(503);
-    await Promise.all(others.map((agent) => agent.start()));
-    await alive.until("takes writes again", async () => {
-      return (await alive.post("/api/v1/zone", { name: `again ${Date.now()}` })).status === 200;
-    });
   });
 });

@@ -8,9 +8,9 @@ import { AUTH, TestFleet, type AgentProcess } from "#test/support/fleet/agent-pr
 import { issueTestCertificate } from "#test/support/certificates.ts";
 import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 
-import { membersOf } from "./cluster-helpers.ts";
+import { membersOf, untilSettled } from "./cluster-helpers.ts";
 
-// Tests joining by token and by client certificate. Agents log at trace level and must log no secrets.
+// Tests joining by password, by token and by client certificate. Agents must log no secrets, even at trace level.
 
 let fleet: TestFleet;
 beforeEach(async () => {
@@ -61,6 +61,34 @@ async function untilJoinFails(
   const response = await agent.untilState("error");
   return response.json.bootstrap_status as never;
 }
+
+test("a wrong password ends in access_denied, and the joiner can try again", async () => {
+  const [first, second] = (await fleet.startCluster(2)) as [AgentProcess, AgentProcess];
+  const joiner = await startIdleAgent();
+  await untilSettled([first, second]);
+  expect((await joiner.join([first], { username: "admin@example.com", password: "wrong" })).status).toBe(200);
+  const failed = await joiner.untilState("error");
+  expect(failed.json.bootstrap_status.error_code).toBe("access_denied");
+  await second.until("has the refusal in its audit", async () =>
+    /"mesh"[^}]*"login.refused"/.test((await second.get("/muster/v1/audit")).text),
+  );
+
+  expect((await joiner.join([second])).status).toBe(200);
+  await joiner.untilState("completed");
+  const uid = (await joiner.get("/v1/bootstrap")).json.local_node_info.uid;
+  expect(uid).toBe(3);
+});
+
+test("an unreachable node fails with connect_error and the address tried", async () => {
+  const lonely = await fleet.add();
+  await lonely.start();
+  const unstarted = await fleet.add();
+  expect((await lonely.join([unstarted])).status).toBe(200);
+  const failed = await lonely.untilState("error");
+  expect(failed.json.bootstrap_status.error_code).toBe("connect_error");
+  expect(failed.text).toContain(unstarted.address);
+  await lonely.stop();
+});
 
 test("a join token admits only one host and is never logged", async () => {
   const first = await createCluster();

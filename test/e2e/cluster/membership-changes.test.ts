@@ -1,7 +1,7 @@
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 
 import {
   AUTH,
@@ -12,9 +12,9 @@ import {
 } from "#test/support/fleet/agent-processes.ts";
 import type { ApiResponse } from "#test/support/clients/http-client.ts";
 
-import { untilClusterHealthy } from "./cluster-helpers.ts";
+import { membersOf, untilSettled, type MemberView } from "./cluster-helpers.ts";
 
-// Tests hosts leaving and rejoining a real cluster of four. Tests run in order and restore all members.
+// Tests hosts leaving and rejoining a real cluster of four. Each test restores all members.
 
 let fleet: TestFleet;
 let agents: AgentProcess[] = [];
@@ -24,23 +24,11 @@ beforeAll(async () => {
   agents = await fleet.startCluster(4);
 });
 
+beforeEach(() => untilSettled(agents));
+
 afterAll(async () => {
   await fleet[Symbol.asyncDispose]();
 });
-
-interface MemberView {
-  readonly name: string;
-  readonly peer: string;
-  readonly uuid: string;
-  readonly uid: number;
-  readonly role: string;
-  readonly liveness: string;
-  readonly failed_since_ms: number | null;
-}
-
-async function membersOf(agent: AgentProcess): Promise<MemberView[]> {
-  return ((await agent.get("/muster/v1/members")).json?.members ?? []) as MemberView[];
-}
 
 async function memberOf(agent: AgentProcess, name: string): Promise<MemberView | undefined> {
   return (await membersOf(agent)).find((member) => member.name === name);
@@ -81,6 +69,20 @@ async function rejoin(agent: AgentProcess, sponsor: AgentProcess): Promise<void>
   expect((await agent.join([sponsor])).status).toBe(200);
   await agent.untilState("completed");
 }
+
+test("the fourth agent becomes a non-voting standby and serves reads and writes", async () => {
+  const fourth = await agentWithRole("standby");
+  const written = await fourth.post("/api/v1/zone", { name: "by the fourth" });
+  expect(written.status).toBe(200);
+  const index = String(written.headers["x-muster-index"]);
+  const everywhere = await Promise.all(
+    agents.map((agent) => agent.get(`/api/v1/zone/${written.json.data.id}?min_index=${index}`)),
+  );
+  for (const response of everywhere) expect(response.json.data[0].name).toBe("by the fourth");
+  const strict = await fourth.get("/api/v1/zone?consistency=linearizable");
+  expect(strict.status).toBe(200);
+  expect((await fourth.get("/muster/v1/status")).json.registry.role).toBe("learner");
+});
 
 test("any agent accepts a leadership transfer request", async () => {
   const to = await agentWithRole("voter");
@@ -156,7 +158,6 @@ test("a dead voter is removed and replaced, then detects its removal on restart 
 
 test("removing a live member requires force, and resets it to idle", async () => {
   const leader = await leaderOf(agents);
-  await untilClusterHealthy(leader, 4);
   const removed = first(others(leader));
   const before = (await memberOf(leader, removed.name)) as MemberView;
   const refused = await remove(leader, removed.name);
@@ -170,7 +171,6 @@ test("removing a live member requires force, and resets it to idle", async () =>
 
 test("a removed host accepts a join request as soon as it reports idle", async () => {
   const leader = await leaderOf(agents);
-  await untilClusterHealthy(leader, 4);
   const removed = first(others(leader));
   const longPollPath = "/v1/bootstrap?wait=10s&state=completed";
   // The long poll returns at the moment of removal, before the agent restarts with a new identity.
@@ -184,7 +184,6 @@ test("a removed host accepts a join request as soon as it reports idle", async (
 
 test("a leaving leader is replaced, keeps its nodes, and rejoins with the same uuid and a new key", async () => {
   const leader = await leaderOf(agents);
-  await untilClusterHealthy(leader, 4);
   const rest = others(leader);
   const before = (await memberOf(leader, leader.name)) as MemberView;
   expect((await leader.post("/api/v1/zone", { name: "zone" })).status).toBe(200);
