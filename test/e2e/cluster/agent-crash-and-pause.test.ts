@@ -1,6 +1,7 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { leaderOf, TestFleet, untilVoters, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 let fleet: TestFleet;
 
@@ -88,36 +89,39 @@ test("kill -9 of the leader under load neither loses nor duplicates acknowledged
   expect(attempts.filter(({ name, outcome }) => outcome === "refused" && all.has(name))).toEqual([]);
 });
 
-test("a leader without followers acknowledges nothing, and its uncommitted entries are discarded", async () => {
-  const agents = await fleet.startCluster(3);
-  const leader = await leaderOf(agents);
-  const followers = agents.filter((agent) => agent !== leader) as [AgentProcess, AgentProcess];
-  await Promise.all(followers.map((agent) => agent.stop("SIGKILL")));
-  const names = Array.from({ length: 20 }, (_, i) => `alone ${i}`);
-  const responses = await Promise.all(names.map((name) => leader.post("/api/v1/zone", { name })));
-  expect(responses.map(({ status }) => status).filter((status) => status < 500)).toEqual([]);
-  await leader.stop("SIGKILL");
+// By default, the three-agent test of linearizability.test.ts covers this with `isolateLeaderAndCrash`.
+test.runIf(IS_EXTENDED)(
+  "a leader without followers acknowledges nothing, and its uncommitted entries are discarded",
+  async () => {
+    const agents = await fleet.startCluster(3);
+    const leader = await leaderOf(agents);
+    const followers = agents.filter((agent) => agent !== leader) as [AgentProcess, AgentProcess];
+    await Promise.all(followers.map((agent) => agent.stop("SIGKILL")));
+    const names = Array.from({ length: 20 }, (_, i) => `alone ${i}`);
+    const responses = await Promise.all(names.map((name) => leader.post("/api/v1/zone", { name })));
+    expect(responses.map(({ status }) => status).filter((status) => status < 500)).toEqual([]);
+    await leader.stop("SIGKILL");
 
-  await Promise.all(followers.map((agent) => agent.start()));
-  const [next] = followers;
-  await untilWritten(next, "after");
-  await leader.start();
-  for (const agent of agents) {
-    await agent.until("has what the majority has", async () => {
-      const response = await agent.get("/api/v1/zone?consistency=linearizable");
-      if (response.status !== 200) return false;
-      expect((response.json.data as { name: string }[]).map(({ name }) => name)).toEqual(["after"]);
-      return true;
-    });
-  }
-});
+    await Promise.all(followers.map((agent) => agent.start()));
+    const [next] = followers;
+    await untilWritten(next, "after");
+    await leader.start();
+    for (const agent of agents) {
+      await agent.until("has what the majority has", async () => {
+        const response = await agent.get("/api/v1/zone?consistency=linearizable");
+        if (response.status !== 200) return false;
+        expect((response.json.data as { name: string }[]).map(({ name }) => name)).toEqual(["after"]);
+        return true;
+      });
+    }
+  },
+);
 
 test("an agent killed while joining can retry, and does not block other joins", async () => {
   const [first] = (await fleet.startCluster(1)) as [AgentProcess];
   const joiner = await fleet.add();
   const other = await fleet.add();
-  await joiner.start();
-  await other.start();
+  await Promise.all([joiner.start(), other.start()]);
 
   // Kill the joining agent progressively later. After each restart it reloads its state and can retry.
   for (const afterMs of [0, 5, 15, 30, 60, 120]) {
@@ -168,25 +172,9 @@ test("three hosts join concurrently during writes", async () => {
   }
 });
 
-test("a leader paused with SIGSTOP is replaced, and serves no stale linearizable read after resuming", async () => {
+test("a paused leader is replaced, and does not report stale data as current after resuming", async () => {
   const agents = await fleet.startCluster(3);
-  const frozen = await leaderOf(agents);
-  frozen.signal("SIGSTOP");
-  const rest = agents.filter((agent) => agent !== frozen);
-  const [observer] = rest as [AgentProcess];
-  await untilWritten(observer, "fresh");
-  frozen.signal("SIGCONT");
-  await frozen.until("answers linearizably with the new zone", async () => {
-    const response = await frozen.get("/api/v1/zone?consistency=linearizable");
-    if (response.status !== 200) return false;
-    expect((response.json.data as { name: string }[]).map(({ name }) => name)).toContain("fresh");
-    return true;
-  });
-});
-
-test("a resumed leader does not report stale data as current", async () => {
-  const agents = await fleet.startCluster(3);
-  for (let round = 0; round < 5; round += 1) {
+  for (let round = 0; round < (IS_EXTENDED ? 5 : 2); round += 1) {
     const stopped = await leaderOf(agents);
     const writer = agents.find((agent) => agent !== stopped) as AgentProcess;
     stopped.signal("SIGSTOP");
@@ -194,7 +182,13 @@ test("a resumed leader does not report stale data as current", async () => {
     // Send concurrent reads, so that some are served between the messages queued during the pause.
     const reads = Array.from({ length: 20 }, () => stopped.get("/api/v1/zone"));
     stopped.signal("SIGCONT");
-    const responses = await Promise.all(reads);
+    const linearizable = stopped.until("reads the new zone linearizably", async () => {
+      const { status, text } = await stopped.get("/api/v1/zone?consistency=linearizable");
+      if (status !== 200) return false;
+      expect(text).toContain(`zone ${round}`);
+      return true;
+    });
+    const [responses] = await Promise.all([Promise.all(reads), linearizable]);
     const fresh = responses.filter(({ headers }) => headers["x-muster-age-ms"] === "0");
     for (const { text } of fresh) expect(text).toContain(`zone ${round}`);
     await untilVoters(agents, 3);
