@@ -4,7 +4,7 @@ import { createServer, type AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { startAgent, type RunningAgent } from "#agent/wiring/agent.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
@@ -18,7 +18,7 @@ import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 /** Active periodic timers, with the interval and the call site that started each. */
 const activeTimers = new Map<object, { readonly ms: number; readonly from: string }>();
 /** Log of the `member` agent. */
-const log = new RecordingLog();
+let log: RecordingLog;
 let dir: string;
 let member: RunningAgent;
 
@@ -46,7 +46,7 @@ const api = (name: string, path: string, body?: object): Promise<ApiResponse> =>
 
 const credentials = { username: "admin", password: "secret" };
 
-beforeAll(async () => {
+beforeEach(async () => {
   // oxlint-disable-next-line typescript/unbound-method -- called with the right `this` below
   const { every } = SystemClock.prototype;
   vi.spyOn(SystemClock.prototype, "every").mockImplementation(function (this: SystemClock, ms, callback) {
@@ -61,6 +61,7 @@ beforeAll(async () => {
   });
 
   dir = await mkdtemp(join(tmpdir(), "muster-lives-"));
+  log = new RecordingLog();
   member = await start("member", log);
   const requestBody = { action: "create_cluster", cluster: { name: "lives" }, credentials };
   expect((await api("member", "/v1/bootstrap/create_cluster", requestBody)).status).toBe(200);
@@ -72,7 +73,8 @@ beforeAll(async () => {
   }
 });
 
-afterAll(async () => {
+afterEach(async () => {
+  await member.stop(); // Does nothing if the test has already stopped it.
   vi.restoreAllMocks();
   await rm(dir, { recursive: true });
 });
