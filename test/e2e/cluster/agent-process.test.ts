@@ -12,7 +12,7 @@ import { connect as tlsConnect } from "node:tls";
 import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { identify } from "#agent/host/supervision/process-identity.ts";
-import { AgentProcess, formCluster, TestFleet } from "#test/support/fleet/agent-processes.ts";
+import { AgentProcess, formCluster, TestFleet, untilCertified } from "#test/support/fleet/agent-processes.ts";
 import { issueTestCertificate } from "#test/support/certificates.ts";
 import { freePorts } from "#test/support/fleet/free-port.ts";
 import { NotifyReceiver } from "#test/support/fakes/systemd-notify-receiver.ts";
@@ -34,6 +34,7 @@ beforeAll(async () => {
   leaving = await fleet.add({ NOTIFY_SOCKET: manager.socket, WATCHDOG_USEC: "1000000" });
   await Promise.all([remaining.start(), leaving.start()]);
   await formCluster([remaining, leaving]);
+  await untilCertified([remaining]);
 });
 
 afterAll(async () => {
@@ -67,17 +68,16 @@ test("notifies systemd of readiness and shutdown, and pings the watchdog across 
 });
 
 test("reports the cause of a startup failure to systemd", async () => {
-  const messageCount = manager.messages.length;
-  const agent = await fleet.add({ NOTIFY_SOCKET: manager.socket });
-  const other = createServer().listen(agent.apiPort, agent.address);
+  await using receiver = await NotifyReceiver.start();
+  const agent = await fleet.add({ NOTIFY_SOCKET: receiver.socket });
+  // Drop connections, or the readiness poll of `start` would wait for its request timeout.
+  const other = createServer((socket) => socket.destroy()).listen(agent.apiPort, agent.address);
   await once(other, "listening");
   await expect(agent.start()).rejects.toThrow("ended at start");
   other.close();
-  const wrong = await fleet.add({ NOTIFY_SOCKET: manager.socket, MUSTER_LOG_LEVEL: "loud" });
+  const wrong = await fleet.add({ NOTIFY_SOCKET: receiver.socket, MUSTER_LOG_LEVEL: "loud" });
   await expect(wrong.start()).rejects.toThrow("ended at start");
-  const statuses = manager.messages
-    .slice(messageCount)
-    .flatMap(([first = ""]) => (first.startsWith("STATUS=") ? [first] : []));
+  const statuses = receiver.messages.flatMap(([first = ""]) => (first.startsWith("STATUS=") ? [first] : []));
   expect(statuses).toEqual([
     expect.stringMatching(/^STATUS=.* is in use by another process; give this agent other addresses/),
     expect.stringMatching(/^STATUS=MUSTER_LOG_LEVEL: "loud" is none of/),
