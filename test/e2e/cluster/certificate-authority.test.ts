@@ -14,13 +14,14 @@ import {
   formCluster,
   MUSTER,
   TestFleet,
+  untilCertified,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { mentioned } from "#test/support/manual/doc-commands.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 
 // Tests the cluster CA with three agents: a new one, one with a self-signed certificate from an older version, and one
-// with an operator-supplied certificate. Tests run in order.
+// with an operator-supplied certificate.
 
 const run = promisify(execFile);
 const SOON = { timeout: 60_000, interval: 100 };
@@ -71,7 +72,8 @@ beforeAll(async () => {
 });
 afterAll(() => fleet[Symbol.asyncDispose]());
 
-test("a new cluster has a CA, and keeps self-signed certificates until `muster authority extend`", async () => {
+/** Checks that a new cluster has a CA, and keeps self-signed certificates until `muster authority extend`. */
+async function extendDefaultCa(): Promise<void> {
   await writeFile(pathOf("ca.pem"), await muster(operated, "authority"));
   await untilVerified("ca.pem", fresh);
   await untilVerified("older.pem", older);
@@ -89,28 +91,10 @@ test("a new cluster has a CA, and keeps self-signed certificates until `muster a
   expect(await runShellOn(older, mentioned("muster authority extend"))).toContain("issues to all hosts");
   await untilVerified("ca.pem", older);
   await expect.poll(listed, SOON).toEqual([]);
-});
+}
 
-test("the remote CLI needs only the CA file and a login token", async () => {
-  await writeFile(pathOf("password"), ADMIN.password);
-  const remote = [MUSTER, "--url", older.url, "--ca", pathOf("ca.pem")];
-  const login = ["--user", ADMIN.username, "--password-file", pathOf("password")];
-  const { stdout } = await run(process.execPath, [
-    ...remote,
-    "users",
-    "tokens",
-    "create",
-    ADMIN.username,
-    "--note",
-    "test",
-    ...login,
-  ]);
-  await writeFile(pathOf("token"), stdout);
-  const env = { ...process.env, MUSTER_LOGIN_TOKEN_FILE: pathOf("token") };
-  expect((await run(process.execPath, [...remote, "members"], { env })).stdout).toContain(fresh.name);
-});
-
-test("a custom CA with a chain and name constraints replaces the default, and its key is never exposed", async () => {
+/** Checks that a custom CA with a chain and name constraints replaces the default, and its key is never exposed. */
+async function installCustomCa(): Promise<void> {
   const script = `
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-384 -nodes -keyout root.key -out root.pem -subj /CN=root -addext keyUsage=keyCertSign -addext 'nameConstraints=critical,excluded;DNS:localhost'
     openssl req -newkey rsa:2048 -nodes -keyout own.key -out own.pem -subj '/O=Müller, Söhne/CN=hosts' -CA root.pem -CAkey root.key -addext keyUsage=keyCertSign
@@ -131,4 +115,31 @@ test("a custom CA with a chain and name constraints replaces the default, and it
     expect((await fresh.get(`/muster/v1/${path}`)).text).not.toContain(line);
   const found = await run("grep", ["-rlF", "-e", line, fresh.dir, older.dir]).catch(() => ({ stdout: "" }));
   expect([found.stdout, (fresh.output + older.output).includes(line)]).toEqual(["", false]);
+}
+
+test("the default CA is extended to all hosts, then replaced by a custom CA", async () => {
+  await extendDefaultCa();
+  await installCustomCa();
+});
+
+test("the remote CLI needs only the CA file and a login token", async () => {
+  const [agent] = (await fleet.startCluster(1)) as [AgentProcess];
+  await untilCertified([agent]);
+  await writeFile(pathOf("remote-ca.pem"), await muster(agent, "authority"));
+  await writeFile(pathOf("password"), ADMIN.password);
+  const remote = [MUSTER, "--url", agent.url, "--ca", pathOf("remote-ca.pem")];
+  const login = ["--user", ADMIN.username, "--password-file", pathOf("password")];
+  const { stdout } = await run(process.execPath, [
+    ...remote,
+    "users",
+    "tokens",
+    "create",
+    ADMIN.username,
+    "--note",
+    "test",
+    ...login,
+  ]);
+  await writeFile(pathOf("token"), stdout);
+  const env = { ...process.env, MUSTER_LOGIN_TOKEN_FILE: pathOf("token") };
+  expect((await run(process.execPath, [...remote, "members"], { env })).stdout).toContain(agent.name);
 });
