@@ -7,6 +7,7 @@ import type { YieldedCluster } from "#shared/contract/native.ts";
 import { leaderOf, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { printed } from "#test/support/manual/doc-commands.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import {
   postBootstrap,
@@ -181,31 +182,38 @@ test("an empty host recovers from a backup file, and the others rejoin with thei
   await expectDataPreserved(agents, 5);
 });
 
-test("recovery uses another survivor's newer registry, and that survivor must rejoin", async () => {
-  const agents = await fleet.startCluster(5);
-  const leader = await leaderOf(agents);
-  const [behind, ahead, ...lost] = agents.filter((agent) => agent !== leader) as [AgentProcess, AgentProcess];
-  await write(ahead, "zone 1");
-  await behind.stop("SIGKILL");
-  await write(ahead, "zone 2");
-  const uid = await uidOf(ahead);
-  const peer = await peerOf(ahead);
-  await Promise.all([...lost, leader].map(destroyHost));
-  await behind.start();
+// By default, "fetches the newest log" in recover-cluster.test.ts and the old-disk test below cover this.
+test.runIf(IS_EXTENDED)(
+  "recovery uses another survivor's newer registry, and that survivor must rejoin",
+  async () => {
+    const agents = await fleet.startCluster(5);
+    const leader = await leaderOf(agents);
+    const [behind, ahead, ...lost] = agents.filter((agent) => agent !== leader) as [
+      AgentProcess,
+      AgentProcess,
+    ];
+    await write(ahead, "zone 1");
+    await behind.stop("SIGKILL");
+    await write(ahead, "zone 2");
+    const uid = await uidOf(ahead);
+    const peer = await peerOf(ahead);
+    await Promise.all([...lost, leader].map(destroyHost));
+    await behind.start();
 
-  await untilQuorumLost(ahead); // Recovery is rejected while the other survivor still reports a leader.
-  const done = await recover(behind, { cluster: nodesOf(ahead) });
-  expect(done).toMatchObject({ state: "completed" });
-  expect((await zonesAt(behind)).map(({ name }) => name)).toEqual(["zone 1", "zone 2"]);
+    await untilQuorumLost(ahead); // Recovery is rejected while the other survivor still reports a leader.
+    const done = await recover(behind, { cluster: nodesOf(ahead) });
+    expect(done).toMatchObject({ state: "completed" });
+    expect((await zonesAt(behind)).map(({ name }) => name)).toEqual(["zone 1", "zone 2"]);
 
-  // A host on the old incarnation detects the recovery, reports it, and rejoins with its uid.
-  expect(await untilRemoved(ahead, peer)).toContain(
-    `recovered without this host (incarnation 2); join it again with node.identity.uid ${uid}`,
-  );
-  await write(behind, "zone 3");
-  await rejoin(ahead, uid, behind);
-  expect((await zonesAt(ahead)).map(({ name }) => name)).toEqual(["zone 1", "zone 2", "zone 3"]);
-});
+    // A host on the old incarnation detects the recovery, reports it, and rejoins with its uid.
+    expect(await untilRemoved(ahead, peer)).toContain(
+      `recovered without this host (incarnation 2); join it again with node.identity.uid ${uid}`,
+    );
+    await write(behind, "zone 3");
+    await rejoin(ahead, uid, behind);
+    expect((await zonesAt(ahead)).map(({ name }) => name)).toEqual(["zone 1", "zone 2", "zone 3"]);
+  },
+);
 
 test("a host that returns with its old disk after a recovery is fenced and can rejoin", async () => {
   const agents = await clusterWith(3);
@@ -277,39 +285,43 @@ test("after a partitioned host is recovered by mistake, both sides keep their da
   );
 });
 
-test("an agent killed at any recovery step restarts in either the old or the new incarnation", async () => {
-  const agents = await clusterWith(4);
-  const [survivor, ...others] = agents;
-  await Promise.all(others.map(destroyHost));
-  await survivor.stop("SIGKILL");
-  const savedDir = join(fleet.root, "kept");
-  // Skip the killed agent's leftover socket, which cannot be copied.
-  const copied = { recursive: true, filter: (path: string) => !path.endsWith(".sock") };
-  await cp(survivor.dir, savedDir, copied);
+// By default, "a crash at any write of a recovery" in driver-recovery.test.ts covers this.
+test.runIf(IS_EXTENDED)(
+  "an agent killed at any recovery step restarts in either the old or the new incarnation",
+  async () => {
+    const agents = await clusterWith(4);
+    const [survivor, ...others] = agents;
+    await Promise.all(others.map(destroyHost));
+    await survivor.stop("SIGKILL");
+    const savedDir = join(fleet.root, "kept");
+    // Skip the killed agent's leftover socket, which cannot be copied.
+    const copied = { recursive: true, filter: (path: string) => !path.endsWith(".sock") };
+    await cp(survivor.dir, savedDir, copied);
 
-  const found: number[] = [];
-  for (const step of ["preflight", "survey", "backup", "write", "start", "the end"]) {
-    await rm(survivor.dir, { recursive: true });
-    await cp(savedDir, survivor.dir, copied);
-    await survivor.start();
-    await untilQuorumLost(survivor);
-    await postBootstrap(survivor, "recover_cluster", {});
-    await survivor.until(`is at ${step}`, async () => {
-      const { state, steps } = await stepsOf(survivor);
-      return steps.includes(step) || state === "completed" || state === "error";
-    });
-    await survivor.stop("SIGKILL");
-    await survivor.start();
-    const incarnation = await incarnationAt(survivor);
-    found.push(incarnation);
-    const zones = (await zonesAt(survivor)).map(({ name }) => name);
-    expect(zones).toEqual(["zone 1", "zone 2", "zone 3", "zone 4"]);
-    if (incarnation === 1) expect(await recover(survivor)).toMatchObject({ state: "completed" });
-    expect(await incarnationAt(survivor)).toBe(2);
-    await survivor.until("leads itself", async () => {
-      return (await survivor.post("/api/v1/zone", { name: `after ${step}` })).status === 200;
-    });
-    await survivor.stop("SIGKILL");
-  }
-  expect(new Set(found)).toEqual(new Set([1, 2]));
-});
+    const found: number[] = [];
+    for (const step of ["preflight", "survey", "backup", "write", "start", "the end"]) {
+      await rm(survivor.dir, { recursive: true });
+      await cp(savedDir, survivor.dir, copied);
+      await survivor.start();
+      await untilQuorumLost(survivor);
+      await postBootstrap(survivor, "recover_cluster", {});
+      await survivor.until(`is at ${step}`, async () => {
+        const { state, steps } = await stepsOf(survivor);
+        return steps.includes(step) || state === "completed" || state === "error";
+      });
+      await survivor.stop("SIGKILL");
+      await survivor.start();
+      const incarnation = await incarnationAt(survivor);
+      found.push(incarnation);
+      const zones = (await zonesAt(survivor)).map(({ name }) => name);
+      expect(zones).toEqual(["zone 1", "zone 2", "zone 3", "zone 4"]);
+      if (incarnation === 1) expect(await recover(survivor)).toMatchObject({ state: "completed" });
+      expect(await incarnationAt(survivor)).toBe(2);
+      await survivor.until("leads itself", async () => {
+        return (await survivor.post("/api/v1/zone", { name: `after ${step}` })).status === 200;
+      });
+      await survivor.stop("SIGKILL");
+    }
+    expect(new Set(found)).toEqual(new Set([1, 2]));
+  },
+);
