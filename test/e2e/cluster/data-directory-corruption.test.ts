@@ -1,9 +1,14 @@
 import { cp, open, readdir, readFile, rename, rm, unlink, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 
-import { TestFleet, untilVoters, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import {
+  skewedClockEnv,
+  TestFleet,
+  untilVoters,
+  type AgentProcess,
+} from "#test/support/fleet/agent-processes.ts";
 
 // Tests a member whose data directory was corrupted while it was stopped. It must not start with a different identity
 // or without writes it acknowledged; it exits with a one-sentence error.
@@ -14,7 +19,7 @@ let intactCopy: string;
 let peer: string;
 
 beforeAll(async () => {
-  fleet = await TestFleet.create();
+  fleet = await TestFleet.create({ env: skewedClockEnv() });
   [agent] = (await fleet.startCluster(1)) as [AgentProcess];
   for (let i = 1; i <= 20; i += 1) {
     expect((await agent.post("/api/v1/zone", { name: `zone ${i}` })).status).toBe(200);
@@ -25,6 +30,8 @@ beforeAll(async () => {
   intactCopy = join(fleet.root, "whole");
   await cp(agent.dir, intactCopy, { recursive: true, filter: (path) => !path.endsWith(".sock") });
 });
+
+afterEach(() => agent.stop("SIGKILL"));
 
 afterAll(async () => {
   await fleet[Symbol.asyncDispose]();
@@ -87,7 +94,6 @@ test("a flipped byte in the store's log file is repaired from the journal", asyn
   await agent.start();
   await untilVoters([agent], 1);
   expect((await agent.get("/api/v1/zone/20")).json.data).toEqual([{ id: 20, name: "zone 20" }]);
-  await agent.stop("SIGKILL");
 });
 
 test("a byte flipped at runtime halts consensus with recovery advice, while reads continue", async () => {
@@ -104,6 +110,7 @@ test("a byte flipped at runtime halts consensus with recovery advice, while read
     // Write a different value each time, because the first scrub takes what it reads as the baseline.
     let value = 0;
     await agent.until("damage is found", async () => {
+      agent.signal("SIGUSR2"); // Advances the clock to the next scrub.
       await file.write(Buffer.from([(value += 1) & 255]), 0, 1, 100);
       return (await status()).halted !== null;
     });
@@ -115,7 +122,6 @@ test("a byte flipped at runtime halts consensus with recovery advice, while read
   );
   expect((await agent.get("/api/v1/zone/21")).json.data).toEqual([{ id: 21, name: "zone 21" }]);
   expect((await agent.post("/api/v1/zone", { name: "refused" })).status).toBe(503);
-  await agent.stop("SIGKILL");
 });
 
 test("a member starts with its data once the intact directory is restored", async () => {
