@@ -1,6 +1,6 @@
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 
-import { leaderOf, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { AUTH, leaderOf, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
 import {
   destroyHost,
@@ -10,11 +10,11 @@ import {
   untilRemoved,
   runBootstrap,
   untilClusterHealthy,
+  untilSettled,
   type MemberView,
 } from "./cluster-helpers.ts";
 
-// Tests replacing permanently failed hosts in a rack-aware cluster of three. Tests run in order, and each leaves three
-// live members.
+// Tests replacing permanently failed hosts in a rack-aware cluster of three. Each test leaves three live members.
 
 let fleet: TestFleet;
 let agents: AgentProcess[] = [];
@@ -36,6 +36,8 @@ beforeAll(async () => {
   await untilClusterHealthy(first(agents), 3);
   await configure(first(agents), { failed_after_ms: 1500 });
 });
+
+beforeEach(() => untilSettled(agents));
 
 afterAll(async () => {
   await fleet[Symbol.asyncDispose]();
@@ -138,6 +140,8 @@ test("a leader that lost its disk rejoins under its own uid", async () => {
   const dead = await leaderOf(agents);
   const [observer] = allExcept(dead) as [AgentProcess];
   const before = await memberOf(observer, dead.name);
+  expect((await dead.post("/api/v1/zone", { name: "before the disk loss" })).status).toBe(200);
+  const zones = (await dead.get("/api/v1/zone")).json.data;
   await destroyHost(dead);
   await dead.start();
   await untilFailed(dead.name, observer);
@@ -162,7 +166,7 @@ test("a leader that lost its disk rejoins under its own uid", async () => {
   expect(done.state).toBe("completed");
   await untilClusterHealthy(observer, 3);
   expect(await memberOf(observer, dead.name)).toMatchObject({ uid: before.uid, rack_id: "rack-7" });
-  expect((await dead.get("/api/v1/zone")).json.data).toHaveLength(2);
+  expect((await dead.get("/api/v1/zone")).json.data).toEqual(zones);
 });
 
 test("a live host cannot be replaced, and repair_policy open allows a plain join despite a failed host", async () => {
@@ -181,6 +185,7 @@ test("a live host cannot be replaced, and repair_policy open allows a plain join
 
   await destroyHost(dead);
   await untilFailed(dead.name, observer);
+  const { repair_policy } = (await observer.get("/muster/v1/cluster")).json.settings;
   await configure(observer, { repair_policy: "open" });
   const plain = { cluster: nodesOf(observer, other), node: { identity: { rack_id: "rack-5" } } };
   expect((await runBootstrap(newcomer, "join_cluster", plain)).state).toBe("completed");
@@ -190,4 +195,11 @@ test("a live host cannot be replaced, and repair_policy open allows a plain join
     ["voter", "leader"].includes((await memberOf(observer, newcomer.name)).role),
   );
   expect((await newcomer.post("/api/v1/zone", { name: "with it" })).status).toBe(200);
+
+  agents = [observer, other, newcomer];
+  await configure(observer, { repair_policy });
+  await observer.until("has removed the dead host", async () => {
+    const path = `/muster/v1/members/${dead.name}?force=true`;
+    return [204, 404].includes((await observer.call(path, { method: "DELETE", auth: AUTH })).status);
+  });
 });
