@@ -2,10 +2,11 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { AUTH, TestFleet, untilVoters, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Tests that an acknowledged user change takes effect on all agents at once, despite replication lag.
 
-const ROUNDS = 4;
+const ROUNDS = IS_EXTENDED ? 4 : 2;
 
 let fleet: TestFleet;
 let agents: AgentProcess[] = [];
