@@ -1,6 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { leaderOf, TestFleet, untilVoters, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { membersOf, stepsOf, untilClusterHealthy } from "./cluster-helpers.ts";
 
@@ -69,7 +70,8 @@ async function uidsOf(agent: AgentProcess): Promise<number[]> {
   return (await membersOf(agent)).map(({ uid }) => uid).toSorted((a, b) => a - b);
 }
 
-test("ten hosts join concurrently and get distinct uids", async () => {
+// By default, "three hosts join concurrently" in agent-crash-and-pause.test.ts and join-cluster.test.ts cover this.
+test.runIf(IS_EXTENDED)("ten hosts join concurrently and get distinct uids", async () => {
   const cluster = await clusterOf(1);
   const joiners = await startIdleAgents(10);
   await Promise.all(joiners.map((joiner) => join(joiner, cluster)));
@@ -98,7 +100,8 @@ describe("a cluster of three", () => {
     expect(await uidsOf(leader)).toEqual([1, 2, 3, 4, 5]);
   });
 
-  test("admits a joiner that is killed at any step, and later joiners", async () => {
+  // By default, "an agent killed while joining can retry" in agent-crash-and-pause.test.ts covers this.
+  test.runIf(IS_EXTENDED)("admits a joiner that is killed at any step, and later joiners", async () => {
     const cluster = await clusterOf(3);
     const joiners = await startIdleAgents(STEPS.length);
     const began: string[] = [];
@@ -124,9 +127,9 @@ describe("a cluster of three", () => {
     expect(new Set(uids).size).toBe(uids.length);
   });
 
-  test("admits a joiner through another member when its sponsor is killed at any step", async () => {
+  test("admits a joiner through another member when its sponsor is killed", async () => {
     const cluster = await clusterOf(3);
-    const steps = STEPS.slice(1);
+    const steps = IS_EXTENDED ? STEPS.slice(1) : ["admit"];
     const joiners = await startIdleAgents(steps.length);
     for (const [i, step] of steps.entries()) {
       const joiner = at(joiners, i);
