@@ -28,7 +28,9 @@ beforeAll(async () => {
   for (let i = 0; i < OLD + NEW; i += 1) agents.push(await fleet.add());
   const [old, young] = [agents.slice(0, OLD), agents.slice(OLD)];
   for (const agent of old) agent.main = released.main;
-  for (const agent of agents) await agent.start();
+  // Start two agents at a time, so that a small machine does not time out.
+  for (let i = 0; i < agents.length; i += 2)
+    await Promise.all(agents.slice(i, i + 2).map((agent) => agent.start()));
   await formCluster(old);
   await Promise.all(young.map((agent) => agent.join(old)));
   await Promise.all(young.map((agent) => agent.untilState("completed")));
@@ -75,10 +77,11 @@ test("every agent sees all members alive, and non-voters keep few connections", 
 });
 
 test("every agent detects the failure and return of an old and a new agent", async () => {
+  await untilAlive(agents);
   const lost = [agents[1], agents.at(-1)] as AgentProcess[];
   for (const agent of lost) await agent.stop("SIGKILL");
   await untilAlive(agents.filter((agent) => !lost.includes(agent)));
-  for (const agent of lost) await agent.start();
+  await Promise.all(lost.map((agent) => agent.start()));
   await untilAlive(agents);
 });
 
