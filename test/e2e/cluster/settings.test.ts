@@ -15,7 +15,7 @@ import {
 } from "#test/support/fleet/agent-processes.ts";
 
 // Checks that settings take effect in a running agent. Only these tests catch a setting that is parsed and validated
-// but never used. They run in order, on a cluster of two and one non-member.
+// but never used.
 
 /** A non-loopback address of this machine, on which clients count as remote. */
 const externalAddress = Object.values(networkInterfaces())
@@ -84,6 +84,7 @@ beforeAll(async () => {
 
 afterAll(async () => {
   await fleet[Symbol.asyncDispose]();
+  await portForward[Symbol.asyncDispose]();
 });
 
 test("mesh_advertise, api_advertise: peers list and use the advertised addresses", async () => {
@@ -139,31 +140,31 @@ test("backup.interval_h: a member takes backups automatically", async () => {
 });
 
 test("mesh_seeds: members reconnect through a seed after all addresses change", async () => {
-  await Promise.all([first.stop(), second.stop()]);
-  await portForward[Symbol.asyncDispose]();
-  delete first.env["MUSTER_MESH_ADVERTISE"];
-  first.address = fleet.net.address(101);
-  second.address = fleet.net.address(102);
-  second.env["MUSTER_MESH_SEEDS"] = `${first.address}:${first.meshPort}`;
-  first.env["MUSTER_BOOTSTRAP_CLOCK_LIMIT_MS"] = "100";
-  await Promise.all([first.start(), second.start()]);
-  await second.until("reads what the founder has now", async () => {
-    return (await second.get("/api/v1/zone?consistency=linearizable")).status === 200;
+  const [seed, member] = (await fleet.startCluster(2)) as [AgentProcess, AgentProcess];
+  await Promise.all([seed.stop(), member.stop()]);
+  seed.address = fleet.net.address(101);
+  member.address = fleet.net.address(102);
+  member.env["MUSTER_MESH_SEEDS"] = `${seed.address}:${seed.meshPort}`;
+  await Promise.all([seed.start(), member.start()]);
+  await member.until("reads what the seed has now", async () => {
+    return (await member.get("/api/v1/zone?consistency=linearizable")).status === 200;
   });
 });
 
 const titleSuffix =
   externalAddress === undefined ? " (not from elsewhere: this machine has no other address)" : "";
 test(`bootstrap.allow_from, bootstrap.clock_limit_ms: a remote join request fails on clock skew${titleSuffix}`, async () => {
+  const sponsor = await fleet.add({ MUSTER_BOOTSTRAP_CLOCK_LIMIT_MS: "100" });
   const host = await fleet.add(skewedClockEnv(3000));
   if (externalAddress !== undefined) {
     host.address = externalAddress;
     host.env["MUSTER_BOOTSTRAP_ALLOW_FROM"] = `${externalAddress}/32`;
   }
-  await host.start();
+  await Promise.all([sponsor.start(), host.start()]);
+  await formCluster([sponsor]);
   const response = await host.post("/v1/bootstrap/validate/join_cluster", {
     action: "join_cluster",
-    cluster: { nodes: [`${first.address}:${first.apiPort}`] },
+    cluster: { nodes: [`${sponsor.address}:${sponsor.apiPort}`] },
     credentials: { username: "admin@example.com", password: "correct horse battery" },
   });
   expect(response.json).toMatchObject({ error_code: "time_not_sync", error_details: { limit_ms: 100 } });
