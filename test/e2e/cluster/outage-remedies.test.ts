@@ -4,11 +4,10 @@ import { mkdir, readdir, readFile, rm, stat, writeFile } from "node:fs/promises"
 import { join } from "node:path";
 
 import { createClient } from "redis";
-import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import type { Issue } from "#shared/contract/issues.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import {
   ADMIN,
   COMPILE_CACHE_ENV,
@@ -16,12 +15,15 @@ import {
   MUSTER,
   skewedClockEnv,
   TestFleet,
+  untilCertified,
   untilVoters,
 } from "#test/support/fleet/agent-processes.ts";
 import type { AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { issueTestCertificate as certificate } from "#test/support/certificates.ts";
 import { printed } from "#test/support/manual/doc-commands.ts";
 import { mountSmallDisk } from "#test/support/small-disk.ts";
+
+import { untilSettled } from "./cluster-helpers.ts";
 
 // Injects faults into one real cluster. For each, `muster status` must name the cause, and its suggested command is run
 // verbatim. The agents are not systemd services: stubs of `systemctl` and `timedatectl` record their arguments, and the
@@ -52,7 +54,10 @@ beforeAll(async () => {
     await writeFile(at("bin", name), `#!/bin/sh\n${line}\n`, { mode: 0o755 });
   const web = `test -e ${at("web.conf")} || { printf '\\033]0;x\\007no web.conf\\n'; exit 3; }; echo serves; exec tail -n 0 -F ${at("web.conf")}`;
   const settings = {
-    MUSTER_SYSTEMS: JSON.stringify([{ name: "web", command: ["sh", "-c", web] }]),
+    MUSTER_SYSTEMS: JSON.stringify([
+      { name: "web", command: ["sh", "-c", web] },
+      { name: "idle", command: ["sh", "-c", "exec sleep 1000"] },
+    ]),
     MUSTER_DATABASE_BACKUP_INTERVAL_H: "0",
     // `MUSTER_URL` is a CLI variable, which the agent must ignore.
     MUSTER_URL: "unix:/nowhere",
@@ -64,10 +69,8 @@ beforeAll(async () => {
   four = await fleet.add({ ...settings, ...skewedClockEnv(2000) });
   await Promise.all(fleet.agents.map((agent) => agent.start()));
   await formCluster(fleet.agents);
-  await one.until("there can be databases", async () => {
-    const { json } = await one.get("/muster/v1/status");
-    return json.cluster.level === SUPPORTED_LEVEL;
-  });
+  await untilSettled(fleet.agents);
+  await untilCertified([two]);
   shop = JSON.parse(
     await runOrFail("muster databases create shop --copies 3 --memory 16M --json"),
   ) as DatabaseAccess;
@@ -176,200 +179,159 @@ async function untilReplicating(): Promise<void> {
   );
 }
 
-describe("concurrent issues", () => {
-  let broken: AgentProcess;
-  const write = async (key: string, value: string) =>
-    atDatabase((await copies())[0]?.address ?? "", "SET", key, value);
+const write = async (key: string, value: string) =>
+  atDatabase((await copies())[0]?.address ?? "", "SET", key, value);
 
-  beforeAll(async () => {
-    // Shrink the disk only now, because a host with so little space cannot join.
-    await runOrFail(`mount -o remount,size=10m ${small}`);
-    await writeFile(join(small, "forgotten.core"), Buffer.alloc(9.5 * 2 ** 20));
-    await putCertificate(two, { from: -30, to: -1 });
-    two.signal("SIGHUP");
-    await runOrFail(
-      "muster instances create web1 --system web --memory 128M --disk-template diskless --on host-3",
-    );
-    await one.until("the services are known", async () =>
-      (await one.get("/muster/v1/service-clusters")).text.includes("batch"),
-    );
-    await runOrFail("muster services disable batch --reason 'new disks'");
-    await untilReplicating();
-
-    broken = agentNamed((await copies())[2]?.host);
-    const directory = join(broken.dir, "databases", "shop");
-    const pid = await vi.waitFor(async () => {
-      const info = String(await atDatabase((await copies())[2]?.address ?? "", "INFO"));
-      expect(info).toMatch(/aof_enabled:1\s+aof_rewrite_in_progress:0\s+aof_rewrite_scheduled:0/);
-      return /process_id:(\d+)/.exec(info)?.[1];
-    }, LONG);
-    process.kill(Number(pid), "SIGSTOP");
-    for (const file of await readdir(directory, { recursive: true }))
-      if (/\.(?:rdb|aof)$/.test(file)) await writeFile(join(directory, file), "rubbish\n".repeat(100));
-    process.kill(Number(pid), "SIGKILL");
-
-    const filling = async (): Promise<void> => {
-      const fill = "for i = 1, 400 do redis.call('SET', ARGV[1] .. i, string.rep('x', 60000)) end";
-      await atDatabase((await copies())[0]?.address ?? "", "EVAL", fill, "0", "k");
-      await write("more", "x");
-    };
-    await expect(filling()).rejects.toThrow(/OOM/);
-  });
-
-  test("muster_issues counts the issues, and `status --check` exits with 2", async () => {
-    await untilListed("instance_failing", true, two);
-    const { text } = await two.get("/muster/v1/metrics");
-    expect(text).toMatch(/^muster_issues\{kind="instance_failing",severity="critical"\} 1$/m);
-    expect(text).toMatch(/^muster_issues\{kind="majority_lost",severity="critical"\} 0$/m);
-    const { code, out } = await runShell("muster status --check --json", two);
-    const { issues } = JSON.parse(out) as { issues: Issue[] };
-    expect(code).toBe(2);
-    expect(issues).toContainEqual(expect.objectContaining({ subject: "web1", hosts: ["host-3"] }));
-  });
-
-  test("the debug bundle contains the issues but no secrets", async () => {
-    const services = [{ binary: "web", check: { http: `http://${one.address}/`, headers: { key: SECRET } } }];
-    await writeFile(at("settings.json"), JSON.stringify({ services }));
-    await runOrFail("muster debug bundle bundle.json --config settings.json");
-    const text = await readFile(at("bundle.json"), "utf8");
-    expect(JSON.parse(text)).toMatchObject({
-      settings: { services: ["web"] },
-      status: { agent: { name: "host-1" } },
-    });
-    expect(text).toContain("instance_failing");
-    for (const secret of [SECRET, shop.password, ADMIN.password, "no web.conf"])
-      expect(text).not.toContain(secret);
-    expect((await stat(at("bundle.json"))).mode & 0o777).toBe(0o600);
-  });
-
-  test("1: repairs a database replica with corrupt files", async () => {
-    await untilListed("database_down", true);
-    expect(await runOrFail(`muster logs shop --on ${broken.name}`, four)).toMatch(
-      /Bad file format|signature/,
-    );
-    await applyRemedy(
-      "database_down",
-      new RegExp(
-        `copy of shop on ${broken.name} does not answer: its process ends.*(Bad file format|signature)`,
-      ),
-    );
-    await untilReplicating();
-  });
-
-  test("2: restores writes to a full database", async () => {
-    await applyRemedy("database_full", /shop refuses writes on host-\d: OOM/);
-    expect(await vi.waitFor(() => write("more", "x"), LONG)).toBe("OK");
-  });
-
-  test("3: reports a database without backups", async () => {
-    await applyRemedy("database_not_backed_up", /nobody backs up shop: database.backup_interval_h is 0/);
-  });
-
-  test("4: finds the largest files on a filling disk", async () => {
-    const largest = await applyRemedy(
-      "disk_filling",
-      new RegExp(`the disk ${small} on host-3 fills: .* of 10.0 MiB`),
-    );
-    expect(largest).toContain("forgotten.core");
-    await rm(join(small, "forgotten.core"));
-  });
-
-  test("5: repairs a crash-looping instance, whose log can be followed from another host", async () => {
-    const follower = spawn(at("bin", "muster"), ["logs", "web1", "-f"], {
-      env: envOn(two),
-      stdio: ["ignore", "pipe", "inherit"],
-    });
-    using _ = { [Symbol.dispose]: () => void follower.kill() };
-    let printed = "";
-    follower.stdout.on("data", (chunk) => (printed += String(chunk)));
-    await vi.waitFor(() => expect(printed).toContain("no web.conf\n"), LONG);
-    // Read the status before fixing the cause, because the host may then restart the instance by itself.
-    await applyRemedy(
-      "instance_failing",
-      /instance web1 on host-3 ends again and again: .*exit code 3: no web.conf/,
-      {
-        before: () => writeFile(at("web.conf"), ""),
-      },
-    );
-    await vi.waitFor(() => expect(printed).toContain("serves\n"), LONG);
-    expect(printed).not.toContain("\u001b");
-  });
-
-  test("6: reloads a replacement for an expired certificate", async () => {
-    const { code, out } = await runShell("muster doctor --config settings.json", two);
-    expect([code, out]).toEqual([
-      2,
-      expect.stringMatching(/^WRONG +certificate +that of the API has expired/m),
-    ]);
-    expect(out).toMatch(
-      /^ok +ports +API and mesh are open between this host and host-\d, host-\d, host-\d$/m,
-    );
-    await applyRemedy("certificate_expired", /certificate on host-2 has expired/, {
-      before: () => putCertificate(two, { from: -1, to: 90 }),
-    });
-    await untilListed("certificate_expired", false);
-  });
-
-  test("7: re-enables services that were left disabled", async () => {
-    await applyRemedy("service_disabled", /the services batch are out of use: new disks/);
-  });
-
-  test("8: corrects clock skew", async () => {
-    await applyRemedy("clock_off", /the clock of host-4 is \d\.\d s ahead/);
-  });
-
-  test("the remedied issues are no longer listed", async () => {
-    const kinds = [
-      "database_down",
-      "database_full",
-      "database_not_backed_up",
-      "disk_filling",
-      "instance_failing",
-    ];
-    for (const kind of [...kinds, "service_disabled", "clock_off"]) await untilListed(kind, false);
-  });
-});
-
-test("the CLI prompts for the password without echo, and --ca sets the trusted certificate", async () => {
-  const line = `muster members --url ${two.url} --user ${ADMIN.username} --ca ${two.dir}/api-certificate.pem`;
-  const terminal = spawn("script", ["--quiet", "--return", "--command", line, "/dev/null"], {
-    env: envOn(one),
-  });
-  using _ = { [Symbol.dispose]: () => void terminal.kill() };
-  const closed = once(terminal, "close");
-  let output = "";
-  terminal.stdout.on("data", (chunk) => (output += String(chunk)));
-  await vi.waitFor(() => expect(output).toContain(`password of ${ADMIN.username}: `), LONG);
-  terminal.stdin.write(`${ADMIN.password}\r`);
-  expect([(await closed)[0], output]).toEqual([0, expect.stringContaining("host-3")]);
-  expect(output).not.toContain(ADMIN.password);
-  const other = await runShell(`muster bootstrap --url ${one.url} --ca ${two.dir}/api-certificate.pem`);
-  expect(other).toMatchObject({ code: 1, err: expect.stringContaining("not trusted here") as unknown });
-});
-
-test("the CLI covers routine elastic cluster and instance operations", async () => {
-  expect(await runOrFail("muster elastic create farm --system web --memory 128M --size 1")).toMatch(
-    /^nodes +1 of 1/m,
-  );
-  expect((await runShell("muster elastic create farm --system web")).err).toContain("already exists");
-  expect(await runOrFail("muster elastic resize farm 2")).toMatch(/^status +ACTIVE[^]*^nodes +2 of 2/m);
-  expect(await runOrFail("muster elastic recover farm && muster elastic")).toMatch(/^farm +ACTIVE +2 +2/m);
-  await runOrFail("muster elastic delete farm --force");
-
+/** Causes several issues at once. Returns the host whose database replica is corrupt. */
+async function injectFaults(): Promise<AgentProcess> {
+  // Shrink the disk only now, because a host with so little space cannot join.
+  await runOrFail(`mount -o remount,size=10m ${small}`);
+  await writeFile(join(small, "forgotten.core"), Buffer.alloc(9.5 * 2 ** 20));
+  await putCertificate(two, { from: -30, to: -1 });
+  two.signal("SIGHUP");
   await runOrFail(
-    "muster instances create kept --system web --memory 128M --disk 1G --disk-template file --stopped",
+    "muster instances create web1 --system web --memory 128M --disk-template diskless --on host-3",
   );
-  const { job } = JSON.parse(await runOrFail("muster instances grow kept 2G --no-wait --json")) as {
-    job: number;
-  };
-  expect(await runOrFail(`muster jobs wait ${job} && muster instances show kept`)).toMatch(
-    /^disks +2.0 GiB$/m,
+  await one.until("the services are known", async () =>
+    (await one.get("/muster/v1/service-clusters")).text.includes("batch"),
   );
-  await runOrFail("muster instances export kept --to host-1 && muster instances delete kept");
-  expect(await readdir(join(one.dir, "persist", "exports"))).toHaveLength(1);
-});
+  await runOrFail("muster services disable batch --reason 'new disks'");
+  await untilReplicating();
 
-test("9: returns a host that was left drained to service", async () => {
+  const broken = agentNamed((await copies())[2]?.host);
+  const directory = join(broken.dir, "databases", "shop");
+  const pid = await vi.waitFor(async () => {
+    const info = String(await atDatabase((await copies())[2]?.address ?? "", "INFO"));
+    expect(info).toMatch(/aof_enabled:1\s+aof_rewrite_in_progress:0\s+aof_rewrite_scheduled:0/);
+    return /process_id:(\d+)/.exec(info)?.[1];
+  }, LONG);
+  process.kill(Number(pid), "SIGSTOP");
+  for (const file of await readdir(directory, { recursive: true }))
+    if (/\.(?:rdb|aof)$/.test(file)) await writeFile(join(directory, file), "rubbish\n".repeat(100));
+  process.kill(Number(pid), "SIGKILL");
+
+  const filling = async (): Promise<void> => {
+    const fill = "for i = 1, 400 do redis.call('SET', ARGV[1] .. i, string.rep('x', 60000)) end";
+    await atDatabase((await copies())[0]?.address ?? "", "EVAL", fill, "0", "k");
+    await write("more", "x");
+  };
+  await expect(filling()).rejects.toThrow(/OOM/);
+  return broken;
+}
+
+/** Checks that muster_issues counts the issues, and `status --check` exits with 2. */
+async function expectIssuesCounted(): Promise<void> {
+  await untilListed("instance_failing", true, two);
+  const { text } = await two.get("/muster/v1/metrics");
+  expect(text).toMatch(/^muster_issues\{kind="instance_failing",severity="critical"\} 1$/m);
+  expect(text).toMatch(/^muster_issues\{kind="majority_lost",severity="critical"\} 0$/m);
+  const { code, out } = await runShell("muster status --check --json", two);
+  const { issues } = JSON.parse(out) as { issues: Issue[] };
+  expect(code).toBe(2);
+  expect(issues).toContainEqual(expect.objectContaining({ subject: "web1", hosts: ["host-3"] }));
+}
+
+/** Checks that the debug bundle contains the issues but no secrets. */
+async function checkDebugBundle(): Promise<void> {
+  const services = [{ binary: "web", check: { http: `http://${one.address}/`, headers: { key: SECRET } } }];
+  await writeFile(at("settings.json"), JSON.stringify({ services }));
+  await runOrFail("muster debug bundle bundle.json --config settings.json");
+  const text = await readFile(at("bundle.json"), "utf8");
+  expect(JSON.parse(text)).toMatchObject({
+    settings: { services: ["web"] },
+    status: { agent: { name: "host-1" } },
+  });
+  expect(text).toContain("instance_failing");
+  for (const secret of [SECRET, shop.password, ADMIN.password, "no web.conf"])
+    expect(text).not.toContain(secret);
+  expect((await stat(at("bundle.json"))).mode & 0o777).toBe(0o600);
+}
+
+async function repairCorruptReplica(broken: AgentProcess): Promise<void> {
+  await untilListed("database_down", true);
+  expect(await runOrFail(`muster logs shop --on ${broken.name}`, four)).toMatch(/Bad file format|signature/);
+  await applyRemedy(
+    "database_down",
+    new RegExp(
+      `copy of shop on ${broken.name} does not answer: its process ends.*(Bad file format|signature)`,
+    ),
+  );
+  await untilReplicating();
+}
+
+async function restoreWritesToFullDatabase(): Promise<void> {
+  await applyRemedy("database_full", /shop refuses writes on host-\d: OOM/);
+  expect(await vi.waitFor(() => write("more", "x"), LONG)).toBe("OK");
+}
+
+async function takeMissingBackup(): Promise<void> {
+  await applyRemedy("database_not_backed_up", /nobody backs up shop: database.backup_interval_h is 0/);
+}
+
+async function freeFillingDisk(): Promise<void> {
+  const largest = await applyRemedy(
+    "disk_filling",
+    new RegExp(`the disk ${small} on host-3 fills: .* of 10.0 MiB`),
+  );
+  expect(largest).toContain("forgotten.core");
+  await rm(join(small, "forgotten.core"));
+}
+
+async function repairCrashLoopingInstance(): Promise<void> {
+  const follower = spawn(at("bin", "muster"), ["logs", "web1", "-f"], {
+    env: envOn(two),
+    stdio: ["ignore", "pipe", "inherit"],
+  });
+  using _ = { [Symbol.dispose]: () => void follower.kill() };
+  let printed = "";
+  follower.stdout.on("data", (chunk) => (printed += String(chunk)));
+  await vi.waitFor(() => expect(printed).toContain("no web.conf\n"), LONG);
+  // Read the status before fixing the cause, because the host may then restart the instance by itself.
+  await applyRemedy(
+    "instance_failing",
+    /instance web1 on host-3 ends again and again: .*exit code 3: no web.conf/,
+    {
+      before: () => writeFile(at("web.conf"), ""),
+    },
+  );
+  await vi.waitFor(() => expect(printed).toContain("serves\n"), LONG);
+  expect(printed).not.toContain("\u001b");
+}
+
+async function replaceExpiredCertificate(): Promise<void> {
+  const { code, out } = await runShell("muster doctor --config settings.json", two);
+  expect([code, out]).toEqual([
+    2,
+    expect.stringMatching(/^WRONG +certificate +that of the API has expired/m),
+  ]);
+  expect(out).toMatch(/^ok +ports +API and mesh are open between this host and host-\d, host-\d, host-\d$/m);
+  await applyRemedy("certificate_expired", /certificate on host-2 has expired/, {
+    before: () => putCertificate(two, { from: -1, to: 90 }),
+  });
+  await untilListed("certificate_expired", false);
+}
+
+async function enableDisabledServices(): Promise<void> {
+  await applyRemedy("service_disabled", /the services batch are out of use: new disks/);
+}
+
+async function correctClockSkew(): Promise<void> {
+  await applyRemedy("clock_off", /the clock of host-4 is \d\.\d s ahead/);
+}
+
+/** Checks that the remedied issues are no longer listed. */
+async function expectIssuesCleared(): Promise<void> {
+  const kinds = [
+    "database_down",
+    "database_full",
+    "database_not_backed_up",
+    "disk_filling",
+    "instance_failing",
+  ];
+  for (const kind of [...kinds, "service_disabled", "clock_off"]) await untilListed(kind, false);
+}
+
+async function drainAndRestoreHost(): Promise<void> {
   await untilReplicating();
   const writer = (await copies())[0]?.host ?? "";
   if (writer !== "host-3") await runOrFail(`muster instances move web1 --to ${writer}`);
@@ -379,9 +341,9 @@ test("9: returns a host that was left drained to service", async () => {
   expect(output).toMatch(/^state +alive,drained$[^]*^databases +shop\ninstances +none$/m);
   expect(await runOrFail("muster events -n 200")).toMatch(new RegExp(`changed +members +${writer}$`, "m"));
   await resolveIssue("host_drained", new RegExp(`${writer} is drained`));
-});
+}
 
-test("10, 11: recovers from the loss of a primary's host while automatic failover is off", async () => {
+async function loseAndReplacePrimary(): Promise<void> {
   await untilReplicating();
   await untilVoters(fleet.agents, 3);
   const lost = agentNamed((await copies())[0]?.host);
@@ -396,9 +358,9 @@ test("10, 11: recovers from the loss of a primary's host while automatic failove
   });
   await resolveIssue("host_down", new RegExp(`${lost.name} does not answer`), asked);
   await untilListed("database_no_writer", false, asked);
-});
+}
 
-test("12: `muster watch` shows a lost quorum, and the remedy restores it", async () => {
+async function loseAndRestoreQuorum(): Promise<void> {
   const watcher = spawn(at("bin", "muster"), ["watch"], {
     env: envOn(one),
     stdio: ["ignore", "pipe", "inherit"],
@@ -423,4 +385,73 @@ test("12: `muster watch` shows a lost quorum, and the remedy restores it", async
     "writes succeed",
     async () => (await one.post("/muster/v1/groups", { name: "after" })).status === 201,
   );
+}
+
+test(
+  "the suggested remedies resolve concurrent issues, then host outages",
+  { timeout: 600_000 },
+  async () => {
+    const broken = await injectFaults();
+    await expectIssuesCounted();
+    await checkDebugBundle();
+    await repairCorruptReplica(broken);
+    await restoreWritesToFullDatabase();
+    await takeMissingBackup();
+    await freeFillingDisk();
+    await repairCrashLoopingInstance();
+    await replaceExpiredCertificate();
+    await enableDisabledServices();
+    await correctClockSkew();
+    await expectIssuesCleared();
+    await drainAndRestoreHost();
+    await loseAndReplacePrimary();
+    await loseAndRestoreQuorum();
+
+    await Promise.all(fleet.agents.filter(({ running }) => !running).map((agent) => agent.start()));
+    await untilSettled(fleet.agents);
+  },
+);
+
+test("the CLI prompts for the password without echo, and --ca sets the trusted certificate", async () => {
+  await putCertificate(two, { from: -1, to: 90 });
+  two.signal("SIGHUP");
+  const probe = `curl -s --cacert ${two.dir}/api-certificate.pem ${two.url}/muster/v1/health/live`;
+  await vi.waitFor(() => runOrFail(probe), LONG);
+
+  const line = `muster members --url ${two.url} --user ${ADMIN.username} --ca ${two.dir}/api-certificate.pem`;
+  const terminal = spawn("script", ["--quiet", "--return", "--command", line, "/dev/null"], {
+    env: envOn(one),
+  });
+  using _ = { [Symbol.dispose]: () => void terminal.kill() };
+  const closed = once(terminal, "close");
+  let output = "";
+  terminal.stdout.on("data", (chunk) => (output += String(chunk)));
+  await vi.waitFor(() => expect(output).toContain(`password of ${ADMIN.username}: `), LONG);
+  terminal.stdin.write(`${ADMIN.password}\r`);
+  expect([(await closed)[0], output]).toEqual([0, expect.stringContaining("host-3")]);
+  expect(output).not.toContain(ADMIN.password);
+  const other = await runShell(`muster bootstrap --url ${one.url} --ca ${two.dir}/api-certificate.pem`);
+  expect(other).toMatchObject({ code: 1, err: expect.stringContaining("not trusted here") as unknown });
+});
+
+test("the CLI covers routine elastic cluster and instance operations", async () => {
+  expect(await runOrFail("muster elastic create farm --system idle --memory 128M --size 1")).toMatch(
+    /^nodes +1 of 1/m,
+  );
+  expect((await runShell("muster elastic create farm --system idle")).err).toContain("already exists");
+  expect(await runOrFail("muster elastic resize farm 2")).toMatch(/^status +ACTIVE[^]*^nodes +2 of 2/m);
+  expect(await runOrFail("muster elastic recover farm && muster elastic")).toMatch(/^farm +ACTIVE +2 +2/m);
+  await runOrFail("muster elastic delete farm --force");
+
+  await runOrFail(
+    "muster instances create kept --system idle --memory 128M --disk 1G --disk-template file --stopped",
+  );
+  const { job } = JSON.parse(await runOrFail("muster instances grow kept 2G --no-wait --json")) as {
+    job: number;
+  };
+  expect(await runOrFail(`muster jobs wait ${job} && muster instances show kept`)).toMatch(
+    /^disks +2.0 GiB$/m,
+  );
+  await runOrFail("muster instances export kept --to host-1 && muster instances delete kept");
+  expect(await readdir(join(one.dir, "persist", "exports"))).toHaveLength(1);
 });
