@@ -7,7 +7,7 @@ import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/a
 import { mentioned } from "#test/support/manual/doc-commands.ts";
 import { terminalOn, runShellOn } from "#test/support/host-shell.ts";
 
-// Runs the commands mentioned inline in the START, OUTAGE and DATABASES docs. Tests run in order.
+// Runs the commands mentioned inline in the START, OUTAGE and DATABASES docs.
 
 let fleet: TestFleet;
 let [one, two, three] = [] as unknown as [AgentProcess, AgentProcess, AgentProcess];
@@ -65,7 +65,8 @@ beforeAll(async () => {
 });
 afterAll(() => fleet[Symbol.asyncDispose]());
 
-test("read-only commands work as documented", async () => {
+/** Checks that read-only commands work as documented. */
+async function inspectCluster(): Promise<void> {
   const expected = [
     [mentioned("muster status"), two.name],
     [mentioned("muster host two", { two: two.name }), two.name],
@@ -86,9 +87,10 @@ test("read-only commands work as documented", async () => {
   expect(await runCheck(mentioned("muster doctor"))).toContain("clock");
   await runUntilOutput(mentioned("muster watch"), two.name);
   await runUntilOutput(mentioned("muster logs shop -f"), "Redis");
-});
+}
 
-test("commands that change instances and databases work as documented", async () => {
+/** Checks that commands that change instances and databases work as documented. */
+async function changeWorkloads(): Promise<void> {
   await runScript(mentioned("muster instances restart web1"));
   await runScript(mentioned("muster version rollback 1"));
   await runScript(mentioned("muster sharding set --buckets 3000"));
@@ -110,9 +112,10 @@ test("commands that change instances and databases work as documented", async ()
   await runScript(mentioned("muster databases renew two:shop", { two: two.name }));
   await untilReplicating();
   await runScript(mentioned("muster cluster set --automatic-failover off"));
-});
+}
 
-test("commands that remove a host, create a cluster and leave it work as documented", async () => {
+/** Checks that commands that remove a host, create a cluster and leave it work as documented. */
+async function removeHost(): Promise<void> {
   await runScript("muster databases delete shop --force");
   await three.stop();
   await one.until("it is missed", async () =>
@@ -124,4 +127,10 @@ test("commands that remove a host, create a cluster and leave it work as documen
   expect(await runScript(mentioned("muster up"), three)).toContain("muster join");
   await runScript(mentioned("muster leave --force"), three);
   await three.untilState("idle");
+}
+
+test("the documented commands inspect, change and shrink a cluster", { timeout: 600_000 }, async () => {
+  await inspectCluster();
+  await changeWorkloads();
+  await removeHost();
 });

@@ -17,7 +17,7 @@ import { call } from "#test/support/clients/http-client.ts";
 import { commandsOf, mentioned, printed, documentedSetting } from "#test/support/manual/doc-commands.ts";
 import { terminalOn, runShellOn, runWithPassword } from "#test/support/host-shell.ts";
 
-// Runs the commands in docs/INSTANCES.md on hosts with the settings shown there. Tests run in order. VMs and containers
+// Runs the commands in docs/INSTANCES.md on hosts with the settings shown there. VMs and containers
 // are covered by test/package/systemd/vms-and-containers.test.ts.
 
 let fleet: TestFleet;
@@ -93,6 +93,7 @@ test("an instance is created through the Ganeti API", async () => {
   await runScript(`muster jobs wait ${job}`);
   await untilRunning("web1");
   expect(await instance("web1")).toMatchObject({ "disk.sizes": [2048] });
+  await runScript("muster instances delete web1");
 });
 
 test("an instance gets an address from a network and disks on shared storage", async () => {
