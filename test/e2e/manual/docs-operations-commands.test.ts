@@ -1,7 +1,7 @@
 import { readFile, stat, symlink } from "node:fs/promises";
 import { join } from "node:path";
 
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import {
@@ -15,10 +15,10 @@ import { commandsOf, mentioned, printed } from "#test/support/manual/doc-command
 import { runShellOn, runWithPassword } from "#test/support/host-shell.ts";
 import { ROOT } from "#test/tidy/repository-files.ts";
 
-import { membersOf, untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
+import { membersOf, untilClusterHealthy, untilSettled } from "#test/e2e/cluster/cluster-helpers.ts";
 
 // Runs the commands from the OPERATIONS, SECURITY, SERVICES, UPGRADES and API docs on a cluster that those commands
-// build. Tests run in order. Commands that need the installed package are in test/package/systemd/.
+// build. Commands that need the installed package are in test/package/systemd/.
 
 const SOCKET = "/run/muster/muster.sock";
 
@@ -36,6 +36,18 @@ const adminAtOne = () => ({ "-u admin": `-u ${ADMIN.username}`, "HOST:9443": at(
 const statusFor = async (auth: string) => (await one.call("/muster/v1/members", { auth })).status;
 const passwordIn = (output: string) => /(\S+) \(shown this once\)/.exec(output)?.[1] ?? expect.fail(output);
 
+async function joinByPasswordAndToken(): Promise<void> {
+  const own = { "10.0.0.1": at(one), "--admin admin": `--admin ${ADMIN.username}` };
+  expect(await asAdmin(mentioned("muster join 10.0.0.1 --admin admin", own), two)).toContain("as node 2");
+
+  const [create, joinByToken] = commandsOf(printed("OPERATIONS", "(umask 077; muster token"), 2);
+  await runScript(create);
+  expect((await stat(join(fleet.root, "token"))).mode & 0o777).toBe(0o600);
+  await runScript(joinByToken, three);
+  await untilClusterHealthy(one, 3);
+  expect(await member(three)).toMatchObject({ rack_id: "r4" });
+}
+
 beforeAll(async () => {
   const services = [{ binary: "nginx", cluster: "web", check: { heartbeat: true } }];
   fleet = await TestFleet.create({ env: { MUSTER_SERVICES: JSON.stringify(services) } });
@@ -47,32 +59,14 @@ beforeAll(async () => {
     "it goes by the newest rules",
     async () => (await one.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL,
   );
+  await joinByPasswordAndToken();
+  await untilCertified([one, two, three]);
+  await runScript("muster authority > ca.pem");
 });
+beforeEach(() => untilSettled([one, two, three]));
 afterAll(() => fleet[Symbol.asyncDispose]());
 
 describe("hosts", () => {
-  test("join by a password, by a token, and by a bootstrap request", async () => {
-    const own = { "10.0.0.1": at(one), "--admin admin": `--admin ${ADMIN.username}` };
-    expect(await asAdmin(mentioned("muster join 10.0.0.1 --admin admin", own), two)).toContain("as node 2");
-
-    const [create, joinByToken] = commandsOf(printed("OPERATIONS", "(umask 077; muster token"), 2);
-    await runScript(create);
-    expect((await stat(join(fleet.root, "token"))).mode & 0o777).toBe(0o600);
-    await runScript(joinByToken, three);
-    await untilClusterHealthy(one, 3);
-    expect(await member(three)).toMatchObject({ rack_id: "r4" });
-
-    const request = printed("api/redis", "curl --unix-socket", {
-      [SOCKET]: four.socketPath,
-      "10.0.0.1": at(one),
-      '"admin"': `"${ADMIN.username}"`,
-      PASSWORD: ADMIN.password,
-    });
-    expect(JSON.parse(await runScript(request))).toHaveProperty("bootstrap_status.state");
-    await four.untilState("completed");
-    await untilClusterHealthy(one, 4);
-  });
-
   test("`muster token` lists which host used a token, and revokes an unused one", async () => {
     await runScript("muster token create");
     const listed = await runScript(mentioned("muster token list"));
@@ -82,7 +76,17 @@ describe("hosts", () => {
     expect(await runScript("muster token list")).not.toMatch(/ valid /);
   });
 
-  test("`muster remove --force` removes a live host", async () => {
+  test("join by a bootstrap request, and are removed while alive by `muster remove --force`", async () => {
+    const request = printed("api/redis", "curl --unix-socket", {
+      [SOCKET]: four.socketPath,
+      "10.0.0.1": at(one),
+      '"admin"': `"${ADMIN.username}"`,
+      PASSWORD: ADMIN.password,
+    });
+    expect(JSON.parse(await runScript(request))).toHaveProperty("bootstrap_status.state");
+    await four.untilState("completed");
+    await untilClusterHealthy(one, 4);
+
     await runScript(mentioned("muster remove NAME --force", { NAME: four.name }));
     await untilClusterHealthy(one, 3);
     await four.stop();
@@ -119,8 +123,6 @@ test("the cluster's settings are listed, and changed", async () => {
 });
 
 describe("the APIs", () => {
-  beforeAll(() => untilCertified([one, two, three]));
-
   test("serve an OpenAPI document from which a client can be generated", async () => {
     await symlink(join(ROOT, "node_modules"), join(fleet.root, "node_modules"));
     const script = printed("api/COMMON", "muster authority", { "127.0.0.1:9443": at(one) });
@@ -155,6 +157,7 @@ describe("the APIs", () => {
 
     const output = await runScript(printed("OPERATIONS", "muster jobs", { "show 7": `show ${job}` }));
     expect(output).toMatch(new RegExp(`^${job} +success[^]*WAITED[^]*host-\\d`, "m"));
+    await runScript("muster databases delete shop --force");
   });
 
   test("create a database through the Redis Enterprise API", async () => {
@@ -165,6 +168,7 @@ describe("the APIs", () => {
     await one.until("it answers without a login", async () => {
       return (await runScript(`redis-cli -h ${one.address} -p 12000 ping`)) === "PONG\n";
     });
+    await runScript("muster databases delete cache --force");
   });
 });
 
@@ -191,6 +195,7 @@ describe("users", () => {
   });
 
   test("appear in the audit, and `muster users revoke` revokes access created by a compromised user", async () => {
+    await runScript("muster users create bystander --role operator");
     const auth = `ann:${passwordIn(await runScript("muster users create ann --role admin"))}`;
     const made = { email: "web1@example.com", name: "web1", password: "of the thief", role: "admin" };
     expect((await one.call("/v1/users", { method: "POST", auth, body: made })).status).toBe(200);
@@ -199,7 +204,7 @@ describe("users", () => {
     const found = await runScript(printed("OPERATIONS", "muster audit"));
     expect(found.trim().split("\n").slice(1)).toEqual([expect.stringMatching(/ann.*web1/)]);
     const saved = JSON.stringify(JSON.parse(await runScript(mentioned("muster audit --json --limit 4096"))));
-    for (const name of ["web1", "deploy"]) expect(saved).toContain(name);
+    for (const name of ["web1", "bystander"]) expect(saved).toContain(name);
 
     const [show, takeBack] = commandsOf(printed("SECURITY", "muster users revoke"), 2);
     expect(show).toContain(mentioned("muster users revoke"));
@@ -207,13 +212,19 @@ describe("users", () => {
     expect(await statusFor(thief)).toBe(200);
     const now = `ann:${passwordIn(await runScript(takeBack))}`;
     expect([await statusFor(thief), await statusFor(auth), await statusFor(now)]).toEqual([401, 401, 200]);
+    await runScript("muster users delete ann");
   });
 });
 
 describe("services", () => {
   test("are listed, disabled and enabled", async () => {
     const [list, disable, enable] = commandsOf(printed("SERVICES", "muster services"), 3);
-    expect((await runScript(list)).match(/ nginx +web /g)).toHaveLength(3);
+    await one.until("lists the service of each host", async () => {
+      return (await runScript(list)).match(/ nginx +web /g)?.length === 3;
+    });
+    await one.until("knows their cluster", async () => {
+      return (await one.get("/muster/v1/service-clusters")).text.includes('"web"');
+    });
     await runScript(disable);
     expect(await runScript("muster services clusters")).toMatch(/^web .* disabled +new certificates$/m);
     await runScript(enable);
@@ -232,15 +243,16 @@ describe("services", () => {
 });
 
 test("the registry is saved, and the file inspected", async () => {
+  expect((await one.post("/muster/v1/groups", { name: "annex" })).status).toBe(201);
   expect(await runScript(printed("OPERATIONS", "muster backup save"))).toContain("test.cluster");
   await runScript(mentioned("muster backup save FILE", { FILE: "before.backup" }));
-  for (const name of ["my.cluster.backup", "before.backup"]) expect(await file(name)).toContain("hall 1");
+  for (const name of ["my.cluster.backup", "before.backup"]) expect(await file(name)).toContain("annex");
 });
 
 test("the CA is printed, replaced by a custom CA, and renewed", async () => {
-  const untilTrusted = (ca: string) =>
-    two.until(`${ca} proves it`, () =>
-      runScript(`curl -s --cacert ${ca} ${two.url}/muster/v1/health/live`).then(() => true),
+  const untilTrusted = (ca: string, agent = two) =>
+    agent.until(`${ca} proves it`, () =>
+      runScript(`curl -s --cacert ${ca} ${agent.url}/muster/v1/health/live`).then(() => true),
     );
   const [print, set, renew] = commandsOf(printed("OPERATIONS", "muster authority >"), 3);
   await runScript(`rm ca.pem; ${print}`);
@@ -252,5 +264,6 @@ test("the CA is printed, replaced by a custom CA, and renewed", async () => {
   expect(renew).toBe(mentioned("muster authority renew"));
   await runScript(`${renew}\nmuster authority > new.pem`);
   expect(await file("new.pem")).not.toBe(await file("own.pem"));
-  await untilTrusted("new.pem");
+  for (const agent of [one, two, three]) await untilTrusted("new.pem", agent);
+  await runScript("cp new.pem ca.pem");
 });
