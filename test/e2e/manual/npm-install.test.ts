@@ -9,6 +9,7 @@ import { promisify } from "node:util";
 import { expect, test } from "vitest";
 
 import { freePorts } from "#test/support/fleet/free-port.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 const run = promisify(execFile);
@@ -42,10 +43,11 @@ async function gitUrl(): Promise<string> {
   return `git+file://${ROOT.replace(/\/$/, "")}`;
 }
 
-test.each([
-  ["a package", packTarball],
-  ["a git URL", gitUrl],
-])(
+const sources: [string, (directory: string) => Promise<string>][] = [["a package", packTarball]];
+// By default, the package covers the `prepare` hook and the file list, which a git installation also uses.
+if (IS_EXTENDED) sources.push(["a git URL", gitUrl]);
+
+test.each(sources)(
   "npm installs muster from %s, and `muster dev` forms a cluster from any directory",
   async (_what, source) => {
     await using dir = await mkdtempDisposable(join(tmpdir(), "muster-install-"));
