@@ -4,7 +4,7 @@ import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { promisify } from "node:util";
 
-import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
@@ -22,10 +22,12 @@ import {
 } from "#test/support/database-hosts.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
 import { RedisClientApp, installedClients } from "#test/support/clients/redis/clients.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
-// Tests unmodified Redis Sentinel clients against three hosts with one Redis each. Tests run in order.
+// Tests unmodified Redis Sentinel clients against three hosts with one Redis each.
 
-const FAILOVERS = Number(process.env["FAILOVERS"] ?? 20);
+/** By default, one failover for each entry of `FAULTS`. */
+const FAILOVERS = Number(process.env["FAILOVERS"] ?? (IS_EXTENDED ? 20 : 3));
 /** Path where `.ci/setup` installs redis_exporter. */
 const EXPORTER = "/opt/muster-tests/redis-exporter/usr/bin/prometheus-redis-exporter";
 const LONG = { timeout: 90_000, interval: 100 };
@@ -36,6 +38,8 @@ let agents: readonly AgentProcess[];
 let fleet: TestFleet;
 let set = "";
 let uuids: readonly string[] = [];
+/** The response or error from the Sentinel port before the replica set was created. */
+let pingWithoutSet = "";
 
 const api = async (path: string, body?: unknown) => {
   const [agent] = agents as [AgentProcess];
@@ -56,8 +60,27 @@ beforeAll(async () => {
     );
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
+  pingWithoutSet = await sendSentinelCommand(agents[0]?.address ?? "", "PING").catch(String);
+  await createSet();
+});
+beforeEach(async () => {
+  await untilAllFollow();
+  await agreedPrimaryIndex();
 });
 afterAll(() => stack.disposeAsync());
+
+async function createSet(): Promise<void> {
+  const [agent] = agents as [AgentProcess];
+  uuids = await waitForDetection(agent, databases);
+  await api("/api/v1/zone", { name: "zone" });
+  await agent.until("all rules are known", async () => {
+    return (await agent.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
+  });
+  await stageSet(agent, databases, uuids, { name: "shop" });
+  await api("/api/v1/version");
+  set = Object.keys((await agent.get("/api/v1/replicaset")).json?.data as object)[0] ?? "";
+  await vi.waitFor(async () => expect(await agreedPrimaryIndex()).toBe(0), LONG);
+}
 
 /** Waits until all running agents report the same primary, and returns its index in `databases`. */
 const agreedPrimaryIndex = () =>
@@ -105,23 +128,16 @@ const FAULTS: readonly (readonly [what: string, inject: (target: Target) => Prom
 
 const median = (all: readonly number[]) => all.toSorted((a, b) => a - b)[Math.floor(all.length / 2)] ?? 0;
 
-test("the Sentinel port is closed while there is no Redis replica set", async () => {
-  await expect(sendSentinelCommand(agents[0]?.address ?? "", "PING")).rejects.toThrow("ECONNREFUSED");
+test("the Sentinel port is closed while there is no Redis replica set", () => {
+  expect(pingWithoutSet).toContain("ECONNREFUSED");
 });
 
 test("every agent resolves a set's primary by name on both Sentinel ports", async () => {
   const [agent] = agents as [AgentProcess];
-  uuids = await waitForDetection(agent, databases);
-  await api("/api/v1/zone", { name: "zone" });
-  await agent.until("all rules are known", async () => {
-    return (await agent.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
-  });
-  await stageSet(agent, databases, uuids, { name: "shop" });
-  await api("/api/v1/version");
-  set = Object.keys((await agent.get("/api/v1/replicaset")).json?.data as object)[0] ?? "";
-  const [primary] = databases as [Database];
   await vi.waitFor(async () => {
-    expect(databases[await agreedPrimaryIndex()]).toBe(primary);
+    const { nodes } = (await agent.get("/muster/v1/databases/sets/shop")).json as DatabaseAccess;
+    const primary = databases[await agreedPrimaryIndex()] as Database;
+    expect(nodes[0]).toMatchObject({ address: primary.address, takes_writes: true });
     for (const { address } of agents) {
       const flags = await sendSentinelCommand(address, "sentinel master shop", 8001);
       expect(flags.split("\r\n")).toContain("master");
@@ -147,7 +163,7 @@ test.skipIf(!existsSync(EXPORTER))("redis-cli and redis_exporter accept an agent
     ["-redis.addr", `redis://${address}:26379`, "-web.listen-address", `127.0.0.1:${port}`],
     { stdio: "ignore" },
   );
-  stack.defer(() => void exporter.kill("SIGKILL"));
+  onTestFinished(() => void exporter.kill("SIGKILL"));
   await vi.waitFor(async () => {
     const metrics = await (await fetch(`http://127.0.0.1:${port}/metrics`)).text();
     expect(metrics).toMatch(/^redis_sentinel_master_status\{.*master_name="shop",master_status="ok"\} 1$/m);
@@ -179,7 +195,7 @@ test("HAProxy follows the primary through the health checks", async () => {
     ].join("\n"),
   );
   const haproxy = spawn("haproxy", ["-db", "-f", file], { stdio: "ignore" });
-  stack.defer(() => void haproxy.kill("SIGKILL"));
+  onTestFinished(() => void haproxy.kill("SIGKILL"));
   await using client = new RedisClient(APPLICATION);
   const write = (value: string) => client.write(`127.0.0.1:${port}`, "balanced", value);
   await vi.waitFor(() => write("1"), LONG);
@@ -201,8 +217,9 @@ test(
   async () => {
     const { name, password } = APPLICATION;
     const sentinelAddresses = agents.map(({ address }) => `${address}:26379`).join();
+    await using running = new AsyncDisposableStack();
     const applications = installedClients().map((client) =>
-      stack.use(new RedisClientApp(client, [sentinelAddresses, "shop", name, password])),
+      running.use(new RedisClientApp(client, [sentinelAddresses, "shop", name, password])),
     );
     expect(applications.map((one) => one.name)).toContain("node-redis");
     const writeSince = (sinceMs: number) =>
