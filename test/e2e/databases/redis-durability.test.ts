@@ -12,11 +12,13 @@ import {
   untilJobSucceeds,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Redis acknowledges writes before replicating them. In `safe` durability mode, no write acknowledged through the proxy
 // port may be lost, even if the primary's host crashes.
 
-const ROUNDS = Number(process.env["FAILOVERS"] ?? 3);
+/** The second round includes a replica that has returned from a crash as primary. */
+const ROUNDS = Number(process.env["FAILOVERS"] ?? (IS_EXTENDED ? 3 : 2));
 const WRITERS = 8;
 /** Concurrent writes per client. */
 const WRITES_IN_FLIGHT = 10;
@@ -147,6 +149,7 @@ test("no acknowledged write is lost when the primary's host crashes", async () =
     await untilReplicasOnline(proxyHost);
     await more();
     for (const other of others) await signalAll(other, "SIGSTOP", "databases/ledger/");
+    // The delay is the injected fault: the replicas fall behind.
     await new Promise((resolve) => setTimeout(resolve, REPLICA_PAUSE_MS));
     await primary.stop("SIGKILL");
     await signalAll(primary, "SIGKILL");
