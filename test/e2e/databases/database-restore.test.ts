@@ -1,6 +1,5 @@
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { setTimeout as pause } from "node:timers/promises";
 
 import S3rver from "@20minutes/s3rver";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
@@ -17,6 +16,8 @@ import {
   type Database,
   type Kind,
 } from "#test/support/database-hosts.ts";
+
+import { primaryRecordOf } from "./primary-record.ts";
 
 // Tests restoring a replica set on three hosts after an application error, with real primary election.
 
@@ -92,7 +93,7 @@ describe.each(KINDS)("a set with %s", (kind) => {
   const untilWritten = (at: number, key: string) =>
     vi.waitFor(() => clients[kind].write((databases[at] as Database).address, key, "x"), LONG);
 
-  test("restores a backup on all hosts and makes the target node the primary", async () => {
+  async function restoreOnSecondNode(): Promise<void> {
     uuids = await waitForDetection(agents[0] as AgentProcess, databases);
     await stageSet(agents[0] as AgentProcess, databases, uuids);
     await call("/api/v1/version");
@@ -110,13 +111,19 @@ describe.each(KINDS)("a set with %s", (kind) => {
     await untilAllRead("first", "x");
     await untilAllRead("after", "x");
     await expect(clients[kind].write((databases[0] as Database).address, "k", "x")).rejects.toThrow();
-  }, 240_000);
+  }
 
-  test("keeps the restored data when the primary's host fails and returns", async () => {
+  async function crashAndRestartPrimaryHost(): Promise<void> {
     const { host } = databases[1] as Database;
-    // The primary's agent records its in-sync replicas once a second, which the test cannot observe. Until then, the
-    // replica set would wait for this host instead of failing over.
-    await pause(3000);
+    // Until the in-sync replicas are recorded, the set would wait for this host instead of failing over. Redis also
+    // records its start position, which takes a replicated write.
+    await untilWritten(1, "replicated");
+    await untilAllRead("replicated", "x");
+    await vi.waitFor(async () => {
+      const record = await primaryRecordOf(host, uuids[1] ?? "");
+      expect(record?.synced).toHaveLength(2);
+      if (kind === "redis") expect(record?.began).toBeDefined();
+    }, LONG);
     await host.stop("SIGKILL");
     await killWithWatchdog(databases[1] as Database);
     await vi.waitFor(
@@ -130,5 +137,10 @@ describe.each(KINDS)("a set with %s", (kind) => {
     await untilAllRead("later", "x");
     await untilAllRead("after", "x");
     await untilAllRead("mistake", null);
-  }, 240_000);
+  }
+
+  test("restores a backup on all hosts, and keeps it when the new primary's host fails", async () => {
+    await restoreOnSecondNode();
+    await crashAndRestartPrimaryHost();
+  }, 600_000);
 });
