@@ -15,6 +15,10 @@ import { killWithWatchdog } from "#test/support/database-hosts.ts";
 import { printed } from "#test/support/manual/doc-commands.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
 import { terminalOn, runShellOn } from "#test/support/host-shell.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
+
+import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
+import { primaryRecordOf } from "./primary-record.ts";
 
 // Tests day-to-day operations on named databases, using only the CLI.
 
@@ -135,7 +139,9 @@ test.each([
   await must("databases", "delete", name, "--no-backup", "--force");
 });
 
-test.each(["redis", "tarantool"])(
+// By default, database-adoption.test.ts runs this command on Tarantool, and declared-replica-sets.test.ts switches
+// Tarantool under writes.
+test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["redis"])(
   "%s: `databases switch` promotes a replica without losing acknowledged writes",
   async (engine) => {
     const name = `moved-${engine}`;
@@ -178,7 +184,8 @@ test.each(["redis", "tarantool"])(
   },
 );
 
-test.each(["redis", "tarantool"])(
+// By default, "the manual's commands work as written" restores Redis in both ways.
+test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["tarantool"])(
   "%s: a backup can be restored in place or into a new database",
   async (engine) => {
     const name = `kept-${engine}`;
@@ -341,19 +348,24 @@ test("`databases switch --force` promotes a stale replica when there is no prima
   await crash(other as AgentProcess);
   await vi.waitFor(() => client.write(addresses[0] ?? "", "b", "y"), LONG);
   // Wait for the registry to record that the replica is out of sync.
-  await new Promise((resolve) => setTimeout(resolve, 8000));
+  await vi.waitFor(async () => {
+    const record = await primaryRecordOf(writer as AgentProcess, created.nodes[0]?.uuid ?? "");
+    expect(record).toMatchObject({ synced: [], among: [created.nodes[1]?.uuid] });
+  }, LONG);
   await crash(writer as AgentProcess);
   const third = agents.find((agent) => agent !== writer && agent !== other) as AgentProcess;
-  cli = new MusterCommand(third);
+  const thirdCli = new MusterCommand(third);
   await other?.start();
   const refused = await vi.waitFor(async () => {
-    const result = await muster("databases", "switch", "left");
+    const result = await thirdCli.run("databases", "switch", "left");
     expect(result.err).toContain("nobody takes its writes now");
     return result;
   }, LONG);
   expect(refused.err).toContain("muster databases switch left --to HOST --force");
-  const now = await databases("switch", "left", "--to", other?.name ?? "", "--force");
+  const now = await thirdCli.databases("switch", "left", "--to", other?.name ?? "", "--force");
   expect(now.nodes[0]).toMatchObject({ host: other?.name, takes_writes: true });
   expect(await client.missing(now.nodes[0]?.address ?? "", ["a", "b"])).toEqual(["b"]);
   await writer?.start();
+  for (const agent of agents) await untilClusterHealthy(agent, agents.length);
+  await thirdCli.runJson("databases", "delete", "left", "--no-backup", "--force");
 });
