@@ -3,7 +3,7 @@ import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
 import { createServer } from "node:net";
 import { join } from "node:path";
 
-import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, beforeEach, expect, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
@@ -15,6 +15,9 @@ import {
   untilJobSucceeds,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
+
+import { configure, untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
 
 // Tests creating a replicated database with one request, on hosts with no databases in their settings.
 
@@ -36,10 +39,26 @@ beforeAll(async () => {
       return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
     });
 });
+beforeEach(async () => {
+  for (const agent of agents) await untilClusterHealthy(agent, agents.length);
+});
 afterAll(() => stack.disposeAsync());
 
 const accessTo = async (agent: AgentProcess, name: string): Promise<DatabaseAccess> =>
   (await agent.get(`/muster/v1/databases/sets/${name}`)).json as DatabaseAccess;
+
+/** Retries once after a port conflict: the leader may not know yet which ports a just-started host has in use. */
+async function createDatabase(agent: AgentProcess, spec: object): Promise<void> {
+  const create = async () => untilJobSucceeds(agent, await agent.post("/muster/v1/databases", spec));
+  await create().catch(async (error: unknown) => {
+    expect(String(error)).toContain("the next try gets another one");
+    await agent.until(
+      "nothing is left",
+      async () => (await agent.get("/muster/v1/databases")).json.databases.length === 0,
+    );
+    await create();
+  });
+}
 
 test("creation rolls back on all hosts if one fails, and a retry succeeds", async () => {
   const [first, second, third] = agents as [AgentProcess, AgentProcess, AgentProcess];
@@ -66,13 +85,14 @@ test("creation rolls back on all hosts if one fails, and a retry succeeds", asyn
   expect(await listed()).toEqual([]);
 });
 
-test.each(["redis", "tarantool"])(
+// By default, database-proxy-ports.test.ts fails Tarantool over, and database-lifecycle.test.ts restores a deleted one.
+test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["redis"])(
   "%s is created on three hosts, fails over, and is deleted with a restorable backup",
   async (engine) => {
     const [first, second] = agents as [AgentProcess, AgentProcess];
     const name = `shop-${engine}`;
     const spec = { name, engine, copies: 3, memory_mb: 64 };
-    await untilJobSucceeds(first, await first.post("/muster/v1/databases", spec));
+    await createDatabase(first, spec);
     const access = await accessTo(second, name);
     expect(access).toMatchObject({ name, engine, user: name, nodes: [{ takes_writes: true }, {}, {}] });
     expect(new Set(access.nodes.map(({ host }) => host)).size).toBe(3);
@@ -119,17 +139,7 @@ test.each(["redis", "tarantool"])(
     );
 
     // The final backup can be restored into a new database.
-    const create = async () =>
-      untilJobSucceeds(first, await first.post("/muster/v1/databases", { ...spec, name: `${name}-anew` }));
-    await create().catch(async (error: unknown) => {
-      // The leader may not have received the restarted host's list of ports in use yet.
-      expect(String(error)).toContain("the next try gets another one");
-      await first.until(
-        "nothing is left",
-        async () => (await first.get("/muster/v1/databases")).json.databases.length === 0,
-      );
-      await create();
-    });
+    await createDatabase(first, { ...spec, name: `${name}-anew` });
     const restored = await accessTo(first, `${name}-anew`);
     const { databases } = (await first.get("/muster/v1/databases")).json;
     const { uuid } = databases.find((one: { takes_writes: boolean }) => one.takes_writes);
@@ -151,10 +161,11 @@ test.each(["redis", "tarantool"])(
 
 test("a lost host's replica is recreated elsewhere, and the old one is retired when the host returns", async () => {
   const [first] = agents as [AgentProcess];
-  const settings = { failed_after_ms: 1000, copy_after_ms: 1000 };
-  const changed = await first.call("/muster/v1/cluster", { method: "PATCH", auth: AUTH, body: { settings } });
-  expect(changed.status, changed.text).toBe(200);
-  await untilJobSucceeds(first, await first.post("/muster/v1/databases", { name: "kept", copies: 3 }));
+  const { failed_after_ms, copy_after_ms } = (await first.get("/muster/v1/cluster")).json.settings;
+  await using cleanup = new AsyncDisposableStack();
+  cleanup.defer(() => vi.waitFor(() => configure(first, { failed_after_ms, copy_after_ms }), LONG));
+  await configure(first, { failed_after_ms: 1000, copy_after_ms: 1000 });
+  await createDatabase(first, { name: "kept", copies: 3 });
   const before = await accessTo(first, "kept");
   await using client = new RedisClient({ name: "kept", password: before.password ?? "" });
   await client.write(before.nodes[0]?.address ?? "", "a", "x");
