@@ -6,6 +6,8 @@ import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import { RedisClient } from "#test/integration/engines/database-clients.ts";
 import { AUTH, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
+import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
+
 // Mimics Redis Enterprise scripts after bootstrap: create a database, wait until it is active, and write to its
 // endpoint.
 
@@ -52,32 +54,35 @@ test("a database is created, written to without a password, updated and deleted"
   const size = 100 * 2 ** 20;
   const spec = { name: "test-database", type: "redis", memory_size: size, port: 12_000, replication: true };
   const created = await send(first, "POST", "/v1/bdbs", spec);
-  expect([created.status, created.json.uid], created.text).toEqual([200, 1]);
-  const { dns_name, port, addr } = await untilActive(second, 1);
+  expect([created.status, created.json.uid], created.text).toEqual([200, expect.any(Number)]);
+  const { uid } = created.json as { uid: number };
+  const path = `/v1/bdbs/${uid}`;
+  const { dns_name, port, addr } = await untilActive(second, uid);
   expect([port, addr.length]).toEqual([12_000, 3]);
   await using client = new RedisClient(null);
   await client.write(`${dns_name}:${port}`, "a", "x");
   for (const address of addr) expect(await client.missing(`${address}:${port}`, ["a"])).toEqual([]);
 
   const change = { replication: false, data_persistence: "disabled", authentication_redis_pass: "later" };
-  const changed = await send(second, "PUT", "/v1/bdbs/1", change);
+  const changed = await send(second, "PUT", path, change);
   expect([changed.status, changed.json.status]).toEqual([200, "active-change-pending"]);
-  await untilActive(first, 1);
+  await untilActive(first, uid);
   expect((await send(first, "GET", `/v1/actions/${changed.json.action_uid}`)).json.status).toBe("completed");
   await using later = new RedisClient({ name: "default", password: "later" });
   await using anonymous = new RedisClient(null);
   await expect(anonymous.write(`${dns_name}:${port}`, "a", "y")).rejects.toThrow("NOAUTH");
   await vi.waitFor(() => later.write(`${dns_name}:${port}`, "b", "x"), LONG);
   expect(await later.missing(`${dns_name}:${port}`, ["a", "b"])).toEqual([]);
-  expect((await send(first, "GET", "/v1/bdbs/1")).json).toMatchObject({
+  expect((await send(first, "GET", path)).json).toMatchObject({
     memory_size: size,
     replication: false,
     data_persistence: "disabled",
   });
 
-  expect(await send(second, "DELETE", "/v1/bdbs/1")).toMatchObject({ status: 200, json: {} });
-  await vi.waitFor(async () => expect((await send(first, "GET", "/v1/bdbs/1")).status).toBe(404), LONG);
-  expect((await first.get("/muster/v1/databases")).json.databases).toEqual([]);
+  expect(await send(second, "DELETE", path)).toMatchObject({ status: 200, json: {} });
+  await vi.waitFor(async () => expect((await send(first, "GET", path)).status).toBe(404), LONG);
+  const { databases } = (await first.get("/muster/v1/databases")).json as { databases: { name: string }[] };
+  expect(databases.map(({ name }) => name)).not.toContain(spec.name);
 });
 
 test.each([
@@ -119,7 +124,9 @@ test("a replicated database requires its password, and keeps its uid through a f
   const { uid } = created.json as { uid: number };
   expect(created.status, created.text).toBe(200);
   const { addr, port } = await untilActive(second, uid);
-  expect((await first.get("/muster/v1/jobs/1")).text).not.toContain("of-the-script");
+  const job = await first.get(`/muster/v1/jobs/${created.json.action_uid}`);
+  expect(job.status, job.text).toBe(200);
+  expect(job.text).not.toContain("of-the-script");
   await using client = new RedisClient({ name: "default", password: "of-the-script" });
   await using anonymous = new RedisClient(null);
   await client.write(`${addr[0]}:${port}`, "a", "x");
@@ -148,4 +155,5 @@ test("a replicated database requires its password, and keeps its uid through a f
   // fail with a closed socket.
   await expect(client.write(nodes[0]?.address ?? "", "c", "x")).rejects.toThrow(/NOREPLICAS|Socket closed/);
   await primary.start();
+  for (const agent of agents) await untilClusterHealthy(agent, agents.length);
 });
