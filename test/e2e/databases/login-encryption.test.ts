@@ -15,7 +15,7 @@ import {
 } from "#test/e2e/cluster/cluster-helpers.ts";
 import { untilSnapshot } from "#test/e2e/upgrade/upgrade-helpers.ts";
 
-// Tests the encryption of database logins, from the API request to every host's disk. Tests run in order.
+// Tests the encryption of database logins, from the API request to every host's disk.
 
 const PASSWORD = "m4rk3r-0f-a-s3cret-th4t-is-n0where";
 const LOGINS = { user: `shop:${PASSWORD}`, repl_user: `copier:${PASSWORD}` };
@@ -48,7 +48,18 @@ async function readNode(agent: AgentProcess, auth?: string): Promise<unknown> {
   return node;
 }
 
-test("other agents show logins in full to an administrator and masked to a viewer", async () => {
+test("logins stay secret and readable through a join, a restart, a key rotation and recovery", async () => {
+  await storeLoginsAndReadByRole();
+  await expectResubmissionStagesNothing();
+  await joinFourthHost();
+  await expectNoPlaintextWhileStopped();
+  await expectReadableAfterRestart();
+  await leaveAndExpectKeyRotation();
+  await recoverOnSurvivor();
+  await recoverOnEmptyHostAndRestoreKey();
+}, 600_000);
+
+async function storeLoginsAndReadByRole(): Promise<void> {
   const [first, second, third] = agents;
   uuid = (await membersOf(first))[0]?.uuid ?? "";
   expect((await first.post("/api/v1/zone", { name: "zone" })).status).toBe(200);
@@ -62,16 +73,16 @@ test("other agents show logins in full to an administrator and masked to a viewe
     expect(await readNode(agent)).toMatchObject(LOGINS);
     expect(await readNode(agent, `${VIEWER.email}:${VIEWER.password}`)).toMatchObject(MASKED);
   }
-});
+}
 
-test("resubmitting the same login stages no change", async () => {
+async function expectResubmissionStagesNothing(): Promise<void> {
   const [, second] = agents;
   const path = `/api/v1/registry/node/${uuid}`;
   expect((await second.call(path, { method: "PUT", auth: AUTH, body: LOGINS })).status).toBe(200);
   expect((await second.get("/api/v1/version/diff")).json.data.changes).toEqual([]);
-});
+}
 
-test("a newly joined host can read the logins", async () => {
+async function joinFourthHost(): Promise<void> {
   const [sponsor] = agents;
   const fourth = await fleet.add();
   await fourth.start();
@@ -79,9 +90,9 @@ test("a newly joined host can read the logins", async () => {
   await fourth.untilState("completed");
   expect(await readNode(fourth)).toMatchObject(LOGINS);
   await untilClusterHealthy(sponsor, 4);
-});
+}
 
-test("no file, log or backup contains a plaintext password", async () => {
+async function expectNoPlaintextWhileStopped(): Promise<void> {
   await untilSnapshot(agents);
   const [asked] = agents;
   const { text: backup } = await asked.get("/muster/v1/backup");
@@ -96,13 +107,13 @@ test("no file, log or backup contains a plaintext password", async () => {
     expect(stored).not.toContain(PASSWORD);
   }
   await Promise.all(fleet.agents.map((agent) => agent.start()));
-});
+}
 
-test("every agent can read the logins after a full restart", async () => {
+async function expectReadableAfterRestart(): Promise<void> {
   for (const agent of fleet.agents) expect(await readNode(agent)).toMatchObject(LOGINS);
-});
+}
 
-test("a leaving host deletes its keys, and the cluster re-encrypts all logins with a new key", async () => {
+async function leaveAndExpectKeyRotation(): Promise<void> {
   const [remaining] = agents;
   const leaving = fleet.agents[3] as AgentProcess;
   await untilClusterHealthy(remaining, 4);
@@ -120,9 +131,9 @@ test("a leaving host deletes its keys, and the cluster re-encrypts all logins wi
     expect(await keysOf(agent)).toEqual(expect.arrayContaining([former]));
     expect(await readNode(agent)).toMatchObject(LOGINS);
   }
-});
+}
 
-test("a host that recovers the cluster can read and update logins", async () => {
+async function recoverOnSurvivor(): Promise<void> {
   const [survivor, ...lost] = fleet.agents as [AgentProcess, ...AgentProcess[]];
   await untilClusterHealthy(survivor, 3);
   await Promise.all(lost.map(destroyHost));
@@ -136,9 +147,9 @@ test("a host that recovers the cluster can read and update logins", async () => 
   const change = { method: "PUT", auth: AUTH, body: other };
   expect((await survivor.call(`/api/v1/registry/node/${uuid}`, change)).status).toBe(200);
   expect(await readNode(survivor)).toMatchObject({ ...LOGINS, ...other });
-});
+}
 
-test("after recovery from a backup on an empty host, logins are unreadable until the key is restored", async () => {
+async function recoverOnEmptyHostAndRestoreKey(): Promise<void> {
   const [survivor] = fleet.agents as [AgentProcess];
   const { text: saved } = await survivor.get("/muster/v1/backup");
   await survivor.stop();
@@ -165,7 +176,7 @@ test("after recovery from a backup on an empty host, logins are unreadable until
   expect((await empty.get(path)).status).toBe(503);
   await cp(join(survivor.dir, "login-keys"), join(empty.dir, "login-keys"), { recursive: true });
   expect(await readNode(empty)).toMatchObject({ user: "shop:another one", ...change.body });
-});
+}
 
 function keysOf({ dir }: AgentProcess): Promise<string[]> {
   return readdir(join(dir, "login-keys")).catch(() => []);
