@@ -1,11 +1,18 @@
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 
-import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, beforeEach, expect, test, vi } from "vitest";
 
 import { AdminConsole } from "#agent/databases/engines/tarantool/admin-console.ts";
+import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/integration/engines/database-clients.ts";
-import { AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import {
+  AUTH,
+  formCluster,
+  leaderOf,
+  TestFleet,
+  type AgentProcess,
+} from "#test/support/fleet/agent-processes.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import {
   addDatabaseHost,
@@ -17,8 +24,13 @@ import {
   type Database as Declared,
   type Kind,
 } from "#test/support/database-hosts.ts";
+import { RecordingWriter } from "#test/support/instances/recording-writer.ts";
 
-// Tests manually declared replica sets on three hosts, each with Tarantool and Redis. Tests run in order.
+import { untilClusterHealthy } from "#test/e2e/cluster/cluster-helpers.ts";
+import { makeLeader } from "#test/e2e/upgrade/upgrade-helpers.ts";
+import { primaryRecordOf } from "./primary-record.ts";
+
+// Tests manually declared replica sets on three hosts, each with Tarantool and Redis.
 
 const LONG = { timeout: 90_000, interval: 200 };
 
@@ -51,7 +63,9 @@ beforeAll(async () => {
   };
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
+  await declareSets();
 });
+beforeEach(untilSetsHealthy);
 afterAll(() => stack.disposeAsync());
 
 const api = async (path: string, body: unknown, method = "POST") => {
@@ -61,23 +75,87 @@ const api = async (path: string, body: unknown, method = "POST") => {
   return response.json?.data as Record<string, unknown>;
 };
 
-test("each database is a detected node", async () => {
+interface Storage {
+  readonly uuid: string;
+  readonly replicaset_uuid: string;
+  readonly replicas: readonly object[];
+}
+
+/** Returns the engine's replica set from the status API: the primary with its replicas nested. */
+async function storageOf(kind: Kind): Promise<Storage> {
+  const { json } = await (agents[0] as AgentProcess).get("/api/v1/replicaset/status");
+  const data = json?.data as { readonly cluster: { readonly storages: readonly Storage[] } } | undefined;
+  const found = data?.cluster.storages.find(({ uuid }) =>
+    sets[kind].some((database) => database.uuid === uuid),
+  );
+  if (found === undefined) throw new Error(`no storage is a ${kind}`);
+  return found;
+}
+
+async function primaryOf(kind: Kind): Promise<Database> {
+  const { uuid } = await storageOf(kind);
+  return sets[kind].find((database) => database.uuid === uuid) as Database;
+}
+
+/** Applies one replica set per engine from the detected nodes, with the primaries on the first host. */
+async function declareSets(): Promise<void> {
   const [agent] = agents as [AgentProcess];
   for (const kind of KINDS) {
     const uuids = await waitForDetection(agent, sets[kind]);
     for (const [at, database] of sets[kind].entries()) database.uuid = uuids[at] ?? "";
   }
-});
-
-test("applying a version sets up replication from the primary to read-only replicas", async () => {
   await api("/api/v1/zone", { name: "zone" });
   for (const kind of KINDS) {
     const uuids = sets[kind].map(({ uuid }) => uuid);
-    await stageSet(agents[0] as AgentProcess, sets[kind], uuids);
+    await stageSet(agent, sets[kind], uuids);
   }
   await api("/api/v1/version", undefined);
   for (const kind of KINDS) {
-    const [primary, ...replicas] = sets[kind] as [Database, ...Database[]];
+    const [primary] = sets[kind] as [Database];
+    await vi.waitFor(() => clients[kind].write(primary.address, "declared", "x"), LONG);
+  }
+}
+
+/** Waits until all hosts are up and each set has a primary with two in-sync replicas. */
+async function untilSetsHealthy(): Promise<void> {
+  for (const agent of agents) await untilClusterHealthy(agent, agents.length);
+  const [first] = agents as [AgentProcess];
+  for (const kind of KINDS) {
+    await vi.waitFor(async () => {
+      const { uuid, replicaset_uuid } = await storageOf(kind);
+      const access = (await first.get(`/muster/v1/databases/sets/${replicaset_uuid}`)).json as DatabaseAccess;
+      expect(access.nodes.map(({ state }) => state)).toEqual(["writes", "follows", "follows"]);
+      expect((await primaryRecordOf(first, uuid))?.synced).toHaveLength(2);
+    }, LONG);
+  }
+}
+
+/** Publishes the staged configuration, waits until every node has applied it, and returns its version. */
+async function applyVersion(): Promise<number> {
+  const version = (await api("/api/v1/version", undefined))["version"] as number;
+  for (const { uuid } of KINDS.flatMap((kind) => sets[kind])) {
+    const node = async () => (await api(`/api/v1/registry/node/${uuid}`, undefined, "GET"))[uuid];
+    await vi.waitFor(async () => expect(await node()).toMatchObject({ applied_version: version }), LONG);
+  }
+  return version;
+}
+
+async function movePrimariesTo(host: AgentProcess): Promise<void> {
+  for (const kind of KINDS) {
+    const { uuid, replicaset_uuid } = await storageOf(kind);
+    const instance_uuid = sets[kind].find((database) => database.host === host)?.uuid;
+    if (instance_uuid !== uuid) await api(`/api/v1/replicaset/${replicaset_uuid}/master`, { instance_uuid });
+  }
+  await api("/api/v1/version", undefined);
+  for (const kind of KINDS)
+    await vi.waitFor(async () => expect((await primaryOf(kind)).host.name).toBe(host.name), LONG);
+  await untilSetsHealthy();
+}
+
+test("an applied set replicates from the primary to read-only replicas", async () => {
+  for (const kind of KINDS) {
+    const primary = await primaryOf(kind);
+    const replicas = sets[kind].filter((database) => database !== primary);
     await vi.waitFor(() => clients[kind].write(primary.address, "first", "x"), LONG);
     for (const { address } of replicas) {
       await vi.waitFor(async () => expect(await clients[kind].read(address, "first")).toBe("x"), LONG);
@@ -86,30 +164,35 @@ test("applying a version sets up replication from the primary to read-only repli
   }
 });
 
-/** Returns how many database reconfigurations each agent has logged so far. */
-const changes = () =>
-  agents.map(({ output }) => output.split("applied the configuration to a database").length - 1);
+/** Returns how many database reconfigurations each agent has logged for versions from `fromVersion` on. */
+const changes = (fromVersion = 0) =>
+  agents.map(({ output }) => {
+    const lines = output.split("\n").slice(0, -1);
+    return lines
+      .filter((line) => line.includes("applied the configuration to a database"))
+      .filter((line) => (JSON.parse(line) as { version: number }).version >= fromVersion).length;
+  });
 
-const untilSecondHasChanged = (before: readonly number[]) =>
-  vi.waitFor(() => expect(changes()).toEqual(before.map((n, at) => (at === 1 ? n + 1 : n))), LONG);
+const untilOnlySecondHasChanged = (version: number) =>
+  vi.waitFor(() => expect(changes(version)).toEqual([0, 1, 0]), LONG);
 
-test("a version that changes one option reconfigures only one database", async () => {
-  // Wait until every node has applied version 1 and the agents' log lines have arrived.
-  for (const { uuid } of KINDS.flatMap((kind) => sets[kind])) {
-    const node = async () => (await api(`/api/v1/registry/node/${uuid}`, undefined, "GET"))[uuid];
-    await vi.waitFor(async () => expect(await node()).toMatchObject({ applied_version: 1 }), LONG);
-  }
-  await pause(1000);
-  const before = changes();
-  const { uuid } = sets.tarantool[1] as Database;
-  await api(`/api/v1/registry/node/${uuid}`, { cfg: { readahead: 32_640 } }, "PUT");
-  await api("/api/v1/version", undefined);
-  await untilSecondHasChanged(before);
-  await pause(1000);
-  await untilSecondHasChanged(before);
+test("one option is changed on one database, survives an invalid version, and is rolled back", async () => {
+  const original = await applyVersion();
+  await changeOneOption();
+  await rejectInvalidOptionAndRollBack(original);
 });
 
-test("a version with an invalid option is rejected, and a rollback applies without a restart", async () => {
+async function changeOneOption(): Promise<void> {
+  const { uuid } = sets.tarantool[1] as Database;
+  await api(`/api/v1/registry/node/${uuid}`, { cfg: { readahead: 32_640 } }, "PUT");
+  const version = await applyVersion();
+  await untilOnlySecondHasChanged(version);
+  // Prove that no further reconfiguration follows.
+  await pause(1000);
+  await untilOnlySecondHasChanged(version);
+}
+
+async function rejectInvalidOptionAndRollBack(original: number): Promise<void> {
   const { uuid, workDir } = sets.tarantool[1] as Database;
   const pid = await pidIn(workDir);
   const node = async () => (await api(`/api/v1/registry/node/${uuid}`, undefined, "GET"))[uuid];
@@ -124,21 +207,27 @@ test("a version with an invalid option is rejected, and a rollback applies witho
     400,
     expect.stringContaining("memtx_memory: must be a number from"),
   ]);
-  expect(await node()).toMatchObject({ applied_version: 2, error: null });
+  expect(await node()).toMatchObject({ applied_version: original + 1, error: null });
   expect(await readahead()).toEqual([32_640]);
   await stage({ readahead: 32_640 });
-  const before = changes();
-  expect(await api("/api/v1/version/1/rollback", undefined)).toEqual({ version: 3 });
+  const version = original + 2;
+  expect(await api(`/api/v1/version/${original}/rollback`, undefined)).toEqual({ version });
   await vi.waitFor(
-    async () => expect(await node()).toMatchObject({ applied_version: 3, error: null, cfg: {} }),
+    async () => expect(await node()).toMatchObject({ applied_version: version, error: null, cfg: {} }),
     LONG,
   );
   expect(await readahead()).toEqual([16_320]);
-  await untilSecondHasChanged(before);
+  await untilOnlySecondHasChanged(version);
   expect(await pidIn(workDir)).toBe(pid);
-});
+}
 
 test("restarting agents does not restart or reconfigure databases", async () => {
+  const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];
+  // With the leader and the primaries on the first host, restarting the others causes no failover.
+  if ((await leaderOf(agents)) !== first) await makeLeader(first);
+  await movePrimariesTo(first);
+  // Once a further version is applied, no reconfiguration for the switchover is pending.
+  await applyVersion();
   const pids = () => Promise.all(KINDS.flatMap((kind) => sets[kind]).map(({ workDir }) => pidIn(workDir)));
   const before = { pids: await pids(), changes: changes() };
   const restart = async (agent: AgentProcess) => {
@@ -146,7 +235,6 @@ test("restarting agents does not restart or reconfigure databases", async () => 
     await agent.start();
     await agent.untilState("completed");
   };
-  const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];
   for (const agent of others) await restart(agent);
   for (const kind of KINDS) {
     const [primary, ...replicas] = sets[kind] as [Database, ...Database[]];
@@ -170,6 +258,7 @@ test("restarting agents does not restart or reconfigure databases", async () => 
 });
 
 test("when an agent is killed, its primaries are fenced and replicas are promoted", async () => {
+  await movePrimariesTo((await primaryOf("tarantool")).host);
   const victims = new Map<Kind, Database>();
   const findWritable = async (kind: Kind): Promise<Database> => {
     const tries = sets[kind].map(async (database) => {
@@ -201,28 +290,6 @@ test("when an agent is killed, its primaries are fenced and replicas are promote
   }
 });
 
-interface Storage {
-  readonly uuid: string;
-  readonly replicaset_uuid: string;
-  readonly replicas: readonly object[];
-}
-
-/** Returns the engine's replica set from the status API: the primary with its replicas nested. */
-async function storageOf(kind: Kind): Promise<Storage> {
-  const { json } = await (agents[0] as AgentProcess).get("/api/v1/replicaset/status");
-  const data = json?.data as { readonly cluster: { readonly storages: readonly Storage[] } } | undefined;
-  const found = data?.cluster.storages.find(({ uuid }) =>
-    sets[kind].some((database) => database.uuid === uuid),
-  );
-  if (found === undefined) throw new Error(`no storage is a ${kind}`);
-  return found;
-}
-
-async function primaryOf(kind: Kind): Promise<Database> {
-  const { uuid } = await storageOf(kind);
-  return sets[kind].find((database) => database.uuid === uuid) as Database;
-}
-
 test("the replica set status reports health and replication lag", async () => {
   const online = { status: "online", error: null, total_rps: expect.any(Number) };
   const replica = { ...online, replication_info: { lag: expect.any(Number) } };
@@ -234,60 +301,30 @@ test("the replica set status reports health and replication lag", async () => {
   }
 });
 
-/**
- * Writes keys in sequence to whichever node accepts them. Returns a function that stops writing and returns the
- * acknowledged keys.
- */
-function startWriter(kind: Kind): () => Promise<readonly string[]> {
-  const acknowledged: string[] = [];
-  const isWritten = (address: string, key: string) =>
-    clients[kind].write(address, key, "x").then(
-      () => true,
-      () => false,
-    );
-  const over = new AbortController();
-  const done = (async () => {
-    for (let [n, at] = [0, 0]; !over.signal.aborted;) {
-      const { address } = sets[kind][at % sets[kind].length] as Database;
-      const key = `${kind} ${n}`;
-      if (await isWritten(address, key)) {
-        acknowledged.push(key);
-        n += 1;
-      } else at += 1;
-    }
-  })();
-  return async () => {
-    over.abort();
-    await done;
-    return acknowledged;
-  };
-}
-
 test.each(KINDS)("a version that switches the primary of a %s set loses no writes", async (kind) => {
   const before = await primaryOf(kind);
   const next = sets[kind].find((database) => database !== before) as Database;
-  const stop = startWriter(kind);
-  await pause(500);
+  const targets = sets[kind].map(({ name, address }) => ({
+    name,
+    write: (key: string) => clients[kind].write(address, key, "x"),
+  }));
+  await using writer = new RecordingWriter(kind, targets, 0);
+  await writer.untilMore(50, before.name);
   const { replicaset_uuid } = await storageOf(kind);
   await api(`/api/v1/replicaset/${replicaset_uuid}/master`, { instance_uuid: next.uuid });
   await api("/api/v1/version", undefined);
   await vi.waitFor(async () => expect(await primaryOf(kind)).toBe(next), LONG);
   await vi.waitFor(() => clients[kind].write(next.address, "switched", "x"), LONG);
-  await pause(500);
-  for (const key of await stop()) expect(await clients[kind].read(next.address, key), key).toBe("x");
+  await writer.untilMore(50, next.name);
+  await writer[Symbol.asyncDispose]();
+  expect(await clients[kind].missing(next.address, writer.keys)).toEqual([]);
 });
 
 test("a dead host's primaries fail over, also in the staged configuration, and return as replicas", async () => {
   const dead = agents.at(-1) as AgentProcess;
   const own = KINDS.flatMap((kind) => sets[kind]).filter(({ host }) => host === dead);
+  await movePrimariesTo(dead);
   for (const kind of KINDS) {
-    const { replicaset_uuid } = await storageOf(kind);
-    const instance_uuid = own.find((database) => sets[kind].includes(database))?.uuid;
-    await api(`/api/v1/replicaset/${replicaset_uuid}/master`, { instance_uuid });
-  }
-  await api("/api/v1/version", undefined);
-  for (const kind of KINDS) {
-    await vi.waitFor(async () => expect(own).toContain(await primaryOf(kind)), LONG);
     await vi.waitFor(async () => clients[kind].write((await primaryOf(kind)).address, "alive", "x"), LONG);
     for (const { address } of sets[kind]) {
       await vi.waitFor(async () => expect(await clients[kind].read(address, "alive")).toBe("x"), LONG);
