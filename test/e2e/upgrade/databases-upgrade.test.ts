@@ -22,6 +22,7 @@ import {
   type Database,
   type Kind,
 } from "#test/support/database-hosts.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 import { RecordingWriter } from "#test/support/instances/recording-writer.ts";
 import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 
@@ -190,10 +191,13 @@ function primaryOf({ members, ledger }: SetUnderLoad): Database {
   return members.find(({ name }) => name === last) as Database;
 }
 
-test.each([
+const UPGRADE_ORDERS = [
   { before: "tarantool", after: "redis", first: { tarantool: 0, redis: 2 } },
   { before: "redis", after: "tarantool", first: { tarantool: 2, redis: 0 } },
-])(
+];
+
+// By default, the switchover test below covers an upgrade that starts with the Redis primary's host.
+test.each(IS_EXTENDED ? UPGRADE_ORDERS : UPGRADE_ORDERS.slice(0, 1))(
   "a rolling upgrade loses no writes with the $before primary's host first and the $after primary's last",
   async ({ first }) => {
     await using cluster = await Cluster.startUnderLoad(first);
