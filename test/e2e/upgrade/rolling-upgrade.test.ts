@@ -91,7 +91,13 @@ describe("upgrading the leader last", () => {
     await load.stop();
   });
 
-  test("loses no writes, and enables new features once the last agent is upgraded", async () => {
+  test("loses no writes, enables new features at the end, and then rejects old agents", async () => {
+    await upgradeAllAgents();
+    await expectOldAgentRefusesNewData();
+    await expectOldAgentCannotJoin();
+  }, 600_000);
+
+  async function upgradeAllAgents(): Promise<void> {
     const leader = await leaderOf(agents);
     for (const agent of [...others(agents, leader), leader]) {
       await expectNoGroups(agents, released.main);
@@ -101,9 +107,9 @@ describe("upgrading the leader last", () => {
     await untilGroup(agents);
     await expectNoLostWrites(load, agents);
     expectNoDivergence(agents);
-  });
+  }
 
-  test("an old agent started on new data reports that it needs an upgrade, and loses nothing", async () => {
+  async function expectOldAgentRefusesNewData(): Promise<void> {
     const [withLog, withSnapshot] = agents as [AgentProcess, AgentProcess];
     await replace(withLog, released.main);
     await withLog.until("says that it must be upgraded", async () => {
@@ -116,9 +122,9 @@ describe("upgrading the leader last", () => {
     await start(withSnapshot, MAIN);
     await untilGroup(agents);
     await expectNoLostWrites(load, agents);
-  });
+  }
 
-  test("an old agent can no longer join, and gets a version error", async () => {
+  async function expectOldAgentCannotJoin(): Promise<void> {
     const late = await fleet.add();
     await late.start();
     expect((await late.join(agents)).status).toBe(200);
@@ -126,7 +132,7 @@ describe("upgrading the leader last", () => {
     expect(error_details.message).toMatch(
       /runs muster 0\.1\.0, the cluster needs 0\.4\.0 or newer; upgrade it/,
     );
-  });
+  }
 });
 
 describe("upgrading the leader first, with a long mixed-version phase", () => {
@@ -147,29 +153,38 @@ describe("upgrading the leader first, with a long mixed-version phase", () => {
     await load.stop();
   });
 
-  test("a new agent installs a snapshot from old agents and accepts writes", async () => {
+  test("loses no writes through snapshots, joins and a downgrade, and enables new features", async () => {
+    await installOldSnapshotOnNewAgent();
+    await expectAgreementUnderNewLeader();
+    await installNewSnapshotOnOldAgent();
+    await joinThroughSponsorsOfOtherVersion();
+    await downgradeOneAgent();
+    await finishUpgrade();
+  }, 600_000);
+
+  async function installOldSnapshotOnNewAgent(): Promise<void> {
     expect(await first.stop()).toBe(0);
     await untilLogCompacted([second, third]);
     await untilCaughtUp(first, MAIN);
     await load.untilMore(3, [first]);
-  });
+  }
 
-  test("under a new leader, all agents accept writes and agree on state, including rejected commands", async () => {
+  async function expectAgreementUnderNewLeader(): Promise<void> {
     await makeLeader(first);
     for (const agent of [first, second, third]) await load.untilMore(3, [agent]);
     for (const agent of [first, second]) await expectRefusals(agent);
     await expectAgreement([first, second, third]);
-  });
+  }
 
-  test("an old agent installs a snapshot from new agents", async () => {
+  async function installNewSnapshotOnOldAgent(): Promise<void> {
     await replace(second, MAIN);
     expect(await third.stop()).toBe(0);
     await untilLogCompacted([first, second]);
     await untilCaughtUp(third, released.main);
     await load.untilMore(3, [third]);
-  });
+  }
 
-  test("hosts join: a new one through an old sponsor, an old one through a new sponsor", async () => {
+  async function joinThroughSponsorsOfOtherVersion(): Promise<void> {
     const [fourth, fifth] = [await fleet.add(), await fleet.add()];
     await Promise.all([start(fourth, MAIN), start(fifth, released.main)]);
     expect((await fourth.join([third])).status).toBe(200);
@@ -182,18 +197,18 @@ describe("upgrading the leader first, with a long mixed-version phase", () => {
     }
     await expectNoGroups(fleet.agents, released.main);
     await expectAgreement(fleet.agents);
-  });
+  }
 
-  test("a downgraded agent keeps working", async () => {
+  async function downgradeOneAgent(): Promise<void> {
     await replace(second, released.main);
     await load.untilMore(3, [second]);
     await expectAgreement(fleet.agents);
-  });
+  }
 
-  test("finishing the upgrade loses no writes and enables new features", async () => {
+  async function finishUpgrade(): Promise<void> {
     for (const agent of fleet.agents.filter(({ main }) => main !== MAIN)) await replace(agent, MAIN);
     await untilGroup(fleet.agents);
     await expectNoLostWrites(load, fleet.agents);
     expectNoDivergence(fleet.agents);
-  });
+  }
 });
