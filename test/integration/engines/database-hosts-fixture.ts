@@ -33,6 +33,7 @@ import { freePort } from "#test/support/fleet/free-port.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
+import { STOP_OPTIONS } from "./hosted-database-fixture.ts";
 
 export const SET = "5d2a1a4e-3f0c-4b8e-9a51-0c6f7e1b2d3a";
 
@@ -239,7 +240,7 @@ export class TestHosts implements AsyncDisposable {
     await using supervisor = new Supervisor({ clock, privileged, log: new RecordingLog() });
     for (const { directory, setting } of this.#directories()) {
       await supervisor.end(join(directory, "engines", setting.name, "guard"), { timeoutMs: 5000 });
-      await supervisor.end(setting.workDir, { timeoutMs: 5000 });
+      await supervisor.end(setting.workDir, STOP_OPTIONS);
     }
     await rm(this.#root, { recursive: true });
   }

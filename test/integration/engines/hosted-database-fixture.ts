@@ -10,6 +10,9 @@ import type { Engine } from "#agent/databases/engines/engine-interface.ts";
 import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 
+/** SIGTERM is repeated, because Redis ignores it while creating an append-only file. */
+export const STOP_OPTIONS = { timeoutMs: 5000, sigtermIntervalMs: 200 };
+
 /** One database (Redis by default) with its driver and supervisor, without the rest of the agent. */
 export class HostedInstance implements AsyncDisposable {
   readonly uuid = "cc6568a2-63ca-413d-8e39-704b20adb7ae";
@@ -69,7 +72,7 @@ export class HostedInstance implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#engine?.[Symbol.asyncDispose]();
-    if (this.#setting.managed) await this.#supervisor.end(this.workDir, { timeoutMs: 5000 });
+    if (this.#setting.managed) await this.#supervisor.end(this.workDir, STOP_OPTIONS);
     await rm(join(this.directory, ".."), { recursive: true });
   }
 }
