@@ -32,6 +32,15 @@ export const TESTER: Login = { name: "tester", password: "kept-by-the-tester" };
 /** Timeout for driver calls, which bounds the wait on a frozen database. */
 const CALL_TIMEOUT_MS = 3000;
 
+/** Shortens the driver's timeouts while Redis is frozen, when no call can succeed anyway. */
+class DriverClock extends SystemClock {
+  isRedisFrozen = false;
+
+  override sleep(ms: number, signal?: AbortSignal): Promise<void> {
+    return super.sleep(this.isRedisFrozen ? ms / 10 : ms, signal);
+  }
+}
+
 const clientOf = (port: number, login: Login | null) =>
   createClient({
     RESP: 2,
@@ -56,6 +65,7 @@ interface StartOptions {
 export class RedisServer implements TestInstance, AsyncDisposable {
   readonly self: Peer;
   readonly directory: string;
+  readonly #clock = new DriverClock();
   readonly #port: number;
   readonly #login: Login | null;
   readonly #defaults: Readonly<Record<string, string>>;
@@ -171,6 +181,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
 
   async freeze(): Promise<void> {
     this.#process?.kill("SIGSTOP");
+    this.#clock.isRedisFrozen = true;
   }
 
   /** Pauses Redis with SIGSTOP at a moment when it is idle, waiting for clients. */
@@ -208,6 +219,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
 
   thaw(): void {
     this.#process?.kill("SIGCONT");
+    this.#clock.isRedisFrozen = false;
   }
 
   async restart(): Promise<void> {
@@ -250,7 +262,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
 
   #driver(): RedisEngine {
     return new RedisEngine(
-      { clock: new SystemClock() },
+      { clock: this.#clock },
       {
         uuid: this.self.uuid,
         locate: permissiveLocator,
