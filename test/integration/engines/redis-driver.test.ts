@@ -132,35 +132,6 @@ describe("Redis-specific behaviour", () => {
     await expect(one.engine.promote({ after: position, timeoutMs: 0 })).rejects.toThrow("the data goes to");
   });
 
-  test.each([
-    { logins: "with one for the replicas", user: APPLICATION, replUser: REPLICATION, asks: "copier" },
-    { logins: "with one for all", user: APPLICATION, replUser: APPLICATION, asks: "psync" },
-    { logins: "with one for the replicas only", user: null, replUser: REPLICATION, asks: "copier" },
-    { logins: "without any", user: null, replUser: null, asks: "psync" },
-  ])("$logins: a primary that restarts empty does not wipe its replicas", async ({ asks, ...logins }) => {
-    const two = servers.use(await RedisServer.start());
-    const set = { uuid: "s", master: one.self };
-    const asPrimary = { ...DESIRED, ...logins, replicaSet: { ...set, peers: [two.self] } };
-    await one.engine.configure(asPrimary);
-    await one.engine.promote(AT_ONCE);
-    const users = await one.users();
-    await two.engine.configure({ ...DESIRED, ...logins, replicaSet: { ...set, peers: [one.self] } });
-    await one.send(["SET", "a", "1"]);
-    await vi.waitFor(async () => expect(await two.send(["GET", "a"])).toBe("1"), LONG);
-    await one.kill();
-    await one.removeData();
-    await one.restart();
-    const expectSyncDenied = async () => expect(String(await one.send(["ACL", "LOG"]))).toContain(asks);
-    await vi.waitFor(expectSyncDenied, LONG);
-    await one.engine.configure(asPrimary);
-    await one.send(["ACL", "LOG", "RESET"]);
-    await vi.waitFor(expectSyncDenied, LONG);
-    expect(await two.send(["GET", "a"])).toBe("1");
-    await one.engine.promote(AT_ONCE);
-    await vi.waitFor(async () => expect(await two.send(["GET", "a"])).toBeNull(), LONG);
-    expect(await one.users()).toEqual(users);
-  });
-
   test("a promoted replica does not follow its former primary after a crash", async () => {
     const two = servers.use(await RedisServer.start());
     const set = { uuid: "s", master: one.self, peers: [one.self] };
@@ -375,6 +346,39 @@ describe("Redis-specific behaviour", () => {
     const error = await passwordProtected.engine.report().catch((thrown: unknown) => thrown);
     expect(error).toMatchObject({ name: "EngineUnreachable", message: expect.stringContaining("WRONGPASS") });
     expect(String(error)).not.toContain("mistaken");
+  });
+});
+
+// The cases overlap, because each mostly waits for its replica to reconnect.
+describe.concurrent("a primary that restarts empty does not wipe its replicas", () => {
+  test.for([
+    { logins: "with separate logins", user: APPLICATION, replUser: REPLICATION, asks: "copier" },
+    { logins: "with a shared login", user: APPLICATION, replUser: APPLICATION, asks: "psync" },
+    { logins: "with a replication login only", user: null, replUser: REPLICATION, asks: "copier" },
+    { logins: "without logins", user: null, replUser: null, asks: "psync" },
+  ])("$logins", async ({ asks, ...logins }, { expect }) => {
+    await using one = await RedisServer.start();
+    await using two = await RedisServer.start();
+    const set = { uuid: "s", master: one.self };
+    const asPrimary = { ...DESIRED, ...logins, replicaSet: { ...set, peers: [two.self] } };
+    await one.engine.configure(asPrimary);
+    await one.engine.promote(AT_ONCE);
+    const users = await one.users();
+    await two.engine.configure({ ...DESIRED, ...logins, replicaSet: { ...set, peers: [one.self] } });
+    await one.send(["SET", "a", "1"]);
+    await vi.waitFor(async () => expect(await two.send(["GET", "a"])).toBe("1"), LONG);
+    await one.kill();
+    await one.removeData();
+    await one.restart();
+    const expectSyncDenied = async () => expect(String(await one.send(["ACL", "LOG"]))).toContain(asks);
+    await vi.waitFor(expectSyncDenied, LONG);
+    await one.engine.configure(asPrimary);
+    await one.send(["ACL", "LOG", "RESET"]);
+    await vi.waitFor(expectSyncDenied, LONG);
+    expect(await two.send(["GET", "a"])).toBe("1");
+    await one.engine.promote(AT_ONCE);
+    await vi.waitFor(async () => expect(await two.send(["GET", "a"])).toBeNull(), LONG);
+    expect(await one.users()).toEqual(users);
   });
 });
 
