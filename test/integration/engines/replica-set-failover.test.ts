@@ -2,7 +2,7 @@ import { readFile, stat } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 
-import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { AdminConsole } from "#agent/databases/engines/tarantool/admin-console.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
@@ -13,22 +13,31 @@ import { UnmanagedRedis } from "./unmanaged-redis-fixture.ts";
 import { TarantoolClient, RedisClient, type TestClient } from "./database-clients.ts";
 
 const LONG = { timeout: 40_000, interval: 100 };
+const ENGINES = ["tarantool", "redis"] as const;
+
+const startClient = async (engine: (typeof ENGINES)[number]): Promise<TestClient> =>
+  engine === "redis" ? new RedisClient(APPLICATION) : TarantoolClient.start(APPLICATION);
 
 describe.each([
-  ["tarantool", () => TarantoolClient.start(APPLICATION), { readahead: 32_640 }],
-  ["redis", async () => new RedisClient(APPLICATION), { "maxmemory-samples": 7 }],
-] as const)("three hosts with %s", (engine, makeClient, option) => {
-  const stack = new AsyncDisposableStack();
+  ["tarantool", { readahead: 32_640 }],
+  ["redis", { "maxmemory-samples": 7 }],
+] as const)("three hosts with %s", (engine, option) => {
+  let stack: AsyncDisposableStack;
   let all: TestHosts;
   let client: TestClient;
   let [a, b, c] = [] as unknown as [TestHost, TestHost, TestHost];
 
-  beforeAll(async () => {
+  beforeEach(async () => {
+    stack = new AsyncDisposableStack();
     all = stack.use(await TestHosts.start(engine, 3));
-    client = stack.use(await makeClient());
+    client = stack.use(await startClient(engine));
     [a, b, c] = all.hosts as [TestHost, TestHost, TestHost];
+    await all.apply(a);
+    await untilWritten(a, "formed");
+    for (const host of [b, c]) await untilReplicated(host, "formed");
+    await untilAllApplied();
   }, 60_000);
-  afterAll(() => stack.disposeAsync(), 60_000);
+  afterEach(() => stack.disposeAsync(), 60_000);
 
   const untilWritten = (at: TestHost, key: string) =>
     vi
@@ -42,7 +51,6 @@ describe.each([
     vi.waitFor(async () => expect(await client.read(at.address, key)).toBe("x"), LONG);
 
   test("an applied set has one primary, whose writes reach all replicas", async () => {
-    await all.apply(a);
     await untilWritten(a, "first");
     for (const host of [b, c]) {
       await untilReplicated(host, "first");
@@ -85,13 +93,25 @@ describe.each([
       return primary;
     }, LONG);
 
-  const writeAtAll = () =>
-    writeEverywhere(
-      all.hosts.map(({ peer, address }) => ({
-        name: peer,
-        write: (key: string) => client.write(address, key, "x"),
+  const writeAtAll = () => {
+    const acknowledgedBy: TestHost[] = [];
+    const { stop } = writeEverywhere(
+      all.hosts.map((host) => ({
+        name: host.peer,
+        write: async (key: string) => {
+          await client.write(host.address, key, "x");
+          acknowledgedBy.push(host);
+        },
       })),
     );
+    /** Waits until a host has acknowledged `count` more writes. */
+    const untilAcknowledged = (at: TestHost, count = 25) => {
+      const from = acknowledgedBy.length;
+      const since = () => acknowledgedBy.slice(from).filter((host) => host === at);
+      return vi.waitFor(() => expect(since().length).toBeGreaterThanOrEqual(count), LONG);
+    };
+    return { stop, untilAcknowledged };
+  };
 
   test.runIf(engine === "tarantool")(
     "the application receives the applied version's sharding configuration",
@@ -119,7 +139,6 @@ describe.each([
   );
 
   test("a version that changes one option reconfigures only one database", async () => {
-    await untilAllApplied();
     changesSince();
     await all.do({ type: "node.update", uuid: b.uuid, cfg: option });
     await all.apply(a);
@@ -131,10 +150,11 @@ describe.each([
     changesSince();
     const writing = writeAtAll();
     await Promise.all(all.hosts.map((host) => host.stop()));
-    await all.clock.sleep(1200);
+    await all.clock.sleep(1200); // The injected fault: the agents' downtime.
     for (const host of all.hosts) await host.start();
     await untilAllApplied();
-    await all.clock.sleep(2500);
+    // Prove that nothing is rejected or reconfigured for a whole lease.
+    await all.clock.sleep(ENGINE_LEASE_MS);
     expect((await writing.stop()).refused).toEqual(new Set([b.peer, c.peer]));
     expect(changesSince()).toEqual([[], [], []]);
     expect(await primaries()).toEqual([a]);
@@ -142,10 +162,10 @@ describe.each([
 
   test("a switchover fences the old primary first and loses no acknowledged write", async () => {
     const writing = writeAtAll();
-    await all.clock.sleep(300);
+    await writing.untilAcknowledged(a);
     await all.apply(b);
     await vi.waitFor(async () => expect(await primaries()).toEqual([b]), LONG);
-    await all.clock.sleep(300);
+    await writing.untilAcknowledged(b);
     const { keys } = await writing.stop();
     await untilWritten(b, "switched");
     for (const host of all.hosts) {
@@ -156,12 +176,11 @@ describe.each([
   });
 
   test.each([["ends"], ["does not answer any more"]])("a primary that %s is replaced", async (how) => {
-    const [before] = await primaries();
-    if (before === undefined) throw new Error("no master");
+    const before = await untilPrimary();
     await untilWritten(before, how);
     for (const host of all.hosts) await untilReplicated(host, how);
     const writing = writeAtAll();
-    await all.clock.sleep(300);
+    await writing.untilAcknowledged(before);
     before.signal(how === "ends" ? "SIGKILL" : "SIGSTOP");
     const others = all.hosts.filter((host) => host !== before);
     await vi.waitFor(async () => {
@@ -172,7 +191,7 @@ describe.each([
     await untilWritten(now, `${how}, then`);
     for (const host of all.hosts) await untilReplicated(host, `${how}, then`);
     expect(await primaries()).toEqual([now]);
-    await all.clock.sleep(500);
+    await writing.untilAcknowledged(now, 40);
     await writing.stop();
   });
 
@@ -198,22 +217,16 @@ describe.each([
     const [other] = all.hosts.filter((host) => host !== primary) as [TestHost];
     all.mesh.cut([other.peer], [primary.peer]);
     all.registry.quorum = false;
-    await pause(ENGINE_LEASE_MS);
+    await pause(ENGINE_LEASE_MS); // The injected fault lasts for a whole lease.
     await expect(client.write(primary.address, "late", "x")).rejects.toThrow();
     all.registry.quorum = true;
     all.mesh.heal();
     await untilWritten(primary, "again");
   });
 
-  test("a replica that hangs is restarted, and one that is off does not replicate", async () => {
+  test("a replica that is off does not replicate", async () => {
     const primary = await untilPrimary();
-    const [hangs, other] = all.hosts.filter((host) => host !== primary) as [TestHost, TestHost];
-    hangs.signal("SIGSTOP");
-    await untilWritten(primary, "while one hangs");
-    await vi.waitFor(async () => expect(await client.read(hangs.address, "while one hangs")).toBe("x"), {
-      ...LONG,
-      timeout: 90_000,
-    });
+    const [active, other] = all.hosts.filter((host) => host !== primary) as [TestHost, TestHost];
     await all.apply(primary, {}, [other]);
     const off = async () => (await other.status()).report;
     await vi.waitFor(
@@ -221,11 +234,11 @@ describe.each([
       LONG,
     );
     await untilWritten(primary, "without it");
-    await untilReplicated(hangs, "without it");
+    await untilReplicated(active, "without it");
     expect(await client.read(other.address, "without it")).toBeNull();
     await all.apply(primary);
     await untilReplicated(other, "without it");
-  }, 150_000);
+  });
 
   test("stopping the primary's agent promotes a replica, which the old primary then follows", async () => {
     const primary = await untilPrimary();
@@ -260,7 +273,7 @@ test("a clone of a primary on another host stays unconfigured and reports the du
       expect((await copy.status()).error).toContain("tnt1.public.i has a database with the same uuid"),
     LONG,
   );
-  await all.clock.sleep(ENGINE_LEASE_MS);
+  await all.clock.sleep(ENGINE_LEASE_MS); // Prove that the clone is not promoted.
   expect((await copy.status()).report).toMatchObject({ configured: false, takesWrites: false });
   expect((await a.status()).report).toMatchObject({ takesWrites: true });
   const { refused } = await writing.stop();
@@ -281,23 +294,45 @@ test("a Redis with existing data keeps it and reports why it cannot join", async
   expect(await read()).toBe("x");
 });
 
-test.each(["tarantool", "redis"] as const)("an unmanaged %s replicates and fails over", async (engine) => {
-  await using stack = new AsyncDisposableStack();
-  const all = stack.use(await TestHosts.start(engine, 2, false));
-  const client = stack.use(
-    engine === "redis" ? new RedisClient(APPLICATION) : await TarantoolClient.start(APPLICATION),
+// These tests overlap, because each mostly waits for the agent's timeouts.
+describe.concurrent("a frozen database", () => {
+  test.for(ENGINES)(
+    "a %s replica that hangs is restarted",
+    { timeout: 150_000 },
+    async (engine, { expect }) => {
+      await using all = await TestHosts.start(engine, 2);
+      await using client = await startClient(engine);
+      const [a, b] = all.hosts as [TestHost, TestHost];
+      const replicate = async (key: string) => {
+        await vi.waitFor(() => client.write(a.address, key, "x"), LONG);
+        await vi.waitFor(async () => expect(await client.read(b.address, key)).toBe("x"), {
+          ...LONG,
+          timeout: 90_000,
+        });
+      };
+      await all.apply(a);
+      await replicate("before");
+      await vi.waitFor(async () => expect(await b.status()).toMatchObject({ applied: 1, error: null }), LONG);
+      b.signal("SIGSTOP");
+      await replicate("while it hangs");
+    },
   );
-  const [a, b] = all.hosts as [TestHost, TestHost];
-  await all.apply(a);
-  await vi.waitFor(() => client.write(a.address, "k", "x"), LONG);
-  await vi.waitFor(async () => expect(await client.read(b.address, "k")).toBe("x"), LONG);
-  await expect(client.write(b.address, "k", "y")).rejects.toThrow();
-  // The agent cannot kill an unmanaged primary, so failover waits for its lease to expire.
-  a.signal("SIGSTOP");
-  await vi.waitFor(() => client.write(b.address, "k", "z"), LONG);
-  a.signal("SIGCONT");
-  await vi.waitFor(async () => expect(await client.read(a.address, "k")).toBe("z"), LONG);
-  await expect(client.write(a.address, "k", "y")).rejects.toThrow();
+
+  test.for(ENGINES)("an unmanaged %s replicates and fails over", async (engine, { expect }) => {
+    await using all = await TestHosts.start(engine, 2, false);
+    await using client = await startClient(engine);
+    const [a, b] = all.hosts as [TestHost, TestHost];
+    await all.apply(a);
+    await vi.waitFor(() => client.write(a.address, "k", "x"), LONG);
+    await vi.waitFor(async () => expect(await client.read(b.address, "k")).toBe("x"), LONG);
+    await expect(client.write(b.address, "k", "y")).rejects.toThrow();
+    // The agent cannot kill an unmanaged primary, so failover waits for its lease to expire.
+    a.signal("SIGSTOP");
+    await vi.waitFor(() => client.write(b.address, "k", "z"), LONG);
+    a.signal("SIGCONT");
+    await vi.waitFor(async () => expect(await client.read(a.address, "k")).toBe("z"), LONG);
+    await expect(client.write(a.address, "k", "y")).rejects.toThrow();
+  });
 });
 
 test("a foreign Redis on a database's port is reported and not modified", async () => {
@@ -316,7 +351,7 @@ test("a foreign Redis on a database's port is reported and not modified", async 
     const error = expect.stringContaining(`is taken by redis-server (process ${others.pid} of`) as string;
     expect(await a.status()).toMatchObject({ report: null, error });
   }, LONG);
-  await all.clock.sleep(ENGINE_LEASE_MS);
+  await all.clock.sleep(ENGINE_LEASE_MS); // Prove that the foreign Redis is not fenced.
   await anonymous.write(a.address, "k", "theirs");
   expect(await readFile(join(others.directory, "redis.conf"), "utf8")).not.toContain("min-replicas");
 });
