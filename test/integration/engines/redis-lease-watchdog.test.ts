@@ -17,6 +17,7 @@ import {
   waitUntilArmed,
 } from "#agent/databases/engines/redis/lease-watchdog.ts";
 import { ENGINE_LEASE_MS, ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { UnmanagedRedis } from "./unmanaged-redis-fixture.ts";
 import { RedisServer, TESTER } from "./redis-server-fixture.ts";
@@ -24,6 +25,8 @@ import { RedisServer, TESTER } from "./redis-server-fixture.ts";
 const clock = new SystemClock();
 const AT_ONCE = { after: null, timeoutMs: 0 };
 const LONG = { timeout: 30_000 };
+/** How long a load lasts: long enough for the lease to expire if the load blocked its renewal. */
+const LOAD_MS = (IS_EXTENDED ? 4 : 2) * ENGINE_LEASE_MS;
 
 let redis: RedisServer;
 let over: AbortController;
@@ -82,7 +85,7 @@ test("the watchdog reads a lease correctly when it arrives byte by byte", async 
   await using pipe = await open(join(redis.directory, "lease"), "w");
   for (const piece of `${untilMs}\n`) {
     await pipe.write(piece);
-    await pause(50);
+    await pause(50); // The injected fault: a slow writer.
   }
   expect(await waitUntilArmed(redis.directory, untilMs, { clock })).toBe(true);
 });
@@ -96,7 +99,7 @@ test("a primary keeps accepting writes while clients exceed maxclients", async (
     while (!over.signal.aborted) await once(client(), "close");
   };
   for (let n = 0; n < 50; n += 1) backgroundTasks.push(leak());
-  const endMs = uptimeMs() + 4 * ENGINE_LEASE_MS;
+  const endMs = uptimeMs() + LOAD_MS;
   for (let n = 1; uptimeMs() < endMs; n += 1) await redis.write("a", String(n));
   await redis.option("maxclients").then(
     (value) => expect(value).toBe("40"),
@@ -127,7 +130,7 @@ test("writes queued behind a command longer than the lease succeed if the lease 
   keepRenewingLease();
   await redis.write("a", "1");
   const slow = redis.send(["DEBUG", "SLEEP", "4"]);
-  await pause(3000);
+  await pause(3000); // The injected fault: Redis is blocked for longer than a lease before the write.
   await redis.write("a", "2");
   await slow;
   await redis.write("a", "3");
@@ -141,7 +144,7 @@ test.each([350, 900])("back-to-back scripts of %i ms each all succeed", async (m
     local ends = now() + ARGV[1]
     repeat redis.call("SET", "a", ARGV[1]) for _ = 1, 100000 do end until now() > ends
     return "done"`;
-  const endMs = uptimeMs() + 3 * ENGINE_LEASE_MS;
+  const endMs = uptimeMs() + LOAD_MS;
   const run = async () => {
     await using application = await redis.connect(APPLICATION);
     while (uptimeMs() < endMs)
@@ -159,7 +162,7 @@ test("writes succeed between back-to-back slow read-only commands", async () => 
   };
   backgroundTasks.push(read());
   await using application = await redis.connect(APPLICATION);
-  const endMs = uptimeMs() + 4 * ENGINE_LEASE_MS;
+  const endMs = uptimeMs() + LOAD_MS;
   while (uptimeMs() < endMs) expect(await application.client.sendCommand(["SET", "a", "1"])).toBe("OK");
 });
 
@@ -167,7 +170,7 @@ test("writes queued behind a slow command are rejected if the lease expires mean
   await promote();
   await redis.write("a", "1");
   const slow = redis.send(["DEBUG", "SLEEP", "4"]);
-  await pause(500);
+  await pause(500); // Part of the injected fault: a blocked Redis cannot report that the command has begun.
   await expect(redis.write("a", "2")).rejects.toThrow("NOREPLICAS");
   await slow;
   expect(await redis.read("a")).toBe("1");
@@ -231,6 +234,7 @@ test("without an agent, the watchdog repeatedly disconnects a primary's clients,
   await untilDisconnected();
   await redis.send(["REPLICAOF", "127.0.0.1", "1"]);
   const stays = client();
-  await pause(12_000);
+  // Prove that nothing happens when the next disconnection is due, after three seconds.
+  await pause(IS_EXTENDED ? 12_000 : 5000);
   expect(stays.closed).toBe(false);
 });

@@ -127,7 +127,7 @@ describe("a primary", () => {
     };
     const renewing = renewLease();
     expect(String(await fill(one))).toContain("MISCONF");
-    await pause(2 * ENGINE_LEASE_MS);
+    await pause(2 * ENGINE_LEASE_MS); // The injected fault: the disk stays full for longer than a lease.
     await rm(filler);
     await vi.waitFor(() => one.write("new", "x"), LONG);
     over.abort();
