@@ -8,6 +8,8 @@ import { RedisServer } from "./redis-server-fixture.ts";
 const REPLICATION: Login = { name: "copier", password: "kept-by-the-copier" };
 const LONG = { timeout: 40_000, interval: 200 };
 const AT_ONCE = { after: null, timeoutMs: 0 };
+/** With these options a position counts as durable at once, instead of after five seconds. */
+const SYNCED_AOF = ["appendonly yes", "appendfsync always"];
 
 describe("the replication position of a restarted Redis", () => {
   let stack: AsyncDisposableStack;
@@ -76,7 +78,7 @@ describe("the replication position of a restarted Redis", () => {
   });
 
   test("is also restored on a replica whose primary is down", async () => {
-    await form(["appendonly yes"]);
+    await form(SYNCED_AOF);
     const { position } = await one.engine.report();
     await vi.waitFor(async () => {
       await two.engine.report();
@@ -120,7 +122,7 @@ describe("the replication position of a restarted Redis", () => {
   });
 
   test("is unknown once the data files are deleted", async () => {
-    await form(["appendonly yes"]);
+    await form(SYNCED_AOF);
     const { position } = await one.engine.report();
     await vi.waitFor(async () => {
       await one.engine.report();
