@@ -2,7 +2,7 @@ import { once } from "node:events";
 import { connect, type Socket } from "node:net";
 
 import { createClient } from "redis";
-import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
+import { afterAll, afterEach, beforeAll, beforeEach, expect, test, vi } from "vitest";
 
 import { ReplicaSetPort } from "#agent/databases/proxy/replica-set-port.ts";
 import type { Route } from "#shared/databases/proxy/control-messages.ts";
@@ -45,6 +45,11 @@ beforeAll(async () => {
   await vi.waitFor(() => expect(set.report.trouble).toBeNull(), LONG);
 });
 afterAll(() => stack.disposeAsync());
+// The replicas may still be syncing after the primary's start or restart.
+beforeEach(async () => {
+  const replication = async () => String(await primary?.send(["INFO", "replication"]));
+  await vi.waitFor(async () => expect((await replication()).match(/state=online/g)).toHaveLength(2), LONG);
+});
 afterEach(() => {
   first?.thaw();
   second?.thaw();
@@ -118,9 +123,9 @@ test("a pending write fails when the primary dies, and the proxy reconnects afte
   using one = await clientOf(2);
   await first?.freeze();
   await second?.freeze();
-  const write = one.client.set("a", "1");
+  const write = one.client.set("pending", "1");
   const settled = write.then(String, () => "no answer");
-  await new Promise((resolve) => setTimeout(resolve, 100));
+  await vi.waitFor(async () => expect(await primary?.send(["GET", "pending"])).toBe("1"), LONG);
   await primary?.kill();
   await primary?.restart();
   expect(await settled).toBe("no answer");
