@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from "node:timers/promises";
 import { expect, test } from "vitest";
 
 import type { MeshIdentity } from "#agent/cluster/mesh/peer-key.ts";
@@ -231,7 +230,9 @@ test("a stopping agent notifies its peers, which redial it after its restart", a
   await b.mesh.close();
   await until(() => a.mesh.connected().length === 0);
   expect(a.events.at(-1)).toMatchObject({ type: "down", reason: "stopping" });
-  await sleep(300); // Let a few dials fail.
+  const failedDials = () => a.log.matching("dial failed").length;
+  const before = failedDials();
+  await until(() => failedDials() > before);
   const again = await harness.add({ identity, listen: { address, port: Number(port) } });
   again.mesh.setCluster(CLUSTER);
   again.mesh.setMembers([{ peer: a.mesh.self, meshAddrs: [] }]);
