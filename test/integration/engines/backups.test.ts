@@ -31,26 +31,40 @@ describe.each([
   let [a, b] = [] as unknown as [TestHost, TestHost];
   const storeOf = (host: TestHost) =>
     new DirectoryStore({ directory: host.backups, dataDir: host.setting.workDir });
+  /** The replica's only backup, and the result of the task that made it. */
   let first: DatabaseBackup;
+  let firstResult: unknown;
+
+  async function formSet(hosts: TestHosts): Promise<[TestHost, TestHost]> {
+    const [primary, replica] = hosts.hosts as [TestHost, TestHost];
+    await hosts.apply(primary);
+    await vi.waitFor(() => client.write(primary.address, "first", "x"), LONG);
+    await vi.waitFor(async () => expect(await client.read(replica.address, "first")).toBe("x"), LONG);
+    return [primary, replica];
+  }
 
   beforeAll(async () => {
     all = stack.use(await TestHosts.start(engine, 2));
     client = stack.use(await makeClient());
-    [a, b] = all.hosts as [TestHost, TestHost];
-    await all.apply(a);
-    await vi.waitFor(() => client.write(a.address, "first", "x"), LONG);
-    await vi.waitFor(async () => expect(await client.read(b.address, "first")).toBe("x"), LONG);
-  }, 60_000);
+    [a, b] = await formSet(all);
+    firstResult = await b.runTask(BACKUP_TASK, 7);
+    first = (await storeOf(b).list())[0] as DatabaseBackup;
+  }, 120_000);
   afterAll(() => stack.disposeAsync(), 60_000);
 
   test("a backup task on a replica is idempotent and produces a loadable backup", async () => {
-    const taskResult = await b.runTask(BACKUP_TASK, 7);
-    expect(await b.runTask(BACKUP_TASK, 7)).toEqual(taskResult);
+    expect(await b.runTask(BACKUP_TASK, 7)).toEqual(firstResult);
     const backups = await storeOf(b).list();
     expect(backups).toMatchObject([
-      { replicaset: SET, node: b.setting.name, engine, checked: "opened", job: 7, ...(taskResult as object) },
+      {
+        replicaset: SET,
+        node: b.setting.name,
+        engine,
+        checked: "opened",
+        job: 7,
+        ...(firstResult as object),
+      },
     ]);
-    first = backups[0] as DatabaseBackup;
     const directory = join(b.backups, "fetched");
     await fetchBackup(storeOf(b), first, directory, signal);
     const dump = { ...first, directory, files: first.files.map(({ name }) => name) };
@@ -123,14 +137,15 @@ describe.each([
     const name = first.files.find((file) => /\.(?:snap|rdb)$/.test(file.name))?.name ?? "";
     const path = join(b.backups, first.id, name);
     const data = await readFile(path);
-    await writeFile(path, data.fill("?", Math.floor(data.length / 2)));
+    onTestFinished(() => writeFile(path, data));
+    await writeFile(path, Buffer.from(data).fill("?", Math.floor(data.length / 2)));
     await expect(fetchBackup(storeOf(b), first, join(b.backups, "again"), signal)).rejects.toThrow("damaged");
     const dump = {
       ...first,
       directory: join(b.backups, first.id),
       files: first.files.map((file) => file.name),
     };
-    const options = { scratch: join(b.backups, "scratch"), signal };
+    const options = { scratch: join(b.backups, "corrupted"), signal };
     await expect(verifyDump(dump, options)).rejects.toThrow("cannot be opened");
   }, 60_000);
 
@@ -138,22 +153,23 @@ describe.each([
   test.skipIf(engine === "tarantool")(
     "a scheduled backup runs on a replica and appears in the status",
     async () => {
-      await storeOf(b).remove(first.id);
-      all.backupEveryMs = 3_600_000;
-      for (const host of [a, b]) {
+      await using own = await TestHosts.start(engine, 2);
+      const [c, d] = await formSet(own);
+      own.backupEveryMs = 3_600_000;
+      for (const host of [c, d]) {
         await host.stop();
         await host.start();
       }
       await vi.waitFor(
         async () => {
-          const { backup } = await b.status();
+          const { backup } = await d.status();
           expect(backup).toMatchObject({ isLate: false, error: null, newestMs: expect.any(Number) });
         },
         { ...LONG, timeout: 100_000 },
       );
-      const stored = [...(await storeOf(a).list()), ...(await storeOf(b).list())];
+      const stored = [...(await storeOf(c).list()), ...(await storeOf(d).list())];
       expect(stored).toHaveLength(1);
-      const primary = all.hosts.find(({ uuid }) => uuid === all.registry.state.masters.get(SET)?.node);
+      const primary = own.hosts.find(({ uuid }) => uuid === own.registry.state.masters.get(SET)?.node);
       expect(stored[0]?.node).not.toBe(primary?.setting.name);
     },
     120_000,
