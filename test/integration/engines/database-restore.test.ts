@@ -17,7 +17,6 @@ describe.each([
   ["redis", async () => new RedisClient(APPLICATION)],
 ] as const)("a backup of %s", (engine, makeClient) => {
   const stack = new AsyncDisposableStack();
-  let all: TestHosts;
   let client: TestClient;
   let [a, b] = [] as unknown as [TestHost, TestHost];
   let backup: string;
@@ -27,21 +26,27 @@ describe.each([
   const untilWritten = (at: TestHost, key: string) =>
     vi.waitFor(() => client.write(at.address, key, "x"), LONG);
 
-  beforeAll(async () => {
-    all = stack.use(await TestHosts.start(engine, 2));
-    client = stack.use(await makeClient());
-    [a, b] = all.hosts as [TestHost, TestHost];
+  /** Forms a set with `a` as its primary, and gives both hosts a backup that has the key "first". */
+  async function formBackedUpSet(all: TestHosts) {
+    const [a, b] = all.hosts as [TestHost, TestHost];
     await all.apply(a);
     await untilWritten(a, "first");
     await untilRead(b, "first", "x");
-    ({ id: backup } = (await b.runTask(BACKUP_TASK, 1)) as { id: string });
+    const { id: backup } = (await b.runTask(BACKUP_TASK, 1)) as { id: string };
     await cp(join(b.backups, backup), join(a.backups, backup), { recursive: true });
-    await untilWritten(a, "late");
-    await untilRead(b, "late", "x");
+    return { a, b, backup };
+  }
+
+  // Tests that stop an agent form their own set instead of using this one.
+  beforeAll(async () => {
+    client = stack.use(await makeClient());
+    ({ a, b, backup } = await formBackedUpSet(stack.use(await TestHosts.start(engine, 2))));
   }, 90_000);
   afterAll(() => stack.disposeAsync(), 60_000);
 
   test("replaces the set's data, and each node keeps a copy of its old data", async () => {
+    await untilWritten(a, "late");
+    await untilRead(b, "late", "x");
     const result = await a.restore(backup, b, 2);
     expect(await client.read(a.address, "first")).toBe("x");
     expect(await client.read(a.address, "late")).toBeNull();
@@ -61,6 +66,8 @@ describe.each([
   }, 120_000);
 
   test("also replaces the data of a host that was down during the restore", async () => {
+    await using all = await TestHosts.start(engine, 2);
+    const { a, b, backup } = await formBackedUpSet(all);
     await untilWritten(a, "gone");
     await untilRead(b, "gone", "x");
     await b.stop();
@@ -73,6 +80,8 @@ describe.each([
   }, 120_000);
 
   test("is restored completely despite an agent restart", async () => {
+    await using all = await TestHosts.start(engine, 2);
+    const { a, b, backup } = await formBackedUpSet(all);
     await untilWritten(a, "lost");
     await untilRead(b, "lost", "x");
     const ordered = new Promise<void>((resolve) => {
@@ -93,21 +102,22 @@ describe.each([
   }, 120_000);
 
   test("is rejected before any change if incompatible, too large or missing", async () => {
-    const { primary, path } = { primary: b, path: join(a.backups, backup, "backup.json") };
+    await untilWritten(a, "new");
+    const path = join(b.backups, backup, "backup.json");
     const text = await readFile(path, "utf8");
     const about = JSON.parse(text) as object;
     const refused = async (changes: object, reason: string, job: number) => {
       await writeFile(path, JSON.stringify({ ...about, ...changes }));
-      await expect(primary.restore(backup, a, job)).rejects.toThrow(reason);
+      await expect(a.restore(backup, b, job)).rejects.toThrow(reason);
       await writeFile(path, text);
     };
     await refused({ engine: engine === "redis" ? "tarantool" : "redis" }, "this database is a", 6);
     await refused({ engineVersion: "99.1.2" }, "upgrade that first", 7);
     await refused({ bytes: 1e15 }, "make room", 8);
     if (engine === "tarantool") await refused({ memoryBytes: 1e15 }, "raise that first", 9);
-    await expect(primary.restore("no-such-backup", a, 10)).rejects.toThrow("no-such-backup");
-    expect(await client.read(primary.address, "new")).toBe("x");
-    await untilWritten(primary, "still");
+    await expect(a.restore("no-such-backup", b, 10)).rejects.toThrow("no-such-backup");
+    expect(await client.read(a.address, "new")).toBe("x");
+    await untilWritten(a, "still");
   }, 120_000);
 
   test("can seed another replica set", async () => {
@@ -136,33 +146,37 @@ describe.each([
   }, 120_000);
 
   test("is encrypted with the last key, and restored only with that key", async () => {
-    const keyFile = join(a.backups, "backup.key");
+    await using all = await TestHosts.start(engine, 2);
+    const { a: primary, b: replica } = await formBackedUpSet(all);
+    const keyFile = join(replica.backups, "backup.key");
     const addKey = (): Promise<string> => {
       execFileSync("sh", ["-c", printed("DATABASES", "(umask 077; age-keygen")], {
-        cwd: a.backups,
+        cwd: replica.backups,
         stdio: "pipe",
       });
       return readFile(keyFile, "utf8");
     };
-    await a.stop();
-    await a.start({ encryptionKeyFile: keyFile });
-    await expect(a.runTask(BACKUP_TASK, 20)).rejects.toThrow("cannot be read (ENOENT)");
+    await replica.stop();
+    await replica.start({ encryptionKeyFile: keyFile });
+    await expect(replica.runTask(BACKUP_TASK, 20)).rejects.toThrow("cannot be read (ENOENT)");
     const old = await addKey();
     await addKey();
-    const { id } = (await vi.waitFor(() => a.runTask(BACKUP_TASK, 21), LONG)) as { id: string };
-    const names = (await readdir(join(a.backups, id))).filter((name) => name !== "backup.json");
+    const { id } = (await vi.waitFor(() => replica.runTask(BACKUP_TASK, 21), LONG)) as { id: string };
+    const names = (await readdir(join(replica.backups, id))).filter((name) => name !== "backup.json");
     const heads = names.map((name) =>
-      execFileSync("age", ["-d", "-i", keyFile, join(a.backups, id, name)]).toString("latin1", 0, 6),
+      execFileSync("age", ["-d", "-i", keyFile, join(replica.backups, id, name)]).toString("latin1", 0, 6),
     );
     expect(heads).toEqual([expect.stringMatching(/^(?:SNAP|REDIS|VALKEY)/)]);
-    await untilWritten(b, "after the backup");
+    await untilWritten(primary, "after the backup");
 
-    await expect(b.restore(id, a, 22)).rejects.toThrow("set database.backup_encryption_key_file");
+    await expect(primary.restore(id, replica, 22)).rejects.toThrow("set database.backup_encryption_key_file");
     const rotated = await addKey();
     await writeFile(keyFile, old);
-    await expect(a.restore(id, a, 23)).rejects.toThrow("the backup's key is not in");
+    await expect(replica.restore(id, replica, 23)).rejects.toThrow("the backup's key is not in");
     await writeFile(keyFile, `\uFEFF${rotated}`.replaceAll("\n", "\r\n"), "utf16le");
-    await a.restore(id, a, 24);
-    expect(await client.missing(a.address, ["first", "after the backup"])).toEqual(["after the backup"]);
+    await replica.restore(id, replica, 24);
+    expect(await client.missing(replica.address, ["first", "after the backup"])).toEqual([
+      "after the backup",
+    ]);
   }, 120_000);
 });
