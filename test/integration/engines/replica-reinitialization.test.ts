@@ -30,7 +30,7 @@ describe.each([
   const untilReplicated = (at: TestHost, key: string) =>
     vi.waitFor(async () => expect(await client.read(at.address, key)).toBe("x"), LONG);
 
-  test("resyncs from the primary and keeps a copy of the old data", async () => {
+  async function resyncKeepingCopy(): Promise<void> {
     await b.reinitialize();
     await untilReplicated(b, "first");
     const { copies = [], ...status } = await b.status();
@@ -47,15 +47,9 @@ describe.each([
     expect((await b.status()).copies).toEqual(copies);
     await vi.waitFor(() => client.write(a.address, "second", "x"), LONG);
     await untilReplicated(b, "second");
-  }, 60_000);
+  }
 
-  test("is rejected on the primary", async () => {
-    await expect(a.reinitialize({ keeps: true }, 2)).rejects.toThrow("it is the master");
-    expect(await client.read(a.address, "first")).toBe("x");
-    expect(await a.status()).toMatchObject({ applied: 1, error: null });
-  });
-
-  test("repairs a replica that reports a corrupt file, optionally without keeping a copy", async () => {
+  async function repairWithoutAnotherCopy(): Promise<void> {
     await corruptSnapshots(b.setting.workDir);
     b.signal("SIGKILL");
     await vi.waitFor(async () => expect((await b.status()).error).toMatch(/its process ends .*: .+/), LONG);
@@ -63,7 +57,18 @@ describe.each([
     await b.reinitialize({ keeps: false }, 3);
     await untilReplicated(b, "second");
     expect(await b.status()).toMatchObject({ error: null, copies: before });
-  }, 120_000);
+  }
+
+  test("resyncs and keeps a copy of the old data, which survives a repair that discards corrupt data", async () => {
+    await resyncKeepingCopy();
+    await repairWithoutAnotherCopy();
+  }, 180_000);
+
+  test("is rejected on the primary", async () => {
+    await expect(a.reinitialize({ keeps: true }, 2)).rejects.toThrow("it is the master");
+    expect(await client.read(a.address, "first")).toBe("x");
+    expect(await a.status()).toMatchObject({ applied: 1, error: null });
+  });
 });
 
 /** Overwrites the second half of each snapshot file, sparing the header that identifies the database. */
