@@ -145,16 +145,17 @@ describe.skipIf(!IS_SUPPORTED)("OS definitions (with root, loop devices and gane
   });
 
   test("a reinstall leaves the disks alone until `verify` has passed", async () => {
+    expect(await host.runJob(creation(6, "own+b"))).toMatchObject({ status: "success" });
     const reinstall = (system: string, params = {}) =>
-      host.runJob(reinstallInstance(host.clusterView, vm(2), { system, params }));
+      host.runJob(reinstallInstance(host.clusterView, vm(6), { system, params }));
     expect(errorOf(await reinstall("own+a", { "to-do": "nonsense" }))).toContain(
       "exit code 1: that is nonsense",
     );
     expect(errorOf(await reinstall("own+a", { todo: "a" }))).toContain("did you mean to-do?");
     expect(errorOf(await reinstall("own+c"))).toContain("does not offer that");
-    expect(await scriptEnvOf(2)).toMatchObject({ OS_VARIANT: "b" });
+    expect(await scriptEnvOf(6)).toMatchObject({ OS_VARIANT: "b" });
     expect(await reinstall("own+a")).toMatchObject({ status: "success" });
-    expect(await scriptEnvOf(2)).toMatchObject({ OS_VARIANT: "a", INSTANCE_REINSTALL: "1" });
+    expect(await scriptEnvOf(6)).toMatchObject({ OS_VARIANT: "a", INSTANCE_REINSTALL: "1" });
   });
 
   test("the job fails with a failed script's last output, or on timeout", async () => {
