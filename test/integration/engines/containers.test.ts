@@ -3,7 +3,7 @@ import { mkdir, mkdtemp, readFile, rm, truncate, writeFile } from "node:fs/promi
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { parseSystem } from "#agent/config/operating-systems.ts";
@@ -87,14 +87,18 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
       await writeFile(join(directory, "text"), "no archive".repeat(100));
       await writeFile(join(directory, "oci-layout"), "{}");
       execFileSync("tar", ["-cf", "layers.tar", "oci-layout"], { cwd: directory });
+    });
+
+    beforeEach(async () => {
       const systems = [
         systemOf("small"),
         systemOf("text", { image: join(directory, "text") }),
         systemOf("layers", { image: join(directory, "layers.tar") }),
       ];
       host = await SingleHostCluster.create({ systems, level: 3 });
+      expect(await create(1)).toMatchObject({ status: "success" });
     });
-    afterAll(() => host[Symbol.asyncDispose]());
+    afterEach(() => host[Symbol.asyncDispose]());
 
     const create = (n: number, more?: Partial<NewInstance>) => {
       const same = { kind: "container", system: "small", disk_template: "file" } as const;
@@ -122,7 +126,6 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
     }
 
     test("a container has its image's files and owners, and its own hostname", async () => {
-      expect(await create(1)).toMatchObject({ status: "success" });
       expect(
         await runInContainer(
           "cat /etc/note; stat -c '%u %g %a' /etc/note; id -u; hostname; echo $DISK_0_PATH",
@@ -201,6 +204,8 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
     });
 
     test("the program's exit is reported, and a reinstall restores the image", async () => {
+      await runInContainer("echo changed >/etc/note");
+      await succeeds(stopInstance(host.clusterView, container()));
       await succeeds(
         changeInstance(host.clusterView, container(), { params: { do: "cat /etc/note; exit 7" } }),
       );
