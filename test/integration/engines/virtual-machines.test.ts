@@ -1,13 +1,13 @@
 import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { once } from "node:events";
-import { mkdir, mkdtemp, readdir, readFile, rm, symlink, writeFile } from "node:fs/promises";
+import { mkdir, mkdtemp, readdir, readFile, rename, rm, symlink, writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { parseSystem } from "#agent/config/operating-systems.ts";
@@ -98,6 +98,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
 
   describe("on a host", () => {
     const DISK = { uuid: "d-1", name: null, size: 16 };
+    const PARAMS = { ssh_key: "ssh-ed25519 AAAA me", user_data: "€".repeat(16_384) };
     const server = createServer((request, response) => {
       fetched.push(request.url ?? "");
       if (request.url === "/slow") return void response.write("so far");
@@ -132,6 +133,8 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
         systemOf("packed", { image: join(directory, "image.raw.gz") }),
       ];
       host = await SingleHostCluster.create({ systems, level: 3, jobTimeoutMs: SLOW.timeout });
+      const hvparams = { kernel_args: "told=yes" };
+      expect(await create(1, { params: PARAMS, hvparams })).toMatchObject({ status: "success" });
     });
     afterAll(async () => {
       await host[Symbol.asyncDispose]();
@@ -155,11 +158,14 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       });
     };
 
+    /** Starts the shared VM if a test has left it down, and waits until it has booted. */
+    const ensureBooted = async (): Promise<GuestShell> => {
+      if (view().status !== "running") await succeeds(startInstance(host.clusterView, vm()));
+      return shellOf();
+    };
+
     test("a guest gets its image, its name and its keys", async () => {
-      const hvparams = { kernel_args: "told=yes" };
-      const params = { ssh_key: "ssh-ed25519 AAAA me", user_data: "€".repeat(16_384) };
-      expect(await create(1, { params, hvparams })).toMatchObject({ status: "success" });
-      const shell = await shellOf();
+      const shell = await ensureBooted();
       expect(await shell.run("head -c 17 /dev/vda; echo")).toBe("as it was shipped");
       expect(await shell.run("cat /proc/cmdline")).toMatch(/ told=yes$/);
       expect(await shell.run("cat /sys/class/net/eth0/address")).toBe(vm().nics[0]?.mac);
@@ -170,19 +176,19 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
         "local-hostname": "web1.example.com",
         "public-keys": ["ssh-ed25519 AAAA me"],
       });
-      const checksum = createHash("md5").update(params.user_data).digest("hex");
+      const checksum = createHash("md5").update(PARAMS.user_data).digest("hex");
       expect(await shell.run("md5sum </seed/user-data")).toBe(`${checksum}  -`);
     });
 
     test.skipIf(WITHOUT_KVM !== null)(
       `a VM runs with KVM${WITHOUT_KVM === null ? "" : `; not here: ${WITHOUT_KVM}`}`,
       async () => {
-        expect(await (await shellOf()).run("dmesg | grep 'Hypervisor detected'")).toContain("KVM");
+        expect(await (await ensureBooted()).run("dmesg | grep 'Hypervisor detected'")).toContain("KVM");
       },
     );
 
     test("a VM's resource usage appears in the host's metrics", async () => {
-      await (await shellOf()).run("dd if=/dev/zero of=/dev/vda bs=1M seek=4 count=3 conv=fsync");
+      await (await ensureBooted()).run("dd if=/dev/zero of=/dev/vda bs=1M seek=4 count=3 conv=fsync");
       const metrics = instanceMetrics(() => host.instances.usage);
       const least = {
         memory_bytes: 2 ** 25,
@@ -202,9 +208,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     });
 
     test("a VM survives an agent restart and supports device hot-plug and removal", async () => {
-      await (
-        await shellOf()
-      ).run("echo remembered >/note; printf 'as it was changed' | dd of=/dev/vda conv=fsync 2>/dev/null");
+      await (await ensureBooted()).run("echo remembered >/note");
       await host.stop();
       await host.start();
       const shell = await shellOf();
@@ -232,6 +236,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     });
 
     test("a NIC on a missing bridge is rejected, and the VM keeps running", async () => {
+      await ensureBooted();
       const { nics } = vm();
       const wrong = nics.flatMap((nic) => [nic, { ...nic, uuid: "n-3", mac: null, link: "nosuchbridge" }]);
       const { ops } = await host.runJob(changeInstance(host.clusterView, vm(), { nics: wrong }));
@@ -241,28 +246,32 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     });
 
     test("a symlink in place of the console socket is not followed", async () => {
+      await ensureBooted();
       const home = join(host.root, "disks", "i-1", "home");
       const names = await readdir(home);
       const [vnc = "", monitor = ""] = ["vnc", "monitor"].map((begin) =>
         names.find((name) => name.startsWith(begin)),
       );
-      await rm(join(home, vnc));
+      await rename(join(home, vnc), join(home, "aside"));
+      onTestFinished(() => rename(join(home, "aside"), join(home, vnc)));
       await symlink(monitor, join(home, vnc));
       await expect(host.instances.consoles.open(SELF, "i-1", "vnc")).rejects.toThrow("open its console");
     });
 
     test("a VM is restarted after a kernel panic, but not after a power-off", async () => {
-      await (await shellOf()).type("echo c >/proc/sysrq-trigger");
+      await (await ensureBooted()).type("echo c >/proc/sysrq-trigger");
       await vi.waitFor(() => expect(view().report).toMatchObject({ state: "up", end: { code: 1 } }), SLOW);
       await (await shellOf()).type("poweroff -f");
       await vi.waitFor(() => expect(view().status).toBe("USER_down"), SLOW);
       expect(view().report?.end?.why).toBe("its guest has powered off");
+      await succeeds(startInstance(host.clusterView, vm()));
     });
 
     test("a stop uses the power button and keeps the disk, and a reinstall restores the image", async () => {
       const begin = async () =>
         (await readFile(join(host.root, "disks", "i-1", "disk-d-1"))).toString("utf8", 0, 17);
-      await succeeds(startInstance(host.clusterView, vm()));
+      const shell = await ensureBooted();
+      await shell.run("printf 'as it was changed' | dd of=/dev/vda conv=fsync 2>/dev/null");
       await succeeds(stopInstance(host.clusterView, vm()));
       expect(await readFile(join(host.root, "instances", "i-1", "output.log"), "utf8")).toContain(
         "the button was pressed",
@@ -270,7 +279,8 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       expect(await begin()).toBe("as it was changed");
       await succeeds(reinstallInstance(host.clusterView, vm()));
       expect(await begin()).toBe("as it was shipped");
-      expect(fetched, "it was fetched once").toEqual(["/image.qcow2"]);
+      const downloads = fetched.filter((url) => url === "/image.qcow2");
+      expect(downloads, "it was fetched once").toHaveLength(1);
     });
 
     test("a stalled image download blocks neither agent shutdown nor deletion", async () => {
