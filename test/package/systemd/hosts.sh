@@ -56,7 +56,8 @@ boot() {
 	mkdir -p "$layer/new/etc/systemd/network" "$layer/work" "$root"
 	echo "$name" >"$layer/new/etc/hostname"
 	printf '127.0.0.1 localhost\n%s' "$names" >"$layer/new/etc/hosts"
-	printf '[Match]\nName=host0\n\n[Network]\nAddress=%s/24\n' "$address" >"$layer/new/etc/systemd/network/10-lan.network"
+	# Otherwise network-online.target, and thus the agent, waits about 12 s after each boot for an IPv6 router.
+	printf '[Match]\nName=host0\n\n[Network]\nAddress=%s/24\nIPv6AcceptRA=no\n' "$address" >"$layer/new/etc/systemd/network/10-lan.network"
 	mount -t overlay "$name" -o "lowerdir=$dir/tree,upperdir=$layer/new,workdir=$layer/work" "$root"
 	mkdir "$groups/$name"
 	echo "$BASHPID" >"$groups/$name/cgroup.procs"
