@@ -38,7 +38,7 @@ describe.skipIf(deb === "")("a database from `muster databases create`", () => {
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
-  test("keeps accepting writes while the primary's host reboots", async () => {
+  async function createAndWriteThroughReboot(): Promise<void> {
     const output = await hosts.run("h1", mentioned("muster up"));
     adminPassword = /^user admin, password (\S+)/m.exec(output)?.[1] ?? "";
     const joins = [...output.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
@@ -69,9 +69,9 @@ describe.skipIf(deb === "")("a database from `muster databases create`", () => {
     const [, now = ""] =
       /^writes +go to (h\d)$/m.exec(await hosts.run(client, "muster databases show shop")) ?? [];
     expect(now, "another host took the writes").not.toBe(primary);
-  });
+  }
 
-  test("resyncs to a wiped host that rejoins under its old uid, following the manual", async () => {
+  async function wipeAndRejoinHost(): Promise<void> {
     const members = JSON.parse(await hosts.run("h1", "muster members --json")) as {
       name: string;
       uid: number;
@@ -89,9 +89,9 @@ describe.skipIf(deb === "")("a database from `muster databases create`", () => {
       "h3",
       `for _ in $(seq 240); do ${hasAll} && ! muster status | grep -q 'is closed' && exit 0; sleep 0.5; done; muster status; exit 1`,
     );
-  });
+  }
 
-  test("leaves only a backup when deleted", async () => {
+  async function deleteDatabase(): Promise<void> {
     await hosts.run("h1", "muster databases delete shop --force");
     const left = await hosts.run(
       "h1",
@@ -99,5 +99,11 @@ describe.skipIf(deb === "")("a database from `muster databases create`", () => {
     );
     expect(left).toContain("there is no database");
     expect(left).toMatch(/ redis 7\S* /);
+  }
+
+  test("survives a reboot and a host replacement, and leaves only a backup when deleted", async () => {
+    await createAndWriteThroughReboot();
+    await wipeAndRejoinHost();
+    await deleteDatabase();
   });
 });
