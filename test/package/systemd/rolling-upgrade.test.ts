@@ -12,7 +12,7 @@ import { NAMES } from "./wait-for-members.ts";
 import { packReleased } from "./old-package.ts";
 import { builtPackage } from "./package-setup.ts";
 
-// Upgrades hosts from 0.1.0 to the current package one at a time while clients write. Tests run in order.
+// Upgrades hosts from 0.1.0 to the current package one at a time while clients write.
 
 const deb = builtPackage();
 const CURL = "curl -sk -m 10 -u 'me@example.com:choose a long one'";
@@ -72,11 +72,11 @@ describe.skipIf(deb === "")("rolling upgrade from 0.1.0", () => {
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
-  test("installing the package upgrades a host", async () => {
+  async function upgradeFirstHost(): Promise<void> {
     await hosts.run("h1", `${install}; ${WAIT_FOR_WRITES}`);
-  });
+  }
 
-  test("a killed upgrade leaves the old agent working and succeeds on retry", async () => {
+  async function killAndRetryUpgradeOfSecondHost(): Promise<void> {
     await hosts.run(
       "h2",
       `dpkg --install /srv/${basename(deb)} & dpkg=$!
@@ -88,9 +88,9 @@ describe.skipIf(deb === "")("rolling upgrade from 0.1.0", () => {
        dpkg --configure -a || true
        ${install}; ${WAIT_FOR_WRITES}`,
     );
-  });
+  }
 
-  test("the new agent runs when the package is unpacked but not configured", async () => {
+  async function restartThirdHostBeforeConfiguring(): Promise<void> {
     await hosts.run(
       "h3",
       `dpkg --unpack /srv/${basename(deb)}
@@ -98,9 +98,9 @@ describe.skipIf(deb === "")("rolling upgrade from 0.1.0", () => {
        ${WAIT_FOR_WRITES}
        ${mentioned("dpkg --configure -a")}; ${WAIT_FOR_WRITES}`,
     );
-  });
+  }
 
-  test("loses no acknowledged write and raises the rules level", async () => {
+  async function expectAllWritesAndCurrentLevel(): Promise<void> {
     const written = await Promise.all(
       NAMES.map((name) =>
         hosts.run(name, "touch /srv/enough; until [ -e /srv/done ]; do sleep 0.1; done; cat /srv/written"),
@@ -114,5 +114,12 @@ describe.skipIf(deb === "")("rolling upgrade from 0.1.0", () => {
     expect(acknowledged.filter((zone) => !names.includes(zone))).toEqual([]);
     expect(acknowledged.length).toBeGreaterThan(10);
     await hosts.run("h1", `until muster status | grep -E '^level +${SUPPORTED_LEVEL}$'; do sleep 0.2; done`);
+  }
+
+  test("survives interrupted installations, loses no acknowledged write and raises the rules level", async () => {
+    await upgradeFirstHost();
+    await killAndRetryUpgradeOfSecondHost();
+    await restartThirdHostBeforeConfiguring();
+    await expectAllWritesAndCurrentLevel();
   });
 });

@@ -11,7 +11,7 @@ import { SystemdHosts } from "./hosts.ts";
 import { packReleased } from "./old-package.ts";
 import { builtPackage } from "./package-setup.ts";
 
-// Upgrades a 0.3.0 host with every kind of workload by only installing the current package. Tests run in order.
+// Upgrades a 0.3.0 host with every kind of workload by only installing the current package.
 
 const deb = builtPackage();
 const DATA = "/var/lib/muster";
@@ -94,7 +94,7 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
       await rm(directory, { recursive: true });
     });
 
-    test("keep their processes, and the status lists the databases that are not isolated", async () => {
+    async function upgradeWithoutRestartingWorkloads(): Promise<void> {
       await eventually(redis("set kept 1")).toBe("OK\nOK\nOK\n");
       const before = await run(PIDS);
       await run(`apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}`);
@@ -103,9 +103,9 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
       expect(await run("curl -sf 192.0.2.2/starts")).toBe("33\n");
       await run("muster databases backup plain; muster databases backup custom");
       expect(await run(PIDS)).toBe(before);
-    });
+    }
 
-    test("restart with their files and bridges", async () => {
+    async function restartInstancesWithFilesAndBridges(): Promise<void> {
       await run(
         `for name in program box vm; do
          muster jobs wait $(${CURL}/instances/$name/shutdown -X PUT -d '{"timeout": 0}'); muster instances start $name
@@ -114,16 +114,16 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
       await eventually("curl -sf 192.0.2.2/starts").toBe("33\n33\n");
       await eventually(`find ${DATA} -name starts -exec cat {} +`).toBe("started\nstarted\n");
       expect(await run("ip -oneline link show master br0 | wc -l")).toBe("2\n");
-    });
+    }
 
-    test("still allow maintenance of the host's volume groups", async () => {
+    async function maintainExistingVolumeGroup(): Promise<void> {
       await run(
         `muster jobs wait $(${CURL}'/nodes/h1/storage/modify?storage_type=lvm-pv&name=${device}&allocatable=0' -X PUT -d {})`,
       );
       expect(await run(`pvs --noheadings -o pv_attr ${device}`)).not.toContain("a");
-    });
+    }
 
-    test("are isolated from their next start, except a database whose command fails in a unit", async () => {
+    async function restartDatabasesIntoUnits(): Promise<void> {
       await run(`kill $(${DATABASE_PIDS})`);
       await eventually(`for pid in $(${DATABASE_PIDS}); do ps -o user:12= $pid; done | xargs`).toMatch(
         /^(?:\d{10} ){4}muster\n$/,
@@ -132,6 +132,13 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
       await eventually("muster replicasets | grep -c ' online '").toBe("5\n");
       await eventually(redis("get kept")).toBe("1\n1\n1\n");
       await run("for name in blank custom app hidden; do muster databases backup $name; done");
+    }
+
+    test("keep their processes, files and permissions, and are isolated from their next start", async () => {
+      await upgradeWithoutRestartingWorkloads();
+      await restartInstancesWithFilesAndBridges();
+      await maintainExistingVolumeGroup();
+      await restartDatabasesIntoUnits();
     });
   },
 );
