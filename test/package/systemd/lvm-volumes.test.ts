@@ -2,18 +2,18 @@ import { execFileSync } from "node:child_process";
 import { existsSync, mkdtempSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
 
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 
 import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { builtPackage } from "./package-setup.ts";
 
-// Tests real LVM volumes on two loop devices with the packaged agent, which may not run LVM tools itself. Tests run in
-// order.
+// Tests real LVM volumes on two loop devices with the packaged agent, which may not run LVM tools itself.
 
 const deb = builtPackage();
 const VOLUME_BYTES = 64 * 1024 * 1024;
+const ALLOW_MAINTENANCE = "echo guests >>/etc/muster/allow-lvm-maintenance";
 
 describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))(
   "LVM volumes with the installed package",
@@ -46,11 +46,13 @@ describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))(
       }
       hosts = await SystemdHosts.boot(1);
       await hosts.put("h1", deb, "/srv");
+      await hosts.run("h1", `apt-get install -y /srv/${basename(deb)}; muster up`);
+    });
+    beforeEach(async () => {
       await hosts.run(
         "h1",
-        `apt-get install -y /srv/${basename(deb)}
-       muster up
-       for device in ${devices.join(" ")}; do mknod $device b 7 \${device#/dev/loop}; done
+        `rm -f /etc/muster/allow-volume-groups /etc/muster/allow-lvm-maintenance ${devices.join(" ")}
+       for device in ${devices.join(" ")}; do mknod $device b 7 \${device#/dev/loop}; wipefs --all $device; done
        ${printed("VOLUMES", "apt-get install", { "/dev/sdb": devices.join(" ") })}`,
       );
     });
@@ -77,17 +79,15 @@ describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))(
 
     test("cannot be modified in a volume group that root has not allowed", async () => {
       await hosts.run("h1", "rm /etc/muster/allow-volume-groups");
-      const allow = "echo guests >>/etc/muster/allow-lvm-maintenance";
       for (const path of [
         `/modify?storage_type=lvm-pv\\&name=${devices[0]}\\&allocatable=1`,
         "/repair?storage_type=lvm-vg\\&name=guests",
       ])
-        expect(JSON.stringify(await runStorageJob(path, "PUT"))).toContain(allow);
-      await hosts.run("h1", allow);
+        expect(JSON.stringify(await runStorageJob(path, "PUT"))).toContain(ALLOW_MAINTENANCE);
     });
 
     test("are repaired when a disk is lost", async () => {
-      await hosts.run("h1", `rm ${devices[1]}`);
+      await hosts.run("h1", `rm /etc/muster/allow-volume-groups ${devices[1]}; ${ALLOW_MAINTENANCE}`);
       await runStorageJob("/repair?storage_type=lvm-vg\\&name=guests", "PUT");
       expect(await groups()).toEqual([[["guests", 60]]]);
     });
