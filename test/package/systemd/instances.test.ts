@@ -7,7 +7,8 @@ import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
 import { SystemdHosts } from "./hosts.ts";
 import { builtPackage, reinstallAgentScript } from "./package-setup.ts";
 
-// Tests instances under the installed package, each in its own systemd unit with its own user. Tests run in order.
+// Tests instances under the installed package, each in its own systemd unit with its own user.
+// Every test leaves `polite` running as the only instance.
 
 const deb = builtPackage();
 const SETTINGS = JSON.stringify({
@@ -47,6 +48,9 @@ const PID = "systemctl show --value --property=MainPID 'muster-instance-*' | xar
 
 describe.skipIf(deb === "")("an instance under systemd", () => {
   let hosts: SystemdHosts;
+  const uuidOf = async (name: string): Promise<string> =>
+    (await hosts.run("h1", `muster instances show ${name} | awk '$1 == "uuid" {print $2}'`)).trim();
+
   beforeAll(async () => {
     hosts = await SystemdHosts.boot(1);
     await hosts.put("h1", deb, "/srv");
@@ -58,8 +62,8 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
        printf '[Service]\\nDelegate=cpu memory\\nProtectControlGroups=no\\n' > /etc/systemd/system/muster.service.d/local.conf
        apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}
        muster up
-       muster instances create web1 --system web --memory 256M --vcpus 1
-       ( ${until("web1", "running")} )`,
+       muster instances create polite --system polite --memory 128M --vcpus 1
+       ( ${until("polite", "running")} )`,
     );
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
@@ -70,7 +74,7 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
     await hosts.run(
       "h1",
       `${reinstallAgentScript(deb)}
-       ( ${until("web1", "running")} )`,
+       ( ${until("polite", "running")} )`,
     );
     expect(await hosts.run("h1", PID)).toBe(before);
   });
@@ -84,6 +88,7 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
       "h1",
       `for _ in $(seq 100); do cat $(find /var/lib/muster/persist/instances -name seen) 2>/dev/null </dev/null | grep . && exit 0; sleep 0.1; done; muster instances; exit 1`,
     );
+    await hosts.run("h1", "muster instances delete look");
     const [user, word, ...rest] = output.split("\n");
     expect(Number(user)).toBeGreaterThan(0x70_00_00_00);
     expect(word).toBe('a "b" $c');
@@ -91,15 +96,22 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
   });
 
   test("restarts after a crash, and returns file ownership to the agent when stopped", async () => {
-    const before = await hosts.run("h1", PID);
-    await hosts.run("h1", `kill -9 ${before.trim().split(" ")[0]}; sleep 1; ( ${until("web1", "running")} )`);
+    await hosts.run("h1", "muster instances create web1 --system web --memory 256M --vcpus 1");
+    await hosts.run("h1", until("web1", "running"));
+    const pid = `systemctl show --value --property=MainPID muster-instance-${await uuidOf("web1")}`;
+    await hosts.run(
+      "h1",
+      `before=$(${pid}); [ $before != 0 ]; kill -9 $before
+       timeout 60 sh -c "until ${pid} | grep -vx -e 0 -e $before; do sleep 0.1; done"
+       ${until("web1", "running")}`,
+    );
     await hosts.run("h1", `muster instances stop web1; ( ${until("web1", "ADMIN_down")} )`);
     const owners = await hosts.run("h1", "find /var/lib/muster/persist/instances -name own -printf %u");
+    await hosts.run("h1", "muster instances delete web1");
     expect(owners.trim()).toBe("muster");
   });
 
   test("restarts after a reboot even if it exited with 0 during shutdown", async () => {
-    await hosts.run("h1", "muster instances create polite --system polite --memory 128M --vcpus 1");
     await hosts.run("h1", until("polite", "running"));
     await hosts.reboot("h1");
     await hosts.run("h1", until("polite", "running"));
@@ -119,6 +131,7 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
     );
     expect(details).toMatch(/it took the last of its host's disk/);
     expect(details).toMatch(/^polite .* running/m);
+    await hosts.run("h1", until("polite", "running"));
   });
 
   test("stops and starts after the root helper's socket was stopped, leaving no staged mount", async () => {
@@ -186,9 +199,7 @@ END
     await expect
       .poll(() => hosts.run("h1", "muster logs shop -n 1"), { timeout: 60_000, interval: 200 })
       .toMatch(/^no \/etc\/shop$/m);
-    const uuid = (
-      await hosts.run("h1", "muster instances show shop | awk '$1 == \"uuid\" {print $2}'")
-    ).trim();
+    const uuid = await uuidOf("shop");
     const journal = mentioned("journalctl -u muster-instance-UUID", { UUID: uuid });
     expect(await hosts.run("h1", `${journal} | cut -c 1-200`)).toContain("no /etc/shop");
     await hosts.run("h1", "muster instances delete shop");
