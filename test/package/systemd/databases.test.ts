@@ -1,12 +1,12 @@
 import { basename } from "node:path";
 
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
 import { SystemdHosts } from "./hosts.ts";
 import { untilAlive } from "./wait-for-members.ts";
 import { builtPackage, reinstallAgentScript } from "./package-setup.ts";
 
-// Tests databases under the installed package, each in its own systemd unit with its own user. Tests run in order.
+// Tests databases under the installed package, each in its own systemd unit with its own user.
 
 const deb = builtPackage();
 const HOSTS = ["h1", "h2"] as const;
@@ -85,6 +85,17 @@ describe.skipIf(deb === "")("a database under systemd", () => {
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
+  /** Returns the host of the engine's only replica, waiting until the set has a primary. */
+  function replicaHost(engine: string): Promise<string> {
+    const find = async (): Promise<string> => {
+      const sets = await hosts.run("h1", "muster replicasets");
+      const replicas = [...sets.matchAll(new RegExp(` ${engine} +(h\\d) +replica `, "g"))];
+      expect(replicas, sets).toHaveLength(1);
+      return replicas[0]?.[1] ?? "";
+    };
+    return vi.waitFor(find, { timeout: 60_000, interval: 200 });
+  }
+
   test("keeps running while the agent is killed, restarted and reinstalled", async () => {
     const before = await hosts.run("h1", PIDS);
     expect(before).toMatch(/^[1-9]\d* [1-9]\d*$/m);
@@ -123,13 +134,13 @@ describe.skipIf(deb === "")("a database under systemd", () => {
   });
 
   test("keeps a copy of its old data when reinitialized", async () => {
-    const sets = await hosts.run("h1", "muster replicasets");
-    const replicas = [...sets.matchAll(/ (tarantool|redis) +(h\d) +replica /g)];
-    expect(replicas).toHaveLength(2);
-    for (const [, engine = "", host = ""] of replicas) {
+    for (const engine of Object.keys(ENGINES)) {
+      const host = await replicaHost(engine);
+      const list = `ls /var/lib/muster/${engine}/muster-copies`;
+      const before = (await hosts.run(host, `${list} || true`)).split("\n");
       await hosts.run("h1", `muster databases renew ${host}:${engine}`);
-      const copies = await hosts.run(host, `ls /var/lib/muster/${engine}/muster-copies`);
-      expect(copies.trim().split("\n")).toHaveLength(1);
+      const after = (await hosts.run(host, list)).split("\n");
+      expect(after.filter((copy) => !before.includes(copy))).toHaveLength(1);
     }
     await hosts.run("h1", ONLINE);
   });
@@ -138,7 +149,7 @@ describe.skipIf(deb === "")("a database under systemd", () => {
     const output = await hosts.run(
       "h1",
       `redis() { redis-cli -e -h "$host" --user shop --pass a-long-secret --no-auth-warning "$@"; }
-       host=10.88.0.1; redis set later 1 || { host=10.88.0.2; redis set later 1; }
+       for n in $(seq 0 299); do host=10.88.0.$((n % 2 + 1)); redis set later 1 && break; sleep 0.2; done
        muster databases backup h1:redis
        redis set mistake 1
        muster databases restore h1:redis --force
@@ -175,26 +186,30 @@ END
     for (const host of HOSTS) expect(await hosts.run(host, "ls /var/lib/muster")).not.toContain("escaped");
   });
 
-  // This test runs last because a failover may still be in progress afterwards.
   test("exceeds its memory limit without affecting the agent or other databases", async () => {
-    const before = await hosts.run(
-      "h1",
-      `systemctl show --value --property=MainPID muster muster-database-redis`,
-    );
+    // Use the replica, so that no failover is in progress during the next test.
+    const host = await replicaHost("tarantool");
+    const connect = `require('net.box').connect('shop:a-long-secret@10.88.0.${host.slice(1)}:3301')`;
+    const otherPids = "systemctl show --value --property=MainPID muster muster-database-redis";
+    const before = await hosts.run(host, otherPids);
     const output = await hosts.run(
-      "h1",
+      host,
       `cat > /tmp/eat.lua <<'END'
-         local tarantool = require('net.box').connect('shop:a-long-secret@10.88.0.1:3301')
+         local tarantool = ${connect}
          print(pcall(tarantool.eval, tarantool, "local all = {} for i = 1, 1e6 do all[i] = string.rep('x', 1e6) .. i end"))
          os.exit()
 END
        systemctl set-property --runtime muster-database-tarantool MemoryMax=200M MemorySwapMax=0
-       tarantool /tmp/eat.lua
-       ${ONLINE}`,
+       tarantool /tmp/eat.lua`,
     );
     expect(output).toContain("false");
-    expect(
-      await hosts.run("h1", `systemctl show --value --property=MainPID muster muster-database-redis`),
-    ).toBe(before);
+    await hosts.run(
+      host,
+      `echo "${connect}:eval('collectgarbage()') os.exit()" > /tmp/collect.lua
+       timeout 60 sh -c 'until tarantool /tmp/collect.lua; do sleep 0.2; done'
+       systemctl set-property --runtime muster-database-tarantool MemoryMax=infinity MemorySwapMax=infinity
+       ${ONLINE}`,
+    );
+    expect(await hosts.run(host, otherPids)).toBe(before);
   });
 });
