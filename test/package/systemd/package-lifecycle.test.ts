@@ -8,7 +8,8 @@ import { SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
 import { builtPackage } from "./package-setup.ts";
 
-// Tests the Debian package from installation to removal on three hosts with real systemd. Tests run in order.
+// Tests the Debian package from installation to removal on hosts with real systemd. Every test leaves h1 to h3
+// as a working cluster. Only the removal test uses h4.
 
 const deb = builtPackage();
 
@@ -17,27 +18,41 @@ const WAIT_FOR_RESTART = `
   until [ "$(systemctl show --value --property=NRestarts muster)" -ge 1 ] && systemctl --quiet is-active muster; do sleep 0.2; done
   muster status`;
 
+const SAVE_CERTIFICATE = "cp -p /var/lib/muster/api-*.pem /srv";
+const RESTORE_CERTIFICATE =
+  "cp -p --remove-destination /srv/api-*.pem /var/lib/muster; systemctl restart muster";
+
 describe.skipIf(deb === "")("Debian package", () => {
   let hosts: SystemdHosts;
-  beforeAll(async () => {
-    hosts = await SystemdHosts.boot(3);
-  });
-  afterAll(() => hosts?.[Symbol.asyncDispose]());
+  let adminPassword = "";
 
-  test("forms a three-host cluster with the manual's commands", async () => {
+  async function install(name: string): Promise<void> {
     const installing = printed("START", "apt-get install").replace(/muster_[\w.]+\.deb/, basename(deb));
-    await Promise.all(
-      NAMES.map(async (name) => {
-        await hosts.put(name, deb, "/srv");
-        await hosts.run(name, `cd /srv; ${installing}`);
-      }),
-    );
+    await hosts.put(name, deb, "/srv");
+    await hosts.run(name, `cd /srv; ${installing}`);
+  }
+
+  /** Waits until the host serves a certificate from the cluster's authority. */
+  async function untilCertified(name: string): Promise<void> {
+    const check = `muster authority > /srv/ca.pem && curl -s --fail --cacert /srv/ca.pem https://10.88.0.${name.slice(1)}:9443/muster/v1/health/live`;
+    await hosts.run(name, `timeout 120 sh -c 'until ${check}; do sleep 0.2; done'`);
+  }
+
+  beforeAll(async () => {
+    hosts = await SystemdHosts.boot(4);
+    await Promise.all(NAMES.map(install));
     const output = await hosts.run("h1", printed("START", "muster up"));
+    adminPassword = /^user admin, password (\S+)/m.exec(output)?.[1] ?? "";
     const joins = [...output.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
     expect(joins).toHaveLength(2);
     await Promise.all([hosts.run("h2", joins[0] ?? ""), hosts.run("h3", joins[1] ?? "")]);
     await untilAlive(hosts, 3);
-    expect((await hosts.run("h3", printed("START", "muster members"))).match(/^h\d /gm)).toHaveLength(3);
+    await Promise.all(NAMES.map(untilCertified));
+  });
+  afterAll(() => hosts?.[Symbol.asyncDispose]());
+
+  test("forms a three-host cluster with the manual's commands", async () => {
+    expect((await hosts.run("h3", printed("START", "muster members"))).match(/^h[1-3] /gm)).toHaveLength(3);
   });
 
   test("is ready when systemctl returns, and restarts after a kill or hang", async () => {
@@ -55,6 +70,7 @@ describe.skipIf(deb === "")("Debian package", () => {
          rm -r ${dropIn}; systemctl daemon-reload`,
       ),
     ]);
+    await hosts.run("h3", "systemctl restart muster"); // Restores the normal watchdog timeout.
     await untilAlive(hosts, 3);
   });
 
@@ -81,7 +97,8 @@ describe.skipIf(deb === "")("Debian package", () => {
   test("reports invalid settings and does not restart", async () => {
     const output = await hosts.run(
       "h2",
-      `echo '{"log": {"level": "loud"}}' > /etc/muster/muster.json
+      `cp /etc/muster/muster.json /srv/valid.json
+       echo '{"log": {"level": "loud"}}' > /etc/muster/muster.json
        systemctl restart muster || true
        systemctl show muster --property=ActiveState,ExecMainStatus,NRestarts
        ${mentioned("muster config check")} 2>&1 || true`,
@@ -90,9 +107,11 @@ describe.skipIf(deb === "")("Debian package", () => {
       expect(output).toContain(part);
     const log = await hosts.run("h2", `journalctl --sync; ${mentioned("journalctl -u muster -p warning")}`);
     expect(log).toContain("log.level");
+    await hosts.run("h2", "cp /srv/valid.json /etc/muster/muster.json; systemctl start muster");
+    await untilAlive(hosts, 3);
   });
 
-  test("prints working unit overrides for directories, ports, secrets and databases", async () => {
+  async function applyPrintedOverrides(): Promise<void> {
     const settings = {
       api_listen: ["https://0.0.0.0:443", "unix:/run/muster/muster.sock"],
       bigstore_path: "/srv/flash",
@@ -100,8 +119,8 @@ describe.skipIf(deb === "")("Debian package", () => {
       engines: [{ engine: "redis", name: "cache", work_dir: "/srv/cache", listen: "127.0.0.1:6379" }],
     };
     const output = await hosts.run(
-      "h2",
-      `mkdir -m 0700 /etc/secrets; cd /etc/secrets
+      "h4",
+      `systemctl stop muster; mkdir -m 0700 /etc/secrets; cd /etc/secrets
        mv /var/lib/muster/api-*.pem .; echo 'jack {cleartext}choose-a-long-one write' > users
        chown root:root *; chmod 0600 *
        ln -s /run/credentials/muster.service/api-{certificate,key}.pem /var/lib/muster
@@ -118,7 +137,7 @@ describe.skipIf(deb === "")("Debian package", () => {
     ])
       expect(output).toContain(line);
     await hosts.run(
-      "h2",
+      "h4",
       `mkdir -p /etc/systemd/system/muster.service.d
        sed -E 's#=([^:]+):/PATH/OF/THE/FILE#=\\1:/etc/secrets/\\1#' /srv/lines > /etc/systemd/system/muster.service.d/local.conf
        $(grep -o 'install -d .*' /srv/advice)
@@ -129,10 +148,40 @@ describe.skipIf(deb === "")("Debian package", () => {
        systemctl restart muster
        pgrep --exact redis-server | diff /srv/before -`,
     );
+    await untilAlive(hosts, 4);
+  }
+
+  async function removeReinstallAndPurge(): Promise<void> {
+    await hosts.run(
+      "h4",
+      `${mentioned("apt-get remove muster")} <<< y; test -d /var/lib/muster/store
+       if pgrep --list-full --uid muster; then exit 1; fi
+       apt-get install -y /srv/${basename(deb)}`,
+    );
+    await untilAlive(hosts, 4);
+    await hosts.run("h4", `${mentioned("muster leave")}; ${mentioned("apt-get purge muster")} <<< y`);
+    const left = await hosts.run(
+      "h4",
+      "find / /run -xdev -iname '*muster*' -not -path '/srv/*'; getent passwd muster || true",
+    );
+    expect(left).toBe("");
     await untilAlive(hosts, 3);
+  }
+
+  test("prints working unit overrides, keeps its data on removal and leaves nothing on purge", async () => {
+    await install("h4");
+    await hosts.run(
+      "h4",
+      `muster join 10.88.0.1 --admin admin --admin-password-file - <<< '${adminPassword}'`,
+    );
+    await untilCertified("h4");
+    // The overrides add a running database and a drop-in, which removal and purge must clean up.
+    await applyPrintedOverrides();
+    await removeReinstallAndPurge();
   });
 
   test("serves a new certificate after a reload", async () => {
+    await hosts.run("h3", SAVE_CERTIFICATE);
     await hosts.run(
       "h3",
       `cd /var/lib/muster; before=$(systemctl show --value --property=MainPID muster)
@@ -141,9 +190,12 @@ describe.skipIf(deb === "")("Debian package", () => {
        curl -s --fail --retry 60 --retry-all-errors --retry-delay 1 --cacert api-certificate.pem https://h3:9443/muster/v1/health/live
        [ $(systemctl show --value --property=MainPID muster) = $before ]`,
     );
+    await hosts.run("h3", RESTORE_CERTIFICATE);
+    await untilAlive(hosts, 3);
   });
 
   test("loads a root-only certificate as described in the manual", async () => {
+    await hosts.run("h1", SAVE_CERTIFICATE);
     const output = await hosts.run(
       "h1",
       `mkdir -m 0700 /etc/secrets; cp /var/lib/muster/api-*.pem /etc/secrets
@@ -153,34 +205,23 @@ describe.skipIf(deb === "")("Debian package", () => {
     );
     expect(output).toContain("/run/credentials/muster.service/api-key.pem");
     await untilAlive(hosts, 3);
-  });
-
-  test("keeps its data on removal and leaves nothing on purge", async () => {
-    await hosts.run(
-      "h2",
-      `${mentioned("apt-get remove muster")} <<< y; test -d /var/lib/muster/store
-       if pgrep --list-full --uid muster; then exit 1; fi
-       apt-get install -y /srv/${basename(deb)}`,
-    );
+    await hosts.run("h1", "rm -r /etc/systemd/system/muster.service.d; systemctl daemon-reload");
+    await hosts.run("h1", RESTORE_CERTIFICATE);
     await untilAlive(hosts, 3);
-    await hosts.run("h2", `${mentioned("muster leave")}; ${mentioned("apt-get purge muster")} <<< y`);
-    const left = await hosts.run(
-      "h2",
-      "find / /run -xdev -iname '*muster*' -not -path '/srv/*'; getent passwd muster || true",
-    );
-    expect(left).toBe("");
   });
 
   test("purges a data directory that is a mount point and preserves submounts", async () => {
-    await hosts.run(
-      "h2",
+    await using single = await SystemdHosts.boot(1);
+    await single.put("h1", deb, "/srv");
+    await single.run(
+      "h1",
       `mkdir -p /var/lib/muster /srv/purged/disk/backups /srv/purged/share/empty; touch /srv/purged/share/backup
        mount --bind /srv/purged/disk /var/lib/muster
        apt-get install -y /srv/${basename(deb)}; test -d /var/lib/muster/store
        mount --bind /srv/purged/share /var/lib/muster/backups
        apt-get purge -y muster`,
     );
-    const left = await hosts.run("h2", "cd /var/lib/muster; find . | sort | xargs");
+    const left = await single.run("h1", "cd /var/lib/muster; find . | sort | xargs");
     expect(left.trim()).toBe(". ./backups ./backups/backup ./backups/empty");
   });
 });

@@ -2,7 +2,7 @@ import type { SystemdHosts } from "./hosts.ts";
 
 export const NAMES = ["h1", "h2", "h3"] as const;
 
-/** Waits until each host reports `count` members alive. */
+/** Waits until each of the first `count` hosts reports `count` members alive. */
 export async function untilAlive(hosts: SystemdHosts, count: number): Promise<void> {
   const script = `
     for _ in $(seq 300); do
@@ -12,5 +12,5 @@ export async function untilAlive(hosts: SystemdHosts, count: number): Promise<vo
     muster members || true
     journalctl --no-pager --unit=muster --lines=30
     exit 1`;
-  await Promise.all(NAMES.slice(0, count).map((name) => hosts.run(name, script)));
+  await Promise.all(Array.from({ length: count }, (_, i) => hosts.run(`h${i + 1}`, script)));
 }
