@@ -16,8 +16,7 @@ import { SystemdHosts } from "./hosts.ts";
 import { untilAlive } from "./wait-for-members.ts";
 import { builtPackage } from "./package-setup.ts";
 
-// Tests VMs and containers under the installed package, as systemd units that root attaches to a bridge. Tests run in
-// order.
+// Tests VMs and containers under the installed package, as systemd units that root attaches to a bridge.
 
 const deb = builtPackage();
 const HOSTS = ["h1", "h2"] as const;
@@ -67,9 +66,8 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       await hosts.run("h1", `for _ in $(seq 100); do ${query} && exit 0; sleep 0.2; done; exit 1`)
     ).trim();
   };
-  /** Runs the command that checks the settings and restarts the agent, then waits until both hosts offer the OS. */
-  const restartAgent = async (line: string, os: string): Promise<void> => {
-    expect(await hosts.run("h1", line)).toContain("the settings can be used");
+  /** Waits until both hosts can create an instance of the OS. */
+  const untilOffered = async (os: string): Promise<void> => {
     for (const pnode of HOSTS) {
       const spec = {
         __version__: 1,
@@ -83,6 +81,11 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       const tried = `muster jobs wait $(${curl("/2/instances?dry-run=1", spec, "POST")})`;
       await hosts.run("h1", `for _ in $(seq 100); do ${tried} && exit 0; sleep 0.2; done; exit 1`);
     }
+  };
+  /** Runs the command that checks the settings and restarts the agent, then waits until both hosts offer the OS. */
+  const restartAgent = async (line: string, os: string): Promise<void> => {
+    expect(await hosts.run("h1", line)).toContain("the settings can be used");
+    await untilOffered(os);
   };
   const fetchNote = (at: string): Promise<string> =>
     hosts.run("h1", `curl -s --max-time 10 --retry 10 --retry-all-errors --retry-delay 1 --fail ${at}/note`);
@@ -130,10 +133,11 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     const [, joining = ""] = /^sudo (muster join .*)$/m.exec(await hosts.run("h1", "muster up")) ?? [];
     await hosts.run("h2", joining);
     await untilAlive(hosts, HOSTS.length);
+    await untilOffered("small");
   });
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
-  test("a VM runs as its own user on a host bridge", async () => {
+  async function createBridgedVm(): Promise<void> {
     expect(await hosts.run("h1", "muster config check")).toContain("the settings can be used");
     await hosts.run(
       "h1",
@@ -148,9 +152,9 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       "h1",
       `timeout 60 sh -c 'until [ $(curl -s --unix-socket /run/muster/muster.sock http://localhost/muster/v1/metrics | grep -cE "${counted}") = 3 ]; do sleep 1; done'`,
     );
-  });
+  }
 
-  test("a running VM gets a new disk and live-migrates with it", async () => {
+  async function addDiskAndMigrate(): Promise<void> {
     await hosts.run(
       "h1",
       `muster jobs wait $(${curl("/2/instances/vm/modify", { disks: [["add", { size: "1G" }]] })})`,
@@ -168,9 +172,25 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       "h1",
       `for _ in $(seq 100); do { ${QEMU} || ip tuntap | grep .; } || exit 0; sleep 0.2; done; exit 1`,
     );
+  }
+
+  async function expectPowerButtonOnUnitStop(): Promise<void> {
+    await hosts.run("h2", "systemctl stop muster 'muster-instance-*'; journalctl --sync");
+    const output = await hosts.run("h2", "journalctl --output=cat --all --identifier=sh");
+    expect(output).toContain("the button was pressed");
+    await hosts.run("h2", "systemctl start muster");
+    await untilAlive(hosts, HOSTS.length);
+    await untilOffered("small");
+  }
+
+  test("a bridged VM runs as its own user, live-migrates with a new disk and shuts down with its unit", async () => {
+    await createBridgedVm();
+    await addDiskAndMigrate();
+    await expectPowerButtonOnUnitStop();
+    await hosts.run("h1", forceDelete("vm"));
   });
 
-  test("a VM on shared storage runs as its own user after a restart", async () => {
+  async function createAndRestartOnSharedStorage(): Promise<void> {
     await hosts.run(
       "h1",
       `install -d -o muster -g muster /var/lib/muster/shared
@@ -184,9 +204,9 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
        muster instances start other`,
     );
     expect(Number(await hosts.run("h1", QEMU))).toBeGreaterThanOrEqual(0x70_00_00_00);
-  });
+  }
 
-  test("a VM on a private network reaches the host's address but not its loopback", async () => {
+  async function expectHostAddressButNoLoopback(): Promise<void> {
     await hosts.run(
       "h1",
       "systemd-run --quiet python3 -m http.server --directory /srv 8000; until curl -so /dev/null localhost:8000; do sleep 0.2; done",
@@ -197,14 +217,20 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     expect(await hosts.run("h1", inGuest(`{ ${AS_BY_DHCP}; } 2>&-; ${fetch}`, "other"))).toContain(
       "said:0 1:all",
     );
-  });
+  }
 
-  test("deleting a VM leaves nothing in the shared directory", async () => {
+  async function deleteFromSharedStorage(): Promise<void> {
     await hosts.run(
       "h1",
       `muster jobs wait $(${curl("/2/instances/other/shutdown", { timeout: 0 })}); muster instances delete other`,
     );
     expect(await hosts.run("h1", "ls /var/lib/muster/shared")).toBe("");
+  }
+
+  test("a VM on shared storage runs as its own user, cannot reach the host's loopback and leaves no files", async () => {
+    await createAndRestartOnSharedStorage();
+    await expectHostAddressButNoLoopback();
+    await deleteFromSharedStorage();
   });
 
   test("the manual's quick start creates, connects to and migrates a VM", async () => {
@@ -299,7 +325,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       expect(root).toBeLessThan(0x6f_ff_00_00);
     };
 
-    test("gets an address from its network and maps root to an unprivileged host user", async () => {
+    async function createUnprivilegedOnNetwork(): Promise<void> {
       const script = `echo $(stat -c %u /etc/note; ip route | head -n 1) >>/etc/told; echo begun; exec httpd -vv -f -h /etc`;
       await hosts.run(
         "h1",
@@ -311,9 +337,9 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       await expectOwnIds("h1");
       const info = await hosts.run("h1", "curl -s --unix-socket /run/muster/muster.sock localhost/2/info");
       expect(JSON.parse(info)).toMatchObject({ enabled_hypervisors: ["kvm", "lxc"] });
-    });
+    }
 
-    test("streams its output without duplicates and reports usage to another host", async () => {
+    async function expectOutputAndUsageOnOtherHost(): Promise<void> {
       const asking = (path: string) => `curl -so /dev/null 192.0.2.3/${path}`;
       const untilShown = (text: string) => untilIn("/tmp/printed", text);
       await hosts.run(
@@ -330,14 +356,29 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
         "h2",
         "timeout 60 sh -c 'until muster instances show box | grep -q \"^network use\"; do sleep 1; done'",
       );
-    });
+    }
 
-    test("moves with its disk to a host that runs crun", async () => {
+    async function moveToHostWithCrun(): Promise<void> {
       await hosts.run("h1", "muster instances move box --to h2");
       expect(await page("h2")).toMatch(/^(?:33 default.*\n){2}$/);
       await expectOwnIds("h2");
       expect(await hosts.run("h2", "ps -o comm= -C crun,runc")).toBe("crun\n");
       await hosts.run("h1", "if pgrep httpd || ip link show master br0 | grep .; then exit 1; fi");
+    }
+
+    async function expectNoStartWithoutPermission(): Promise<void> {
+      await hosts.run("h2", `rm ${ALLOW_CONTAINERS_FILE}; muster instances stop box`);
+      await expect(hosts.run("h2", "muster instances start box")).rejects.toThrow("root has not allowed");
+      await expect(hosts.run("h2", "muster config check")).rejects.toThrow(`touch ${ALLOW_CONTAINERS_FILE}`);
+      await hosts.run("h2", `muster instances delete box; touch ${ALLOW_CONTAINERS_FILE}`);
+      await untilOffered("web");
+    }
+
+    test("runs unprivileged on its network, streams output, moves and needs root's permission to start", async () => {
+      await createUnprivilegedOnNetwork();
+      await expectOutputAndUsageOnOtherHost();
+      await moveToHostWithCrun();
+      await expectNoStartWithoutPermission();
     });
 
     test("is created, reached and moved by the manual's quick start", async () => {
@@ -367,18 +408,5 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
         await hosts.run("h1", "! muster instances show stray || muster instances delete stray");
       }
     });
-
-    test("does not start unless root has allowed containers", async () => {
-      await hosts.run("h2", `rm ${ALLOW_CONTAINERS_FILE}; muster instances stop box`);
-      await expect(hosts.run("h2", "muster instances start box")).rejects.toThrow("root has not allowed");
-      await expect(hosts.run("h2", "muster config check")).rejects.toThrow(`touch ${ALLOW_CONTAINERS_FILE}`);
-      await hosts.run("h2", "muster instances delete box");
-    });
-  });
-
-  test("stopping a VM's unit shuts it down with the power button", async () => {
-    await hosts.run("h2", "systemctl stop muster 'muster-instance-*'; journalctl --sync");
-    const output = await hosts.run("h2", "journalctl --output=cat --all --identifier=sh");
-    expect(output).toContain("the button was pressed");
   });
 });
