@@ -12,7 +12,10 @@ import { netnsSkipReason } from "./requirements.ts";
 /** Few enough datagrams to fit in the socket buffer of a CPU-starved receiver. */
 const PACKETS = 200;
 
-/** Script that reports when it is listening and prints the number of received datagrams when stdin closes. */
+/**
+ * Script that reports when it is listening and prints the number of received datagrams when stdin closes. It first waits
+ * 200 ms, to prove that the missing ones do not arrive.
+ */
 const RECEIVER = `
   const socket = require("node:dgram").createSocket("udp4");
   let count = 0;

@@ -32,7 +32,7 @@ async function expectMinority(agent: AgentProcess): Promise<void> {
     return true;
   });
   const [before, beganMs] = [await ageOf(agent), performance.now()];
-  await pause(1000);
+  await pause(1000); // Proves that nothing refreshes the replica in this time.
   const passedMs = performance.now() - beganMs;
   // Allow some slack: each age was sampled at an unknown point during its request.
   expect(await ageOf(agent)).toBeGreaterThanOrEqual(before + passedMs - 100);
