@@ -5,6 +5,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { AgentProcess, TestFleet } from "#test/support/fleet/agent-processes.ts";
 import { call } from "#test/support/clients/http-client.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { curl, httpCode, jq, poll } from "#test/e2e/manual/shell-script-helpers.ts";
 
@@ -456,7 +457,8 @@ describe("rerunnable container lab", () => {
   });
 });
 
-describe("racks", () => {
+// Covered by default by the Terraform install script above, and the rack and retry tests of join-cluster.test.ts.
+describe.runIf(IS_EXTENDED)("racks", () => {
   test("an early join retries until the cluster exists, and a join without a rack fails listing the racks", async () => {
     const [first, early, third, without] = (await startAgents(4)) as [
       AgentProcess,
