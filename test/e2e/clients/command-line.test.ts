@@ -96,7 +96,7 @@ async function exerciseReplicaSet(agent: AgentProcess): Promise<void> {
 }
 
 test("`muster up` and two `muster join` commands form a cluster of three hosts", async () => {
-  const [first, ...others] = [await startAgent(), await startAgent(), await startAgent()];
+  const [first, ...others] = await Promise.all([startAgent(), startAgent(), startAgent()]);
   const up = await muster(first, "up", "my.cluster");
   expect([up.code, up.err, up.out]).toEqual([
     0,
@@ -123,7 +123,7 @@ test("the CLI creates, joins, backs up and recovers a cluster", async () => {
   const secret = join(fleet.root, "password");
   await writeFile(secret, `${password}\n`);
   const admin = ["--admin", name, "--admin-password-file", secret];
-  const [first, second, third] = [await startAgent(), await startAgent(), await startAgent()];
+  const [first, second, third] = await Promise.all([startAgent(), startAgent(), startAgent()]);
 
   expect(await runOrFail(first, "create", "my.cluster", ...admin)).toBe(
     "this host is in the cluster as node 1",
