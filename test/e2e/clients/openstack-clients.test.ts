@@ -1,9 +1,10 @@
 import { join } from "node:path";
 
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 
 import { AUTH, TestFleet, untilCertified, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { call } from "#test/support/clients/http-client.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
 import { runShellOn } from "#test/support/host-shell.ts";
 
@@ -13,6 +14,7 @@ import { cell, row, run, type CliResult } from "./openstack-cli-helpers.ts";
 
 const [USER = "", PASSWORD = ""] = AUTH.split(":");
 const CLUSTER = "mycluster@lvm";
+const REQUEST_OPTIONS = { auth: AUTH, headers: { "openstack-api-version": "volume 3.7" } };
 
 let fleet: TestFleet;
 let agents: AgentProcess[];
@@ -59,22 +61,28 @@ function openstack(agent: AgentProcess, ...args: string[]): Promise<CliResult> {
   return run("openstack", [...BASIC, ...endpointArgs(agent), "block", "storage", "cluster", ...args], LOGIN);
 }
 
-/** Waits until every agent reports the service cluster with `hosts` hosts, none of them down. */
+/** Waits until every agent reports the service cluster as enabled with `hosts` hosts, none of them down. */
 async function untilKnown(hosts: string): Promise<void> {
   for (const agent of agents) {
     await agent.until(`knows ${hosts} hosts of ${CLUSTER}`, async () => {
-      const headers = { "openstack-api-version": "volume 3.7" };
-      const { json } = await agent.call(`/v3/clusters/${CLUSTER}`, { auth: AUTH, headers });
-      return String(json?.cluster?.num_hosts) === hosts && json?.cluster?.num_down_hosts === 0;
+      const { json } = await agent.call(`/v3/clusters/${CLUSTER}`, REQUEST_OPTIONS);
+      const { status, num_hosts, num_down_hosts } = json?.cluster ?? {};
+      return status === "enabled" && String(num_hosts) === hosts && num_down_hosts === 0;
     });
   }
 }
 
 describe("a service cluster on two hosts", () => {
   beforeAll(() => untilKnown("2"));
+  afterEach(async () => {
+    const body = { name: CLUSTER, binary: "cinder-volume" };
+    await agents[0]?.call("/v3/clusters/enable", { ...REQUEST_OPTIONS, method: "PUT", body });
+    await untilKnown("2");
+  });
 
-  test("is listed and shown alike by both clients through each agent", async () => {
-    for (const agent of agents) {
+  test("is listed and shown alike by both clients", async () => {
+    // By default, query only the host without a service. The test that disables the cluster uses all three.
+    for (const agent of IS_EXTENDED ? agents : agents.slice(2)) {
       const list = await cinder(agent, "cluster-list", "--name", "mycluster", "--num-hosts", "2");
       expect([list.code, list.out]).toEqual([
         0,
