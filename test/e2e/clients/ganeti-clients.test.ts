@@ -4,7 +4,7 @@ import { userInfo } from "node:os";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import {
@@ -13,6 +13,7 @@ import {
   skewedClockEnv,
   TestFleet,
   untilCertified,
+  untilVoters,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { GanetiClient } from "#test/support/clients/ganeti-client.ts";
@@ -37,11 +38,23 @@ const SYSTEMS = [
 
 let fleet: TestFleet;
 let agents: AgentProcess[] = [];
-/** Agent environment shared by the main cluster and the destination cluster of the move test. */
+/** Agent environment shared by all clusters. */
 let settings: Record<string, string>;
 /** The agent that receives the client's requests. Initially not the leader. */
 let apiAgent: AgentProcess;
 let client: GanetiClient;
+
+async function startCluster(owner: TestFleet): Promise<AgentProcess[]> {
+  const members = await Promise.all([1, 2, 3].map(() => owner.add(settings)));
+  await Promise.all(members.map((agent) => agent.start()));
+  await formCluster(members);
+  await untilCertified(members);
+  for (const agent of members)
+    await agent.until("goes by the newest rules", async () => {
+      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
+    });
+  return members;
+}
 
 beforeAll(async () => {
   fleet = await TestFleet.create();
@@ -57,23 +70,45 @@ beforeAll(async () => {
     MUSTER_GANETI_DOMAIN_SECRET: secret,
     MUSTER_SYSTEMS: JSON.stringify(SYSTEMS),
   };
-  agents = await Promise.all([1, 2, 3].map(() => fleet.add(settings)));
-  await Promise.all(agents.map((agent) => agent.start()));
-  await formCluster(agents);
-  await untilCertified(agents);
-  for (const agent of agents)
-    await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
-    });
+  agents = await startCluster(fleet);
   const leader = await leaderOf(agents);
   apiAgent = agents.find((agent) => agent !== leader) as AgentProcess;
   client = new GanetiClient(apiAgent, LOGIN);
+  // A second node group, which keeps instances off the host that receives the requests.
+  await done("CreateGroup", ["spare"], { alloc_policy: "last_resort" });
+  await done("AssignGroupNodes", ["spare", [apiAgent.name]]);
+});
+
+// Some tests restart agents or change the voters.
+beforeEach(async () => {
+  await untilVoters(agents, 3);
+  for (const agent of agents)
+    await agent.until("has a report from every host", async () => {
+      const { status, json } = await agent.get("/2/nodes?bulk=1");
+      return status === 200 && (json as { mtotal: number }[]).every(({ mtotal }) => mtotal > 0);
+    });
 });
 
 afterAll(async () => {
   await using _fleet = fleet;
   await client[Symbol.asyncDispose]();
 });
+
+/** Runs a job and expects it to succeed. */
+async function done(method: string, args: readonly unknown[], named: object = {}): Promise<void> {
+  expect(await client.job(method, args, named), method).toMatchObject({ status: "success" });
+}
+
+async function makeLeader({ name }: AgentProcess): Promise<void> {
+  await apiAgent.until("it takes over", async () => {
+    const { status } = await apiAgent.call(`/2/nodes/${name}/role?force=1`, {
+      method: "PUT",
+      auth: AUTH,
+      body: "master",
+    });
+    return status === 200;
+  });
+}
 
 /** Returns the names of the voters, including the leader. */
 async function voters(): Promise<string[]> {
@@ -89,7 +124,7 @@ test("the client reads every resource type", async () => {
   const nodes = (await client.call("GetNodes", [true])) as { name: string; mtotal: number }[];
   expect(nodes.map(({ name, mtotal }) => [name, mtotal > 100])).toEqual(names.map((name) => [name, true]));
   expect(await client.call("GetNodes")).toEqual(names);
-  expect(await client.call("GetGroups")).toEqual(["default"]);
+  expect(((await client.call("GetGroups")) as string[]).toSorted()).toEqual(["default", "spare"]);
   for (const [method, ...args] of [["GetInstances", true], ["GetNetworks"], ["GetFilters"]])
     expect(await client.call(String(method), args), String(method)).toEqual([]);
   expect(await client.call("GetOperatingSystems")).toEqual(["idle", "nothing"]);
@@ -110,20 +145,18 @@ test("a tag added while a node was down is present when that node becomes the ma
   await away.stop("SIGKILL");
   expect(await client.job("AddClusterTags", [["kept"]])).toMatchObject({ status: "success" });
   await away.start();
-  await apiAgent.until("it takes over", async () => {
-    const { status } = await apiAgent.call(`/2/nodes/${away.name}/role?force=1`, {
-      method: "PUT",
-      auth: AUTH,
-      body: "master",
-    });
-    return status === 200;
-  });
+  await makeLeader(away);
   expect((await away.call("/2/tags", { auth: AUTH })).json).toEqual(["kept"]);
   expect(await client.job("DeleteClusterTags", [["kept"]])).toMatchObject({ status: "success" });
 });
 
 test("a change is visible on every agent once its job has ended", async () => {
   const host = apiAgent.name;
+  onTestFinished(async () => {
+    await done("DeleteClusterTags", [["prod"]]);
+    await done("AssignGroupNodes", ["spare", [host]]);
+    await done("DeleteGroup", ["hall"]);
+  });
   expect(await client.job("CreateGroup", ["hall"], { alloc_policy: "last_resort" })).toMatchObject({
     status: "success",
   });
@@ -158,12 +191,9 @@ async function instances(): Promise<Record<string, { status: string; pnode: stri
 
 const SMALL = { beparams: { memory: 128, vcpus: 1 } };
 
-test("instances are created and start running", async () => {
-  for (const [name, os] of [
-    ["web1.test", "idle"],
-    ["web2.test", "idle"],
-    ["db.test", "nothing"],
-  ]) {
+/** Creates diskless instances, given as systems by name, and `files.test` with a disk. Waits until all run. */
+async function createInstances(diskless: Record<string, string>): Promise<void> {
+  for (const [name, os] of Object.entries(diskless)) {
     const args = ["create", name, "diskless", [], [{}]];
     expect(await client.job("CreateInstance", args, { os, ...SMALL })).toMatchObject({
       status: "success",
@@ -171,39 +201,48 @@ test("instances are created and start running", async () => {
     });
   }
   const disk = ["create", "files.test", "file", [{ size: "1G" }], [{}]];
-  expect(await client.job("CreateInstance", disk, { os: "idle", ...SMALL })).toMatchObject({
-    status: "success",
-  });
+  await done("CreateInstance", disk, { os: "idle", ...SMALL });
   await apiAgent.until("all are seen to run", async () =>
     Object.values(await instances()).every(({ status }) => status === "running"),
   );
-  expect(Object.keys(await instances())).toHaveLength(4);
-});
+  expect(Object.keys(await instances())).toHaveLength(Object.keys(diskless).length + 1);
+}
 
-test.each<[tool: string, expectedOutput: RegExp, ...more: string[]]>([
-  ["hinfo", /4 instances/],
-  ["hcheck", /Cluster is healthy|rebalanc/i],
-  ["hspace", /The cluster has 3 nodes/],
-  // The `hspace` arguments that metrics exporters use.
-  [
-    "hspace",
-    /HTS_ALLOC_INSTANCES=\d/,
-    "--disk-template=file",
-    "--standard-alloc=1024,128,1",
-    "--machine-readable=yes",
-  ],
-  ["hbal", /node group: default/, "-G", "default"],
-])("%s reads the cluster with its instances", async (tool, expectedOutput, ...more) => {
-  const url = `https://tool:pw@${apiAgent.address}:${apiAgent.apiPort}`;
-  const { stdout, stderr } = await run(tool, ["-m", url, ...more]);
-  expect(`${stdout}${stderr}`).toMatch(expectedOutput);
-  expect(`${stdout}${stderr}`, "what nodes have adds up").not.toContain("is missing");
+async function deleteInstances(): Promise<void> {
+  for (const one of Object.keys(await instances()))
+    await done("DeleteInstance", [one], { shutdown_timeout: 2 });
+  expect(await client.call("GetInstances")).toEqual([]);
+}
+
+describe("htools", () => {
+  beforeAll(() => createInstances({ "web1.test": "idle", "web2.test": "idle", "db.test": "nothing" }));
+  afterAll(deleteInstances);
+
+  test.each<[tool: string, expectedOutput: RegExp, ...more: string[]]>([
+    ["hinfo", /4 instances/],
+    ["hcheck", /Cluster is healthy|rebalanc/i],
+    ["hspace", /The cluster has 3 nodes/],
+    // The `hspace` arguments that metrics exporters use.
+    [
+      "hspace",
+      /HTS_ALLOC_INSTANCES=\d/,
+      "--disk-template=file",
+      "--standard-alloc=1024,128,1",
+      "--machine-readable=yes",
+    ],
+    ["hbal", /node group: default/, "-G", "default"],
+  ])("%s reads the cluster with its instances", async (tool, expectedOutput, ...more) => {
+    const url = `https://tool:pw@${apiAgent.address}:${apiAgent.apiPort}`;
+    const { stdout, stderr } = await run(tool, ["-m", url, ...more]);
+    expect(`${stdout}${stderr}`).toMatch(expectedOutput);
+    expect(`${stdout}${stderr}`, "what nodes have adds up").not.toContain("is missing");
+  });
 });
 
 test("instance lifecycle operations succeed", async () => {
   const name = "web1.test";
-  const done = async (method: string, args: readonly unknown[], named: object = {}) =>
-    expect(await client.job(method, args, named), method).toMatchObject({ status: "success" });
+  onTestFinished(deleteInstances);
+  await createInstances({ [name]: "idle" });
   await done("ShutdownInstance", [name], { timeout: 2 });
   await apiAgent.until("it is down", async () => (await instances())[name]?.status === "ADMIN_down");
   await done("RenameInstance", [name, "web9.test"]);
@@ -239,9 +278,6 @@ test("instance lifecycle operations succeed", async () => {
   await done("ShutdownInstance", ["copy.test"], { timeout: 2 });
   await done("RecreateInstanceDisks", ["copy.test"]);
   expect(await client.job("PowercycleNode", [other])).toMatchObject({ status: "error" });
-  for (const one of Object.keys(await instances()))
-    await done("DeleteInstance", [one], { shutdown_timeout: 2 });
-  expect(await client.call("GetInstances")).toEqual([]);
 });
 
 test("Ganeti's move-instance moves an instance to another cluster", async () => {
@@ -303,23 +339,21 @@ test("Ganeti's move-instance moves an instance to another cluster", async () => 
 });
 
 test("a host joins with a token and is removed through /2/nodes", async () => {
-  const { token } = (await apiAgent.post("/2/nodes", { note: "for host-5" })).json as { token: string };
+  const { token } = (await apiAgent.post("/2/nodes", { note: "for a new host" })).json as { token: string };
   const joiner = await fleet.add();
   await joiner.start();
   const { status } = await joiner.call("/2/nodes", { method: "POST", body: { token } });
   expect(status).toBe(200);
   await apiAgent.until("it is there", async () =>
-    ((await client.call("GetNodes")) as string[]).includes("host-5"),
+    ((await client.call("GetNodes")) as string[]).includes(joiner.name),
   );
   await joiner.stop("SIGKILL");
-  const gone = await apiAgent.call("/2/nodes/host-5?force=1", { method: "DELETE", auth: AUTH });
+  const gone = await apiAgent.call(`/2/nodes/${joiner.name}?force=1`, { method: "DELETE", auth: AUTH });
   expect([gone.status, gone.text]).toEqual([200, expect.stringMatching(/^\d+\n$/)]);
   expect(await client.call("GetNodes")).toEqual(["host-1", "host-2", "host-3"]);
 });
 
 test("the client manages networks and job filters", async () => {
-  const done = async (method: string, args: readonly unknown[], named: object = {}) =>
-    expect(await client.job(method, args, named), method).toMatchObject({ status: "success" });
   await done("CreateNetwork", ["front", "192.0.2.0/24"], { gateway: "192.0.2.1" });
   await done("ConnectNetwork", ["front", "default", "bridged", "br0"]);
   expect(await client.call("GetNetworks", [true])).toMatchObject([{ name: "front", free_count: 253 }]);
@@ -330,8 +364,9 @@ test("the client manages networks and job filters", async () => {
   const id = await client.call("CreateGroup", ["later"]);
   expect(await client.call("GetJobStatus", [id])).toMatchObject({ status: "queued" });
   await client.call("DeleteFilter", [uuid]);
-  await client.call("WaitForJobCompletion", [id, 1]);
+  await client.call("WaitForJobCompletion", [id, 0.1]);
   expect(await client.call("GetGroups")).toContain("later");
+  await done("DeleteGroup", ["later"]);
 });
 
 test("a drained node does not vote, and a candidate takes over from the master", async () => {
@@ -358,11 +393,15 @@ test("a drained node does not vote, and a candidate takes over from the master",
   });
   await client.job("SetNodeRole", [drained.name, "regular"]);
   await apiAgent.until("it votes again", async () => (await voters()).length === 3);
+  await makeLeader(leader);
 });
 
 test("after a cold start, the first node keeps waiting for a quorum", async () => {
-  const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];
-  await Promise.all(agents.map((agent) => agent.stop("SIGKILL")));
+  // Use a separate cluster, because advancing a clock cannot be undone.
+  await using coldFleet = await TestFleet.create();
+  const members = await startCluster(coldFleet);
+  const [first, ...others] = members as [AgentProcess, ...AgentProcess[]];
+  await Promise.all(members.map((agent) => agent.stop("SIGKILL")));
   Object.assign(first.env, skewedClockEnv());
   await first.start();
   const tag = () => first.call("/2/tags?tag=cold", { method: "PUT", auth: AUTH });
