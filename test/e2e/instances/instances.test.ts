@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import {
@@ -14,6 +14,7 @@ import {
   leaderOf,
   MUSTER,
   TestFleet,
+  untilVoters,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { makeRootArchive, CONTAINER_SKIP_REASON } from "#test/support/instances/container-image.ts";
@@ -45,13 +46,9 @@ beforeAll(async () => {
   const settings = {
     MUSTER_SYSTEMS: JSON.stringify(systems),
     MUSTER_SHARED_PATH: join(directory, "shared"),
-    NODE_COMPILE_CACHE: join(fleet.root, "compiled"),
   };
-  for (let n = 1; n <= 3; n += 1) {
-    const agent = await fleet.add(settings);
-    await agent.start();
-    agents.push(agent);
-  }
+  agents = await Promise.all([1, 2, 3].map(() => fleet.add(settings)));
+  await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
   for (const agent of agents)
     await agent.until("there can be instances", async () => {
@@ -60,6 +57,8 @@ beforeAll(async () => {
       return json?.cluster?.level === SUPPORTED_LEVEL && systemsNow?.length === systems.length;
     });
 });
+
+beforeEach(() => untilVoters(agents, 3));
 
 afterAll(async () => {
   await fleet[Symbol.asyncDispose]();
@@ -72,16 +71,20 @@ async function leaderAndOther(): Promise<readonly [AgentProcess, AgentProcess]> 
   return [leader, agents.find((agent) => agent !== leader) as AgentProcess];
 }
 
+async function jobsAt(agent: AgentProcess): Promise<{ readonly id: number; readonly status: string }[]> {
+  return (await agent.get("/2/jobs?bulk=1")).json;
+}
+
 async function deleteAll(agent: AgentProcess): Promise<void> {
   const names = (await agent.get("/2/instances")).json as { readonly id: string }[];
   for (const { id } of names) await agent.call(`/2/instances/${id}`, { method: "DELETE", auth: AUTH });
   await agent.until("all are gone", async () => (await agent.get("/2/instances")).json?.length === 0);
 }
 
-/** Creates a container, first waiting until a dry run of the creation succeeds. */
-async function createContainer(name: string, asked: AgentProcess, spec: object): Promise<ClusterGuest> {
-  const box = new ClusterGuest(name, agents);
-  box.asked = asked;
+/** Creates an instance, first waiting until a dry run of the creation succeeds. */
+async function createInstance(name: string, asked: AgentProcess, spec: object): Promise<ClusterGuest> {
+  const guest = new ClusterGuest(name, agents);
+  guest.asked = asked;
   const body = {
     __version__: 1,
     mode: "create",
@@ -91,10 +94,10 @@ async function createContainer(name: string, asked: AgentProcess, spec: object):
     ignore_ipolicy: true,
   };
   const order = async (query: string) =>
-    box.ended((await asked.post(`/2/instances${query}`, { ...body, ...spec })).json);
+    guest.ended((await asked.post(`/2/instances${query}`, { ...body, ...spec })).json);
   await asked.until("its host offers it", async () => (await order("?dry-run=1")).status === "success");
   expect(await order("")).toMatchObject({ status: "success" });
-  return box;
+  return guest;
 }
 
 /** Starts `muster instances console` and waits until it prints `text`. */
@@ -129,6 +132,7 @@ async function abandonHost(host: AgentProcess, asked: AgentProcess): Promise<voi
 test("each instance is created exactly once when the leader is killed during creation", async () => {
   const [leader, other] = await leaderAndOther();
   const spec = { __version__: 1, mode: "create", os_type: "one", disk_template: "file" };
+  const earlierJobs = new Set((await jobsAt(leader)).map(({ id }) => id));
   const names = Array.from({ length: COUNT }, (_, i) => `web${i}`);
   for (const [i, name] of names.entries()) {
     // Submit sequentially, so that the leader dies while hosts are still creating some instances.
@@ -140,7 +144,7 @@ test("each instance is created exactly once when the leader is killed during cre
   }
   await leader.start();
   // A request whose response was lost was retried; its second job fails because the instance exists.
-  const jobs = async () => (await other.get("/2/jobs?bulk=1")).json as { readonly status: string }[];
+  const jobs = async () => (await jobsAt(other)).filter(({ id }) => !earlierJobs.has(id));
   await other.until("all jobs have ended", async () =>
     (await jobs()).every(({ status }) => status === "success" || status === "error"),
   );
@@ -150,7 +154,7 @@ test("each instance is created exactly once when the leader is killed during cre
       return (await other.get(`/2/instances/${name}`)).json?.status === "running";
     });
   const began = (await readFile(join(directory, "began"), "utf8")).trim().split("\n");
-  expect(began.toSorted(), "each was started once").toEqual(names);
+  expect(began.filter((name) => name.startsWith("web")).toSorted(), "each was started once").toEqual(names);
   await deleteAll(other);
 });
 
@@ -171,7 +175,12 @@ test("an instance on shared storage fails over with its disks", async () => {
     disk_template: "sharedfile",
     pnode: host.name,
   };
-  await asked.post("/2/instances", { ...spec, instance_name: "kept", disks: [{ size: 1024 }], nics: [{}] });
+  await createInstance("kept", asked, {
+    ...spec,
+    disks: [{ size: 1024 }],
+    nics: [{}],
+    ignore_ipolicy: false,
+  });
   const now = async () => (await asked.get("/2/instances/kept")).json;
   await asked.until("it runs", async () => (await now())?.status === "running");
   const { uuid } = await now();
@@ -179,7 +188,7 @@ test("an instance on shared storage fails over with its disks", async () => {
   const [name] = (await readdir(disks)).filter((one) => one.startsWith("disk-"));
   await writeFile(join(disks, String(name)), "precious", { flag: "r+" });
   // A container fails over at the same time. It must never run twice, or both would mount the same disk.
-  const box = HAS_CONTAINERS && (await createContainer("box", asked, { ...spec, os_type: "box" }));
+  const box = HAS_CONTAINERS && (await createInstance("box", asked, { ...spec, os_type: "box" }));
   if (box) (await openConsole(box, "life 1")).leave();
   // Instances with local disks wait for their host until an operator abandons it.
   for (const own of ["anew", "gone"])
@@ -223,7 +232,7 @@ test.skipIf(!HAS_CONTAINERS)(
     "a container is watched through another agent, exported, and imported there with its files",
   async () => {
     const [host, asked] = await leaderAndOther();
-    const box = await createContainer("first", asked, {
+    const box = await createInstance("first", asked, {
       os_type: "box",
       disk_template: "file",
       pnode: host.name,
@@ -237,7 +246,7 @@ test.skipIf(!HAS_CONTAINERS)(
     expect(await watched.all).toMatch(/^life 1\n.*the instance has ended/m);
     await box.runJob("export", { mode: "local", destination: asked.name });
     const spec = { mode: "import", src_path: "first", disks: [], disk_template: "file", pnode: asked.name };
-    (await openConsole(await createContainer("copy", asked, spec), "life 2")).leave();
+    (await openConsole(await createInstance("copy", asked, spec), "life 2")).leave();
     await deleteAll(asked);
   },
 );
