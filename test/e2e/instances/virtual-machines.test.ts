@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 
-import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 
 import {
   ADMIN,
@@ -20,6 +20,7 @@ import {
 import { makeGuest, VM_SKIP_REASON } from "#test/support/instances/vm-guest.ts";
 import { ClusterGuest } from "#test/support/fleet/vm-fixture.ts";
 import { GanetiWebManager } from "#test/support/clients/ganeti-web-manager.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 // Tests real VMs in a cluster of three agents. Migration under network faults is covered by
 // test/faults/netns/virtual-machines.test.ts.
@@ -47,6 +48,22 @@ function openConsole(agent: AgentProcess, ...args: string[]) {
     says: untilOutput,
     code: once(child, "exit").then(([code]) => code as number),
   };
+}
+
+/** Kills the agent on the VM's host, and expects the VM to restart elsewhere with its data and never run twice. */
+async function expectRestartAfterHostLoss(guest: ClusterGuest, host: AgentProcess): Promise<void> {
+  const written = await (await guest.shell()).run("md5sum </copy");
+  // After its agent is killed, the VM keeps running until it is fenced.
+  await host.stop("SIGKILL");
+  onTestFinished(() => host.start());
+  let qemuCountMax = 0;
+  await guest.asked.until("it runs elsewhere", async () => {
+    qemuCountMax = Math.max(qemuCountMax, (await guest.qemuPids()).length);
+    const { pnode, status } = await guest.info();
+    return status === "running" && pnode !== host.name;
+  });
+  expect(qemuCountMax).toBe(1);
+  expect(await (await guest.shell()).run("head -c 1048576 /dev/vda | md5sum")).toBe(written);
 }
 
 describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", () => {
@@ -87,6 +104,8 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       await guest.enableDiskTemplates(["file"]);
       await guest.create({ hypervisor: "kvm", disk_template: "file" });
     });
+    // `beginMigration` leaves the bandwidth throttled.
+    beforeEach(() => guest.runJob("modify", { hvparams: { migration_bandwidth: 0 } }));
     afterAll(() => guest.delete());
 
     test("has serial and VNC consoles that only administrators can open, through any agent", async () => {
@@ -162,10 +181,12 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
         await from.start();
         await expectStaysOn(from, id);
       });
+      await guest.untilHostsReady();
     });
 
     test("restarts on its host when the source QEMU is killed during migration", async () => {
       const { from, to } = await pickHosts();
+      await (await guest.shell()).run("touch /count");
       const id = await guest.beginMigration(to, "its memory");
       for (const pid of await guest.qemuPids(from)) process.kill(pid, "SIGKILL");
       await expectStaysOn(from, id);
@@ -175,6 +196,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     test("keeps its disk contents through a failover", async () => {
       const { to } = await pickHosts();
       const begin = async () => (await guest.shell()).run("head -c 1048576 /dev/vda | md5sum");
+      await (await guest.shell()).run("dd if=/dev/urandom of=/dev/vda bs=4096 count=16 conv=fsync");
       const written = await begin();
       await guest.runJob("failover", { target_node: to.name });
       await guest.untilRunningOnlyOn(to);
@@ -305,7 +327,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     await copy.delete();
   });
 
-  test("a VM on shared storage migrates under writes, and restarts elsewhere when its host is lost", async () => {
+  test("a VM on shared storage migrates under writes", async () => {
     const guest = new ClusterGuest("shared", agents);
     const [asked, to] = others();
     const [from] = others(asked, to);
@@ -313,17 +335,8 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     await guest.create({ disk_template: "sharedfile", pnode: from.name });
     await guest.whileWriting(() => guest.runJob("migrate", { target_node: to.name }));
     await guest.untilRunningOnlyOn(to);
-    const written = await (await guest.shell()).run("md5sum </copy");
-    // After its agent is killed, the VM keeps running until it is fenced.
-    await to.stop("SIGKILL");
-    let qemuCountMax = 0;
-    await asked.until("it runs elsewhere", async () => {
-      qemuCountMax = Math.max(qemuCountMax, (await guest.qemuPids()).length);
-      const { pnode, status } = await guest.info();
-      return status === "running" && pnode !== to.name;
-    });
-    expect(qemuCountMax).toBe(1);
-    expect(await (await guest.shell()).run("head -c 1048576 /dev/vda | md5sum")).toBe(written);
+    // By default, instances.test.ts covers failover on shared storage, and vm-disk-replication.test.ts fences QEMU.
+    if (IS_EXTENDED) await expectRestartAfterHostLoss(guest, to);
     await guest.delete();
   });
 });
