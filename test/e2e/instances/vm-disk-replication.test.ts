@@ -80,6 +80,158 @@ async function measureResync(work: () => Promise<void>, host: AgentProcess) {
   return { compared: loggedMib("compared"), sent: loggedMib("sent") };
 }
 
+/** The VM mirrors writes to the requested primary and secondary hosts. */
+async function checkMirroring(): Promise<void> {
+  const { primary, secondary, third } = await hostsByRole();
+  expect([primary, secondary].map((one) => agents.indexOf(one))).toEqual([1, 2]);
+  expect((await third.get(`/2/nodes/${secondary.name}`)).json).toMatchObject({ sinst_list: ["twice"] });
+  await expectIdenticalDisks();
+}
+
+/** The VM keeps running when its replica crashes or hangs, then resyncs incrementally. */
+async function crashAndHangReplica(): Promise<void> {
+  const { primary, secondary } = await hostsByRole();
+  for (const signal of ["SIGKILL", "SIGSTOP"] as const) {
+    const { compared } = await measureResync(
+      () =>
+        guest.whileWriting(async () => {
+          const [server = NaN] = await guest.replicaServers(secondary);
+          process.kill(server, signal);
+          await guest.asked.until("another one takes its writes", async () =>
+            (await guest.replicaServers(secondary)).some((pid) => pid !== server),
+          );
+          await untilReplica("up to date");
+        }),
+      primary,
+    );
+    expect(compared, "of 17 MiB").toBeLessThan(8);
+    await expectIdenticalDisks();
+  }
+}
+
+/** The VM keeps its replica through restarts of both agents and online disk changes. */
+async function restartAgentsAndChangeDisks(): Promise<void> {
+  const { primary, secondary } = await hostsByRole();
+  const servers = await guest.replicaServers(secondary);
+  await guest.whileWriting(async () => {
+    for (const agent of [primary, secondary]) {
+      await agent.stop("SIGKILL");
+      await agent.start();
+      await guest.untilHostsReady();
+    }
+    await guest.runJob("replace-disks", { mode: "replace_auto" }, "POST");
+    expect(await guest.replicaServers(secondary)).toEqual(servers);
+    await guest.runJob("modify", { disks: [["add", { size: 16 }]] });
+    await guest.runJob("disk/0/grow", { amount: 8 }, "POST");
+  });
+  await expectIdenticalDisks();
+}
+
+/** The VM migrates only to its replica's host, and has either copy replaced under writes. */
+async function migrateAndReplaceDisks(): Promise<void> {
+  const { primary, secondary, third } = await hostsByRole();
+  expect((await guest.ended(await guest.submitJob("migrate", { target_node: third.name }))).text).toContain(
+    `${third.name} has no replica of its disks`,
+  );
+  await guest.whileWriting(async () => {
+    await guest.runJob("migrate");
+    expect(await guest.info()).toMatchObject({ pnode: secondary.name, snodes: [primary.name] });
+    await guest.runJob("replace-disks", { mode: "replace_on_primary" }, "POST");
+    expect(await runShellOn(third, `${mentioned("muster instances replica")} twice --anew`)).toBe(
+      `the replica of twice is on ${primary.name}, and up to date\n`,
+    );
+    expect(await instances("replica", "twice", "--elsewhere")).toBe(
+      `the replica of twice is on ${third.name}, and up to date\n`,
+    );
+  });
+  expect(await guest.info()).toMatchObject({ pnode: secondary.name, snodes: [third.name] });
+  await guest.untilRunningOnlyOn(secondary);
+  await expectIdenticalDisks();
+  await primary.until(
+    "it has nothing of it",
+    async () => (await disksOn(primary).catch(() => [""])).length === 0,
+  );
+}
+
+/** The VM needs no resync after a clean failover. */
+async function failOverCleanly(): Promise<void> {
+  const { secondary } = await hostsByRole();
+  const { compared } = await measureResync(() => guest.runJob("failover"), secondary);
+  expect(compared).toBeLessThan(1);
+  await guest.shell();
+  await expectIdenticalDisks();
+}
+
+/** The VM loses no acknowledged write when its host fails, and never runs twice. */
+async function losePrimaryHost(): Promise<void> {
+  const { uuid } = await guest.info();
+  const { primary, secondary, third } = await hostsByRole();
+  const [log = ""] = (await filesOn(primary)).filter((path) => path.endsWith(`${uuid}/output.log`));
+  const lastAcknowledged = async () =>
+    Number([...(await readFile(log, "latin1")).matchAll(/answered (\d+)\./g)].at(-1)?.[1]);
+  await (await guest.shell()).type(COUNTER_SCRIPT);
+  await third.until("it counts", async () => (await lastAcknowledged()) > 10);
+  await primary.stop("SIGKILL");
+  const before = await lastAcknowledged();
+  await third.until("it counts on without its agent", async () => (await lastAcknowledged()) > before);
+  // With its agent dead, the replica's failure cannot be recorded, so the VM must block until it is fenced.
+  for (const pid of await guest.replicaServers(secondary)) process.kill(pid, "SIGKILL");
+  let qemuCountMax = 0;
+  await third.until("it runs on the other host", async () => {
+    qemuCountMax = Math.max(qemuCountMax, (await guest.qemuPids()).length);
+    const { pnode, status } = await guest.info();
+    return status === "running" && pnode === secondary.name;
+  });
+  expect(qemuCountMax).toBe(1);
+  const found = await (await guest.shell()).run("dd if=/dev/vda skip=4096 count=1 2>/dev/null | head -1");
+  expect(Number(found)).toBeGreaterThanOrEqual(await lastAcknowledged());
+  expect(await guest.info()).toMatchObject({ snodes: [primary.name], replica: "behind" });
+  const { sent } = await measureResync(() => primary.start().then(() => undefined), secondary);
+  await guest.untilHostsReady();
+  expect(sent, "of 17 MiB").toBeLessThan(2);
+  await guest.untilRunningOnlyOn(secondary);
+  await expectIdenticalDisks();
+}
+
+/** The VM does not fail over to a stale replica without --even-if-behind. */
+async function losePrimaryHostWithStaleReplica(): Promise<void> {
+  const { primary, secondary, third } = await hostsByRole();
+  await secondary.stop("SIGKILL");
+  for (const pid of await guest.replicaServers(secondary)) process.kill(pid, "SIGKILL");
+  await untilReplica("behind");
+  await primary.stop("SIGKILL");
+  for (const pid of await guest.qemuPids(primary)) process.kill(pid, "SIGKILL");
+  await secondary.start();
+  await third.until("it says why it waits", async () =>
+    String((await guest.info()).trouble).includes(`its replica on ${secondary.name} is behind`),
+  );
+  // Retry until the two remaining hosts have elected a leader that has reports from both.
+  const SOON = { timeout: 60_000, interval: 500 };
+  await vi.waitFor(
+    () => expect(instances("move", "twice")).rejects.toThrow("has a replica that is behind"),
+    SOON,
+  );
+  await third.until("it is moved", () =>
+    runShellOn(guest.asked, mentioned("muster instances move vm1 --even-if-behind", { vm1: "twice" })).then(
+      () => true,
+      async () => (await guest.info()).pnode === secondary.name,
+    ),
+  );
+  await primary.start();
+  await guest.untilHostsReady();
+  await guest.untilRunningOnlyOn(secondary);
+  await expectIdenticalDisks();
+}
+
+/** The VM leaves nothing on either host when it is deleted. */
+async function deleteGuest(): Promise<void> {
+  await guest.delete();
+  for (const agent of agents) {
+    expect(await disksOn(agent)).toEqual([]);
+    expect(await guest.replicaServers(agent)).toEqual([]);
+  }
+}
+
 describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "a virtual machine with a replica", () => {
   beforeAll(async () => {
     directory = await mkdtemp(join(tmpdir(), "muster-guests-"));
@@ -93,8 +245,6 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "a virtual machine wi
     const create = ["create", "twice", "--system", "small", "--disk", "1G", "--disk-template", "drbd"];
     await expect(instances(...create)).rejects.toThrow("muster instances allow drbd");
     await instances("allow", "drbd");
-    await guest.create({ disk_template: "drbd", pnode: agents[1]?.name, snode: agents[2]?.name });
-    await (await guest.shell()).run("dd if=/dev/urandom of=/dev/vda bs=1M seek=8 count=16 conv=fsync");
   });
 
   afterAll(async () => {
@@ -102,148 +252,17 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "a virtual machine wi
     await rm(directory, { recursive: true });
   });
 
-  test("mirrors writes to the requested primary and secondary hosts", async () => {
-    const { primary, secondary, third } = await hostsByRole();
-    expect([primary, secondary].map((one) => agents.indexOf(one))).toEqual([1, 2]);
-    expect((await third.get(`/2/nodes/${secondary.name}`)).json).toMatchObject({ sinst_list: ["twice"] });
-    await expectIdenticalDisks();
-  });
-
-  test("keeps running when its replica crashes or hangs, then resyncs incrementally", async () => {
-    const { primary, secondary } = await hostsByRole();
-    for (const signal of ["SIGKILL", "SIGSTOP"] as const) {
-      const { compared } = await measureResync(
-        () =>
-          guest.whileWriting(async () => {
-            const [server = NaN] = await guest.replicaServers(secondary);
-            process.kill(server, signal);
-            await guest.asked.until("another one takes its writes", async () =>
-              (await guest.replicaServers(secondary)).some((pid) => pid !== server),
-            );
-            await untilReplica("up to date");
-          }),
-        primary,
-      );
-      expect(compared, "of 17 MiB").toBeLessThan(8);
-      await expectIdenticalDisks();
-    }
-  });
-
-  test("keeps its replica through restarts of both agents and online disk changes", async () => {
-    const { primary, secondary } = await hostsByRole();
-    const servers = await guest.replicaServers(secondary);
-    await guest.whileWriting(async () => {
-      for (const agent of [primary, secondary]) {
-        await agent.stop("SIGKILL");
-        await agent.start();
-        await guest.untilHostsReady();
-      }
-      await guest.runJob("replace-disks", { mode: "replace_auto" }, "POST");
-      expect(await guest.replicaServers(secondary)).toEqual(servers);
-      await guest.runJob("modify", { disks: [["add", { size: 16 }]] });
-      await guest.runJob("disk/0/grow", { amount: 8 }, "POST");
-    });
-    await expectIdenticalDisks();
-  });
-
-  test("migrates only to its replica's host, and has either copy replaced under writes", async () => {
-    const { primary, secondary, third } = await hostsByRole();
-    expect((await guest.ended(await guest.submitJob("migrate", { target_node: third.name }))).text).toContain(
-      `${third.name} has no replica of its disks`,
-    );
-    await guest.whileWriting(async () => {
-      await guest.runJob("migrate");
-      expect(await guest.info()).toMatchObject({ pnode: secondary.name, snodes: [primary.name] });
-      await guest.runJob("replace-disks", { mode: "replace_on_primary" }, "POST");
-      expect(await runShellOn(third, `${mentioned("muster instances replica")} twice --anew`)).toBe(
-        `the replica of twice is on ${primary.name}, and up to date\n`,
-      );
-      expect(await instances("replica", "twice", "--elsewhere")).toBe(
-        `the replica of twice is on ${third.name}, and up to date\n`,
-      );
-    });
-    expect(await guest.info()).toMatchObject({ pnode: secondary.name, snodes: [third.name] });
-    await guest.untilRunningOnlyOn(secondary);
-    await expectIdenticalDisks();
-    await primary.until(
-      "it has nothing of it",
-      async () => (await disksOn(primary).catch(() => [""])).length === 0,
-    );
-  });
-
-  test("needs no resync after a clean failover", async () => {
-    const { secondary } = await hostsByRole();
-    const { compared } = await measureResync(() => guest.runJob("failover"), secondary);
-    expect(compared).toBeLessThan(1);
-    await guest.shell();
-    await expectIdenticalDisks();
-  });
-
-  test("loses no acknowledged write when its host fails, and never runs twice", async () => {
-    const { uuid } = await guest.info();
-    const { primary, secondary, third } = await hostsByRole();
-    const [log = ""] = (await filesOn(primary)).filter((path) => path.endsWith(`${uuid}/output.log`));
-    const lastAcknowledged = async () =>
-      Number([...(await readFile(log, "latin1")).matchAll(/answered (\d+)\./g)].at(-1)?.[1]);
-    await (await guest.shell()).type(COUNTER_SCRIPT);
-    await third.until("it counts", async () => (await lastAcknowledged()) > 10);
-    await primary.stop("SIGKILL");
-    const before = await lastAcknowledged();
-    await third.until("it counts on without its agent", async () => (await lastAcknowledged()) > before);
-    // With its agent dead, the replica's failure cannot be recorded, so the VM must block until it is fenced.
-    for (const pid of await guest.replicaServers(secondary)) process.kill(pid, "SIGKILL");
-    let qemuCountMax = 0;
-    await third.until("it runs on the other host", async () => {
-      qemuCountMax = Math.max(qemuCountMax, (await guest.qemuPids()).length);
-      const { pnode, status } = await guest.info();
-      return status === "running" && pnode === secondary.name;
-    });
-    expect(qemuCountMax).toBe(1);
-    const found = await (await guest.shell()).run("dd if=/dev/vda skip=4096 count=1 2>/dev/null | head -1");
-    expect(Number(found)).toBeGreaterThanOrEqual(await lastAcknowledged());
-    expect(await guest.info()).toMatchObject({ snodes: [primary.name], replica: "behind" });
-    const { sent } = await measureResync(() => primary.start().then(() => undefined), secondary);
-    await guest.untilHostsReady();
-    expect(sent, "of 17 MiB").toBeLessThan(2);
-    await guest.untilRunningOnlyOn(secondary);
-    await expectIdenticalDisks();
-  });
-
-  test("does not fail over to a stale replica without --even-if-behind", async () => {
-    const { primary, secondary, third } = await hostsByRole();
-    await secondary.stop("SIGKILL");
-    for (const pid of await guest.replicaServers(secondary)) process.kill(pid, "SIGKILL");
-    await untilReplica("behind");
-    await primary.stop("SIGKILL");
-    for (const pid of await guest.qemuPids(primary)) process.kill(pid, "SIGKILL");
-    await secondary.start();
-    await third.until("it says why it waits", async () =>
-      String((await guest.info()).trouble).includes(`its replica on ${secondary.name} is behind`),
-    );
-    // Retry until the two remaining hosts have elected a leader that has reports from both.
-    const SOON = { timeout: 60_000, interval: 500 };
-    await vi.waitFor(
-      () => expect(instances("move", "twice")).rejects.toThrow("has a replica that is behind"),
-      SOON,
-    );
-    await third.until("it is moved", () =>
-      runShellOn(guest.asked, mentioned("muster instances move vm1 --even-if-behind", { vm1: "twice" })).then(
-        () => true,
-        async () => (await guest.info()).pnode === secondary.name,
-      ),
-    );
-    await primary.start();
-    await guest.untilHostsReady();
-    await guest.untilRunningOnlyOn(secondary);
-    await expectIdenticalDisks();
-  });
-
-  test("leaves nothing on either host when it is deleted", async () => {
-    await guest.delete();
-    for (const agent of agents) {
-      expect(await disksOn(agent)).toEqual([]);
-      expect(await guest.replicaServers(agent)).toEqual([]);
-    }
+  test("keeps its data through replica faults, migration and host loss", { timeout: 900_000 }, async () => {
+    await guest.create({ disk_template: "drbd", pnode: agents[1]?.name, snode: agents[2]?.name });
+    await (await guest.shell()).run("dd if=/dev/urandom of=/dev/vda bs=1M seek=8 count=16 conv=fsync");
+    await checkMirroring();
+    await crashAndHangReplica();
+    await restartAgentsAndChangeDisks();
+    await migrateAndReplaceDisks();
+    await failOverCleanly();
+    await losePrimaryHost();
+    await losePrimaryHostWithStaleReplica();
+    await deleteGuest();
   });
 
   test("imports, evacuates and reinstalls with both disk copies in sync", async () => {
@@ -278,5 +297,6 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "a virtual machine wi
     await done("/2/instances/twice/reinstall", { start: false });
     await expectIdenticalDisks();
     expect(await disksOn(third)).toEqual(empty);
+    await guest.delete();
   });
 });
