@@ -4,8 +4,9 @@ import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { json } from "node:stream/consumers";
 
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import {
   AUTH,
   formCluster,
@@ -63,6 +64,12 @@ beforeAll(async () => {
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
   await untilCertified(agents);
+  for (const agent of agents)
+    await agent.until("instances can be created", async () => {
+      const { json } = await agent.get("/muster/v1/status");
+      const { json: systems } = await agent.get("/2/os");
+      return json?.cluster?.level === SUPPORTED_LEVEL && systems?.length === SYSTEMS.length;
+    });
 });
 afterAll(async () => {
   await fleet[Symbol.asyncDispose]();
@@ -86,6 +93,7 @@ async function cluster(agent: AgentProcess, ...args: string[]): Promise<CliResul
 }
 
 interface SenlinCluster {
+  readonly id: string;
   readonly status: string;
   readonly status_reason: string;
   readonly nodes: readonly string[];
@@ -108,7 +116,48 @@ async function until(
 
 const isActive = ({ status }: SenlinCluster): boolean => status === "ACTIVE";
 
+/** Posts to the Senlin API. Setup avoids the CLI, which takes a second to start. */
+async function post(path: string, body: object, expectedStatus: number) {
+  const { status, text, json } = await agents[0].post(`/clustering/v1/${path}`, body);
+  expect(status, text).toBe(expectedStatus);
+  return json;
+}
+
+/** Deletes an elastic cluster if it exists, through the agent that detaches policies. */
+async function deleteCluster(name: string): Promise<void> {
+  const [, , agent] = agents;
+  const path = `/clustering/v1/clusters/${name}`;
+  await agent.until(`the deletion of ${name} is accepted`, async () =>
+    [202, 404].includes((await agent.call(path, { method: "DELETE", auth: AUTH })).status),
+  );
+  await agent.until(`${name} is deleted`, async () => (await agent.get(path)).status === 404);
+}
+
+/** Creates a profile and an elastic cluster of the same name. The cluster is deleted after the test. */
+async function createCluster(name: string, size: number, system = "web"): Promise<void> {
+  const spec = { type: "muster.instance", version: "1.0", properties: { system, memory: 64 } };
+  await post("profiles", { profile: { name, spec } }, 201);
+  await post("clusters", { cluster: { name, profile_id: name, desired_capacity: size } }, 202);
+  onTestFinished(() => deleteCluster(name));
+  await until(agents[0], name, (view) => isActive(view) && view.nodes.length === size);
+}
+
+/** Creates a policy named after the elastic cluster, and waits until it is attached. */
+async function attachPolicy(name: string, spec: object): Promise<void> {
+  await post("policies", { policy: { name, spec } }, 201);
+  const { action } = await post(
+    `clusters/${name}/actions`,
+    { policy_attach: { policy_id: name, enabled: true } },
+    202,
+  );
+  await agents[0].until("the policy is attached", async () => {
+    const { json } = await agents[0].get(`/clustering/v1/actions/${action}`);
+    return json?.action?.status === "SUCCEEDED";
+  });
+}
+
 test("the commands in the Senlin API docs work as written", async () => {
+  onTestFinished(() => deleteCluster("farm"));
   const [agent, other] = agents;
   await runShellOn(agent, mentioned("muster authority > ca.pem"), fleet.root);
   const script = printed("api/senlin", "export", {
@@ -124,35 +173,38 @@ test("the commands in the Senlin API docs work as written", async () => {
 });
 
 test("resizes and shrinks through different agents, and lists the actions and events", async () => {
+  await createCluster("resized", 3);
   const [first, second, third] = agents;
-  await cluster(second, "resize", "--capacity", "4", "farm");
-  await until(third, "farm", (view) => isActive(view) && view.nodes.length === 4);
-  await cluster(third, "shrink", "--count", "2", "farm");
-  await until(first, "farm", (view) => isActive(view) && view.nodes.length === 2);
-  const view = await cluster(first, "show", "farm");
+  await cluster(second, "resize", "--capacity", "4", "resized");
+  await until(third, "resized", (view) => isActive(view) && view.nodes.length === 4);
+  await cluster(third, "shrink", "--count", "2", "resized");
+  const { id } = await until(first, "resized", (view) => isActive(view) && view.nodes.length === 2);
+  const view = await cluster(first, "show", "resized");
   expect([cell(view, "status"), cell(view, "desired_capacity")]).toEqual(["ACTIVE", "2"]);
   const actions = await cluster(first, "action", "list");
-  expect(actions.out).toMatch(/cluster_scale_in_.* SUCCEEDED/);
+  expect(actions.out).toMatch(new RegExp(`cluster_scale_in_${id.slice(0, 8)}.* SUCCEEDED`));
   expect((await cluster(first, "event", "list")).out).toContain("CLUSTER_RESIZE");
 });
 
 test("adds and deletes nodes back to back", async () => {
+  await createCluster("grown", 2);
   const [first, second, third] = agents;
   const names = ["n1", "n2", "n3"];
   const created: string[] = [];
   for (const [i, name] of names.entries()) {
     const at = agents[i] ?? first;
-    const result = await cluster(at, "node", "create", "--cluster", "farm", "--profile", "web", name);
+    const result = await cluster(at, "node", "create", "--cluster", "grown", "--profile", "grown", name);
     created.push(cell(result, "id"));
   }
-  await until(third, "farm", (view) => isActive(view) && view.nodes.length === 5);
+  await until(third, "grown", (view) => isActive(view) && view.nodes.length === 5);
   const gone = await cluster(second, "node", "delete", "--force", ...created);
   expect(gone.out).not.toContain("failed");
-  const { nodes } = await until(first, "farm", (view) => isActive(view) && view.nodes.length === 2);
+  const { nodes } = await until(first, "grown", (view) => isActive(view) && view.nodes.length === 2);
   expect(nodes.filter((id) => created.includes(id))).toEqual([]);
 });
 
 test("a health policy recreates a failed node", async () => {
+  await createCluster("healed", 1);
   const [agent] = agents;
   const spec = join(fleet.root, "health.json");
   const properties = {
@@ -161,11 +213,11 @@ test("a health policy recreates a failed node", async () => {
   };
   await writeFile(spec, JSON.stringify({ type: "senlin.policy.health", version: "1.1", properties }));
   await cluster(agent, "policy", "create", "--spec-file", spec, "heal");
-  await cluster(agent, "policy", "attach", "--policy", "heal", "farm");
-  expect((await cluster(agent, "policy", "binding", "list", "farm")).out).toContain(
+  await cluster(agent, "policy", "attach", "--policy", "heal", "healed");
+  expect((await cluster(agent, "policy", "binding", "list", "healed")).out).toContain(
     "senlin.policy.health-1.1",
   );
-  const { nodes } = await until(agent, "farm", isActive);
+  const { nodes } = await until(agent, "healed", isActive);
   const detailsOf = async (id = nodes[0]) => {
     const { json } = await agent.get(`/clustering/v1/nodes/${id}?show_details=true`);
     return json?.node as { physical_id: string; details: { id: string; status: string } };
@@ -178,7 +230,7 @@ test("a health policy recreates a failed node", async () => {
     const { physical_id: now, details } = await detailsOf();
     return now !== null && now !== before && details.status === "ACTIVE";
   });
-  await until(agent, "farm", isActive);
+  await until(agent, "healed", isActive);
 });
 
 describe("a load balancer", () => {
@@ -197,29 +249,15 @@ describe("a load balancer", () => {
 
   test("routes to all nodes, drops no request during scale-in, and recovers after a node crash", async () => {
     const [agent, other, third] = agents;
-    const put = async (kind: string, name: string, spec: object): Promise<void> => {
-      const { status, text } = await agent.post(`/clustering/v1/${kind}`, {
-        [kind === "policies" ? "policy" : "profile"]: { name, spec },
-      });
-      expect([status, text]).toEqual([201, expect.any(String)]);
-    };
     const act = async (on: AgentProcess, what: object): Promise<void> => {
       expect((await on.post("/clustering/v1/clusters/shop/actions", what)).status).toBe(202);
     };
-    await put("profiles", "names", {
-      type: "muster.instance",
-      version: "1.0",
-      properties: { system: "names", memory: 64 },
-    });
-    await put("policies", "spread", {
+    await createCluster("shop", 4, "names");
+    await attachPolicy("shop", {
       type: "senlin.policy.loadbalance",
       version: "1.3",
       properties: { vip: { protocol_port: PORT } },
     });
-    const shop = { name: "shop", profile_id: "names", desired_capacity: 4 };
-    expect((await agent.post("/clustering/v1/clusters", { cluster: shop })).status).toBe(202);
-    await until(agent, "shop", isActive);
-    await cluster(agent, "policy", "attach", "--policy", "spread", "shop");
     await Promise.all([untilAllRespond(agent, 4), untilAllRespond(other, 4)]);
     const { json } = await third.get("/clustering/v1/clusters/shop");
     expect(Object.values(json?.cluster.data.loadbalancers)).toEqual([{ vip_address: agent.address }]);
@@ -261,6 +299,7 @@ describe("a load balancer", () => {
 const certificateOf = (agent: AgentProcess): string => join(agent.dir, "api-certificate.pem");
 
 test("a Keystone token issued by one agent is valid on all agents until revoked", async () => {
+  await createCluster("listed", 0);
   const [first, second, third] = agents;
   const keystone = (agent: AgentProcess) => ({
     OS_AUTH_TYPE: "v3password",
@@ -273,7 +312,7 @@ test("a Keystone token issued by one agent is valid on all agents until revoked"
   const issued = await run("openstack", ["token", "issue", "-f", "value", "-c", "id"], keystone(first));
   expect([issued.code, issued.err]).toEqual([0, ""]);
   const listed = await run("openstack", ["cluster", "list"], keystone(second));
-  expect([listed.code, listed.out]).toEqual([0, expect.stringMatching(row("[^|]+", "farm"))]);
+  expect([listed.code, listed.out]).toEqual([0, expect.stringMatching(row("[^|]+", "listed"))]);
 
   const token = issued.out.trim();
   const statuses = (): Promise<number[]> =>
@@ -304,6 +343,7 @@ test("openstacksdk's functional tests pass when spread across agents", async () 
 });
 
 test("node deletion waits for its lifecycle hook, and a receiver message is queued until then", async () => {
+  await createCluster("hooked", 2);
   const [agent, other] = agents;
   const webhookPayload = Promise.withResolvers<Record<string, string>>();
   await using server = createServer((request, response) => {
@@ -315,13 +355,10 @@ test("node deletion waits for its lifecycle hook, and a receiver message is queu
   });
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/drain`;
-  const spec = join(fleet.root, "hooks.json");
   const properties = { hooks: { type: "webhook", params: { url }, timeout: 600 } };
-  await writeFile(spec, JSON.stringify({ type: "senlin.policy.deletion", version: "1.1", properties }));
-  await cluster(agent, "policy", "create", "--spec-file", spec, "drain");
-  await cluster(agent, "policy", "attach", "--policy", "drain", "farm");
-  const { nodes } = await until(agent, "farm", isActive);
-  await cluster(agent, "shrink", "--count", "1", "farm");
+  await attachPolicy("hooked", { type: "senlin.policy.deletion", version: "1.1", properties });
+  const { nodes } = await until(agent, "hooked", isActive);
+  await post("clusters/hooked/actions", { scale_in: { count: 1 } }, 202);
   const { lifecycle_action_token, node_id } = await webhookPayload.promise;
   expect((await cluster(other, "action", "list")).out).toMatch(
     row(
@@ -333,26 +370,33 @@ test("node deletion waits for its lifecycle hook, and a receiver message is queu
   );
   const created = await cluster(other, "receiver", "create", "--type", "message", "inbox");
   const to = new URL(/https:[^"' ]+notify/.exec(created.out)?.[0] ?? "").pathname;
-  const message = { cluster: "farm", action: "CLUSTER_SCALE_OUT", params: { count: 2 } };
-  const post = { method: "POST", auth: AUTH };
-  expect((await other.call(to, { ...post, body: message })).status).toBe(204);
+  const message = { cluster: "hooked", action: "CLUSTER_SCALE_OUT", params: { count: 2 } };
+  const options = { method: "POST", auth: AUTH };
+  expect((await other.call(to, { ...options, body: message })).status).toBe(204);
   const body = { complete_lifecycle: { lifecycle_action_token } };
   const headers = { "openstack-api-version": "clustering 1.9" };
-  expect((await agent.call("/v1/clusters/farm/actions", { ...post, body, headers })).status).toBe(202);
-  const now = await until(agent, "farm", (view) => isActive(view) && view.nodes.length === nodes.length + 1);
+  expect((await agent.call("/v1/clusters/hooked/actions", { ...options, body, headers })).status).toBe(202);
+  const now = await until(
+    agent,
+    "hooked",
+    (view) => isActive(view) && view.nodes.length === nodes.length + 1,
+  );
   expect(nodes).toContain(node_id);
   expect(now.nodes).not.toContain(node_id);
 });
 
 test("deletes a cluster with attached policies only when configured to detach them", async () => {
+  await createCluster("bound", 1);
+  const properties = { criteria: "OLDEST_FIRST" };
+  await attachPolicy("bound", { type: "senlin.policy.deletion", version: "1.1", properties });
   const [agent, , other] = agents;
-  const refused = await run("openstack", ["cluster", "delete", "--force", "farm"], loginAt(agent));
+  const refused = await run("openstack", ["cluster", "delete", "--force", "bound"], loginAt(agent));
   expect(refused.out + refused.err).toContain("policy(s) attached");
-  await cluster(other, "delete", "--force", "farm");
+  await cluster(other, "delete", "--force", "bound");
   await agent.until("it is gone", async () => {
     const { json } = await agent.get("/clustering/v1/clusters");
     return (json?.clusters as unknown[] | undefined)?.length === 0;
   });
-  expect((await cluster(agent, "list")).out).not.toMatch(row("[^|]+", "farm"));
+  expect((await cluster(agent, "list")).out).not.toMatch(row("[^|]+", "bound"));
   expect((await agent.get("/clustering/v1/nodes")).json).toEqual({ nodes: [] });
 });
