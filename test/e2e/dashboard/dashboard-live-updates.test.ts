@@ -1,6 +1,6 @@
 import type { Page } from "playwright-core";
 import { createClient } from "redis";
-import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
+import { afterAll, afterEach, beforeAll, beforeEach, expect, onTestFinished, test } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
@@ -9,7 +9,7 @@ import { CHROMIUM, waitForText, TestBrowser } from "#test/support/clients/browse
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
 
 // Tests that idle dashboard pages update without making requests, with more tabs open than the browser's connection
-// limit. Each test depends on the previous one.
+// limit.
 
 /** Extra tabs that, with the three under test, exceed the browser's per-host connection limit by one. */
 const SPARE_TABS = 4;
@@ -35,6 +35,25 @@ async function openTab(from: Page, place: string): Promise<Page> {
   return tab;
 }
 
+/** Logs in, opens `tabs` and some spare tabs for the current test, and waits until they show live data. */
+async function openTabs(spareCount: number): Promise<void> {
+  const first = await browser.open(near.url);
+  onTestFinished(() => first.context().close());
+  requests.length = 0;
+  first.context().on("request", (request) => requests.push(`${request.method()} ${request.url()}`));
+  await first.getByLabel("User").fill(ADMIN.username);
+  await first.getByLabel("Password").fill(ADMIN.password);
+  await first.keyboard.press("Enter");
+  await waitForText(first, "2 of 2");
+  for (let n = 0; n < spareCount; n += 1) await openTab(first, "services");
+  const host = await openTab(first, `hosts/${far.name}`);
+  const database = await openTab(first, "databases/shop");
+  tabs = { first, host, database };
+  await logOf(host).filter({ hasText: " INFO " }).waitFor();
+  await logOf(database).filter({ hasText: "Ready to accept connections" }).waitFor();
+  await waitForText(database, "no lag");
+}
+
 /** Makes the `far` agent log a line and waits until its host page shows the line. */
 async function seeLogged(mark: string): Promise<void> {
   expect((await far.get(`/muster/v1/hosts/${mark}`)).status).toBe(404);
@@ -55,25 +74,14 @@ beforeAll(async () => {
   });
   shop = await new MusterCommand(near).databases("create", "shop", "--copies", "2");
   if (shop.nodes[0]?.host === near.name) [near, far] = [far, near];
-  const first = await browser.open(near.url);
-  first.context().on("request", (request) => requests.push(`${request.method()} ${request.url()}`));
-  await first.getByLabel("User").fill(ADMIN.username);
-  await first.getByLabel("Password").fill(ADMIN.password);
-  await first.keyboard.press("Enter");
-  await waitForText(first, "2 of 2");
-  for (let n = 0; n < SPARE_TABS; n += 1) await openTab(first, "services");
-  const host = await openTab(first, `hosts/${far.name}`);
-  tabs = { first, host, database: await openTab(first, "databases/shop") };
 });
 afterAll(() => stack.disposeAsync());
 beforeEach(({ skip }) => skip(CHROMIUM === null, "needs Chromium, which .ci/setup installs"));
 afterEach(() => expect(browser?.errors.splice(0) ?? []).toEqual([]));
 
 test("idle pages make no requests while lag, logs and charts update", async () => {
+  await openTabs(SPARE_TABS);
   const { host, database } = tabs;
-  await logOf(host).filter({ hasText: " INFO " }).waitFor();
-  await logOf(database).filter({ hasText: "Ready to accept connections" }).waitFor();
-  await waitForText(database, "no lag");
   for (const page of [host, database])
     await page.locator("[aria-busy]").first().waitFor({ state: "detached" });
   await host.getByRole("img", { name: /^Load over time: \d/ }).waitFor();
@@ -106,12 +114,15 @@ test("idle pages make no requests while lag, logs and charts update", async () =
 });
 
 test("`muster logs` shows a remote host's log", async () => {
+  expect((await far.get("/muster/v1/hosts/cli-mark")).status).toBe(404);
+  await far.untilLogged("/muster/v1/hosts/cli-mark");
   const { out } = await new MusterCommand(near).run("logs", far.name, "-n", "1000");
-  expect(out).toMatch(/Z INFO api: request .* path=\/muster\/v1\/hosts\/a-mark status=404/);
+  expect(out).toMatch(/Z INFO api: request .* path=\/muster\/v1\/hosts\/cli-mark status=404/);
   expect(out).not.toContain(ADMIN.password);
 });
 
 test("a hidden tab unsubscribes, and catches up when visible again", async () => {
+  await openTabs(0);
   const setHidden = (value: boolean) =>
     tabs.host.evaluate(
       `Object.defineProperty(document, "hidden", { value: ${value}, configurable: true }), document.dispatchEvent(new Event("visibilitychange"))`,
@@ -124,6 +135,7 @@ test("a hidden tab unsubscribes, and catches up when visible again", async () =>
 });
 
 test("another tab takes over the stream when its owner closes, and logout applies to all tabs", async () => {
+  await openTabs(1);
   await tabs.first.close();
   await seeLogged("taken-over");
   await tabs.database.getByRole("button", { name: "Log out" }).click();
