@@ -24,7 +24,7 @@ import { seedFacts, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 
 // Tests dashboard scenarios that are costly with real agents: lost disks, a serial login, 300 hosts. The API, rules and
-// registry are real; host reports are fake. Each test depends on the previous one.
+// registry are real; host reports are fake.
 
 const TICK_MS = 50;
 const PASSWORD = "hunter2ü";
@@ -35,7 +35,8 @@ const LOGIN = String.raw`
   read -r user; stty -echo; printf 'Password: '; read -r password; stty echo; echo
   [ "$user:$password" = "root:${PASSWORD}" ] && PS1='ready> ' exec bash --norc`;
 
-const stack = new AsyncDisposableStack();
+/** The current test's resources. */
+let stack: AsyncDisposableStack;
 let cluster: GanetiCluster;
 let browser: TestBrowser;
 let url: string;
@@ -50,7 +51,14 @@ async function serialPort(): Promise<Duplex> {
 }
 
 beforeAll(async () => {
-  if (CHROMIUM === null) return;
+  if (CHROMIUM !== null) browser = await TestBrowser.start();
+});
+afterAll(() => browser?.[Symbol.asyncDispose]());
+
+beforeEach(async ({ skip, onTestFinished }) => {
+  skip(CHROMIUM === null, "needs Chromium, which .ci/setup installs");
+  stack = new AsyncDisposableStack();
+  onTestFinished(() => stack.disposeAsync());
   const transport = { self: SELF_PEER, onRequest: () => undefined } as never;
   const consoles = stack.use(new MeshConsoles({ transport, clock: new FakeClock(), connect: serialPort }));
   cluster = stack.use(await GanetiCluster.start({ consoles }));
@@ -71,15 +79,12 @@ beforeAll(async () => {
   });
   const ended = await cluster.job(response);
   expect(ended.answer, ended.text).toMatchObject({ status: "success" });
-  browser = stack.use(await TestBrowser.start());
-  page = await logIn("admin", "secret");
 });
-afterAll(() => stack.disposeAsync());
-beforeEach(({ skip }) => skip(CHROMIUM === null, "needs Chromium, which .ci/setup installs"));
 afterEach(() => expect(browser?.errors.splice(0) ?? []).toEqual([]));
 
 async function logIn(user: string, password: string): Promise<Page> {
   const at = await browser.open(url);
+  stack.defer(() => at.context().close());
   await at.getByLabel("User").fill(user);
   await at.getByLabel("Password").fill(password);
   await press(at, "Log in");
@@ -100,8 +105,12 @@ describe("an issue's remedy", () => {
     membership.receive({ ...report, instances: { ...report.instances, instances } });
   }
 
-  test("is shown as a command to all users, and as a button to authorized users", async () => {
+  beforeEach(async () => {
+    page = await logIn("admin", "secret");
     loseDisks();
+  });
+
+  test("is shown as a command to all users, and as a button to authorized users", async () => {
     await cluster.api.addViewer();
     await issuesRegion().getByText("What to do").click();
     const tree = await issuesRegion().ariaSnapshot();
@@ -153,7 +162,6 @@ describe("an issue's remedy", () => {
   });
 
   test("stops at the first failed job and shows the error", async () => {
-    loseDisks();
     const before = jobs();
     // Stub out the shutdown request, so that recreating the running instance's disks fails.
     await page.route(`${url}/2/**/shutdown`, (route) => route.fulfill({ json: 1 }), { times: 1 });
@@ -177,6 +185,7 @@ describe("an issue's remedy", () => {
 
 test("a user can log in on a VM's serial console", async () => {
   cluster.api.registry.state.instances.set(web().uuid, { ...web(), kind: "vm" });
+  page = await logIn("admin", "secret");
   await page.goto(`${url}/#/instances/web`);
   await press(page, "Open console");
   const { keyboard } = page;
@@ -239,8 +248,7 @@ test("a user can log in on a VM's serial console", async () => {
 describe("with 300 hosts", () => {
   const ZONES = { "hall-10": 40, "hall-2": 80, "hall-1": 100, "hall-3": 65, "edge <b>": 12 };
 
-  beforeAll(async () => {
-    if (CHROMIUM === null) return;
+  beforeEach(async () => {
     const { registry, membership } = cluster.api;
     const { members, instances } = registry.state;
     instances.clear();
@@ -265,8 +273,9 @@ describe("with 300 hosts", () => {
       });
       if (uid > 240 && uid <= 260) membership.setLiveness(peer, "dead");
     }
-    await page.getByRole("navigation").getByRole("link", { name: "Overview" }).click();
+    page = await logIn("admin", "secret");
     await waitForText(page, "280 of 300");
+    await waitForText(issuesRegion(), "19 more like it");
   });
 
   const zone = (name: string) => page.getByRole("toolbar", { name: `Hosts: ${name}`, exact: true });
@@ -290,7 +299,6 @@ describe("with 300 hosts", () => {
     expect(await height()).toBe(1);
     await setViewport(page, "light-360");
     expect(await height()).toBeLessThan(5);
-    await setViewport(page, "light");
   });
 
   test("issues of one kind are collapsed so that other kinds stay visible", async () => {
