@@ -1,10 +1,16 @@
 import { join } from "node:path";
 
 import type { Page } from "playwright-core";
-import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from "vitest";
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
-import { ADMIN, TestFleet, untilVoters, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import {
+  ADMIN,
+  formCluster,
+  TestFleet,
+  untilVoters,
+  type AgentProcess,
+} from "#test/support/fleet/agent-processes.ts";
 import {
   CHROMIUM,
   focused,
@@ -18,7 +24,7 @@ import {
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
 
 // Tests the dashboard in a browser: creating a cluster from idle agents, operating it, observing failures, and
-// recovering it. Each test depends on the previous one.
+// recovering it.
 
 const VIEW_VARIANTS = ["light", "dark-360"] as const;
 const MARKUP = "<img src=x onerror=alert(1)>";
@@ -28,7 +34,6 @@ const ENV = {
   ]),
 };
 
-const stack = new AsyncDisposableStack();
 let fleet: TestFleet;
 let browser: TestBrowser;
 let agents: [AgentProcess, AgentProcess, AgentProcess, AgentProcess];
@@ -38,14 +43,9 @@ let page: Page;
 let bystander: string;
 
 beforeAll(async () => {
-  if (CHROMIUM === null) return;
-  fleet = stack.use(await TestFleet.create({ env: ENV }));
-  agents = [await fleet.add(), await fleet.add(), await fleet.add(), await fleet.add()];
-  const started = Promise.all(agents.map((agent) => agent.start()));
-  browser = stack.use(await TestBrowser.start());
-  await started;
+  if (CHROMIUM !== null) browser = await TestBrowser.start();
 });
-afterAll(() => stack.disposeAsync());
+afterAll(() => browser?.[Symbol.asyncDispose]());
 beforeEach(({ skip }) => skip(CHROMIUM === null, "needs Chromium, which .ci/setup installs"));
 afterEach(() => expect(browser?.errors.splice(0) ?? []).toEqual([]));
 
@@ -73,8 +73,25 @@ async function copyJoinCommand(button: string): Promise<string> {
   return page.evaluate<string>("navigator.clipboard.readText()");
 }
 
-test("three idle agents become a cluster in the browser", async () => {
-  page = await browser.open(agents[0].url);
+async function startAgents(): Promise<void> {
+  fleet = await TestFleet.create({ env: ENV });
+  agents = [await fleet.add(), await fleet.add(), await fleet.add(), await fleet.add()];
+  await Promise.all(agents.map((agent) => agent.start()));
+}
+
+async function closePageAndAgents(): Promise<void> {
+  await using _fleet = fleet;
+  await page?.close();
+}
+
+async function untilLevelRaised(): Promise<void> {
+  await agents[0].until("goes by the newest rules", async () => {
+    return (await agents[0].get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
+  });
+}
+
+/** Three idle agents become a cluster in the browser. */
+async function createCluster(): Promise<void> {
   await page.getByLabel("Name of the cluster").fill("prod.example.com");
   await page.getByLabel("Password").fill(ADMIN.password);
   await page.getByLabel("Administrator").fill("ad:min");
@@ -101,9 +118,10 @@ test("three idle agents become a cluster in the browser", async () => {
     await waitForText(page, `${agent.name} has joined.`);
   }
   await untilVoters(agents.slice(0, 3), 3);
-});
+}
 
-test("a host joins with the copied join command", async () => {
+/** A host joins with the copied join command. */
+async function joinByCommand(): Promise<void> {
   const [sudo, muster, ...argv] = (await copyJoinCommand("Make another")).split(" ");
   expect([sudo, muster]).toEqual(["sudo", "muster"]);
   await auditPage(page, "add-hosts");
@@ -112,12 +130,11 @@ test("a host joins with the copied join command", async () => {
   await go("Overview");
   await waitForText(page, "4 of 4");
   await waitForText(page, "The cluster survives the loss of any one.");
-  await agents[0].until("goes by the newest rules", async () => {
-    return (await agents[0].get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
-  });
-});
+  await untilLevelRaised();
+}
 
-test("a database can be created, backed up and switched over", async () => {
+/** A database can be created and switched over. */
+async function createAndSwitchDatabase(): Promise<void> {
   await go("Databases");
   await press(page, "Create database");
   await page.getByLabel("Name").fill("shop");
@@ -128,8 +145,6 @@ test("a database can be created, backed up and switched over", async () => {
   await auditPage(page, "databases");
   await follow(/^shop/);
   await waitForText(page, "3 of 3");
-  await press(page, "Back up now");
-  await expectNotice("shop is backed up");
 
   const access = async () => (await agents[0].get("/muster/v1/databases/sets/shop")).json;
   const { nodes, urls, password } = await access();
@@ -150,9 +165,10 @@ test("a database can be created, backed up and switched over", async () => {
   expect(await page.locator(".copy").allTextContents()).not.toContainEqual(expect.stringContaining(password));
   await waitForText(page, "3 of 3");
   await auditPage(page, "database", VIEW_VARIANTS);
-});
+}
 
-test("login, navigation and switchover work with the keyboard alone", async () => {
+/** Login, navigation and switchover work with the keyboard alone. */
+async function switchByKeyboard(): Promise<void> {
   const at = await browser.open(agents[1].url);
   const { keyboard } = at;
   const arrived = (name: string | RegExp) => focused(at.getByRole("main", { name })).waitFor();
@@ -217,155 +233,17 @@ test("login, navigation and switchover work with the keyboard alone", async () =
   await keyboard.press("Enter");
   await focused(at.getByLabel("User")).waitFor();
   await at.close();
-});
+}
 
-test("a version can be applied and rolled back, and user-supplied markup is escaped", async () => {
-  const zones = async () => (await agents[0].get("/api/v1/zone")).text;
-  const before = (await agents[0].get("/api/v1/version")).json.data.version as number;
-  await go("Configuration");
-  expect((await agents[1].post("/api/v1/zone", { name: MARKUP })).json.status).toBe(true);
-  await waitForText(page, `Zone ${MARKUP}`);
-  await auditPage(page, "configuration");
-  await press(page, "Apply");
-  await confirm("Apply");
-  await expectNotice("The changes are applied");
-  await waitForText(page, `Version ${before + 1}`);
-  expect(await zones()).toContain(MARKUP);
-
-  await press(
-    page.getByRole("listitem").filter({ has: page.getByText(`Version ${before}`, { exact: true }) }),
-    "Roll back",
-  );
-  await confirm("Roll back");
-  await expectNotice(`Version ${before} is back`);
-  await waitForText(page, `brings back version ${before}`);
-  expect(await zones()).not.toContain(MARKUP);
-});
-
-test("applying a version that removes a database requires accepting the data loss", async () => {
-  const before = (await agents[0].get("/api/v1/version")).json.data.version as number;
-  expect((await agents[0].post("/api/v1/clean/cfg?database=shop", undefined)).status).toBe(200);
-  await go("Configuration");
-  await press(page, "Apply");
-  const dialog = page.getByRole("dialog");
-  await waitForText(dialog, "Database shop is removed without a backup");
-  await auditPage(page, "loss");
-  await confirm("Apply");
-  await focused(dialog.getByLabel("I accept this loss")).waitFor();
-  await confirm("Cancel");
-  const { json } = await agents[0].post(`/api/v1/version/${before}/rollback`, undefined);
-  expect(json.data.version).toBe(before + 1);
-});
-
-test("an elastic cluster can be resized, and an instance's console shows its output", async () => {
-  await new MusterCommand(agents[0]).runJson(
-    "elastic",
-    "create",
-    "web",
-    "--system",
-    "web",
-    "--size",
-    "2",
-    "--max",
-    "6",
-  );
-  await go("Instances");
-  await waitForText(page, "2 of 2 running");
-  await auditPage(page, "instances");
-  await follow(/^web Active/);
-  await page.getByRole("img", { name: /^Nodes over time: \d to 2/ }).waitFor();
-  await press(page, "Resize");
-  await page.getByRole("dialog").getByLabel("Nodes").fill("1");
-  await waitForText(page.getByRole("dialog"), /^Instance .* is deleted with its directory/);
-  await page.getByRole("dialog").getByLabel("Nodes").fill("3");
-  await confirm("Resize");
-  await expectNotice("web is being resized");
-  await page.getByRole("img", { name: /^Nodes over time: \d to 3/ }).waitFor();
-  await auditPage(page, "elastic-cluster");
-  await page.getByRole("listitem").filter({ hasText: "Active" }).getByRole("link").first().click();
-  await press(page, "Open console");
-  await waitForText(page.getByRole("log", { name: /^Console of/ }), MARKUP);
-  await auditPage(page, "instance");
-});
-
-test("a remote host's page shows charts and round-trip times, and a drain is undone with one click", async () => {
-  await go("Overview");
-  await waitForText(page, "4 of 4");
-  await auditPage(page, "overview", VIEW_VARIANTS);
-  const { leader } = (await agents[0].get("/muster/v1/status")).json.registry;
-  const { name } = leader === agents[1].name ? agents[2] : agents[1];
-  await follow(new RegExp(`^${name}`));
-  await page.getByRole("img", { name: /^Memory in use over time: \d+%/ }).waitFor();
-  await waitForText(page.getByRole("table"), /\d ms/);
-  await auditPage(page, "host", VIEW_VARIANTS);
-  await press(page, "Take out of service");
-  await confirm("Take out of service");
-  await expectNotice(`${name} is drained`);
-  await go("Overview");
-  await waitForText(page, `${name} is drained`);
-  await press(page, "Put back in service");
-  await expectNotice(`${name} is back in service`);
-  await page.getByText(`${name} is drained`).waitFor({ state: "detached" });
-});
-
-test("the services, jobs, audit and backups pages work", async () => {
-  await go("Services");
-  await waitForText(page, "4 of 4 up");
-  await auditPage(page, "services");
-  await new MusterCommand(agents[0]).runJson(
-    "services",
-    "disable",
-    "prod.example.com",
-    "--binary",
-    "muster-agent",
-  );
-  await go("Overview");
-  await press(page, "Put back in use");
-  await expectNotice("prod.example.com is back in use");
-  await page.getByText("are out of use").waitFor({ state: "detached" });
-  await go("Jobs");
-  await waitForText(page, /^Create database/);
-  await auditPage(page, "jobs");
-  await follow(/^Create database/);
-  await waitForText(page, /^Job \d+, by/);
-  await auditPage(page, "job");
-  await go("Audit");
-  await waitForText(page, `${ADMIN.username} through host-1`);
-  await auditPage(page, "audit");
+async function downloadBackup(): Promise<void> {
   await go("Backups");
-  await waitForText(page, /\d backups?/);
-  await auditPage(page, "backups");
   const [download] = await Promise.all([page.waitForEvent("download"), press(page, "Download")]);
   await download.saveAs(join(fleet.root, "registry.backup"));
   await expectNotice("The backup is downloaded; keep it secret");
-});
+}
 
-test("a viewer gets no action buttons, and is logged out when deleted", async () => {
-  const eve = { username: "eve", password: "only looking around" };
-  await go("Users");
-  await press(page, "Add user");
-  await page.getByLabel("Name").fill(eve.username);
-  await page.getByLabel("Password").fill(eve.password);
-  await confirm("Add user");
-  await expectNotice("The user is added");
-  await waitForText(page, "Viewers");
-  await auditPage(page, "users");
-
-  const other = await browser.open(`${agents[1].url}/#/users`);
-  await logIn(other, { ...eve, password: "wrong" });
-  await waitForText(other, "The name or the password is wrong.");
-  await auditPage(other, "login");
-  await logIn(other, eve);
-  await waitForText(other, "Viewers");
-  expect(await other.getByRole("main").getByRole("button").count()).toBe(0);
-  await press(page, "Delete");
-  await confirm("Delete");
-  await expectNotice("eve is deleted");
-  await heading(other, "Log in to muster");
-  await other.close();
-});
-
-test("a killed host is reported, and login works without a quorum", async () => {
+/** A killed host is reported, and login works without a quorum. */
+async function killHosts(): Promise<void> {
   await go("Overview");
   await waitForText(page, "4 of 4");
   const { voters } = (await agents[0].get("/muster/v1/status")).json.registry as { voters: string[] };
@@ -391,9 +269,10 @@ test("a killed host is reported, and login works without a quorum", async () => 
   await heading(page, "The cluster has no majority");
   await agents[0].stop("SIGKILL");
   await waitForText(page.getByRole("alert"), "host-1 has not answered since");
-});
+}
 
-test("a new host recovers the cluster from the downloaded backup", async () => {
+/** A new host recovers the cluster from the downloaded backup. */
+async function recoverFromBackup(): Promise<void> {
   const agent = await fleet.add();
   await agent.start();
   const other = await browser.open(agent.url);
@@ -405,4 +284,179 @@ test("a new host recovers the cluster from the downloaded backup", async () => {
   await heading(other, "Log in to muster");
   await logIn(other, ADMIN);
   await waitForText(other.getByRole("banner"), "prod.example.com");
+  await other.close();
+}
+
+test("a cluster with a database is created, lost and recovered in the browser", async () => {
+  onTestFinished(closePageAndAgents);
+  await startAgents();
+  page = await browser.open(agents[0].url);
+  await createCluster();
+  await joinByCommand();
+  await createAndSwitchDatabase();
+  await switchByKeyboard();
+  await downloadBackup();
+  await killHosts();
+  await recoverFromBackup();
+});
+
+describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
+  beforeAll(async () => {
+    await startAgents();
+    await formCluster(agents);
+    await untilLevelRaised();
+    await new MusterCommand(agents[0]).databases("create", "shop", "--copies", "3");
+    page = await browser.open(agents[0].url);
+    await logIn(page, ADMIN);
+    await waitForText(page, "4 of 4");
+  });
+  afterAll(closePageAndAgents);
+
+  test("a version can be applied and rolled back, and user-supplied markup is escaped", async () => {
+    const zones = async () => (await agents[0].get("/api/v1/zone")).text;
+    const before = (await agents[0].get("/api/v1/version")).json.data.version as number;
+    await go("Configuration");
+    expect((await agents[1].post("/api/v1/zone", { name: MARKUP })).json.status).toBe(true);
+    await waitForText(page, `Zone ${MARKUP}`);
+    await auditPage(page, "configuration");
+    await press(page, "Apply");
+    await confirm("Apply");
+    await expectNotice("The changes are applied");
+    await waitForText(page, `Version ${before + 1}`);
+    expect(await zones()).toContain(MARKUP);
+
+    await press(
+      page.getByRole("listitem").filter({ has: page.getByText(`Version ${before}`, { exact: true }) }),
+      "Roll back",
+    );
+    await confirm("Roll back");
+    await expectNotice(`Version ${before} is back`);
+    await waitForText(page, `brings back version ${before}`);
+    expect(await zones()).not.toContain(MARKUP);
+  });
+
+  test("applying a version that removes a database requires accepting the data loss", async () => {
+    const before = (await agents[0].get("/api/v1/version")).json.data.version as number;
+    expect((await agents[0].post("/api/v1/clean/cfg?database=shop", undefined)).status).toBe(200);
+    await go("Configuration");
+    await press(page, "Apply");
+    const dialog = page.getByRole("dialog");
+    await waitForText(dialog, "Database shop is removed without a backup");
+    await auditPage(page, "loss");
+    await confirm("Apply");
+    await focused(dialog.getByLabel("I accept this loss")).waitFor();
+    await confirm("Cancel");
+    const { json } = await agents[0].post(`/api/v1/version/${before}/rollback`, undefined);
+    expect(json.data.version).toBe(before + 1);
+  });
+
+  test("an elastic cluster can be resized, and an instance's console shows its output", async () => {
+    await new MusterCommand(agents[0]).runJson(
+      "elastic",
+      "create",
+      "web",
+      "--system",
+      "web",
+      "--size",
+      "2",
+      "--max",
+      "6",
+    );
+    await go("Instances");
+    await waitForText(page, "2 of 2 running");
+    await auditPage(page, "instances");
+    await follow(/^web Active/);
+    await page.getByRole("img", { name: /^Nodes over time: \d to 2/ }).waitFor();
+    await press(page, "Resize");
+    await page.getByRole("dialog").getByLabel("Nodes").fill("1");
+    await waitForText(page.getByRole("dialog"), /^Instance .* is deleted with its directory/);
+    await page.getByRole("dialog").getByLabel("Nodes").fill("3");
+    await confirm("Resize");
+    await expectNotice("web is being resized");
+    await page.getByRole("img", { name: /^Nodes over time: \d to 3/ }).waitFor();
+    await auditPage(page, "elastic-cluster");
+    await page.getByRole("listitem").filter({ hasText: "Active" }).getByRole("link").first().click();
+    await press(page, "Open console");
+    await waitForText(page.getByRole("log", { name: /^Console of/ }), MARKUP);
+    await auditPage(page, "instance");
+  });
+
+  test("a remote host's page shows charts and round-trip times, and a drain is undone with one click", async () => {
+    await go("Overview");
+    await waitForText(page, "4 of 4");
+    await auditPage(page, "overview", VIEW_VARIANTS);
+    const { leader } = (await agents[0].get("/muster/v1/status")).json.registry;
+    const { name } = leader === agents[1].name ? agents[2] : agents[1];
+    await follow(new RegExp(`^${name}`));
+    await page.getByRole("img", { name: /^Memory in use over time: \d+%/ }).waitFor();
+    await waitForText(page.getByRole("table"), /\d ms/);
+    await auditPage(page, "host", VIEW_VARIANTS);
+    await press(page, "Take out of service");
+    await confirm("Take out of service");
+    await expectNotice(`${name} is drained`);
+    await go("Overview");
+    await waitForText(page, `${name} is drained`);
+    await press(page, "Put back in service");
+    await expectNotice(`${name} is back in service`);
+    await page.getByText(`${name} is drained`).waitFor({ state: "detached" });
+  });
+
+  test("the services, jobs, audit and backups pages work", async () => {
+    await go("Services");
+    await waitForText(page, "4 of 4 up");
+    await auditPage(page, "services");
+    await new MusterCommand(agents[0]).runJson(
+      "services",
+      "disable",
+      "test.cluster",
+      "--binary",
+      "muster-agent",
+    );
+    await go("Overview");
+    await press(page, "Put back in use");
+    await expectNotice("test.cluster is back in use");
+    await page.getByText("are out of use").waitFor({ state: "detached" });
+    await go("Jobs");
+    await waitForText(page, /^Create database/);
+    await auditPage(page, "jobs");
+    await follow(/^Create database/);
+    await waitForText(page, /^Job \d+, by/);
+    await auditPage(page, "job");
+    await go("Audit");
+    await waitForText(page, `${ADMIN.username} through host-1`);
+    await auditPage(page, "audit");
+    await go("Databases");
+    await follow(/^shop/);
+    await waitForText(page, "3 of 3");
+    await press(page, "Back up now");
+    await expectNotice("shop is backed up");
+    await go("Backups");
+    await waitForText(page, /\d backups?/);
+    await auditPage(page, "backups");
+  });
+
+  test("a viewer gets no action buttons, and is logged out when deleted", async () => {
+    const eve = { username: "eve", password: "only looking around" };
+    await go("Users");
+    await press(page, "Add user");
+    await page.getByLabel("Name").fill(eve.username);
+    await page.getByLabel("Password").fill(eve.password);
+    await confirm("Add user");
+    await expectNotice("The user is added");
+    await waitForText(page, "Viewers");
+    await auditPage(page, "users");
+
+    const other = await browser.open(`${agents[1].url}/#/users`);
+    await logIn(other, { ...eve, password: "wrong" });
+    await waitForText(other, "The name or the password is wrong.");
+    await auditPage(other, "login");
+    await logIn(other, eve);
+    await waitForText(other, "Viewers");
+    expect(await other.getByRole("main").getByRole("button").count()).toBe(0);
+    await press(page, "Delete");
+    await confirm("Delete");
+    await expectNotice("eve is deleted");
+    await heading(other, "Log in to muster");
+    await other.close();
+  });
 });
