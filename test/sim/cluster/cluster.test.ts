@@ -2,6 +2,7 @@ import { createHash } from "node:crypto";
 
 import { expect, test } from "vitest";
 
+import { IS_CONTINUATION, oncePerSeed, selectSeeds } from "#test/sim/seeds.ts";
 import { ClusterSimulation } from "./simulation.ts";
 
 // Goal: a cluster loses no acknowledged write under host, disk, clock and network faults, and recovers on its own.
@@ -18,35 +19,42 @@ import { ClusterSimulation } from "./simulation.ts";
 //
 // The last test in each file asserts that its faults actually occurred.
 
-const singleSeed = process.env["SIM_SEED"];
-const seedCount = Number(process.env["SIM_SEEDS"] ?? 300);
-const seeds =
-  singleSeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(singleSeed)];
+const seeds = selectSeeds(300);
 const counts = new Map<string, number>();
 const print = (line: string): void => void process.stderr.write(`${line}\n`);
 
-async function run(seed: number, trace?: (line: string) => void): Promise<void> {
-  using sim = new ClusterSimulation(seed, { counts, ...(trace === undefined ? {} : { trace }) });
+async function run(
+  seed: number,
+  options?: ConstructorParameters<typeof ClusterSimulation>[1],
+): Promise<void> {
+  using sim = new ClusterSimulation(seed, options);
   await sim.run();
 }
 
-test.each(seeds)("the cluster recovers without losing acknowledged writes (SIM_SEED=%i)", async (seed) => {
-  await run(seed, process.env["SIM_TRACE"] === undefined ? undefined : print);
+const simulate = oncePerSeed(async (seed) => {
+  await run(seed, process.env["SIM_TRACE"] === undefined ? { counts } : { counts, trace: print });
 });
 
-test.each([1, 2, 3])("the same seed produces an identical trace (seed %i)", async (seed) => {
-  const hashes: string[] = [];
-  for (let i = 0; i < 2; i += 1) {
-    const hash = createHash("sha256");
-    await run(seed, (line) => void hash.update(line));
-    hashes.push(hash.digest("hex"));
-  }
-  expect(hashes[1]).toBe(hashes[0]);
-});
+test.each(seeds)("the cluster recovers without losing acknowledged writes (SIM_SEED=%i)", (seed) =>
+  simulate(seed),
+);
+
+test.skipIf(IS_CONTINUATION).each([1, 2, 3])(
+  "the same seed produces an identical trace (seed %i)",
+  async (seed) => {
+    const hashes: string[] = [];
+    for (let i = 0; i < 2; i += 1) {
+      const hash = createHash("sha256");
+      await run(seed, { trace: (line) => void hash.update(line) });
+      hashes.push(hash.digest("hex"));
+    }
+    expect(hashes[1]).toBe(hashes[0]);
+  },
+);
 
 // Seeds that exposed agent bugs, each also covered by a unit test. They may no longer reproduce the scenario, since any
 // change to the agent or the simulation alters a seed's run.
-test.each([
+test.skipIf(IS_CONTINUATION).each([
   [23, "an uncommitted tail meets the end of what the leader has compacted"],
   [35, "a fenced agent shows what it holds until it has left"],
   [102, "a leader's clock is set ahead by an hour: keys of idempotency live on"],
@@ -64,9 +72,10 @@ test.each([
   await run(seed);
 });
 
-test.skipIf(seeds.length < 300)(
-  "the seeds cover every fault and outcome (skipped with fewer than 300 seeds)",
-  () => {
+test.skipIf(seeds.length < 270)(
+  "the seeds cover every fault and outcome (skipped with fewer than 270 seeds)",
+  async () => {
+    for (const seed of seeds) await simulate(seed);
     const minimumCounts: Readonly<Record<string, number>> = {
       "dies at disk": 20,
       "dies at network": 5,

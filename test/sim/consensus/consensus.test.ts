@@ -1,18 +1,16 @@
 import { expect, test } from "vitest";
 
+import { oncePerSeed, selectSeeds } from "#test/sim/seeds.ts";
 import { ConsensusSimulation } from "./simulation.ts";
 
 // Goal: under message loss, delay, reordering, partial writes and restarts, the Raft core keeps the properties in
 // figure 3.2 of the dissertation, loses no acknowledged write, serves no stale read, and recovers once healed.
 // Method: the real core runs in a deterministic simulation. SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
-const singleSeed = process.env["SIM_SEED"];
-const seedCount = Number(process.env["SIM_SEEDS"] ?? 500);
-const seeds =
-  singleSeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(singleSeed)];
+const seeds = selectSeeds(500);
 const counts = new Map<string, number>();
 
-test.each(seeds)("Raft stays safe under faults and recovers (SIM_SEED=%i)", (seed) => {
+const simulate = oncePerSeed((seed) => {
   try {
     new ConsensusSimulation(seed, counts).run();
   } catch (error) {
@@ -20,9 +18,12 @@ test.each(seeds)("Raft stays safe under faults and recovers (SIM_SEED=%i)", (see
   }
 });
 
-test.skipIf(singleSeed !== undefined || seedCount < 100)(
+test.each(seeds)("Raft stays safe under faults and recovers (SIM_SEED=%i)", (seed) => simulate(seed));
+
+test.skipIf(seeds.length < 100)(
   "the seeds cover every event type (skipped with fewer than 100 seeds)",
-  () => {
+  async () => {
+    for (const seed of seeds) await simulate(seed);
     const rare = [
       "leaders",
       "crashes",
@@ -36,6 +37,6 @@ test.skipIf(singleSeed !== undefined || seedCount < 100)(
       "writes acknowledged",
       "reads answered",
     ];
-    for (const what of rare) expect(counts.get(what) ?? 0, what).toBeGreaterThan(seedCount / 5);
+    for (const what of rare) expect(counts.get(what) ?? 0, what).toBeGreaterThan(seeds.length / 5);
   },
 );

@@ -2,6 +2,7 @@ import { expect, test } from "vitest";
 
 import type { Command } from "#shared/registry/commands.ts";
 import { SET } from "#test/support/fleet/replica-set-builder.ts";
+import { oncePerSeed, selectSeeds } from "#test/sim/seeds.ts";
 import { FailoverSimulation, TICK_MS } from "./simulation.ts";
 
 // Goal: two databases of a replica set never accept writes at once, a switchover loses no acknowledged write, and one
@@ -9,10 +10,7 @@ import { FailoverSimulation, TICK_MS } from "./simulation.ts";
 // Method: runs the real controller, decisions and reducers on deterministic models of hosts, databases and the network.
 // SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
-const singleSeed = process.env["SIM_SEED"];
-const seedCount = Number(process.env["SIM_SEEDS"] ?? 60);
-const seeds =
-  singleSeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(singleSeed)];
+const seeds = selectSeeds(60);
 const counts = new Map<string, number>();
 
 const FAULTS_MS = 120_000;
@@ -99,20 +97,23 @@ async function runSimulation(sim: FailoverSimulation, seed: number): Promise<voi
   for (const [what, times] of sim.counts) counts.set(what, (counts.get(what) ?? 0) + times);
 }
 
-test.each(seeds)("a replica set has at most one primary at a time (SIM_SEED=%i)", (seed) =>
-  runSimulation(new FailoverSimulation(seed), seed),
+const simulate = oncePerSeed((seed) => runSimulation(new FailoverSimulation(seed), seed));
+const simulateRestores = oncePerSeed((seed) => runSimulation(new FailoverSimulation(seed, 3), seed));
+const restoreSeeds = seeds.filter((seed) => seeds.length === 1 || seed % 2 === 1);
+
+test.each(seeds)("a replica set has at most one primary at a time (SIM_SEED=%i)", (seed) => simulate(seed));
+
+test.each(restoreSeeds)("no database is promoted with data from before a restore (SIM_SEED=%i)", (seed) =>
+  simulateRestores(seed),
 );
 
-test.each(seeds.filter((seed) => seeds.length === 1 || seed % 2 === 1))(
-  "no database is promoted with data from before a restore (SIM_SEED=%i)",
-  (seed) => runSimulation(new FailoverSimulation(seed, 3), seed),
-);
-
-test.skipIf(singleSeed !== undefined || seedCount < 60)(
+test.skipIf(seeds.length < 30)(
   "the seeds cover promotions, switchovers, lease expiry and restores",
-  () => {
+  async () => {
+    for (const seed of seeds) await simulate(seed);
+    for (const seed of restoreSeeds) await simulateRestores(seed);
     const reached = ["promoted", "switched", "after a lease", "elected", "applied", "master.released"];
-    expect(counts.get("master.restore") ?? 0).toBeGreaterThan(seedCount);
-    expect(reached.filter((what) => (counts.get(what) ?? 0) < seedCount)).toEqual([]);
+    expect(counts.get("master.restore") ?? 0).toBeGreaterThan(seeds.length);
+    expect(reached.filter((what) => (counts.get(what) ?? 0) < seeds.length)).toEqual([]);
   },
 );

@@ -12,15 +12,13 @@ import {
   makeInstanceSpec,
   withHosts,
 } from "#test/support/instances/instance-builders.ts";
+import { selectSeeds } from "#test/sim/seeds.ts";
 
 // Goal: concurrent instance creations succeed whenever capacity exists, regardless of which agent receives them.
 // Method: two agents with the same state accept creations, and a leader plans them while other commands consume
 // capacity. Capacity slightly exceeds the requests. SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
-const singleSeed = process.env["SIM_SEED"];
-const seedCount = Number(process.env["SIM_SEEDS"] ?? 60);
-const seeds =
-  singleSeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(singleSeed)];
+const seeds = selectSeeds(60);
 
 const REQUESTED = 20;
 const SLOTS = 25;

@@ -24,15 +24,14 @@ import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts
 import { applyEntry } from "#shared/registry/apply-entry.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";
+import { selectSeeds } from "#test/sim/seeds.ts";
 
 // Goal: under concurrent requests and stale plans, each elastic cluster stays within its limits, no node is lost or has
 // two owners, each message is processed once, and all agents agree regardless of snapshot timing.
 // Method: runs the production planner and reducers while hosts complete or fail tasks in random order. SIM_SEEDS=n runs
 // n seeds, and SIM_SEED=k replays one.
 
-const one = process.env["SIM_SEED"];
-const seedCount = Number(process.env["SIM_SEEDS"] ?? 60);
-const seeds = one === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(one)];
+const seeds = selectSeeds(60);
 
 const PROFILE = { type: "muster.instance", version: "1.0", properties: { system: "web", memory: 16 } };
 const HOOK = {

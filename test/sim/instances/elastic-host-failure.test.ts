@@ -18,15 +18,13 @@ import { makeHostView } from "#test/support/instances/instance-builders.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
+import { selectSeeds } from "#test/sim/seeds.ts";
 
 // Goal: if a host dies during a scale-out, the elastic cluster still reaches its desired size on live hosts.
 // Method: runs the production planner, controllers and reducers with slow hosts, one host failure and leader changes.
 // SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
-const singleSeed = process.env["SIM_SEED"];
-const seedCount = Number(process.env["SIM_SEEDS"] ?? 20);
-const seeds =
-  singleSeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(singleSeed)];
+const seeds = selectSeeds(20);
 
 const PEERS = ["peer-1", "peer-2", "peer-3", "peer-4"];
 const STEP_MS = 500;

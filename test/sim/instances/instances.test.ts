@@ -1,15 +1,13 @@
 import { expect, test } from "vitest";
 
+import { oncePerSeed, selectSeeds } from "#test/sim/seeds.ts";
 import { InstancesSimulation, TICK_MS } from "./simulation.ts";
 
 // Goal: an instance never runs on two hosts at once, and runs on its assigned host after faults are healed.
 // Method: runs the real controller, reconcilers, leases, decisions and reducers on deterministic models of hosts,
 // fencing and the network. SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
-const singleSeed = process.env["SIM_SEED"];
-const seedCount = Number(process.env["SIM_SEEDS"] ?? 20);
-const seeds =
-  singleSeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(singleSeed)];
+const seeds = selectSeeds(20);
 const counts = new Map<string, number>();
 
 const FAULTS_MS = 300_000;
@@ -50,7 +48,7 @@ function injectFault(sim: InstancesSimulation): void {
   ])();
 }
 
-test.each(seeds)("an instance runs on one host at a time (SIM_SEED=%i)", async (seed) => {
+const simulate = oncePerSeed(async (seed) => {
   using sim = new InstancesSimulation(seed);
   const until = async (endMs: number, each: () => void = () => undefined): Promise<void> => {
     while (sim.nowMs < endMs && sim.violations.length === 0) {
@@ -71,13 +69,13 @@ test.each(seeds)("an instance runs on one host at a time (SIM_SEED=%i)", async (
   for (const [what, times] of sim.counts) counts.set(what, (counts.get(what) ?? 0) + times);
 });
 
-test.skipIf(singleSeed !== undefined || seedCount < 20)(
-  "the seeds cover fencing, elections and instance moves",
-  () => {
-    const reached = ["fenced", "elected", "instance.released", "instance.place", "instance.release"];
-    expect(
-      reached.filter((what) => (counts.get(what) ?? 0) < seedCount / 2),
-      JSON.stringify([...counts]),
-    ).toEqual([]);
-  },
-);
+test.each(seeds)("an instance runs on one host at a time (SIM_SEED=%i)", (seed) => simulate(seed));
+
+test.skipIf(seeds.length < 20)("the seeds cover fencing, elections and instance moves", async () => {
+  for (const seed of seeds) await simulate(seed);
+  const reached = ["fenced", "elected", "instance.released", "instance.place", "instance.release"];
+  expect(
+    reached.filter((what) => (counts.get(what) ?? 0) < seeds.length / 2),
+    JSON.stringify([...counts]),
+  ).toEqual([]);
+});

@@ -2,15 +2,14 @@ import { describe, expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
 import { FULL_MESH_MEMBERS_MAX } from "#shared/cluster/membership/peer-topology.ts";
+import { selectSeeds } from "#test/sim/seeds.ts";
 import { lossy } from "./measurements.ts";
 import { MembershipSimulation, type Faults, type Host } from "./simulation.ts";
 
 // Goal: under any network or host fault, no member fabricates membership state, and all views converge once faults end.
 // Method: runs the production state machine on a simulated network in virtual time. SIM_SEED replays a failure. The
 // oracle tracks each host's real state and ranks statuses with its own table.
-const given = process.env["SIM_SEED"];
-const count = Number(process.env["SIM_SEEDS"] ?? 200);
-const seeds = given === undefined ? Array.from({ length: count }, (_, i) => i + 1) : [Number(given)];
+const seeds = selectSeeds(200);
 
 const NO_FAULTS = lossy(0, 20);
 

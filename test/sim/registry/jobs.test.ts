@@ -10,6 +10,7 @@ import { applyEntry } from "#shared/registry/apply-entry.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
+import { selectSeeds } from "#test/sim/seeds.ts";
 
 import { completionCommands, JobsOracle, zoneOf } from "./jobs-oracle.ts";
 
@@ -18,10 +19,7 @@ import { completionCommands, JobsOracle, zoneOf } from "./jobs-oracle.ts";
 // Method: runs the production reducers on random commands, checked by an oracle that reads only job records and by a
 // second agent that restarts from snapshots. SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
-const singleSeed = process.env["SIM_SEED"];
-const seedCount = Number(process.env["SIM_SEEDS"] ?? 300);
-const seeds =
-  singleSeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(singleSeed)];
+const seeds = selectSeeds(300);
 
 type Submit = CommandOf<"job.submit">;
 type Step = Submit["ops"][number]["steps"][number];

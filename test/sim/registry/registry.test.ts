@@ -12,6 +12,7 @@ import { emptyState } from "#shared/registry/empty-state.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
 import type { CommandResult, RegistryState } from "#shared/registry/state.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
+import { oncePerSeed, selectSeeds } from "#test/sim/seeds.ts";
 
 import {
   clusterSetupCommands,
@@ -29,10 +30,7 @@ import { factsOf, RegistryOracle, type Expected } from "./oracle.ts";
 // Method: compares the production reducers with an independent oracle, deterministically for each seed. SIM_SEEDS=n
 // runs n seeds, and SIM_SEED=k replays one.
 
-const singleSeed = process.env["SIM_SEED"];
-const seedCount = Number(process.env["SIM_SEEDS"] ?? 300);
-const seeds =
-  singleSeed === undefined ? Array.from({ length: seedCount }, (_, i) => i + 1) : [Number(singleSeed)];
+const seeds = selectSeeds(300);
 const counts = new Map<string, number>();
 
 function count(what: string): void {
@@ -61,7 +59,7 @@ function cfgs(state: RegistryState): string[] {
   return nodesByUuid(state).map(({ cfg }) => JSON.stringify(cfg));
 }
 
-test.each(seeds)("registry replicas stay equal and match the oracle (SIM_SEED=%i)", (seed) => {
+const simulateReplicas = oncePerSeed((seed) => {
   const prng = new Prng(seed);
   const oracle = new RegistryOracle();
   let steady = emptyState();
@@ -156,6 +154,10 @@ test.each(seeds)("registry replicas stay equal and match the oracle (SIM_SEED=%i
   if (joiner !== null) expect(encodeState(joiner)).toBe(encodeState(steady));
 });
 
+test.each(seeds)("registry replicas stay equal and match the oracle (SIM_SEED=%i)", (seed) =>
+  simulateReplicas(seed),
+);
+
 /** A client request, which may have an idempotency key and be retried on several agents. */
 interface Request {
   readonly id: number;
@@ -203,7 +205,7 @@ class Agent {
   }
 }
 
-test.each(seeds)("a duplicated or reordered command takes effect at most once (SIM_SEED=%i)", (seed) => {
+const simulateDuplicates = oncePerSeed((seed) => {
   const prng = new Prng(seed);
   const agents = [new Agent("peer-1"), new Agent("peer-2"), new Agent("peer-3")];
   const requests: Request[] = [];
@@ -279,6 +281,10 @@ test.each(seeds)("a duplicated or reordered command takes effect at most once (S
   expect(encodeState(replica)).toBe(encodeState(state));
 });
 
+test.each(seeds)("a duplicated or reordered command takes effect at most once (SIM_SEED=%i)", (seed) =>
+  simulateDuplicates(seed),
+);
+
 function sum(values: readonly number[]): number {
   return values.reduce((total, value) => total + value, 0);
 }
@@ -288,9 +294,13 @@ function outsider(seq: number): object {
   return { v: 1, origin: "outsider", session: 1, seq: seq + 1, ack: seq + 1, by: "agent", at: 1 };
 }
 
-test.skipIf(singleSeed !== undefined || seedCount < 100)(
+test.skipIf(seeds.length < 100)(
   "the seeds cover the expected command outcomes (skipped with fewer than 100 seeds)",
-  () => {
+  async () => {
+    for (const seed of seeds) {
+      await simulateReplicas(seed);
+      await simulateDuplicates(seed);
+    }
     const rare = [
       "expired",
       "repeated by key",
@@ -382,7 +392,7 @@ test.skipIf(singleSeed !== undefined || seedCount < 100)(
       names
         .filter((what) => (counts.get(what) ?? 0) <= least)
         .map((what) => `${what}: ${counts.get(what) ?? 0}`);
-    expect(seldom(rare, seedCount / 6)).toEqual([]);
+    expect(seldom(rare, seeds.length / 6)).toEqual([]);
     const rarest = [
       "instance.released done",
       "instance.place done",
