@@ -103,7 +103,7 @@ export class OrchestratorFixture {
     }
     orchestrator.bootstrap.uid = 1;
     orchestrator.bootstrap.state = completed();
-    await orchestrator.#app.ready();
+    await orchestrator.#app.ready(["orchestrator"]);
     return orchestrator;
   }
 

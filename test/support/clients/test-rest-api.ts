@@ -16,6 +16,7 @@ export class TestRestApi extends RestApi {
   readonly #serverHooks: ServerHook[];
   readonly #validator: ResponseRecorder;
   readonly #stack = new DisposableStack();
+  #isPreloaded = false;
 
   constructor(deps: RestApiDeps, options: RestApiOptions) {
     const validator = new ResponseRecorder();
@@ -36,14 +37,15 @@ export class TestRestApi extends RestApi {
   readonly addHook = ((...hook: Parameters<FastifyInstance["addHook"]>) =>
     this.onServer((app) => app.addHook(...hook))) as FastifyInstance["addHook"];
 
-  /** Resolves once the routes of all dialects are loaded. */
-  override ready(): Promise<void> {
-    return super.ready(Object.keys(DIALECT_SERVERS) as ServerName[]);
+  /** Resolves once the routes of the named dialects, by default all, are loaded. */
+  override ready(names: readonly ServerName[] = Object.keys(DIALECT_SERVERS) as ServerName[]): Promise<void> {
+    this.#isPreloaded = true;
+    return super.ready(names);
   }
 
   /** Sends a request in-process, without a socket. */
   inject(options: InjectOptions | string): Promise<Response> {
-    void super.ready(); // Start loading routes, as the real listeners do.
+    if (!this.#isPreloaded) void super.ready(); // Start loading routes, as the real listeners do.
     return inject(this.routing, options);
   }
 
