@@ -15,7 +15,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { connect as tlsConnect, type TLSSocket } from "node:tls";
 
-import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
+import { afterEach, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { ensureCertificate, type TlsIdentity } from "#agent/api/tls/certificate.ts";
 import { Listeners } from "#agent/api/listeners.ts";
@@ -28,6 +28,14 @@ import { freePort } from "#test/support/fleet/free-port.ts";
 
 const HTTP: ApiListener = { type: "tcp", scheme: "http", address: "127.0.0.1", port: 0 };
 const HTTPS: ApiListener = { type: "tcp", scheme: "https", address: "127.0.0.1", port: 0 };
+
+// Generating a certificate starts a process, so the tests share one.
+let tls: TlsIdentity;
+beforeAll(async () => {
+  const scratch = await mkdtemp(join(tmpdir(), "muster-api-"));
+  tls = await certificateIn(scratch);
+  await rm(scratch, { recursive: true });
+});
 
 let directory: string;
 let api: FakeApi;
@@ -46,7 +54,6 @@ async function open(
   listen: readonly ApiListener[],
   hostAddresses: readonly string[] = [],
 ): Promise<Listeners> {
-  const tls = await certificateIn(directory);
   const deps = { app: api.app, clock: new SystemClock(), log: api.log };
   const listeners = new Listeners(deps, { listen, tls, hostAddresses: () => hostAddresses });
   await listeners.start();
@@ -152,7 +159,7 @@ describe("listeners", () => {
       true,
     ]);
     expect(listeners.sockets).toEqual([path]);
-    const ca = await readFile(join(directory, "api-certificate.pem"), "utf8");
+    const ca = tls.certificate;
     const url = "/v1/bootstrap";
     const responses = [
       await call(httpsRequest, { host: "127.0.0.1", port: portOf(https), path: url, ca, agent: false }),
@@ -677,7 +684,7 @@ describe("malformed requests", () => {
     const { urls } = await open([HTTPS]);
     const port = portOf(urls[0]);
     expect(await raw(port, "GET / HTTP/1.1\r\nhost: a\r\n\r\n").catch(() => "")).not.toContain("200");
-    const ca = await readFile(join(directory, "api-certificate.pem"), "utf8");
+    const ca = tls.certificate;
     const response = await call(httpsRequest, {
       host: "127.0.0.1",
       port,
