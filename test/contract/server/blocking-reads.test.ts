@@ -431,12 +431,12 @@ describe("a blocking read", () => {
   test.each(Object.values(ROUTES))("of $path wakes only on: $woken", async (route) => {
     await populate();
     for (const [kind, command] of Object.entries(CHANGES)) {
-      const pending = await startRead(`${route.path}?index=${index()}&wait=1m`);
+      const pending = await startRead(`${route.path}?index=${index()}&wait=1s`);
       expect(pending.settled).toBe(false);
       const changed = await change(command);
       await yieldEventLoop();
       expect([kind, pending.settled]).toEqual([kind, route.woken.includes(kind as Kind)]);
-      if (!pending.settled) await api.clock.advance(2 * MINUTE);
+      if (!pending.settled) await api.clock.advance(2000);
       const { statusCode, headers } = await pending.response;
       expect([statusCode, headers["x-muster-index"]]).toEqual([200, String(changed)]);
     }
