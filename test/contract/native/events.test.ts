@@ -139,6 +139,10 @@ describe("GET events", () => {
   });
 
   test("sends reset for a future index that is not reached", async () => {
+    // The fake registry waits in real time, so shorten its timeout.
+    const waitForIndex = api.registry.waitForIndex.bind(api.registry);
+    api.registry.waitForIndex = (index, options) =>
+      waitForIndex(index, { ...options, timeoutMs: options.timeoutMs / 100 });
     const reader = await open("?from=999999");
     expect(await reader.next()).toEqual({ event: "reset", id: eventId(1), data: { index: 1 } });
   });
