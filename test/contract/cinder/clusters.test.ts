@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 
@@ -8,11 +8,11 @@ import { CinderFixture } from "./cinder-fixture.ts";
 // filters.
 
 let volume: CinderFixture;
-beforeAll(async () => {
+beforeEach(async () => {
   volume = await CinderFixture.seeded();
   await volume.addViewer();
 });
-afterAll(async () => {
+afterEach(async () => {
   await volume[Symbol.asyncDispose]();
 });
 
@@ -65,9 +65,12 @@ test.each(["volumev3 3.7", "block-storage 3.7", "compute 2.1, Block-Store 3.7"])
 );
 
 describe("cluster name resolution", () => {
-  test("rejects an ambiguous name without a backend", async () => {
+  beforeEach(async () => {
     const more = ["web@a", "web@b"].map((name) => ({ name, binary: "nginx", hosts: [1] }));
     await volume.registry.submit({ type: "servicecluster.report", clusters: more }, { by: "agent" });
+  });
+
+  test("rejects an ambiguous name without a backend", async () => {
     const { statusCode, body } = await volume.request("/v3/clusters/web");
     expect([statusCode, body]).toEqual([
       400,
