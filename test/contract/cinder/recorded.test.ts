@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import recorded from "./recorded.json" with { type: "json" };
 import { CinderFixture } from "./cinder-fixture.ts";
@@ -51,10 +51,10 @@ const INTENDED_DIFFERENCES: ReadonlyMap<
 const PROJECT_MISMATCH_MESSAGE = "Malformed request url";
 
 let volume: CinderFixture;
-beforeAll(async () => {
+beforeEach(async () => {
   volume = await CinderFixture.seeded();
 });
-afterAll(async () => {
+afterEach(async () => {
   await volume[Symbol.asyncDispose]();
 });
 
@@ -94,21 +94,23 @@ describe("intended differences from Cinder", () => {
   });
 });
 
-describe("responds as recorded", () => {
-  test.each(alike.map((one) => [titleOf(one), one] as const))("%s", async (_title, one) => {
+test("responds as recorded", async () => {
+  for (const one of alike) {
+    const title = titleOf(one);
     const response = await replay(one);
-    expect({ status: response.statusCode, answer: masked(response.json()) }).toEqual({
+    expect.soft({ status: response.statusCode, answer: masked(response.json()) }, title).toEqual({
       status: one.status,
       answer: one.answer,
     });
-    expect([response.headers["openstack-api-version"], response.headers["vary"]]).toEqual([
-      one.answered_version ?? undefined,
-      one.vary ?? undefined,
-    ]);
-    expect(response.headers["x-openstack-request-id"]).toMatch(/^req-[0-9a-f-]{36}$/);
-    expect(response.headers["x-compute-request-id"]).toBe(response.headers["x-openstack-request-id"]);
-    expect(response.headers["content-type"]).toMatch(/^application\/json/);
-  });
+    expect
+      .soft([response.headers["openstack-api-version"], response.headers["vary"]], title)
+      .toEqual([one.answered_version ?? undefined, one.vary ?? undefined]);
+    expect.soft(response.headers["x-openstack-request-id"], title).toMatch(/^req-[0-9a-f-]{36}$/);
+    expect
+      .soft(response.headers["x-compute-request-id"], title)
+      .toBe(response.headers["x-openstack-request-id"]);
+    expect.soft(response.headers["content-type"], title).toMatch(/^application\/json/);
+  }
 });
 
 interface Named {

@@ -1,6 +1,6 @@
 import { readFileSync } from "node:fs";
 
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { GanetiCluster, matchesRecording, RECORDINGS, type Recording } from "./ganeti-fixture.ts";
 
@@ -155,41 +155,43 @@ test("every intended difference is documented", () => {
   }
 });
 
-// Each request depends on the state left by earlier ones, so one failure can cascade.
-describe("replay of recorded requests", () => {
-  test.each(RECORDINGS.map((one, place) => [place, one.name, one] as const))(
-    "%i %s",
-    async (_place, name, one) => {
-      const difference = INTENDED_DIFFERENCES[name];
-      const path = one.path.replace(/\{(.+)\}/, (_, before: string) => String(responses.get(before)));
-      const reply = await cluster.request({ ...one, path: `${path}${difference?.query ?? ""}` });
-      responses.set(name, reply.answer);
-      expect([reply.status, reply.text]).toEqual([difference?.status ?? one.status, reply.text]);
-      if (one.method !== "HEAD") expect(reply.text).toMatch(/\n$/);
-      expect(reply.headers["content-type"]).toBe("application/json");
-      const isJob = reply.status === 200 && one.job !== undefined;
-      const job = isJob ? await cluster.job(reply.answer) : null;
-      if (difference === undefined) {
-        expect(
-          matchesRecording(reply.answer, one.answer),
-          `${reply.text}\nis not ${JSON.stringify(one.answer)}`,
-        ).toBe(true);
-        if (job !== null)
-          expect(
-            matchesRecording(job.answer, one.job),
-            `${job.text}\nis not ${JSON.stringify(one.job)}`,
-          ).toBe(true);
-      } else {
-        expect((job ?? reply).text).toContain(difference.contains ?? "");
-        const same =
-          matchesRecording(reply.answer, one.answer) &&
-          (job === null || matchesRecording(job.answer, one.job));
-        expect(same && reply.status === one.status, "no difference any more").toBe(false);
-        const { undo } = difference;
-        if (undo === undefined) return;
-        const undone = typeof undo === "string" ? send("DELETE", undo) : send(...undo);
-        expect((await undone).status).toBe(200);
-      }
-    },
-  );
+async function replayAndCompare(one: Recording): Promise<void> {
+  const { name } = one;
+  const difference = INTENDED_DIFFERENCES[name];
+  const path = one.path.replace(/\{(.+)\}/, (_, before: string) => String(responses.get(before)));
+  const reply = await cluster.request({ ...one, path: `${path}${difference?.query ?? ""}` });
+  responses.set(name, reply.answer);
+  expect([reply.status, reply.text]).toEqual([difference?.status ?? one.status, reply.text]);
+  if (one.method !== "HEAD") expect(reply.text).toMatch(/\n$/);
+  expect(reply.headers["content-type"]).toBe("application/json");
+  const isJob = reply.status === 200 && one.job !== undefined;
+  const job = isJob ? await cluster.job(reply.answer) : null;
+  if (difference === undefined) {
+    expect(
+      matchesRecording(reply.answer, one.answer),
+      `${reply.text}\nis not ${JSON.stringify(one.answer)}`,
+    ).toBe(true);
+    if (job !== null)
+      expect(matchesRecording(job.answer, one.job), `${job.text}\nis not ${JSON.stringify(one.job)}`).toBe(
+        true,
+      );
+  } else {
+    expect((job ?? reply).text).toContain(difference.contains ?? "");
+    const same =
+      matchesRecording(reply.answer, one.answer) && (job === null || matchesRecording(job.answer, one.job));
+    expect(same && reply.status === one.status, "no difference any more").toBe(false);
+    const { undo } = difference;
+    if (undo === undefined) return;
+    const undone = typeof undo === "string" ? send("DELETE", undo) : send(...undo);
+    expect((await undone).status).toBe(200);
+  }
+}
+
+// Each request depends on the state left by earlier ones.
+test("responds to the recorded sequence of requests as Ganeti did", async () => {
+  for (const [place, one] of RECORDINGS.entries()) {
+    await replayAndCompare(one).catch((cause: unknown) => {
+      throw new Error(`recording ${place} (${one.name}) differs`, { cause });
+    });
+  }
 });
