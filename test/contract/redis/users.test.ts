@@ -14,17 +14,14 @@ afterEach(async () => {
 });
 
 type Method = "GET" | "POST" | "PUT" | "DELETE";
-const responses: string[] = [];
 
-async function call(method: Method, url: string, payload?: object, headers: Record<string, string> = ADMIN) {
-  const response = await api.app.inject({
+function call(method: Method, url: string, payload?: object, headers: Record<string, string> = ADMIN) {
+  return api.app.inject({
     method,
     url,
     headers,
     ...(payload === undefined ? {} : { payload }),
   });
-  responses.push(response.body);
-  return response;
 }
 
 const ALICE = { email: "alice@example.com", password: "wonder-land", name: "Alice", role: "admin" };
@@ -86,10 +83,19 @@ describe("/v1/users", () => {
   });
 
   test("password data never appears in responses or logs", async () => {
-    await call("POST", "/v1/users", ALICE);
-    await call("POST", "/v1/users", { ...ALICE, password: 7 });
-    await call("PUT", "/v1/users/2", { password: "look\u0000ing-glass" });
-    const output = responses.join() + JSON.stringify(api.log.lines);
+    const responses = [
+      await call("POST", "/v1/users", ALICE),
+      await call("POST", "/v1/users", { ...ALICE, password: 7 }),
+      await call("GET", "/v1/users"),
+      await call("GET", "/v1/users/2", undefined, login(ALICE)),
+      await call("PUT", "/v1/users/2", { password: "look\u0000ing-glass" }),
+      await call("PUT", "/v1/users/2", { password: "looking-glass", role: "viewer" }),
+      await call("GET", "/v1/users", undefined, login(ALICE)),
+      await call("PUT", "/v1/users/2", {}, basic(ALICE.email, "looking-glass")),
+      await call("DELETE", "/v1/users/2"),
+      await call("GET", "/v1/users/2"),
+    ];
+    const output = responses.map(({ body }) => body).join() + JSON.stringify(api.log.lines);
     for (const secret of ["wonder-land", "ing-glass", "stored_key", "server_key", "salt", "scrypt"]) {
       expect(output).not.toContain(secret);
     }
