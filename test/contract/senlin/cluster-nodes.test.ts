@@ -36,23 +36,21 @@ test.each([
 });
 
 test.each([
-  ["1.5", true],
-  ["1.6", false],
-])("`profile_only` in API version %s also updates nodes: %s", async (version, isNew) => {
+  ["1.5", true, "c1"],
+  ["1.6", false, "c2"],
+])("`profile_only` in API version %s also updates nodes: %s", async (version, isNew, cluster) => {
   const profileOf = async (path: string): Promise<string> => {
     const shown = await api.requestOk<Record<string, { profile_name: string }>>("GET", path);
     return Object.values(shown)[0]?.profile_name ?? "";
   };
-  const before = await profileOf("/v1/clusters/c1");
-  const profile_id = before === "p1" ? "p2" : "p1";
-  const change = { cluster: { profile_id, profile_only: true } };
-  const response = await api.request("PATCH", "/v1/clusters/c1", change, {
+  const change = { cluster: { profile_id: "p2", profile_only: true } };
+  const response = await api.request("PATCH", `/v1/clusters/${cluster}`, change, {
     version: `clustering ${version}`,
   });
   expect(response.statusCode).toBe(202);
   await api.settle();
-  expect(await profileOf("/v1/clusters/c1")).toBe(profile_id);
-  expect(await profileOf("/v1/nodes/c1-1")).toBe(isNew ? profile_id : before);
+  expect(await profileOf(`/v1/clusters/${cluster}`)).toBe("p2");
+  expect(await profileOf(`/v1/nodes/${cluster}-1`)).toBe(isNew ? "p2" : "p1");
 });
 
 test("a cluster node keeps its requested profile after a recovery", async () => {

@@ -90,10 +90,23 @@ test("the SDK creates, scales, inspects and deletes a cluster", async () => {
 });
 
 test("the SDK follows pagination to the end", async () => {
-  const spec = { type: "muster.instance", version: "1.0", properties: { system: "i" } };
-  for (const name of ["a", "b", "c"]) await sdk("create_profile", [], { name: `page-${name}`, spec });
+  const spec = { type: "muster.instance", version: "1.0", properties: { system: "i", memory: 16 } };
+  for (const name of ["a", "b", "c", "d"]) await sdk("create_profile", [], { name: `page-${name}`, spec });
   const profiles = await sdk<Resource[]>("profiles", [], { limit: 2, sort: "name:desc" });
-  expect(profiles.map(({ name }) => name)).toEqual(["web", "page-c", "page-b", "page-a"]);
+  expect(profiles.map(({ name }) => name).filter((name) => name.startsWith("page-"))).toEqual([
+    "page-d",
+    "page-c",
+    "page-b",
+    "page-a",
+  ]);
+  // Produce several pages of events.
+  const { id } = await sdk<Resource>("create_cluster", [], {
+    name: "paged",
+    profile_id: "page-a",
+    desired_capacity: 1,
+  });
+  for (let i = 0; i < 5; i += 1) await sdk("scale_out_cluster", [id, 1]);
+  await sdk("delete_cluster", [id]);
   expect((await sdk<Resource[]>("events", [], { limit: 3 })).length).toBeGreaterThan(6);
   expect(await sdk("services")).toMatchObject([{ state: "up" }]);
   expect(await sdk("profile_types")).toHaveLength(4);

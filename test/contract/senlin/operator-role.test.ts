@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { basic } from "#test/support/fakes/fake-api.ts";
 import { FakePasswords } from "#test/support/fakes/fake-passwords.ts";
@@ -9,7 +9,7 @@ const POLICY = { type: "senlin.policy.deletion", version: "1.0", properties: {} 
 
 let api: SenlinFixture;
 /** Creates cluster `c` with nodes `in` and `spare` and policy `bound`, plus a standalone node `apart`. */
-beforeAll(async () => {
+beforeEach(async () => {
   api = await SenlinFixture.started();
   const verifier = new FakePasswords().verifier("operates");
   await api.registry.submit(
@@ -30,7 +30,7 @@ beforeAll(async () => {
     await api.requestOk("POST", "/v1/policies", { policy: { name, spec: POLICY } });
   await api.requestOk("POST", "/v1/clusters/c/actions", { policy_attach: { policy_id: "bound" } });
 });
-afterAll(() => api[Symbol.asyncDispose]());
+afterEach(() => api[Symbol.asyncDispose]());
 
 const asOperator = (path: string, body: object) =>
   api.request("POST", `/v1/${path}`, body, { headers: basic("otto", "operates") });
