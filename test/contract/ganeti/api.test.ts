@@ -1,6 +1,6 @@
 import { writeFileSync } from "node:fs";
 
-import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { basic } from "#test/support/fakes/fake-api.ts";
@@ -258,8 +258,10 @@ describe("jobs", () => {
     if (!result.ok) throw new Error("refused");
     const { id } = result.value;
     const seen = { fields: ["status"], previous_job_info: ["running"] };
+    const startTimer = vi.spyOn(clock, "every");
     const silent = wait(id, seen);
-    await new Promise((resolve) => setTimeout(resolve, 50));
+    // The request starts a deadline timer when it blocks.
+    await vi.waitFor(() => expect(startTimer).toHaveBeenCalled(), { timeout: 30_000 });
     await clock.advance(11_000);
     expect((await silent).answer).toBeNull();
     const pendingUpdate = wait(id, seen);

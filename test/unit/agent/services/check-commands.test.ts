@@ -108,7 +108,9 @@ test("leaves no process behind, even one in its own session", async () => {
 
   const hidden = join(dir, "hidden");
   await commands.run(
-    shell(`setsid sh -c 'echo $$ > ${hidden}; exec sleep 1000' > /dev/null 2>&1 & sleep 0.2`),
+    shell(
+      `setsid sh -c 'echo $$ > ${hidden}; exec sleep 1000' > /dev/null 2>&1 & until [ -s ${hidden} ]; do sleep 0.01; done`,
+    ),
     turn(),
   );
   const stray = await pidIn(hidden);

@@ -108,6 +108,7 @@ test("retries a database that does not accept connections yet", async () => {
   const socket = await client();
   socket.write("hello");
   const response = nextChunk(socket);
+  // The injected fault: the database refuses connections for this long.
   await new Promise((resolve) => setTimeout(resolve, 50));
   server.listen(a.port, ADDRESS);
   expect(await response).toBe("a:hello");
@@ -133,6 +134,7 @@ test("applies backpressure to the database when the client does not read", async
   set.listen([ADDRESS]);
   await vi.waitFor(() => client());
   const [socket] = clients as [Socket];
+  // Wait to prove that the database cannot keep sending.
   await new Promise((resolve) => setTimeout(resolve, 300));
   expect(sent).toBeLessThan(50);
   let got = 0;
