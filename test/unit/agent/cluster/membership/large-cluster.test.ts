@@ -1,4 +1,4 @@
-import { beforeAll, describe, expect, test } from "vitest";
+import { beforeEach, describe, expect, test } from "vitest";
 
 import { Agents } from "./membership-fixture.ts";
 
@@ -9,7 +9,7 @@ const VOTERS = IDS.slice(0, 5);
 const [KILLED = "", MOVED = ""] = IDS.slice(-2);
 
 let agents: Agents;
-beforeAll(async () => {
+beforeEach(async () => {
   agents = new Agents();
   for (const id of IDS) agents.start(id);
   agents.setMembers(IDS, VOTERS);
@@ -52,7 +52,7 @@ test("a host report reaches all members with few redundant digests", async () =>
 });
 
 describe("a killed member", () => {
-  beforeAll(async () => {
+  beforeEach(async () => {
     agents.kill(KILLED);
     await agents.clock.advance(6000);
   });
@@ -89,8 +89,6 @@ test("a joining member is not marked dead before it has the member list", async 
   driver.setMembers(all, VOTERS);
   await agents.clock.advance(3000);
   expect(new Set(agents.liveness(id))).toEqual(new Set(["alive"]));
-  agents.kill(id);
-  agents.setMembers(IDS, VOTERS);
 });
 
 test("an agent that reaches none of its neighbours eventually tries all members", async () => {
