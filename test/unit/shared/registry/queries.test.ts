@@ -1,4 +1,4 @@
-import { expect, test } from "vitest";
+import { beforeEach, expect, test } from "vitest";
 
 import { changesSince } from "#shared/registry/queries/changes.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
@@ -6,10 +6,13 @@ import { detectedNodes, instanceName, nodesByUuid } from "#shared/registry/queri
 import { zonesById } from "#shared/registry/queries/zones.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
-const log = new RegistryLog();
-log.must(makeCluster());
-for (const n of [3, 2]) log.must({ type: "member.add", member: makeMember(n) });
-for (const name of ["b", "a"]) log.must({ type: "zone.create", name });
+let log: RegistryLog;
+beforeEach(() => {
+  log = new RegistryLog();
+  log.must(makeCluster());
+  for (const n of [3, 2]) log.must({ type: "member.add", member: makeMember(n) });
+  for (const name of ["b", "a"]) log.must({ type: "zone.create", name });
+});
 
 test("a member is a detected node only while it is unregistered", () => {
   const uuids = (): string[] => detectedNodes(log.state).map(({ uuid }) => uuid);
@@ -47,7 +50,7 @@ test("lists are sorted independently of Map insertion order", () => {
     members: new Map([...state.members].toReversed()),
   };
   expect(zonesById(reversed).map(({ id }) => id)).toEqual([1, 2]);
-  expect(membersByUid(reversed).map(({ uid }) => uid)).toEqual([1, 3]);
+  expect(membersByUid(reversed).map(({ uid }) => uid)).toEqual([1, 2, 3]);
 });
 
 test.each([
