@@ -64,14 +64,17 @@ describe("a polled service", () => {
   test("fails when it stops responding and passes when it recovers", async () => {
     const server = createServer((_, response) => response.end("hello"));
     const http = await listening(server);
-    const services = await start(new SystemClock(), [{ binary: "web", check: { http }, interval_s: 1 }]);
-    const state = () => reportOf(services, "web")?.state;
-    await until(() => state() === "pass");
+    const clock = new FakeClock();
+    const services = await start(clock, [{ binary: "web", check: { http }, interval_s: 1 }]);
+    // The sockets are real, so only the test's timeout limits the wait.
+    const untilState = (state: string) =>
+      clock.until(() => reportOf(services, "web")?.state === state, Infinity);
+    await untilState("pass");
     server.close();
-    await until(() => state() === "fail");
+    await untilState("fail");
     expect(reportOf(services, "web")).toMatchObject({ output: expect.stringContaining("ECONNREFUSED") });
     await listening(server, Number(new URL(http).port));
-    await until(() => state() === "pass");
+    await untilState("pass");
     server.close();
   });
 
