@@ -101,7 +101,12 @@ test(
           expect(Buffer.compare(RECOVERED.body, Buffer.from(now?.snapshot?.body ?? []))).toBe(0);
           seen.push("new");
         }
-        expect(await stores.snapshots.load()).toEqual(now?.snapshot); // Loading deletes orphaned snapshot parts.
+        const loaded = await stores.snapshots.load(); // Loading deletes orphaned snapshot parts.
+        expect(loaded?.meta).toEqual(now?.snapshot?.meta);
+        // `toEqual` is slow on large buffers.
+        expect(Buffer.compare(Buffer.from(loaded?.body ?? []), Buffer.from(now?.snapshot?.body ?? []))).toBe(
+          0,
+        );
         expect(await stores.log.load()).toMatchObject({ entries: now?.entries, cut: 0 });
       });
       await directory.tamper(async (db) => {
