@@ -3,7 +3,7 @@ import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 
 import { FakeJoinNetwork, addressesOf } from "./fake-join-network.ts";
-import { factsOf, hostAddress, passwords, proofs, scram } from "./fake-host.ts";
+import { factsOf, hostAddress, passwords, proofs, request as makeRequest, scram } from "./fake-host.ts";
 import { BackupDirectory } from "#agent/cluster/backup/backup-directory.ts";
 import type { BootstrapDriver } from "#agent/cluster/bootstrap/bootstrap-driver.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
@@ -28,6 +28,7 @@ import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
 export const PASSWORD = "correct horse";
+export const ANONYMOUS = makeRequest({ credentials: { username: "", password: "" } });
 /** Seven voters, so that a test with fewer than four hosts cannot elect a leader by accident. */
 const MEMBERS = [1, 2, 3, 4, 5, 6, 7];
 
@@ -61,6 +62,20 @@ export class LostCluster implements AsyncDisposable {
     if (disk !== undefined) await host.seedDisk(disk);
     await host.boot();
     return host;
+  }
+
+  /** Starts a member of the lost cluster whose log has `zones` in addition to the initial zone. */
+  async survivor(n: number, zones: string[] = [], options: { term?: number } = {}): Promise<Host> {
+    const entries = await buildClusterLog((log) => {
+      for (const name of zones) log.must({ type: "zone.create", name });
+    }, options);
+    // Isolate each member; connected members would sync committed entries and hold identical logs.
+    const { peer } = makeMember(n);
+    this.mesh.cut(
+      [peer],
+      this.hosts.map((other) => other.peer),
+    );
+    return this.host(n, { entries, commit: entries.length });
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -254,4 +269,17 @@ let derived: ReturnType<typeof passwords.derive> | null = null;
 function verifier(): ReturnType<typeof passwords.derive> {
   derived ??= passwords.derive(PASSWORD);
   return derived;
+}
+
+export const zonesOf = (host: Host): string[] => [...host.state.zones.values()].map(({ name }) => name);
+
+export const recoveryFailure = (state: BootstrapState) =>
+  state.name === "completed" ? (state.recovery?.failure ?? null) : "failure" in state ? state.failure : null;
+
+/** Makes disk writes fail only during the recovery's `write` step. */
+export function failWriteStep({ disk, bootstrap }: Host): void {
+  disk.beforeWrite = async () => {
+    const { name, state } = bootstrap.steps.at(-1) ?? {};
+    if (name === "write" && state === "running") throw new Error("EIO");
+  };
 }

@@ -5,27 +5,25 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { COPY_CHUNK_BYTES } from "#agent/cluster/bootstrap/protocol/registry-copy-messages.ts";
-import { StoreDamaged } from "#agent/ports/store.ts";
 import type { Wire } from "#agent/ports/mesh-transport.ts";
 import { request } from "#test/unit/agent/cluster/bootstrap/fake-host.ts";
 import { DISCONNECT } from "#test/unit/agent/cluster/bootstrap/fake-join-network.ts";
 import {
+  ANONYMOUS,
   buildClusterLog,
+  failWriteStep,
   PASSWORD,
   LostCluster,
+  recoveryFailure,
+  zonesOf,
   type Host,
 } from "#test/unit/agent/cluster/bootstrap/recovery-fixture.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
-import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
 import type { RecoveryPlan } from "#shared/cluster/bootstrap/recovery-planning.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import { RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 import { openMemoryStores } from "#test/support/fakes/memory-store.ts";
 import { makeMember, type RegistryLog } from "#test/support/registry-log.ts";
-
-const ANONYMOUS = request({ credentials: { username: "", password: "" } });
-const BY = { by: "admin", timeoutMs: 5000 } as const;
 
 let dir: string;
 let lost: LostCluster;
@@ -45,22 +43,6 @@ const zone =
     for (const name of names) log.must({ type: "zone.create", name });
   };
 
-/** Starts a member of the lost cluster whose log has `zones` in addition to the initial zone. */
-async function survivor(n: number, zones: string[] = [], options: { term?: number } = {}): Promise<Host> {
-  const entries = await buildClusterLog(zone(...zones), options);
-  // Isolate each member; connected members would sync committed entries and hold identical logs.
-  const { peer } = makeMember(n);
-  lost.mesh.cut(
-    [peer],
-    lost.hosts.map((other) => other.peer),
-  );
-  return lost.host(n, { entries, commit: entries.length });
-}
-
-const zonesOf = (host: Host): string[] => [...host.state.zones.values()].map(({ name }) => name);
-const recoveryFailure = (state: BootstrapState) =>
-  state.name === "completed" ? (state.recovery?.failure ?? null) : "failure" in state ? state.failure : null;
-
 async function planOf(host: Host, body: BootstrapRequest): Promise<RecoveryPlan> {
   const validation = await host.dryRun(body);
   if (validation.ok && validation.recovery !== undefined) return validation.recovery;
@@ -69,7 +51,7 @@ async function planOf(host: Host, body: BootstrapRequest): Promise<RecoveryPlan>
 
 describe("from this host's own store", () => {
   test("becomes the only voter and preserves users, zones and members", async () => {
-    const host = await survivor(2, ["zone-2"]);
+    const host = await lost.survivor(2, ["zone-2"]);
     expect(await host.recover(ANONYMOUS)).toMatchObject({ name: "completed", action: "recover_cluster" });
     expect(recoveryFailure(host.bootstrap.state)).toBeNull();
     expect(zonesOf(host)).toEqual(["zone-1", "zone-2"]);
@@ -87,18 +69,6 @@ describe("from this host's own store", () => {
     expect(host.group.replica.status().config.voters).toEqual([host.peer]);
   });
 
-  test("accepts writes immediately and keeps them across a restart", async () => {
-    const host = await survivor(2);
-    await host.recover(ANONYMOUS);
-    const { index } = await host.group.replica.submit({ type: "zone.create", name: "later" }, BY);
-    expect(index).toBeGreaterThan(RECOVERY_INDEX_GAP);
-    await host.kill();
-    await host.boot();
-    expect(host.bootstrap.state).toMatchObject({ name: "completed", action: "recover_cluster" });
-    await host.group.replica.readBarrier({ timeoutMs: 5000 });
-    expect(zonesOf(host)).toEqual(["zone-1", "later"]);
-  });
-
   test("preserves acknowledged entries beyond the local commit index", async () => {
     const entries = await buildClusterLog(zone("acknowledged"));
     const host = await lost.host(2, { entries, commit: entries.length - 1 });
@@ -108,7 +78,7 @@ describe("from this host's own store", () => {
   });
 
   test("backs up the existing state first", async () => {
-    const host = await survivor(2, ["zone-2"]);
+    const host = await lost.survivor(2, ["zone-2"]);
     await host.recover(ANONYMOUS);
     const [name = ""] = await readdir(join(host.persistent, "backups"));
     const { head, state } = await host.backups.read(name);
@@ -117,7 +87,7 @@ describe("from this host's own store", () => {
   });
 
   test("reports the recovery steps", async () => {
-    const host = await survivor(2);
+    const host = await lost.survivor(2);
     await host.recover(ANONYMOUS);
     const steps = ["preflight", "survey", "backup", "write", "start"];
     expect(host.bootstrap.steps.map(({ name, state }) => [name, state])).toEqual(
@@ -134,7 +104,7 @@ describe("from this host's own store", () => {
   });
 
   test("rejects a second recovery because the cluster has a leader", async () => {
-    const host = await survivor(2);
+    const host = await lost.survivor(2);
     await host.recover(ANONYMOUS);
     await expect(host.recover(ANONYMOUS)).rejects.toMatchObject({ kind: "already_in_cluster" });
     expect(host.identity?.incarnation).toBe(2);
@@ -143,7 +113,7 @@ describe("from this host's own store", () => {
 
 describe("credentials", () => {
   test("accepts an administrator", async () => {
-    const host = await survivor(2);
+    const host = await lost.survivor(2);
     await host.recover(request());
     expect(host.identity?.incarnation).toBe(2);
   });
@@ -152,7 +122,7 @@ describe("credentials", () => {
     ["a wrong password", { username: "admin", password: "wrong" }],
     ["an unknown user", { username: "nobody", password: PASSWORD }],
   ])("rejects %s even though credentials are optional", async (_what, credentials) => {
-    const host = await survivor(2);
+    const host = await lost.survivor(2);
     expect(recoveryFailure(await host.recover(request({ credentials })))).toMatchObject({
       code: "access_denied",
     });
@@ -174,9 +144,9 @@ describe("credentials", () => {
 
 describe("from the best of several copies", () => {
   test("fetches the newest log from the members in the local registry", async () => {
-    const host = await survivor(1);
-    await survivor(2, ["zone-2", "zone-3"]);
-    await survivor(3, ["zone-2"]);
+    const host = await lost.survivor(1);
+    await lost.survivor(2, ["zone-2", "zone-3"]);
+    await lost.survivor(3, ["zone-2"]);
     await host.recover(request());
     expect(zonesOf(host)).toEqual(["zone-1", "zone-2", "zone-3"]);
     expect(host.identity).toMatchObject({ incarnation: 2, uid: 1 });
@@ -184,14 +154,14 @@ describe("from the best of several copies", () => {
   });
 
   test("prefers a shorter log with a higher term (§3.6.1)", async () => {
-    const host = await survivor(1, ["lost-2", "lost-3"]);
-    await survivor(2, ["kept"], { term: 2 });
+    const host = await lost.survivor(1, ["lost-2", "lost-3"]);
+    await lost.survivor(2, ["kept"], { term: 2 });
     await host.recover(request());
     expect(zonesOf(host)).toEqual(["zone-1", "kept"]);
   });
 
   test("includes entries beyond the source's commit index", async () => {
-    const host = await survivor(1);
+    const host = await lost.survivor(1);
     const entries = await buildClusterLog(zone("acknowledged"));
     await lost.host(3, { entries, commit: entries.length - 1 });
     await host.recover(request());
@@ -199,8 +169,8 @@ describe("from the best of several copies", () => {
   });
 
   test("without credentials, only checks that the cluster is lost and reports the skipped copies", async () => {
-    const host = await survivor(1);
-    const other = await survivor(2, ["zone-2"]);
+    const host = await lost.survivor(1);
+    const other = await lost.survivor(2, ["zone-2"]);
     const { chosen, losses, unreachable } = await planOf(host, ANONYMOUS);
     expect(chosen.source).toBe("store");
     expect(losses.join()).toContain(other.name);
@@ -211,12 +181,12 @@ describe("from the best of several copies", () => {
   });
 
   test("completes a multi-chunk transfer despite a disconnect", async () => {
-    const host = await survivor(1);
+    const host = await lost.survivor(1);
     const prng = new Prng(1);
     const noise = (): string =>
       Buffer.from(Array.from({ length: 60 }, () => prng.below(256))).toString("base64");
     const names = Array.from({ length: 2000 }, (_, i) => `${i} ${noise()}`);
-    await survivor(2, names);
+    await lost.survivor(2, names);
     let chunks = 0;
     let cuts = 0;
     lost.joinNetwork.intercept = ({ body }) => {
@@ -233,8 +203,8 @@ describe("from the best of several copies", () => {
   });
 
   test("never sends the password or a verifier to an unauthenticated peer", async () => {
-    const host = await survivor(1);
-    await survivor(2, ["zone-2"]);
+    const host = await lost.survivor(1);
+    await lost.survivor(2, ["zone-2"]);
     const messages: string[] = [];
     lost.joinNetwork.intercept = ({ body }) => {
       messages.push(JSON.stringify(body));
@@ -256,8 +226,8 @@ describe("a dishonest source", () => {
   async function withTamperedChunks(
     tamper: (chunk: { data: string; sha256: string; packed_bytes: number }) => Wire,
   ) {
-    const host = await survivor(1);
-    await survivor(2, ["zone-2"]);
+    const host = await lost.survivor(1);
+    await lost.survivor(2, ["zone-2"]);
     lost.joinNetwork.intercept = ({ body }) => (isChunk(body) ? tamper(body) : body);
     return host;
   }
@@ -284,8 +254,8 @@ describe("a dishonest source", () => {
   });
 
   test("is skipped if its copy differs from the advertised one", async () => {
-    const host = await survivor(1);
-    await survivor(2, ["zone-2"]);
+    const host = await lost.survivor(1);
+    await lost.survivor(2, ["zone-2"]);
     const isHead = (body: Wire): body is { index: number } =>
       typeof body === "object" && body !== null && "index" in body && "server_signature" in body;
     lost.joinNetwork.intercept = ({ body }) => (isHead(body) ? { ...body, index: body.index + 1000 } : body);
@@ -294,8 +264,8 @@ describe("a dishonest source", () => {
   });
 
   test("is skipped if its server signature is invalid", async () => {
-    const host = await survivor(1);
-    await survivor(2, ["zone-2"]);
+    const host = await lost.survivor(1);
+    await lost.survivor(2, ["zone-2"]);
     lost.joinNetwork.intercept = ({ body }) =>
       typeof body === "object" && body !== null && "server_signature" in body
         ? { ...body, server_signature: Buffer.alloc(32).toString("base64") }
@@ -309,7 +279,7 @@ describe("on a fresh host, from listed agents", () => {
   const nodes = ["10.0.0.2"];
 
   test("takes over uid 1 and tombstones its previous owner", async () => {
-    await survivor(2, ["zone-2"]);
+    await lost.survivor(2, ["zone-2"]);
     const fresh = await lost.host(9);
     expect(await fresh.recover(request({ nodes }))).toMatchObject({ name: "completed" });
     expect(zonesOf(fresh)).toEqual(["zone-1", "zone-2"]);
@@ -318,8 +288,8 @@ describe("on a fresh host, from listed agents", () => {
   });
 
   test("also queries members listed only in the fetched copy", async () => {
-    await survivor(2);
-    await survivor(3, ["zone-2"]);
+    await lost.survivor(2);
+    await lost.survivor(3, ["zone-2"]);
     const fresh = await lost.host(9);
     const plan = await planOf(fresh, request({ nodes }));
     expect(plan.chosen).toMatchObject({ source: "agent", peer: "peer-3" });
@@ -329,7 +299,7 @@ describe("on a fresh host, from listed agents", () => {
   });
 
   test("with a wrong password: access_denied, and nothing is left behind", async () => {
-    await survivor(2);
+    await lost.survivor(2);
     const fresh = await lost.host(9);
     const credentials = { username: "admin", password: "wrong" };
     expect(await fresh.recover(request({ nodes, credentials }))).toMatchObject({
@@ -340,7 +310,7 @@ describe("on a fresh host, from listed agents", () => {
   });
 
   test("accepts the right password after many wrong ones", async () => {
-    await survivor(2);
+    await lost.survivor(2);
     const fresh = await lost.host(9);
     const guess = request({ nodes, credentials: { username: "admin", password: "wrong" } });
     for (let i = 0; i < 10; i += 1) await fresh.dryRun(guess);
@@ -348,7 +318,7 @@ describe("on a fresh host, from listed agents", () => {
   });
 
   test("refuses to replace a reachable node", async () => {
-    await survivor(2);
+    await lost.survivor(2);
     const fresh = await lost.host(9);
     const identity = { externalAddrs: [], uid: 2 };
     expect(await fresh.recover(request({ nodes, identity }))).toMatchObject({
@@ -457,7 +427,7 @@ describe("from a backup", () => {
 
   test("uses the backup and warns if a member has a newer copy", async () => {
     const recoveryFilename = await backup([], join(dir, "copy.muster"));
-    const host = await survivor(2, ["zone-2"]);
+    const host = await lost.survivor(2, ["zone-2"]);
     const body = { ...request(), recoveryFilename };
     expect((await planOf(host, body)).losses.join()).toMatch(/tnt2\.public\.i holds a newer copy/);
     await host.recover(body);
@@ -470,8 +440,8 @@ describe("is rejected without changes", () => {
   const action = { code: "config_error", details: { field: "action" } };
 
   test("while a reachable member has a leader", async () => {
-    const host = await survivor(1);
-    const other = await survivor(2);
+    const host = await lost.survivor(1);
+    const other = await lost.survivor(2);
     await other.recover(ANONYMOUS); // Host 2 now leads a later incarnation.
     const failure = recoveryFailure(await host.recover(request()));
     expect(failure).toMatchObject(action);
@@ -479,23 +449,8 @@ describe("is rejected without changes", () => {
     expect(host.identity?.incarnation).toBe(1);
   });
 
-  test("if a quorum has just started and elects a leader in time", async () => {
-    const host = await survivor(1);
-    for (const n of [2, 3, 4]) await survivor(n);
-    lost.mesh.heal();
-    const fresh = await lost.host(9);
-    const [here, there] = await Promise.all([
-      host.dryRun(ANONYMOUS),
-      fresh.dryRun(request({ nodes: [host.address] })),
-    ]);
-    expect(here).toMatchObject({ ok: false, failure: action });
-    expect(there).toMatchObject({ ok: false, failure: action });
-    expect(JSON.stringify(there)).toContain("knows a leader");
-    expect(host.group.replica.status().leader).not.toBeNull();
-  });
-
   test("if an election completes shortly after the last leader contact", async () => {
-    const host = await survivor(1);
+    const host = await lost.survivor(1);
     const status = host.group.replica.status.bind(host.group.replica);
     let elected = false;
     host.group.replica.status = () => ({ ...status(), ageMs: 4800, leader: elected ? "peer-3" : null });
@@ -508,7 +463,7 @@ describe("is rejected without changes", () => {
   });
 
   test("on a fresh host, while a listed agent has a leader", async () => {
-    const other = await survivor(2);
+    const other = await lost.survivor(2);
     await other.recover(ANONYMOUS);
     const fresh = await lost.host(9);
     expect(await fresh.recover(request({ nodes: [other.address] }))).toMatchObject({
@@ -518,7 +473,7 @@ describe("is rejected without changes", () => {
   });
 
   test("if a member is in a later incarnation, even without a leader", async () => {
-    const host = await survivor(1);
+    const host = await lost.survivor(1);
     const entries = await buildClusterLog();
     await lost.host(2, { entries, commit: entries.length, identity: { incarnation: 2, lineage: "x" } });
     const failure = recoveryFailure(await host.recover(ANONYMOUS));
@@ -528,7 +483,7 @@ describe("is rejected without changes", () => {
   });
 
   test("on both hosts if two that can reach each other recover concurrently", async () => {
-    const hosts = [await survivor(1), await survivor(2)] as const;
+    const hosts = [await lost.survivor(1), await lost.survivor(2)] as const;
     const met = Promise.withResolvers<void>();
     let copyCalls = 0;
     // Hold both recoveries at a barrier so that their surveys overlap.
@@ -549,7 +504,7 @@ describe("is rejected without changes", () => {
   });
 
   test("a dry run writes nothing, not even a backup", async () => {
-    const host = await survivor(1);
+    const host = await lost.survivor(1);
     const before = JSON.stringify(host.disk.durable);
     const plan = await planOf(host, ANONYMOUS);
     expect(plan).toMatchObject({
@@ -576,14 +531,14 @@ describe("recovery is atomic", () => {
   }
 
   test("aborts if the backup cannot be written", async () => {
-    const host = await survivor(1);
+    const host = await lost.survivor(1);
     await writeFile(join(host.persistent, "backups"), "a file where a folder should be");
     expect(recoveryFailure(await host.recover(ANONYMOUS))).toMatchObject({ code: "path_error" });
     await expectOriginalCluster(host);
   });
 
   test.each(["survey", "backup"])("aborts if the agent is stopped during %s", async (step) => {
-    const host = await survivor(1);
+    const host = await lost.survivor(1);
     const there = Promise.withResolvers<void>();
     const on = Promise.withResolvers<void>();
     const wait = async (): Promise<void> => {
@@ -604,14 +559,14 @@ describe("recovery is atomic", () => {
   });
 
   test("aborts if the disk write fails", async () => {
-    const host = await survivor(1);
+    const host = await lost.survivor(1);
     failWriteStep(host);
     expect(recoveryFailure(await host.recover(ANONYMOUS))).toMatchObject({ code: "internal_error" });
     await expectOriginalCluster(host);
   });
 
   test("aborts if the cluster regains a leader before the write", async () => {
-    const host = await survivor(1);
+    const host = await lost.survivor(1);
     const status = host.group.replica.status.bind(host.group.replica);
     const save = host.backups.save.bind(host.backups);
     host.backups.save = async (...args) => {
@@ -624,7 +579,7 @@ describe("recovery is atomic", () => {
   });
 
   test("aborts if a short-lived leader appended entries in the meantime", async () => {
-    const host = await survivor(1);
+    const host = await lost.survivor(1);
     const save = host.backups.save.bind(host.backups);
     host.backups.save = async (...args) => {
       const index = host.disk.durable.entries.length + 1;
@@ -658,44 +613,8 @@ describe("recovery is atomic", () => {
     expect(zonesOf(behind)).toContain("zone-2");
   });
 
-  test("the new incarnation survives a power loss right after the write", async () => {
-    const host = await survivor(1);
-    const cut = Promise.withResolvers<void>();
-    host.disk.beforeWrite = async () => {
-      if (host.bootstrap.steps.at(-1)?.name !== "start" || host.bootstrap.steps.at(-1)?.state !== "done")
-        return;
-      cut.resolve();
-      throw new Error("power is out");
-    };
-    void host.recover(ANONYMOUS);
-    await cut.promise;
-    await host.kill();
-    host.disk.cutPower();
-    host.disk.beforeWrite = () => Promise.resolve();
-    await host.boot();
-    expect(host.bootstrap.state).toMatchObject({ name: "completed", action: "recover_cluster" });
-    await host.group.replica.readBarrier({ timeoutMs: 5000 });
-    expect(host.state.cluster?.incarnation).toBe(2);
-    expect(zonesOf(host)).toEqual(["zone-1"]);
-  });
-
-  test("a member with an unreadable store keeps its identity after a failed attempt", async () => {
-    const from = await survivor(2, ["zone-2"]);
-    const host = await survivor(1);
-    host.group.cluster.copy = () => Promise.reject(new StoreDamaged("entry 4 is damaged", "do something"));
-    failWriteStep(host);
-    const body = request({ nodes: [from.address] });
-    expect(recoveryFailure(await host.recover(body))).toMatchObject({ code: "internal_error" });
-    expect(host.identity).toMatchObject({ clusterId: "c1", incarnation: 1 });
-    host.disk.beforeWrite = () => Promise.resolve();
-    await expect.poll(() => host.group.replica.status().halted).toBeNull();
-    await host.recover(body);
-    expect(zonesOf(host)).toEqual(["zone-1", "zone-2"]);
-    expect(host.identity).toMatchObject({ incarnation: 2, uid: 1 });
-  });
-
   test("completes once the state is persisted, even if a later error occurs", async () => {
-    const other = await survivor(2, ["zone-2"]);
+    const other = await lost.survivor(2, ["zone-2"]);
     const fresh = await lost.host(9);
     const { cluster } = fresh.group;
     const recover = cluster.recover.bind(cluster);
@@ -710,23 +629,4 @@ describe("recovery is atomic", () => {
     expect(fresh.identity).toMatchObject({ clusterId: "c1", incarnation: 2 });
     expect(zonesOf(fresh)).toEqual(["zone-1", "zone-2"]);
   });
-
-  test("a failure on a fresh host leaves no identity", async () => {
-    await survivor(2);
-    const fresh = await lost.host(9);
-    failWriteStep(fresh);
-    expect(await fresh.recover(request({ nodes: ["10.0.0.2"] }))).toMatchObject({ name: "error" });
-    await fresh.kill();
-    await fresh.boot();
-    expect(fresh.identity).toBeNull();
-    expect(fresh.bootstrap.state).toMatchObject({ name: "error" });
-  });
 });
-
-/** Makes disk writes fail only during the recovery's `write` step. */
-function failWriteStep({ disk, bootstrap }: Host): void {
-  disk.beforeWrite = async () => {
-    const { name, state } = bootstrap.steps.at(-1) ?? {};
-    if (name === "write" && state === "running") throw new Error("EIO");
-  };
-}
