@@ -10,7 +10,7 @@ import { readPidFile } from "#agent/host/supervision/pid-file.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
 
-const AGENT = new URL("../../../support/instances/hanging-agent.ts", import.meta.url).pathname;
+const AGENT = new URL("../../support/instances/hanging-agent.ts", import.meta.url).pathname;
 
 test("stops an instance before its lease expires even if the agent hangs", { timeout: 120_000 }, async () => {
   const root = await mkdtemp(join(tmpdir(), "muster-fence-"));
