@@ -1,4 +1,4 @@
-import { mkdtemp, readdir, readFile, realpath, rm, writeFile } from "node:fs/promises";
+import { mkdtemp, readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -8,20 +8,10 @@ import { diskSuite, writeAt } from "#test/support/suites/disks.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { simulatedGroup, volumesIn } from "#test/support/instances/lvm-volumes.ts";
 
-// Disks on qcow2 and real LVM are tested in test/integration/programs/instance-disks.test.ts.
+// Disks on qcow2 and LVM are tested in test/integration/programs/.
 
 describe("raw files", () => {
   diskSuite({ diskTemplate: "file", read: (path) => readFile(path), write: writeAt, lose: rm });
-});
-
-describe("volumes of a simulated LVM", () => {
-  diskSuite({
-    diskTemplate: "plain",
-    volumes: async (directory) => volumesIn(await simulatedGroup(directory)),
-    read: (path) => readFile(path),
-    write: writeAt,
-    lose: async (path) => rm(await realpath(path)),
-  });
 });
 
 describe("a volume group", () => {
