@@ -67,7 +67,7 @@ const DASHBOARD = "dashboard.json";
 const prebuiltDashboard: Plugin = {
   name: "the dashboard beside it",
   load: {
-    filter: { id: /\/agent\/api\/dashboard\/built\.ts$/ },
+    filter: { id: /\/agent\/api\/dashboard\/asset-bundle\.ts$/ },
     handler: () => `
       import { readFile } from "node:fs/promises";
       export const readBuilt = () => readFile(new URL("./${DASHBOARD}", import.meta.url), "utf8");`,

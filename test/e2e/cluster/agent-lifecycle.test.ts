@@ -51,7 +51,7 @@ beforeEach(async () => {
   const { every } = SystemClock.prototype;
   vi.spyOn(SystemClock.prototype, "every").mockImplementation(function (this: SystemClock, ms, callback) {
     const timer = every.call(this, ms, callback);
-    const from = new Error().stack?.split("\n").find((line) => /\/agent\/(?!clock\/)/.test(line)) ?? "";
+    const from = new Error().stack?.split("\n").find((line) => /\/agent\/(?!lib\/clock\/)/.test(line)) ?? "";
     activeTimers.set(timer, { ms, from: from.trim() });
     const end = (): void => {
       activeTimers.delete(timer);

@@ -169,7 +169,8 @@ async function replace(agent: AgentProcess, main: string, cluster: Cluster): Pro
     await expect.poll(() => agent.output).toMatch(/could not stop in order|graceful shutdown timed out/);
   const before = agent.output.length;
   await start(agent, main);
-  const found = () => agent.output.slice(before).match(/.*found an? (?:instance|process) running.*/g) ?? [];
+  const found = () =>
+    agent.output.slice(before).match(/.*(?:found an? \w+ running|adopted a running process).*/g) ?? [];
   for (const { host, workDir } of databases)
     if (host === agent) await vi.waitFor(() => expect(found().join("\n")).toContain(`"${workDir}"`), LONG);
   await untilClusterHealthy(agent, agents.length);
