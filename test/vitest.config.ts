@@ -14,7 +14,8 @@ const netns = {
     globalSetup: "test/support/fleet/bundle-setup.ts",
     testTimeout: 600 * SECONDS,
     hookTimeout: 60 * SECONDS,
-    fileParallelism: false,
+    // The long set starts up to 21 agents in one test.
+    maxWorkers: process.env["MUSTER_NETNS"] === "short" ? 2 : 1,
   },
 };
 
@@ -26,7 +27,7 @@ const systemd = {
     globalSetup: "test/package/systemd/package-setup.ts",
     testTimeout: 900 * SECONDS,
     hookTimeout: 300 * SECONDS,
-    fileParallelism: false,
+    maxWorkers: 2,
   },
 };
 

@@ -24,7 +24,7 @@ import { selectSeeds } from "#test/sim/seeds.ts";
 // Method: runs the production planner, controllers and reducers with slow hosts, one host failure and leader changes.
 // SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
-const seeds = selectSeeds(20);
+const seeds = selectSeeds(30);
 
 const PEERS = ["peer-1", "peer-2", "peer-3", "peer-4"];
 const STEP_MS = 500;

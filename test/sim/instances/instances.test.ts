@@ -7,7 +7,7 @@ import { InstancesSimulation, TICK_MS } from "./simulation.ts";
 // Method: runs the real controller, reconcilers, leases, decisions and reducers on deterministic models of hosts,
 // fencing and the network. SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one.
 
-const seeds = selectSeeds(20);
+const seeds = selectSeeds(30);
 const counts = new Map<string, number>();
 
 const FAULTS_MS = 300_000;

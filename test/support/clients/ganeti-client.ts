@@ -46,7 +46,7 @@ export class GanetiClient implements AsyncDisposable {
   /** Calls a method that submits a job, and returns the job once it has finished. */
   async job(method: string, args: readonly unknown[] = [], kwargs: object = {}): Promise<EndedJob> {
     const id = await this.call(method, args, kwargs);
-    await this.call("WaitForJobCompletion", [id, 1]);
+    await this.call("WaitForJobCompletion", [id, 0.05]);
     return (await this.call("GetJobStatus", [id])) as EndedJob;
   }
 
