@@ -11,7 +11,9 @@ import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 
-const RETRY_MS = 60_000;
+const JOB_RETRY_MS = 60_000;
+/** Short, because a replaced host can take a replica as soon as its first report reaches the leader. */
+const PLAN_RETRY_MS = 2000;
 
 interface Deps {
   readonly registry: Pick<Registry, "submit">;
@@ -39,7 +41,7 @@ export class ReplicaReplacementController implements Controller {
       );
       if (isLocked || nowMs < (this.#retryAtMs.get(replicaset) ?? 0)) continue;
       const isFirst = !this.#retryAtMs.has(replicaset);
-      this.#retryAtMs.set(replicaset, nowMs + RETRY_MS);
+      this.#retryAtMs.set(replicaset, nowMs + PLAN_RETRY_MS);
       const uuids = Array.from({ length: count }, () => crypto.randomUUID());
       const clusterView = { registry: state, membership };
       const [first] = scaleSteps(
@@ -55,6 +57,7 @@ export class ReplicaReplacementController implements Controller {
           );
         continue;
       }
+      this.#retryAtMs.set(replicaset, nowMs + JOB_RETRY_MS);
       log.warn({ database: name, lost: lost.length }, "recreating lost replicas on other hosts");
       const order: DatabaseOrder = { what: "scale_database", replicaset, count, uuids, lost: [...lost] };
       void this.#submit(databaseJobSpec(order, name));
