@@ -5,14 +5,15 @@ import { versionKey, type RegistryState } from "#shared/registry/state.ts";
 
 /** The registry data that a request reads: whole topics, or the record in its path. */
 export type ReadScope =
-  | { readonly kind: "topics"; readonly topics: readonly Topic[]; readonly partly: boolean }
+  | { readonly kind: "topics"; readonly topics: readonly Topic[]; readonly hasLiveData: boolean }
   | { readonly kind: "record"; readonly topic: Topic; readonly id: string };
 
 /** Returns null for routes that declare no registry data. */
 export function readScopeOf({ routeOptions, params }: FastifyRequest): ReadScope | null {
   const { shows } = routeOptions.config;
   if (shows === undefined) return null;
-  if ("topics" in shows) return { kind: "topics", topics: shows.topics, partly: shows.partly === true };
+  if ("topics" in shows)
+    return { kind: "topics", topics: shows.topics, hasLiveData: shows.hasLiveData === true };
   const { topic, param } = shows.record;
   return { kind: "record", topic, id: (params as Readonly<Record<string, string>>)[param] ?? "" };
 }
@@ -31,7 +32,7 @@ export function lastChange(state: Readonly<RegistryState>, scope: ReadScope): nu
 /** Returns the version that fully determines the response, or null if there is none. */
 export function etagVersionOf(state: Readonly<RegistryState>, scope: ReadScope): number | null {
   if (scope.kind === "record") return versionOfRecord(state, scope);
-  return scope.partly ? null : lastChange(state, scope);
+  return scope.hasLiveData ? null : lastChange(state, scope);
 }
 
 function versionOfRecord(

@@ -44,14 +44,14 @@ export interface Gate {
    * Confirms the login with a quorum first, because the action is not authorized again at commit time and this agent's
    * user records may be stale.
    */
-  readonly certain?: true;
+  readonly confirmsLogin?: true;
   /** The route grants access that outlives the caller's, so users from a host-local file are rejected. */
-  readonly lasting?: true;
+  readonly grantsLastingAccess?: true;
   /**
    * With `bootstrap.open_status`, admits local callers anonymously even after joining a cluster. The handler then
    * returns only the state.
    */
-  readonly bare?: true;
+  readonly allowsOpenStatus?: true;
 }
 
 /** Registry reads: any user. Served from the local replica, even without quorum. */
@@ -60,7 +60,7 @@ export const READS_REGISTRY: Gate = { before: "member", auth: "read", needs: "no
 export const CHANGES_REGISTRY: Gate = { before: "member", auth: "write", needs: "quorum" };
 
 /** For changes that consist of more than one registry command. */
-export const CHANGES_CLUSTER: Gate = { ...CHANGES_REGISTRY, certain: true };
+export const CHANGES_CLUSTER: Gate = { ...CHANGES_REGISTRY, confirmsLogin: true };
 
 /**
  * The registry data behind a route's response. A blocking read waits for it to change, and the index of its last change
@@ -74,7 +74,7 @@ export type ResponseSource =
        * The response also has unversioned data (liveness, hardware, leadership). It then has no ETag, and blocking
        * reads wait only for registry changes.
        */
-      readonly partly?: true;
+      readonly hasLiveData?: true;
     }
   /** One record, whose id is this path parameter. */
   | { readonly record: { readonly topic: Topic; readonly param: string } };
@@ -101,7 +101,7 @@ declare module "fastify" {
     /** Name of the dialect, for error bodies: set by the plugin that registers the route. */
     dialect?: Dialect;
     /** Marks a stub route that exists only to return a more helpful error. */
-    explains?: true;
+    isErrorStub?: true;
   }
 }
 
@@ -216,7 +216,8 @@ export class AccessControl {
 
   #admitAs(principal: Principal | null, request: FastifyRequest, gate: Gate): void | Promise<void> {
     this.#authorize(request, gate, principal);
-    if (gate.certain === true && principal?.login !== undefined) return this.#confirmWithQuorum(request);
+    if (gate.confirmsLogin === true && principal?.login !== undefined)
+      return this.#confirmWithQuorum(request);
   }
 
   async #confirmWithQuorum(request: FastifyRequest): Promise<void> {
@@ -256,7 +257,12 @@ export class AccessControl {
         "before there is a cluster, this is told to callers on this host itself only",
       );
     }
-    if (gate.bare === true && this.#openStatus && isLocal(caller) && !("authorization" in request.headers))
+    if (
+      gate.allowsOpenStatus === true &&
+      this.#openStatus &&
+      isLocal(caller) &&
+      !("authorization" in request.headers)
+    )
       return null;
     return this.#login(request, sourceOf(caller));
   }
@@ -303,7 +309,7 @@ export class AccessControl {
     if (adminsOnly && principal?.role !== "admin") throw new AppError("forbidden", { needs: "write" });
     if (gate.auth === "operate" && principal?.role !== "admin" && principal?.role !== "operator")
       throw new AppError("forbidden", { needs: "write" });
-    if (gate.lasting === true && principal?.hostOnly === true)
+    if (gate.grantsLastingAccess === true && principal?.hostOnly === true)
       throw new AppError(
         "forbidden",
         { needs: "administer the cluster" },

@@ -55,7 +55,7 @@ export function collectRoutes(app: FastifyInstance, owns: (path: string) => bool
     if (config.gate.auth === "write" && OPERATOR_ROUTES.has(`${named.join()} ${url}`))
       route.config = { ...config, gate: { ...config.gate, auth: "operate" } };
     if (typeof method === "string") app.declared.push({ method, url, schema, config: route.config } as Route);
-    if (config.explains !== true) table.add(methods, url);
+    if (config.isErrorStub !== true) table.add(methods, url);
   });
   return table;
 }

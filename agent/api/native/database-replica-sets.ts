@@ -40,7 +40,7 @@ const Params = Type.Object({ set: Type.String({ minLength: 1, maxLength: 128 }) 
 /** Host liveness is not in the registry. */
 const READ_SET: FastifyContextConfig = {
   ...READ_CLUSTER,
-  shows: { topics: ["replicaSets", "nodes", "configVersions", "masters", "members"], partly: true },
+  shows: { topics: ["replicaSets", "nodes", "configVersions", "masters", "members"], hasLiveData: true },
 };
 
 /** Routes that manage whole replica sets and return their connection details. */

@@ -34,12 +34,12 @@ import { READ_CLUSTER, WRITE } from "./route-access.ts";
 /** Data reported by hosts is not in the registry. */
 const READ_LIVE: FastifyContextConfig = {
   ...READ_CLUSTER,
-  shows: { topics: ["configVersions"], partly: true },
+  shows: { topics: ["configVersions"], hasLiveData: true },
 };
 
 const READ_DATABASES: FastifyContextConfig = {
   ...READ_CLUSTER,
-  shows: { topics: ["members", "configVersions"], partly: true },
+  shows: { topics: ["members", "configVersions"], hasLiveData: true },
 };
 
 const Params = Type.Object({ node: Type.String({ minLength: 1, maxLength: 128 }) });

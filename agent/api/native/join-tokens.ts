@@ -18,7 +18,7 @@ import { WRITE } from "./route-access.ts";
 const READ_TOKENS: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "member", auth: "write", needs: "nothing" },
-  shows: { topics: ["tokens", "members"], partly: true },
+  shows: { topics: ["tokens", "members"], hasLiveData: true },
 };
 
 interface Deps {

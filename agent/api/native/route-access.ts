@@ -33,7 +33,7 @@ export const WRITE_CLUSTER: FastifyContextConfig = { dialect: "native", gate: CH
  */
 export const ADMIN_RECOVERY: FastifyContextConfig = {
   dialect: "native",
-  gate: { before: "member", auth: "write", needs: "nothing", certain: true },
+  gate: { before: "member", auth: "write", needs: "nothing", confirmsLogin: true },
 };
 
 /** Read-only host diagnostics for administrators. Works without quorum. */
@@ -45,12 +45,15 @@ export const DIAGNOSTICS: FastifyContextConfig = {
 // Leadership, liveness and host inventory are not in the registry.
 export const READ_MEMBERS: FastifyContextConfig = {
   ...READ_CLUSTER,
-  shows: { topics: ["members", "groups"], partly: true },
+  shows: { topics: ["members", "groups"], hasLiveData: true },
 };
-export const READ_HOSTS: FastifyContextConfig = { ...READ, shows: { topics: ["members"], partly: true } };
+export const READ_HOSTS: FastifyContextConfig = {
+  ...READ,
+  shows: { topics: ["members"], hasLiveData: true },
+};
 export const READ_SERVICES: FastifyContextConfig = {
   ...READ_CLUSTER,
-  shows: { topics: ["serviceClusters", "members"], partly: true },
+  shows: { topics: ["serviceClusters", "members"], hasLiveData: true },
 };
 export const READ_SETTINGS: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -58,5 +61,5 @@ export const READ_SETTINGS: FastifyContextConfig = {
 };
 export const READ_STATUS: FastifyContextConfig = {
   ...READ,
-  shows: { topics: ["cluster", "members"], partly: true },
+  shows: { topics: ["cluster", "members"], hasLiveData: true },
 };

@@ -17,7 +17,7 @@ export interface OperationDetails {
   /** CommonMark: paragraphs, lists and code spans. */
   readonly about?: string;
   /** Path parameter descriptions that override the API-wide ones. */
-  readonly steps?: Readonly<Record<string, string>>;
+  readonly pathParams?: Readonly<Record<string, string>>;
   /** Query parameters; optional unless listed in `needs`. */
   readonly query?: Fields;
   readonly headers?: Fields;
@@ -46,7 +46,7 @@ export interface ApiDescription {
   readonly pathOf?: (method: string, url: string) => string | null;
   readonly chapters: Readonly<Record<string, Chapter>>;
   /** Path parameter descriptions by name. */
-  readonly steps: Readonly<Record<string, string>>;
+  readonly pathParams: Readonly<Record<string, string>>;
   /** Headers of every authenticated request. */
   readonly headers?: Fields;
   readonly error: TSchema;

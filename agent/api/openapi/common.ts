@@ -49,14 +49,14 @@ const AUDIENCES: Readonly<Record<Gate["auth"], string>> = {
 };
 
 /** Describes a route's access requirements in prose. */
-export function accessOf({ auth, callers, before, needs, certain }: Gate): string {
+export function accessOf({ auth, callers, before, needs, confirmsLogin }: Gate): string {
   const who = {
     socket: "callers on the unix socket only",
     bootstrap:
       "callers on this host or in `bootstrap.allow_from` while it is in no cluster, then administrators",
     any: AUDIENCES[auth],
   }[callers ?? "any"];
-  const when = needs === "quorum" || certain ? " Needs a majority." : "";
+  const when = needs === "quorum" || confirmsLogin ? " Needs a majority." : "";
   return `For ${who}.${when || (before === "member" ? " Needs a cluster." : "")}`;
 }
 
@@ -133,7 +133,7 @@ export function parametersOf({ method, config }: Route): readonly (keyof typeof 
 }
 
 export function hasEtag({ shows }: Route["config"]): boolean {
-  return shows !== undefined && !("partly" in shows);
+  return shows !== undefined && !("hasLiveData" in shows);
 }
 
 export const HEADERS = {

@@ -39,7 +39,7 @@ export interface Document {
 /** Returns a route's OpenAPI path template, or null if the route is hidden. */
 export function templateOf({ pathOf }: ApiDescription, { method, url, config }: Route): string | null {
   const path = pathOf === undefined ? url : pathOf(method, url);
-  return config.explains === true || path === null ? null : templated(path);
+  return config.isErrorStub === true || path === null ? null : templated(path);
 }
 
 export function templated(path: string): string {
@@ -146,7 +146,7 @@ class OperationWriter {
         return one(location, name, schema, isNeeded);
       });
     const pathParams = [...path.matchAll(/\{(\w+)\}/g)].map(([, name = ""]) => {
-      const means = details.steps?.[name] ?? this.#description.steps[name];
+      const means = details.pathParams?.[name] ?? this.#description.pathParams[name];
       return one("path", name, partOf(params, "properties")[name] ?? { type: "string" }, true, means);
     });
     const always = route.config.gate.auth === "open" || route.config.dialect === "identity";

@@ -80,7 +80,7 @@ describe("docs/api/redis.md", () => {
     const routes: string[] = [];
     api.app.addHook("onRoute", ({ method, url, config }) => {
       const aliased = url.startsWith("/bootstrap") || url.startsWith("/v1/boostrap");
-      if (config?.dialect !== "redis" || config.explains === true || aliased) return;
+      if (config?.dialect !== "redis" || config.isErrorStub === true || aliased) return;
       routes.push(`${[method].flat()[0]} ${url.replaceAll(/:(\w+)/g, "{$1}")}`);
     });
     await api.app.ready();

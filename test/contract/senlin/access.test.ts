@@ -124,7 +124,7 @@ test("docs/api/senlin.md lists exactly the dialect's paths", async () => {
   await using _ = other;
   const routes = new Set<string>();
   other.app.addHook("onRoute", ({ url, config }) => {
-    if (config?.dialect !== "senlin" || config.explains === true || !url.startsWith("/clustering/v1/"))
+    if (config?.dialect !== "senlin" || config.isErrorStub === true || !url.startsWith("/clustering/v1/"))
       return;
     routes.add(url.replace("/clustering/v1", "").replaceAll(/:\w+|\*/g, "{}"));
   });

@@ -152,7 +152,7 @@ test("viewers may use methods other than GET only on the listed routes", async (
   await atLevel3();
   const { admitted } = await probe(
     VIEWER,
-    ({ method, config }) => method !== "GET" && config.explains !== true,
+    ({ method, config }) => method !== "GET" && config.isErrorStub !== true,
   );
   expect(admitted).toEqual(VIEWER_NON_GETS.toSorted());
 });

@@ -14,5 +14,5 @@ export const DISCOVERY: FastifyContextConfig = {
 /** Service health is reported by the hosts and is not in the registry. */
 export const READ_CLUSTERS: FastifyContextConfig = {
   ...READ,
-  shows: { topics: ["serviceClusters", "members"], partly: true },
+  shows: { topics: ["serviceClusters", "members"], hasLiveData: true },
 };

@@ -30,7 +30,13 @@ export const WRITE_CLUSTER: RouteConfig = { dialect: "ganeti", gate: CHANGES_CLU
  */
 export const ADD_NODE: RouteConfig = {
   dialect: "ganeti",
-  gate: { before: "any", auth: "once_member", needs: "nothing", callers: "bootstrap", lasting: true },
+  gate: {
+    before: "any",
+    auth: "once_member",
+    needs: "nothing",
+    callers: "bootstrap",
+    grantsLastingAccess: true,
+  },
 };
 
 const shows = (source: ResponseSource): RouteConfig => ({ ...READ, shows: source });
@@ -40,12 +46,12 @@ export const READ_NETWORKS = shows({ topics: ["networks", "groups", "cluster"] }
 export const READ_FILTERS = shows({ topics: ["jobFilters"] });
 export const READ_INSTANCES = shows({
   topics: ["instances", "members", "groups", "networks", "cluster"],
-  partly: true,
+  hasLiveData: true,
 });
 export const READ_TAGS = shows({ topics: ["cluster"] });
 // Leadership, liveness and host inventory are not in the registry.
-export const READ_INFO = shows({ topics: ["cluster", "members"], partly: true });
-export const READ_NODES = shows({ topics: ["members", "instances", "groups", "cluster"], partly: true });
+export const READ_INFO = shows({ topics: ["cluster", "members"], hasLiveData: true });
+export const READ_NODES = shows({ topics: ["members", "instances", "groups", "cluster"], hasLiveData: true });
 export const READ_JOBS = shows({ topics: ["jobs"] });
 export const READ_JOB = shows({ record: { topic: "jobs", param: "job" } });
 /** Ganeti requires its `write` user option for long polls, which tie up the server. */

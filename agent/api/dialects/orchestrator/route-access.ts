@@ -28,9 +28,9 @@ export const READ_REPLICA_SETS = shows({ topics: ["replicaSets", "nodes"] });
 /** Node health is not in the registry. */
 export const READ_STATUS = shows({
   topics: ["replicaSets", "routers", "nodes", "members", "masters"],
-  partly: true,
+  hasLiveData: true,
 });
-export const READ_NODE_HEALTH = shows({ topics: ["nodes", "members"], partly: true });
+export const READ_NODE_HEALTH = shows({ topics: ["nodes", "members"], hasLiveData: true });
 export const READ_VERSIONS = shows({ topics: ["configVersions"] });
 /** All topics that a configuration version snapshots. */
 export const READ_STAGED = shows({

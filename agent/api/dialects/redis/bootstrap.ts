@@ -81,7 +81,7 @@ export const bootstrapRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
 
     // Without these routes, a mistyped action would get a misleading "not in a cluster" error.
     for (const unknown of [`${path}/:action`, `${path}/validate/:action`]) {
-      const config = { dialect: "redis", gate: BOOTSTRAP_START, explains: true } as const;
+      const config = { dialect: "redis", gate: BOOTSTRAP_START, isErrorStub: true } as const;
       app.post(unknown, { schema: { params: Path }, config }, async ({ params: { action } }) => {
         const what = `the bootstrap action ${action}`;
         throw new AppError(

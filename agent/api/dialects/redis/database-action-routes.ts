@@ -51,6 +51,6 @@ export const bdbActionRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app,
     const reject = async (): Promise<never> => {
       throw new RedisApiError("not_supported", "not_found", { what: path }, why);
     };
-    app.all(path, { config: { ...READ, explains: true } }, reject);
+    app.all(path, { config: { ...READ, isErrorStub: true } }, reject);
   }
 };

@@ -16,7 +16,12 @@ export const WRITE = { dialect, gate: CHANGES_REGISTRY } as const satisfies Fast
 export const WRITE_CLUSTER: FastifyContextConfig = { dialect, gate: CHANGES_CLUSTER };
 
 /** Bootstrap status is public until a cluster exists; any credentials are ignored until then. */
-export const BOOTSTRAP_STATUS: Gate = { before: "any", auth: "once_member", needs: "nothing", bare: true };
+export const BOOTSTRAP_STATUS: Gate = {
+  before: "any",
+  auth: "once_member",
+  needs: "nothing",
+  allowsOpenStatus: true,
+};
 export const BOOTSTRAP_START: Gate = {
   before: "any",
   auth: "once_member",
@@ -25,14 +30,20 @@ export const BOOTSTRAP_START: Gate = {
 };
 
 // Liveness, leadership and host inventory are not in the registry.
-export const READ_NODES: FastifyContextConfig = { ...READ, shows: { topics: ["members"], partly: true } };
+export const READ_NODES: FastifyContextConfig = {
+  ...READ,
+  shows: { topics: ["members"], hasLiveData: true },
+};
 /** The response includes this agent's ports, which are not in the registry. */
-export const READ_CLUSTER: FastifyContextConfig = { ...READ, shows: { topics: ["cluster"], partly: true } };
+export const READ_CLUSTER: FastifyContextConfig = {
+  ...READ,
+  shows: { topics: ["cluster"], hasLiveData: true },
+};
 export const READ_SETTINGS: FastifyContextConfig = { ...READ, shows: { topics: ["cluster"] } };
 export const READ_USERS: FastifyContextConfig = { ...READ, shows: { topics: ["users"] } };
 /** Running actions and reachable endpoints are not part of a database's records. */
 export const READ_BDBS: FastifyContextConfig = {
   ...READ,
-  shows: { topics: ["replicaSets", "nodes", "masters", "members", "jobs"], partly: true },
+  shows: { topics: ["replicaSets", "nodes", "masters", "members", "jobs"], hasLiveData: true },
 };
-export const READ_ACTIONS: FastifyContextConfig = { ...READ, shows: { topics: ["jobs"], partly: true } };
+export const READ_ACTIONS: FastifyContextConfig = { ...READ, shows: { topics: ["jobs"], hasLiveData: true } };

@@ -43,7 +43,7 @@ export const senlinDialect: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
     // Webhooks also work without the service prefix, so that callers need not know the API.
     await api.register(webhookRoutes, { ...deps, prefix: "/v1" });
     // Senlin never returns 405: an unsupported method is a 404.
-    api.all("/clustering/*", { config: { ...READ, explains: true } }, async ({ originalUrl }) => {
+    api.all("/clustering/*", { config: { ...READ, isErrorStub: true } }, async ({ originalUrl }) => {
       throw new RouteNotFound(originalUrl);
     });
   });

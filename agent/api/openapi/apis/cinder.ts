@@ -102,7 +102,7 @@ Send \`OpenStack-API-Version: volume 3.7\` or later, up to 3.70: earlier version
     "Has one key, such as `badRequest` or `itemNotFound`; `error` in the Identity API.",
   ),
   named: { ClusterSummary, ChangedCluster, Cluster, Service, Version, Token, Project },
-  steps: {
+  pathParams: {
     project: "Any text: there are no projects.",
     name: "Name of a cluster, with its backend (`storage@lvm`) or without.",
     user: "Name of a user.",

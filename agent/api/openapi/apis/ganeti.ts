@@ -88,7 +88,7 @@ A body needs \`Content-Type: application/json\`. Parameters that an opcode does 
   base: "",
   error: object({ code: described(Integer, "The status."), message: Text, explain: Text }),
   named: { ...RESPONSE_SCHEMAS, NewInstance, FilterRule },
-  steps: {
+  pathParams: {
     instance: "Name or uuid of an instance.",
     node: "Name or uuid of a node.",
     group: "Name or uuid of a node group.",

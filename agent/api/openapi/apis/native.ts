@@ -22,9 +22,9 @@ import { AUDIT_ENTRIES_MAX } from "#shared/registry/limits.ts";
 
 const { NativeError, ...contract } = native;
 const JOB = "The answer names a job: read `GET /muster/v1/jobs/{id}` until it has ended.";
-const GROUP = { steps: { name: "Name or uuid of a node group." } };
-const USER = { steps: { name: "Name of a user." } };
-const SERVICE = { steps: { name: "Name of a service of this host." } };
+const GROUP = { pathParams: { name: "Name or uuid of a node group." } };
+const USER = { pathParams: { name: "Name of a user." } };
+const SERVICE = { pathParams: { name: "Name of a service of this host." } };
 const DONE = { responses: { 204: {} } };
 const force = (what: string) => ({ query: { force: described(Type.Boolean(), what) } });
 
@@ -50,7 +50,7 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
     ...revocation,
     ...services,
   },
-  steps: {
+  pathParams: {
     name: "Name, peer id, uuid or uid of a host.",
     id: "Its id, as the list has it.",
     set: "Name of a database, or uuid of its replica set.",
@@ -127,7 +127,7 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
           "getApiDocument",
           "The OpenAPI document of an API",
           {
-            steps: {
+            pathParams: {
               api: "`native.json`, `redis.json`, `orchestrator.json`, `ganeti.json`, `senlin.json` or `cinder.json`. Without `.json` the answer is a page of HTML.",
             },
             responses: { 200: { body: AnyObject } },
@@ -157,7 +157,7 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
           {
             about:
               "The last `lines`; with the `cursor` of an answer, what has come since. `host` chooses a copy. A host is meant where no program has the name, or with `kind=agent`.",
-            steps: { name: "Name or uuid of a database, an instance or a host." },
+            pathParams: { name: "Name or uuid of a database, an instance or a host." },
           },
         ],
         "GET /events/recent": [
@@ -374,7 +374,7 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
         "GET /dashboard/:file": [
           "getDashboardFile",
           "A script, style sheet or icon of that page",
-          { steps: { file: "As the page names it." }, responses: { 200: { media: "*/*", body: Text } } },
+          { pathParams: { file: "As the page names it." }, responses: { 200: { media: "*/*", body: Text } } },
         ],
         "POST /session": [
           "logIn",
@@ -410,7 +410,7 @@ A patch is \`{is}\`, the new value; \`{at}\`, pairs of an object's key and its p
           {
             about:
               "Up to 64 paths, of those that the dashboard shows and that change without the registry: hosts, curves, databases, instances, usage, services, status and logs. Each is answered as a GET by the stream's user would be.",
-            steps: { id: "Of the event `stream`." },
+            pathParams: { id: "Of the event `stream`." },
           },
         ],
         "GET /hosts/:name/curves": [

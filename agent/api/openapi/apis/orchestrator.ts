@@ -127,7 +127,7 @@ Changes are staged: databases follow them once \`POST /api/v1/version\` has appl
     status: Type.Literal(false),
   }),
   named: { Zone: NewZone, Weights: ZoneWeights, Node, Replica, Storage, Router, Configuration, Sharding },
-  steps: {
+  pathParams: {
     zone: "Id of a zone.",
     node: "Uuid of a node.",
     replicaset: "Uuid of a replica set.",

@@ -72,7 +72,7 @@ A request that is well-formed and cannot be done is refused with 406. In a body,
     Role: RoleView,
     User: UserView,
   },
-  steps: { uid: "Its number, as the list has it.", action: "`remove`; there is no other." },
+  pathParams: { uid: "Its number, as the list has it.", action: "`remove`; there is no other." },
   chapters: {
     Bootstrap: {
       about: "How the asked host gets into a cluster.",

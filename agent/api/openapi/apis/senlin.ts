@@ -88,7 +88,7 @@ Send \`OpenStack-API-Version: clustering 1.14\` for all that is described here. 
     }),
   }),
   named: { ...RESPONSE_SCHEMAS, ClusterAction, NodeAction, NodeOperation },
-  steps: {
+  pathParams: {
     id: "Its uuid, the beginning of that, or its name.",
     policy: "Uuid or name of a policy.",
     type: "Name and version, such as `muster.instance-1.0`.",
@@ -309,7 +309,7 @@ Send \`OpenStack-API-Version: clustering 1.14\` for all that is described here. 
           {
             ...acts(orNull(object({}, each("count number", NumberOrString)))),
             about: "The body counts only where the receiver's `params` do not say how many nodes.",
-            steps: { id: "The whole id of the receiver, which is its secret." },
+            pathParams: { id: "The whole id of the receiver, which is its secret." },
             query: { V: described(Text, "`2`; with `1` the body is below `params`.") },
             needs: ["V"],
           },
