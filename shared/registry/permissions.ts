@@ -28,7 +28,7 @@ const ADMIN_ONLY =
 
 /**
  * Whether the registry accepts this command type from this user. The API restricts operators further; see
- * agent/api/auth/operator-permissions.ts.
+ * `Gate` in agent/api/http/access-control.ts.
  */
 export function maySubmit({ role }: User, type: string): boolean {
   return role === "admin" || (role === "operator" && !ADMIN_ONLY.test(type));

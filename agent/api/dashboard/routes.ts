@@ -1,21 +1,21 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { Type } from "typebox";
 
 import { quotaKeyOf } from "#agent/api/auth/callers.ts";
-import { OPEN, READ_CLUSTER } from "#agent/api/native/route-access.ts";
+import { defineRoutes, OPEN, READ_CLUSTER } from "#agent/api/native/route-access.ts";
+import { returnsText } from "#agent/api/openapi/operation.ts";
 import { Watching, WatchRequest } from "#shared/contract/dashboard.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 
 import type { ServedFile } from "./static-files.ts";
-import type { LiveDeps, LiveStreams } from "./live-streams.ts";
+import type { LiveStreams } from "./live-streams.ts";
 
 const ACCEPTS_GZIP = /\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))/;
 
 /** Serves the dashboard's static files, which hold no cluster data, and its live stream. Both load lazily. */
-export const dashboardRoutes: FastifyPluginAsyncTypebox<LiveDeps> = async (app, deps) => {
+export const dashboardRoutes = defineRoutes("Dashboard", (route, deps, app) => {
   let files: Promise<ReadonlyMap<string, ServedFile>> | null = null;
   const send = async (request: FastifyRequest, reply: FastifyReply, name: string): Promise<FastifyReply> => {
     files ??= import("./static-files.ts")
@@ -30,34 +30,57 @@ export const dashboardRoutes: FastifyPluginAsyncTypebox<LiveDeps> = async (app, 
     if (!ACCEPTS_GZIP.test(request.headers["accept-encoding"] ?? "")) return reply.send(file.plain);
     return reply.header("content-encoding", "gzip").send(file.gzipped);
   };
-  app.get("/dashboard", { config: OPEN }, (request, reply) => send(request, reply, "index.html"));
-  app.get<{ Params: { file: string } }>("/dashboard/:file", { config: OPEN }, (request, reply) =>
-    send(request, reply, request.params.file),
-  );
+  route("GET /dashboard", OPEN)
+    .describe("getDashboard", "The dashboard's page, which browsers also get for `/`")
+    .with(returnsText("text/html"))
+    .handle((request, reply) => send(request, reply, "index.html"));
+  route("GET /dashboard/:file", OPEN)
+    .describe("getDashboardFile", "A script, style sheet or icon of that page")
+    .with({ pathParams: { file: "As the page names it." }, ...returnsText("*/*") })
+    .handle((request, reply) => send(request, reply, request.params.file));
 
   let loaded: Promise<LiveStreams> | null = null;
   const slots = new FairShareLimiter(EVENT_STREAMS_MAX);
   app.addHook("preClose", async () => (await loaded)?.[Symbol.dispose]());
-  app.get("/live", { config: { ...READ_CLUSTER, routine: "stream" } }, async (request, reply) => {
-    if (request.method === "HEAD") return reply.type("text/event-stream").send();
-    const streams = await (loaded ??= import("./live-streams.ts").then(
-      (imported) => new imported.LiveStreams(deps),
-    ));
-    const out = reply.raw;
-    if (out.closed) return reply.hijack();
-    const release = slots.take(quotaKeyOf(request));
-    if (release === null) throw new AppError("overloaded", { what: "the number of event streams" });
-    reply.type("text/event-stream").hijack();
-    out.writeHead(200, reply.getHeaders() as Record<string, string>);
-    out.on("close", release).on("error", () => out.destroy());
-    streams.add(request, out);
-  });
+  route("GET /live", { ...READ_CLUSTER, routine: "stream" })
+    .describe("streamPictures", "Follow hosts, majority and issues", returnsText("text/event-stream"))
+    .about(`Server-Sent Events, each with JSON as its data:
+
+- \`stream\` \`{id}\`: at first, for \`PUT live/{id}\`.
+- \`picture\` \`{cluster, host, user, leader, quorum, voters, hosts, issues, more}\`: at first, and whenever it has changed.
+- \`answer\` \`{url, status, body}\`: what a GET of a watched path gives; at first, and whenever it has changed.
+- \`picture_patch\` \`{patch}\`, \`answer_patch\` \`{url, patch}\`: in place of those two, where that is shorter.
+- \`unwatched\` \`{url}\`: no patch of it will follow.
+- \`changed\` \`{topics}\`: these parts of the registry have changed.
+- \`beat\` \`{}\`: every five seconds.
+
+A patch is \`{is}\`, the new value; \`{at}\`, pairs of an object's key and its patch; or \`{from, to, at, add}\`: that slice of a list or text, with \`at\` by index, and \`add\` after it. The stream ends with its login, and when the user's role changes.`)
+    .handle(async (request, reply) => {
+      if (request.method === "HEAD") return reply.type("text/event-stream").send();
+      const streams = await (loaded ??= import("./live-streams.ts").then(
+        (imported) => new imported.LiveStreams(deps),
+      ));
+      const out = reply.raw;
+      if (out.closed) return reply.hijack();
+      const release = slots.take(quotaKeyOf(request));
+      if (release === null) throw new AppError("overloaded", { what: "the number of event streams" });
+      reply.type("text/event-stream").hijack();
+      out.writeHead(200, reply.getHeaders() as Record<string, string>);
+      out.on("close", release).on("error", () => out.destroy());
+      streams.add(request, out);
+    });
 
   const params = Type.Object({ id: Type.String({ maxLength: 64 }) });
   const schema = { params, body: WatchRequest, response: { 200: Watching } };
-  app.put("/live/:id", { schema, config: { ...READ_CLUSTER, routine: "probe" } }, async (request) => {
-    const refused = (await loaded)?.watch(request.params.id, request, request.body.watch) ?? null;
-    if (refused === null) throw new AppError("not_found", { what: "that stream" });
-    return { refused };
-  });
-};
+  route("PUT /live/:id", { ...READ_CLUSTER, routine: "probe" }, schema)
+    .describe("watchPaths", "Say which answers a stream of the same login is to tell")
+    .with({ pathParams: { id: "Of the event `stream`." } })
+    .about(
+      "Up to 64 paths, of those that the dashboard shows and that change without the registry: hosts, curves, databases, instances, usage, services, status and logs. Each is answered as a GET by the stream's user would be.",
+    )
+    .handle(async (request) => {
+      const refused = (await loaded)?.watch(request.params.id, request, request.body.watch) ?? null;
+      if (refused === null) throw new AppError("not_found", { what: "that stream" });
+      return { refused };
+    });
+});

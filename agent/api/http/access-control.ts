@@ -28,7 +28,9 @@ export interface Gate {
    * - `once_member`: ignores credentials until this agent is in a cluster, then requires them.
    * - `read`: any user.
    * - `ask`: any user except restricted ones from a users file.
-   * - `write`: administrators. Becomes `operate`, which adds operators, on the routes in agent/api/auth/operator-permissions.ts.
+   * - `operate`: operators and administrators. For running and repairing existing resources; never for a route that
+   *   exposes a secret, chooses the program to run, or admits a host or user.
+   * - `write`: administrators.
    *
    * Without a cluster there are no users, so `read`, `ask`, `operate` and `write` admit only local callers.
    */

@@ -1,7 +1,6 @@
 import type { FastifyContextConfig, FastifyInstance, FastifySchema } from "fastify";
 
 import type { Gate } from "#agent/api/http/access-control.ts";
-import { OPERATOR_ROUTES } from "#agent/api/auth/operator-permissions.ts";
 
 export interface Route {
   readonly method: string;
@@ -52,9 +51,7 @@ export function collectRoutes(app: FastifyInstance, owns: (path: string) => bool
     if (!owns(url)) throw new Error(`${url} is a path of another server`);
     const methods = route.method === "GET" ? ["GET", "HEAD"] : named;
     route.method = methods;
-    if (config.gate.auth === "write" && OPERATOR_ROUTES.has(`${named.join()} ${url}`))
-      route.config = { ...config, gate: { ...config.gate, auth: "operate" } };
-    if (typeof method === "string") app.declared.push({ method, url, schema, config: route.config } as Route);
+    if (typeof method === "string") app.declared.push({ method, url, schema, config } as Route);
     if (config.isErrorStub !== true) table.add(methods, url);
   });
   return table;

@@ -1,43 +1,42 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
-
 import { DryRunEnded, isDryRun } from "#agent/api/http/dry-run.ts";
-import type { Commands, Queries } from "#agent/api/ports.ts";
+import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { yieldLosses } from "#shared/cluster/bootstrap/split-brain-losses.ts";
 import { Cluster, ClusterPatch, YieldedCluster } from "#shared/contract/native.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { COPY_AFTER_MS_DEFAULT } from "#shared/registry/records/cluster.ts";
 
-import { READ_SETTINGS, ADMIN_RECOVERY, WRITE } from "./route-access.ts";
+import { READ_SETTINGS, ADMIN_RECOVERY, WRITE, defineRoutes } from "./route-access.ts";
 import { clusterSummary } from "./views.ts";
 
 /** Routes for the cluster's identity and settings. */
-export const clusterRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
-  app,
-  { commands, queries },
-) => {
-  const read = { schema: { response: { 200: Cluster } }, config: READ_SETTINGS };
-  app.get("/cluster", read, async () => toCluster(queries));
+export const clusterRoutes = defineRoutes("Cluster", (route, { commands, queries }) => {
+  route("GET /cluster", READ_SETTINGS, { response: { 200: Cluster } })
+    .describe("getCluster", "Name, id and settings of the cluster")
+    .handle(async () => toCluster(queries));
 
-  const change = { schema: { body: ClusterPatch, response: { 200: Cluster } }, config: WRITE };
-  app.patch("/cluster", change, async (request) => {
-    const { settings = {} } = request.body;
-    await commands.submit(
-      { type: "cluster.configure", ...settings },
-      writeContext(request, { topic: "cluster", id: "" }),
-    );
-    return toCluster(queries);
-  });
+  route("PATCH /cluster", WRITE, { body: ClusterPatch, response: { 200: Cluster } })
+    .describe("changeCluster", "Change the settings that are passed")
+    .handle(async (request) => {
+      const { settings = {} } = request.body;
+      await commands.submit(
+        { type: "cluster.configure", ...settings },
+        writeContext(request, { topic: "cluster", id: "" }),
+      );
+      return toCluster(queries);
+    });
 
-  const yieldRoute = { schema: { response: { 200: YieldedCluster } }, config: ADMIN_RECOVERY };
-  app.post("/cluster/yield", yieldRoute, async (request) => {
-    if (isDryRun(request)) throw new DryRunEnded(yieldLosses(queries.registry, queries.split()));
-    const cluster = queries.registry.cluster?.name ?? "";
-    const { to, hosts, notReached } = await commands.yieldIncarnation();
-    const views = hosts.map(({ host, backup, onlyHere }) => ({ host, backup, only_here: onlyHere }));
-    return { cluster, incarnation: to, hosts: views, not_reached: [...notReached] };
-  });
-};
+  route("POST /cluster/yield", ADMIN_RECOVERY, { response: { 200: YieldedCluster } })
+    .describe("yieldCluster", "End a split in favour of the other side")
+    .about("Where the cluster lives twice, all hosts on this side write a backup and leave.")
+    .handle(async (request) => {
+      if (isDryRun(request)) throw new DryRunEnded(yieldLosses(queries.registry, queries.split()));
+      const cluster = queries.registry.cluster?.name ?? "";
+      const { to, hosts, notReached } = await commands.yieldIncarnation();
+      const views = hosts.map(({ host, backup, onlyHere }) => ({ host, backup, only_here: onlyHere }));
+      return { cluster, incarnation: to, hosts: views, not_reached: [...notReached] };
+    });
+});
 
 function toCluster({ registry: { cluster } }: Queries): Cluster {
   if (cluster === null) throw new AppError("not_in_cluster", {});

@@ -1,8 +1,8 @@
 import type { FastifyContextConfig, FastifyReply, FastifyRequest } from "fastify";
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { described, Flag } from "#agent/api/openapi/operation.ts";
+import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
 import {
   DatabaseAccess,
@@ -28,7 +28,8 @@ import { requireRulesLevelFor } from "#shared/registry/level-requirements.ts";
 
 import { databaseView } from "./database-view.ts";
 import { backupJobOnBestNode, requireBackup } from "./databases.ts";
-import { READ_CLUSTER, WRITE } from "./route-access.ts";
+import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
+import { JOB_NOTE } from "./jobs.ts";
 
 const NODE_COUNT_DEFAULT = 3;
 const MIB = 2 ** 20;
@@ -44,10 +45,7 @@ const READ_SET: FastifyContextConfig = {
 };
 
 /** Routes that manage whole replica sets and return their connection details. */
-export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Queries }> = async (
-  app,
-  { jobs, queries },
-) => {
+export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queries }, app) => {
   /** Submits the job. Fails while any host's version is too old to run it. */
   const startJob = async (
     request: FastifyRequest,
@@ -60,122 +58,136 @@ export const databaseSetRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries:
     return { job };
   };
 
-  const create = { schema: { body: NewDatabase, response: { 202: StartedJob } }, config: WRITE };
-  app.post("/databases", create, async (request, reply) => {
-    const { registry } = queries;
-    const { name, memory_mb: size, port = null, from } = request.body;
-    const backup = from === undefined ? null : await requireBackup(queries, from);
-    const { engine: engineName = backup?.engine ?? "redis" } = request.body;
-    const desired = engineName.toLowerCase();
-    if (desired === VALKEY) requireValkey(queries);
-    const engine = desired === VALKEY ? "redis" : EngineKind.enum.find((kind) => kind === desired);
-    if (engine === undefined)
-      throw new AppError("bad_request", {
-        field: "engine",
-        rule: `must be one of ${EngineKind.enum.join(", ")}`,
-      });
-    const memory = size === undefined ? null : size * MIB;
-    if (findSet(queries, name) !== undefined)
-      throw new AppError("bad_request", { field: "name", rule: "is that of another replica set" });
-    const saved = backup?.settings;
-    const alive = membersByUid(registry).filter(({ peer }) => queries.membership.isAlive(peer)).length;
-    const defaultCount =
-      saved === undefined
-        ? Math.min(NODE_COUNT_DEFAULT, registry.members.size)
-        : Math.min(saved.copies, alive);
-    const { copies = Math.max(1, defaultCount), promise = saved?.promise ?? "fast" } = request.body;
-    const set = {
-      replicaset: crypto.randomUUID(),
-      name,
-      engine,
-      promise,
-      memory,
-      port,
-      copies: Array.from({ length: copies }, () => crypto.randomUUID()),
-    };
-    const spec =
-      backup === null
-        ? databaseJobSpec({ what: "create_database", set }, name)
-        : createFromBackup(registry, set, backup);
-    return startJob(request, reply, spec);
-  });
+  route("POST /databases", WRITE, { body: NewDatabase, response: { 202: StartedJob } })
+    .describe("createDatabase", "Create a database on hosts that the cluster chooses")
+    .about(`\`from\` names a backup, or a database whose newest backup it starts with. ${JOB_NOTE}`)
+    .handle(async (request, reply) => {
+      const { registry } = queries;
+      const { name, memory_mb: size, port = null, from } = request.body;
+      const backup = from === undefined ? null : await requireBackup(queries, from);
+      const { engine: engineName = backup?.engine ?? "redis" } = request.body;
+      const desired = engineName.toLowerCase();
+      if (desired === VALKEY) requireValkey(queries);
+      const engine = desired === VALKEY ? "redis" : EngineKind.enum.find((kind) => kind === desired);
+      if (engine === undefined)
+        throw new AppError("bad_request", {
+          field: "engine",
+          rule: `must be one of ${EngineKind.enum.join(", ")}`,
+        });
+      const memory = size === undefined ? null : size * MIB;
+      if (findSet(queries, name) !== undefined)
+        throw new AppError("bad_request", { field: "name", rule: "is that of another replica set" });
+      const saved = backup?.settings;
+      const alive = membersByUid(registry).filter(({ peer }) => queries.membership.isAlive(peer)).length;
+      const defaultCount =
+        saved === undefined
+          ? Math.min(NODE_COUNT_DEFAULT, registry.members.size)
+          : Math.min(saved.copies, alive);
+      const { copies = Math.max(1, defaultCount), promise = saved?.promise ?? "fast" } = request.body;
+      const set = {
+        replicaset: crypto.randomUUID(),
+        name,
+        engine,
+        promise,
+        memory,
+        port,
+        copies: Array.from({ length: copies }, () => crypto.randomUUID()),
+      };
+      const spec =
+        backup === null
+          ? databaseJobSpec({ what: "create_database", set }, name)
+          : createFromBackup(registry, set, backup);
+      return startJob(request, reply, spec);
+    });
 
-  const scale = {
-    schema: { params: Params, querystring: ForceQuery, body: ScaleRequest, response: { 202: StartedJob } },
-    config: WRITE,
-  };
-  app.post("/databases/sets/:set/scale", scale, async (request, reply) => {
-    const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
-    const { copies: count } = request.body;
-    const uuids = Array.from({ length: count }, () => crypto.randomUUID());
-    const order = { what: "scale_database", replicaset, count, uuids } as const;
-    return startJob(request, reply, databaseJobSpec(order, name));
-  });
+  route("POST /databases/sets/:set/scale", OPERATE, {
+    params: Params,
+    querystring: ForceQuery,
+    body: ScaleRequest,
+    response: { 202: StartedJob },
+  })
+    .describe("scaleDatabase", "Change the number of copies")
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
+      const { copies: count } = request.body;
+      const uuids = Array.from({ length: count }, () => crypto.randomUUID());
+      const order = { what: "scale_database", replicaset, count, uuids } as const;
+      return startJob(request, reply, databaseJobSpec(order, name));
+    });
 
-  const switchTo = {
-    schema: { params: Params, body: SwitchoverRequest, response: { 202: StartedJob } },
-    config: WRITE,
-  };
-  app.post("/databases/sets/:set/switch", switchTo, async (request, reply) => {
-    const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
-    const order = { what: "switch_database", replicaset, ...request.body } as const;
-    return startJob(request, reply, databaseJobSpec(order, name));
-  });
+  const switchTo = { params: Params, body: SwitchoverRequest, response: { 202: StartedJob } };
+  route("POST /databases/sets/:set/switch", OPERATE, switchTo)
+    .describe("switchDatabase", "Let another copy take the writes")
+    .about(
+      `That of the host \`to\`, or the best one. With \`force\` it goes on with what it has, and what it lacks is lost. ${JOB_NOTE}`,
+    )
+    .handle(async (request, reply) => {
+      const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
+      const order = { what: "switch_database", replicaset, ...request.body } as const;
+      return startJob(request, reply, databaseJobSpec(order, name));
+    });
 
-  const upgrade = {
-    schema: { params: Params, body: UpgradeRequest, response: { 202: StartedJob } },
-    config: WRITE,
-  };
-  app.post("/databases/sets/:set/upgrade", upgrade, async (request, reply) => {
-    const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
-    const order = { what: "upgrade_database", replicaset, ...request.body } as const;
-    return startJob(request, reply, databaseJobSpec(order, name));
-  });
+  const upgrade = { params: Params, body: UpgradeRequest, response: { 202: StartedJob } };
+  route("POST /databases/sets/:set/upgrade", OPERATE, upgrade)
+    .describe("upgradeDatabase", "Restart the copies one by one with the installed program")
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
+      const order = { what: "upgrade_database", replicaset, ...request.body } as const;
+      return startJob(request, reply, databaseJobSpec(order, name));
+    });
 
-  const change = {
-    schema: { params: Params, querystring: ForceQuery, body: DatabaseChange, response: { 202: StartedJob } },
-    config: WRITE,
-  };
-  app.patch("/databases/sets/:set", change, async (request, reply) => {
-    const { uuid: replicaset, name = replicaset, nodes } = requireSet(queries, request.params.set);
-    const { copies: count, memory_mb: memory, ...changes } = request.body;
-    changes.options &&= restoreMaskedSecrets(
-      changes.options,
-      queries.registry.nodes.get(nodes[0]?.uuid ?? "")?.cfg ?? {},
-    );
-    if (Object.keys(request.body).length === 0)
-      throw new AppError("bad_request", { field: "body", rule: "must name something that is to change" });
-    const uuids = Array.from({ length: count ?? 0 }, () => crypto.randomUUID());
-    const scale = { what: "scale_database", replicaset, count: count ?? 0, uuids } as const;
-    const limit = memory === undefined ? {} : { memory: memory === null ? null : memory * MIB };
-    const order = { what: "change_database", replicaset, ...changes, ...limit } as const;
-    const after = count === undefined ? [] : [orderStep(scale)];
-    const isScaled = count !== undefined && Object.keys(request.body).length === 1;
-    const spec = isScaled ? databaseJobSpec(scale, name) : databaseJobSpec(order, name, { after });
-    return startJob(request, reply, spec);
-  });
+  route("PATCH /databases/sets/:set", WRITE, {
+    params: Params,
+    querystring: ForceQuery,
+    body: DatabaseChange,
+    response: { 202: StartedJob },
+  })
+    .describe("changeDatabase", "Change a database while it serves")
+    .about(`An option that is null gets its default again. ${JOB_NOTE}`)
+    .handle(async (request, reply) => {
+      const { uuid: replicaset, name = replicaset, nodes } = requireSet(queries, request.params.set);
+      const { copies: count, memory_mb: memory, ...changes } = request.body;
+      changes.options &&= restoreMaskedSecrets(
+        changes.options,
+        queries.registry.nodes.get(nodes[0]?.uuid ?? "")?.cfg ?? {},
+      );
+      if (Object.keys(request.body).length === 0)
+        throw new AppError("bad_request", { field: "body", rule: "must name something that is to change" });
+      const uuids = Array.from({ length: count ?? 0 }, () => crypto.randomUUID());
+      const scale = { what: "scale_database", replicaset, count: count ?? 0, uuids } as const;
+      const limit = memory === undefined ? {} : { memory: memory === null ? null : memory * MIB };
+      const order = { what: "change_database", replicaset, ...changes, ...limit } as const;
+      const after = count === undefined ? [] : [orderStep(scale)];
+      const isScaled = count !== undefined && Object.keys(request.body).length === 1;
+      const spec = isScaled ? databaseJobSpec(scale, name) : databaseJobSpec(order, name, { after });
+      return startJob(request, reply, spec);
+    });
 
-  const drop = {
-    schema: { params: Params, querystring: DropQuery, response: { 202: StartedJob } },
-    config: WRITE,
-  };
-  app.delete("/databases/sets/:set", drop, async (request, reply) => {
-    const { uuid: replicaset, name = replicaset, master } = requireSet(queries, request.params.set);
-    const takesBackup = request.query.backup !== false;
-    const backup = takesBackup
-      ? (await backupJobOnBestNode(queries, master)).ops.flatMap(({ steps }) => steps)
-      : [];
-    const spec = databaseJobSpec({ what: "delete_database", replicaset }, name, { before: backup });
-    return startJob(request, reply, spec);
-  });
+  const drop = { params: Params, querystring: DropQuery, response: { 202: StartedJob } };
+  route("DELETE /databases/sets/:set", WRITE, drop)
+    .describe("deleteDatabase", "Delete a database")
+    .with({ query: { backup: described(Flag, "Whether to back it up first. Default: true.") } })
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const { uuid: replicaset, name = replicaset, master } = requireSet(queries, request.params.set);
+      const takesBackup = request.query.backup !== false;
+      const backup = takesBackup
+        ? (await backupJobOnBestNode(queries, master)).ops.flatMap(({ steps }) => steps)
+        : [];
+      const spec = databaseJobSpec({ what: "delete_database", replicaset }, name, { before: backup });
+      return startJob(request, reply, spec);
+    });
 
-  const read = { schema: { params: Params, response: { 200: DatabaseAccess } }, config: READ_SET };
-  app.get("/databases/sets/:set", read, async (request) => {
-    const view = await databaseView(queries, requireSet(queries, request.params.set), request.principal);
-    if (view.password !== null) app.accessAudit.secretRead(request);
-    return view;
-  });
-};
+  route("GET /databases/sets/:set", READ_SET, { params: Params, response: { 200: DatabaseAccess } })
+    .describe("getDatabase", "How a database is, and how applications reach it")
+    .handle(async (request) => {
+      const view = await databaseView(queries, requireSet(queries, request.params.set), request.principal);
+      if (view.password !== null) app.accessAudit.secretRead(request);
+      return view;
+    });
+});
 
 /** Throws `bad_request` if any host would run Redis, which hosts prefer when both are installed. */
 function requireValkey({ registry, membership }: Queries): void {

@@ -1,8 +1,7 @@
 import type { FastifyContextConfig } from "fastify";
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import type { Jobs, Queries } from "#agent/api/ports.ts";
+import type { Queries } from "#agent/api/ports.ts";
 import type { FoundBackup } from "#agent/ports/database-backups.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -29,7 +28,8 @@ import {
 } from "#shared/databases/plans/data-copy-jobs.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
 
-import { READ_CLUSTER, WRITE } from "./route-access.ts";
+import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
+import { JOB_NOTE } from "./jobs.ts";
 
 /** Data reported by hosts is not in the registry. */
 const READ_LIVE: FastifyContextConfig = {
@@ -45,79 +45,80 @@ const READ_DATABASES: FastifyContextConfig = {
 const Params = Type.Object({ node: Type.String({ minLength: 1, maxLength: 128 }) });
 
 /** Routes that list, reinitialize, back up and restore databases. */
-export const databaseRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Queries }> = async (
-  app,
-  { jobs, queries },
-) => {
-  const reinitialize = {
-    schema: { params: Params, body: ReinitializeRequest, response: { 202: StartedJob } },
-    config: WRITE,
-  };
-  app.post("/databases/:node/renew", reinitialize, async (request, reply) => {
-    const { node } = request.params;
-    const location = nodeLocationsOf(queries.registry).get(node);
-    if (location === undefined) throw new AppError("not_found", { what: `the database ${node}` });
-    const spec = reinitializeJobSpec(location.peer, { node, keeps: request.body?.keep_copy ?? true });
-    const job = await jobs.submit(spec, writeContext(request));
-    reply.code(202);
-    return { job };
-  });
+export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries }) => {
+  const reinitialize = { params: Params, body: ReinitializeRequest, response: { 202: StartedJob } };
+  route("POST /databases/:node/renew", OPERATE, reinitialize)
+    .describe("renewDatabaseCopy", "Make one copy anew from its master")
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const { node } = request.params;
+      const location = nodeLocationsOf(queries.registry).get(node);
+      if (location === undefined) throw new AppError("not_found", { what: `the database ${node}` });
+      const spec = reinitializeJobSpec(location.peer, { node, keeps: request.body?.keep_copy ?? true });
+      const job = await jobs.submit(spec, writeContext(request));
+      reply.code(202);
+      return { job };
+    });
 
-  const backUp = { schema: { params: Params, response: { 202: StartedJob } }, config: WRITE };
-  app.post("/databases/:node/backup", backUp, async (request, reply) => {
-    const spec = await backupJobOnBestNode(queries, request.params.node);
-    const job = await jobs.submit(spec, writeContext(request));
-    reply.code(202);
-    return { job };
-  });
+  route("POST /databases/:node/backup", OPERATE, { params: Params, response: { 202: StartedJob } })
+    .describe("backUpDatabase", "Back a database up now")
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const spec = await backupJobOnBestNode(queries, request.params.node);
+      const job = await jobs.submit(spec, writeContext(request));
+      reply.code(202);
+      return { job };
+    });
 
-  const restore = {
-    schema: { params: Params, body: RestoreRequest, response: { 202: StartedJob } },
-    config: WRITE,
-  };
-  app.post("/databases/:node/restore", restore, async (request, reply) => {
-    const { registry, databaseBackups } = queries;
-    const node = resolvePrimary(registry, request.params.node);
-    const { backup } = request.body;
-    const peer = activeSetMembers(registry, node).find(({ uuid }) => uuid === node)?.peer;
-    const set = setOf(registry, node);
-    if (peer === undefined || set === undefined)
-      throw new AppError("not_found", { what: `a replica set with the database ${node}` });
-    // Check for version support now, instead of failing after the backup is fetched.
-    requireRulesLevelFor(registry, { type: "master.restore", replicaset: set.uuid, node, job: 0 });
-    const pick = (found: readonly FoundBackup[] = []) => found.find(({ id }) => id === backup);
-    // A backup on another host is transferred over the mesh.
-    const { peer: from } =
-      pick(await databaseBackups?.of([peer])) ?? (await pickBackup(queries, backup, pick));
-    const job = await jobs.submit(
-      restoreJobSpec(peer, set.uuid, { node, backup, from }),
-      writeContext(request),
-    );
-    reply.code(202);
-    return { job };
-  });
+  const restore = { params: Params, body: RestoreRequest, response: { 202: StartedJob } };
+  route("POST /databases/:node/restore", WRITE, restore)
+    .describe("restoreDatabase", "Give a database the data of a backup")
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const { registry, databaseBackups } = queries;
+      const node = resolvePrimary(registry, request.params.node);
+      const { backup } = request.body;
+      const peer = activeSetMembers(registry, node).find(({ uuid }) => uuid === node)?.peer;
+      const set = setOf(registry, node);
+      if (peer === undefined || set === undefined)
+        throw new AppError("not_found", { what: `a replica set with the database ${node}` });
+      // Check for version support now, instead of failing after the backup is fetched.
+      requireRulesLevelFor(registry, { type: "master.restore", replicaset: set.uuid, node, job: 0 });
+      const pick = (found: readonly FoundBackup[] = []) => found.find(({ id }) => id === backup);
+      // A backup on another host is transferred over the mesh.
+      const { peer: from } =
+        pick(await databaseBackups?.of([peer])) ?? (await pickBackup(queries, backup, pick));
+      const job = await jobs.submit(
+        restoreJobSpec(peer, set.uuid, { node, backup, from }),
+        writeContext(request),
+      );
+      reply.code(202);
+      return { job };
+    });
 
-  const databases = { schema: { response: { 200: DatabaseList } }, config: READ_DATABASES };
-  app.get("/databases", databases, async () => {
-    const { registry, engines } = queries;
-    const statuses = await engines?.of(aliveDatabaseHosts(queries));
-    return { databases: listDatabases(registry, statuses), late: overdueBackups(registry, statuses) };
-  });
+  route("GET /databases", READ_DATABASES, { response: { 200: DatabaseList } })
+    .describe("listDatabases", "List the copies of all databases")
+    .handle(async () => {
+      const { registry, engines } = queries;
+      const statuses = await engines?.of(aliveDatabaseHosts(queries));
+      return { databases: listDatabases(registry, statuses), late: overdueBackups(registry, statuses) };
+    });
 
-  const list = { schema: { response: { 200: BackupList } }, config: READ_LIVE };
-  app.get("/databases/backups", list, async () => {
-    const { registry, engines } = queries;
-    const [{ backups, unreached }, statuses] = await Promise.all([
-      listAllBackups(queries),
-      engines?.of(aliveDatabaseHosts(queries)),
-    ]);
-    return {
-      backups: backups.map((one) => toWire(registry, one)),
-      late: overdueBackups(registry, statuses),
-      not_reached: unreached,
-    };
-  });
-};
+  route("GET /databases/backups", READ_LIVE, { response: { 200: BackupList } })
+    .describe("listDatabaseBackups", "List backups, the newest first")
+    .handle(async () => {
+      const { registry, engines } = queries;
+      const [{ backups, unreached }, statuses] = await Promise.all([
+        listAllBackups(queries),
+        engines?.of(aliveDatabaseHosts(queries)),
+      ]);
+      return {
+        backups: backups.map((one) => toWire(registry, one)),
+        late: overdueBackups(registry, statuses),
+        not_reached: unreached,
+      };
+    });
+});
 
 /** Builds a backup job for a node's set, on a healthy replica or else the primary. Rejects with `not_found`. */
 export async function backupJobOnBestNode({ registry, engines }: Queries, node: string): Promise<JobSpec> {

@@ -1,11 +1,10 @@
 import type { FastifyRequest } from "fastify";
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
 import { quotaKeyOf } from "#agent/api/auth/callers.ts";
+import { routesIn } from "#agent/api/http/declare-route.ts";
 import type { IndexStamps } from "#agent/api/index-stamps.ts";
-import type { Clock } from "#agent/ports/clock.ts";
-import type { Registry } from "#agent/ports/registry.ts";
+import { described, returnsText, Text } from "#agent/api/openapi/operation.ts";
 import { RecentEvents } from "#shared/contract/issues.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { EVENT_QUEUE_MAX, EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
@@ -13,7 +12,7 @@ import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 
 import { EventStream } from "./event-stream.ts";
 import { ChangeFeed } from "./change-feed.ts";
-import { READ_CLUSTER } from "./route-access.ts";
+import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
 import { recordName } from "./name-lookup.ts";
 
 const KEEP_ALIVE_MS = 15_000;
@@ -34,10 +33,8 @@ const Recent = Type.Object({
 const Headers = Type.Object({ "last-event-id": Type.Optional(PositionText) });
 
 /** GET events: every change of the registry after an index (`from`, or Last-Event-ID), as it is applied here. */
-export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock: Clock }> = async (
-  app,
-  { registry, clock },
-) => {
+export const eventRoutes = defineRoutes("Troubles", (route, { registry, clock }, app) => {
+  const agentRoute = routesIn(app, "Agent");
   const feed = new ChangeFeed({ registry });
   const streams = new Map<EventStream, FastifyRequest>();
   const slots = new FairShareLimiter(EVENT_STREAMS_MAX);
@@ -75,10 +72,9 @@ export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock:
   }
 
   const recent = { querystring: Recent, response: { 200: RecentEvents } };
-  app.get(
-    "/events/recent",
-    { schema: recent, config: { ...READ_CLUSTER, routine: "probe" } },
-    async ({ query }) => {
+  route("GET /events/recent", { ...READ_CLUSTER, routine: "probe" }, recent)
+    .describe("listRecentEvents", "The newest changes of the registry, or those after the index `after`")
+    .handle(async ({ query }) => {
       const { after = 0, limit = RECENT } = query;
       const all = feed
         .recent(after, limit)
@@ -87,34 +83,42 @@ export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock:
         .slice(-limit)
         .map((event) => ({ ...event, name: recordName(registry.state, event) }));
       return { index: feed.position, events };
-    },
-  );
-
-  const schema = { querystring: Query, headers: Headers };
-  app.get("/events", { schema, config: { ...READ_CLUSTER, routine: "stream" } }, async (request, reply) => {
-    reply.type("text/event-stream");
-    if (request.method === "HEAD") return reply.send();
-    const out = reply.raw;
-    // The client disconnected during authentication.
-    if (out.closed) return reply.hijack();
-    const release = slots.take(quotaKeyOf(request));
-    if (release === null) throw new AppError("overloaded", { what: "the number of event streams" });
-    const requested = request.headers["last-event-id"] ?? request.query.from ?? null;
-    reply.hijack();
-    out.writeHead(200, reply.getHeaders() as Record<string, string>);
-    const stream = new EventStream({ feed, out, clock, history: app.history });
-    streams.set(stream, request);
-    const closed = new AbortController();
-    out.on("close", () => {
-      streams.delete(stream);
-      release();
-      stream.end();
-      closed.abort();
     });
-    out.on("error", () => out.destroy());
-    stream.open();
-    void begin(stream, requested === null ? "now" : positionOf(requested, app.history), closed.signal);
-  });
+
+  agentRoute("GET /events", { ...READ_CLUSTER, routine: "stream" }, { querystring: Query, headers: Headers })
+    .describe("streamEvents", "Follow the changes of the registry", {
+      query: { from: described(Text, "An index or the id of an event. Default: now.") },
+      ...returnsText("text/event-stream"),
+    })
+    .about(`Server-Sent Events, each with JSON as its data:
+
+- \`start\` \`{index}\`: changes after this index follow.
+- \`changes\` \`{index, at_ms, changes: [{topic, op, id}]}\`: what one entry of the log changed; \`op\` is \`set\` or \`delete\`.
+- \`reset\` \`{index}\`: earlier changes cannot be told. Read everything anew with this \`min_index\`.`)
+    .handle(async (request, reply) => {
+      reply.type("text/event-stream");
+      if (request.method === "HEAD") return reply.send();
+      const out = reply.raw;
+      // The client disconnected during authentication.
+      if (out.closed) return reply.hijack();
+      const release = slots.take(quotaKeyOf(request));
+      if (release === null) throw new AppError("overloaded", { what: "the number of event streams" });
+      const requested = request.headers["last-event-id"] ?? request.query.from ?? null;
+      reply.hijack();
+      out.writeHead(200, reply.getHeaders() as Record<string, string>);
+      const stream = new EventStream({ feed, out, clock, history: app.history });
+      streams.set(stream, request);
+      const closed = new AbortController();
+      out.on("close", () => {
+        streams.delete(stream);
+        release();
+        stream.end();
+        closed.abort();
+      });
+      out.on("error", () => out.destroy());
+      stream.open();
+      void begin(stream, requested === null ? "now" : positionOf(requested, app.history), closed.signal);
+    });
 
   /** Waits for the client's position first, as it may come from an agent that is ahead. Avoids gaps and duplicates. */
   async function begin(stream: EventStream, from: Position | "now", signal: AbortSignal): Promise<void> {
@@ -129,7 +133,7 @@ export const eventRoutes: FastifyPluginAsyncTypebox<{ registry: Registry; clock:
     }
     stream.begin(from.index);
   }
-};
+});
 
 /** How long to wait for this agent to reach a client's event id. */
 const CATCH_UP_MS_MAX = 60_000;

@@ -1,13 +1,12 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
-
 import { Type, type Static } from "typebox";
 
+import { described, Flag, Text } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { durationMs } from "#shared/lib/duration.ts";
 import { Health } from "#shared/contract/native.ts";
 
-import { PROBE } from "./route-access.ts";
+import { PROBE, defineRoutes } from "./route-access.ts";
 
 const live = { response: { 200: Health } };
 /** Extra readiness conditions. `writes`: writes can succeed. `max_age`: maximum staleness, such as `10s`. */
@@ -18,18 +17,25 @@ const ReadinessQuery = Type.Object({
 const ready = { querystring: ReadinessQuery, response: { 200: Health, 503: Health } };
 
 /** Liveness and readiness probes. */
-export const healthRoutes: FastifyPluginAsyncTypebox<{ queries: Queries }> = async (app, { queries }) => {
-  app.get("/health/live", { schema: live, config: PROBE }, async () => ({
-    status: "live" as const,
-    reason: null,
-  }));
+export const healthRoutes = defineRoutes("Agent", (route, { queries }) => {
+  route("GET /health/live", PROBE, live)
+    .describe("checkLive", "Whether the process answers")
+    .handle(async () => ({ status: "live" as const, reason: null }));
 
-  app.get("/health/ready", { schema: ready, config: PROBE }, async ({ query }, reply) => {
-    const reason = notReadyReason(queries) ?? unmetRequirement(queries, query);
-    if (reason === null) return { status: "ready" as const, reason };
-    return reply.code(503).header("retry-after", "1").send({ status: "not_ready", reason });
-  });
-};
+  route("GET /health/ready", PROBE, ready)
+    .describe("checkReady", "Whether to send requests to this agent", {
+      query: {
+        writes: described(Flag, "Ready only while writes can succeed."),
+        max_age: described(Text, "Ready only while its copy is no older than this, such as `10s`."),
+      },
+      responses: { 503: { means: "Not ready; `reason` says why.", body: Health } },
+    })
+    .handle(async ({ query }, reply) => {
+      const reason = notReadyReason(queries) ?? unmetRequirement(queries, query);
+      if (reason === null) return { status: "ready" as const, reason };
+      return reply.code(503).header("retry-after", "1").send({ status: "not_ready", reason });
+    });
+});
 
 function unmetRequirement(
   queries: Queries,

@@ -1,4 +1,3 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
 import type { IndexStamps } from "#agent/api/index-stamps.ts";
@@ -8,7 +7,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Member as MemberRecord } from "#shared/registry/records/member.ts";
 
-import { READ_HOSTS } from "./route-access.ts";
+import { READ_HOSTS, defineRoutes } from "./route-access.ts";
 import { toMember } from "./members.ts";
 import { findMember } from "./name-lookup.ts";
 import { currentMemberRoles } from "./member-roles.ts";
@@ -17,16 +16,15 @@ import { hostViewOf } from "./views.ts";
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 }) });
 
 /** Host inventory routes. Before a cluster exists they list only this host. */
-export const hostRoutes: FastifyPluginAsyncTypebox<{ queries: Queries }> = async (app, { queries }) => {
-  app.get("/hosts", { schema: { response: { 200: HostList } }, config: READ_HOSTS }, async () => ({
-    hosts: knownHosts(queries).map((host) => toSummary(queries, host)),
-  }));
+export const hostRoutes = defineRoutes("Hosts", (route, { queries }, app) => {
+  route("GET /hosts", READ_HOSTS, { response: { 200: HostList } })
+    .describe("listHosts", "List hosts with their hardware in brief")
+    .handle(async () => ({ hosts: knownHosts(queries).map((host) => toSummary(queries, host)) }));
 
-  const one = { params: Params, response: { 200: Host } };
-  app.get("/hosts/:name", { schema: one, config: READ_HOSTS }, async ({ params }) =>
-    toHost(queries, app.history, findHost(queries, params.name)),
-  );
-};
+  route("GET /hosts/:name", READ_HOSTS, { params: Params, response: { 200: Host } })
+    .describe("getHost", "All facts of one host")
+    .handle(async ({ params }) => toHost(queries, app.history, findHost(queries, params.name)));
+});
 
 interface KnownHost {
   readonly peer: MemberId;

@@ -70,12 +70,12 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(healthRoutes, options);
   await app.register(meshRoutes, options);
   await app.register(memberRoutes, options);
-  await app.register(groupRoutes, options);
   await app.register(clusterRoutes, options);
   await app.register(leaderRoutes, options);
   await app.register(leaveRoutes, options);
   await app.register(statusRoutes, options);
   await app.register(hostRoutes, options);
+  await app.register(groupRoutes, options);
   await app.register(issueRoutes, options);
   await app.register(logRoutes, options);
   await app.register(eventRoutes, options);
@@ -86,8 +86,8 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(authorityRoutes, options);
   await app.register(jobRoutes, options);
   await app.register(revocationRoutes, options);
-  await app.register(databaseRoutes, options);
   await app.register(databaseSetRoutes, options);
+  await app.register(databaseRoutes, options);
   await app.register(metricsRoutes, options);
   await app.register(serviceRoutes, options);
   await app.register(consoleRoutes, options);

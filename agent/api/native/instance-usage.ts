@@ -1,14 +1,12 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import type { Queries } from "#agent/api/ports.ts";
-import type { HostUsage, Usages } from "#agent/ports/instances.ts";
+import type { HostUsage } from "#agent/ports/instances.ts";
 import { UsageList, UsageOfInstance } from "#shared/contract/instances.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { instanceView, instanceViews, isRunning, type InstanceView } from "#shared/instances/status-views.ts";
 import { resolveInstance } from "#shared/registry/queries/instances.ts";
 
-import { READ_CLUSTER } from "./route-access.ts";
+import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
 
 const Named = Type.Object({ instance: Type.String({ minLength: 1, maxLength: 256 }) });
 
@@ -16,34 +14,30 @@ const UNRESPONSIVE = "its host does not answer";
 const REASONS = { silent: UNRESPONSIVE, older: "the agent of its host is too old to tell" } as const;
 
 /** Serves instance resource usage through any agent. An unresponsive host does not fail the request. */
-export const usageRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; usages?: Usages }> = async (
-  app,
-  { queries, usages },
-) => {
+export const usageRoutes = defineRoutes("Instances", (route, { queries, usages }) => {
   if (usages === undefined) return;
 
-  app.get(
-    "/instances/usage",
-    { schema: { response: { 200: UsageList } }, config: READ_CLUSTER },
-    async () => {
+  route("GET /instances/usage", READ_CLUSTER, { response: { 200: UsageList } })
+    .describe("listUsage", "What each instance uses")
+    .handle(async () => {
       const views = instanceViews(queries);
       const hosts = new Set(views.flatMap((view) => hostToQuery(view) ?? []));
       const reported = new Map(
         await Promise.all([...hosts].map(async (host) => [host, await usages.on(host, null)] as const)),
       );
       return { instances: views.map((view) => toUsage(view, reported.get(hostToQuery(view) ?? ""))) };
-    },
-  );
+    });
 
-  const one = { schema: { params: Named, response: { 200: UsageOfInstance } }, config: READ_CLUSTER };
-  app.get("/instances/:instance/usage", one, async ({ params }) => {
-    const instance = resolveInstance(queries.registry, params.instance);
-    if (instance === undefined) throw new AppError("instance_not_found", { instance: params.instance });
-    const view = instanceView(queries, instance);
-    const host = hostToQuery(view);
-    return toUsage(view, host === null ? undefined : await usages.on(host, instance.uuid));
-  });
-};
+  route("GET /instances/:instance/usage", READ_CLUSTER, { params: Named, response: { 200: UsageOfInstance } })
+    .describe("getUsage", "What one instance uses; without `usage`, `reason` says why")
+    .handle(async ({ params }) => {
+      const instance = resolveInstance(queries.registry, params.instance);
+      if (instance === undefined) throw new AppError("instance_not_found", { instance: params.instance });
+      const view = instanceView(queries, instance);
+      const host = hostToQuery(view);
+      return toUsage(view, host === null ? undefined : await usages.on(host, instance.uuid));
+    });
+});
 
 /** Returns null unless the instance is running, to avoid waiting for a host that is down. */
 function hostToQuery(view: InstanceView): string | null {

@@ -1,8 +1,4 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
-
 import type { Queries } from "#agent/api/ports.ts";
-import type { Clock } from "#agent/ports/clock.ts";
-import type { Diagnostics, Issues } from "#agent/ports/issues.ts";
 import { Findings, IssueList, Overview, type HostRow } from "#shared/contract/issues.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ISSUES_PER_RESPONSE_MAX } from "#shared/lib/limits.ts";
@@ -10,22 +6,12 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 
-import { DIAGNOSTICS, READ } from "./route-access.ts";
+import { DIAGNOSTICS, READ, defineRoutes } from "./route-access.ts";
 import { currentMemberRoles } from "./member-roles.ts";
 import { hostViewOf } from "./views.ts";
 
-interface Deps {
-  readonly queries: Queries;
-  readonly clock: Clock;
-  readonly issues: Issues;
-  readonly diagnostics: Diagnostics;
-}
-
 /** Routes that report cluster issues and their remedies. They work without quorum. */
-export const issueRoutes: FastifyPluginAsyncTypebox<Deps> = async (
-  app,
-  { queries, clock, issues, diagnostics },
-) => {
+export const issueRoutes = defineRoutes("Troubles", (route, { queries, clock, issues, diagnostics }) => {
   const listed = (): IssueList => {
     const all = issues.list();
     const more = Math.max(0, all.length - ISSUES_PER_RESPONSE_MAX);
@@ -33,18 +19,27 @@ export const issueRoutes: FastifyPluginAsyncTypebox<Deps> = async (
   };
   const config = { ...READ, routine: "probe" } as const;
 
-  app.get("/issues", { schema: { response: { 200: IssueList } }, config }, async () => listed());
+  route("GET /issues", config, { response: { 200: IssueList } })
+    .describe("listIssues", "List what is wrong, causes before their effects")
+    .about(
+      "`kind` and `subject` tell one issue from all others. `command` mends it, typed on the host `run_on`, or on any. `action`, where there is one, lists the calls that do the same.",
+    )
+    .handle(async () => listed());
 
-  app.get("/overview", { schema: { response: { 200: Overview } }, config }, async () => {
-    const lags = await diagnostics.lags();
-    return { ...listed(), hosts: hostRows(queries, lags) };
-  });
+  route("GET /overview", config, { response: { 200: Overview } })
+    .describe("getOverview", "The issues, and how each host is")
+    .handle(async () => {
+      const lags = await diagnostics.lags();
+      return { ...listed(), hosts: hostRows(queries, lags) };
+    });
 
-  app.get("/doctor", { schema: { response: { 200: Findings } }, config: DIAGNOSTICS }, async () => ({
-    host: queries.agent.name,
-    findings: [...(await diagnostics.examine())],
-  }));
-};
+  route("GET /doctor", DIAGNOSTICS, { response: { 200: Findings } })
+    .describe(
+      "examineHost",
+      "Measure the asked host and its ways to others; `remedy` is null where all is well",
+    )
+    .handle(async () => ({ host: queries.agent.name, findings: [...(await diagnostics.examine())] }));
+});
 
 export function hostRows(queries: Queries, lags: ReadonlyMap<MemberId, number>): HostRow[] {
   const { registry } = queries;

@@ -1,8 +1,7 @@
 import type { FastifyContextConfig } from "fastify";
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import type { Jobs, Queries } from "#agent/api/ports.ts";
+import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { Job, type JobHead, JobList } from "#shared/contract/jobs.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -13,36 +12,41 @@ import { timelineOf, type TimelineEntry } from "#shared/jobs/timeline.ts";
 import type { Job as JobRecord, JobOp } from "#shared/registry/records/job.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 
-import { READ_CLUSTER, WRITE } from "./route-access.ts";
+import { READ_CLUSTER, defineRoutes, OPERATE } from "./route-access.ts";
 
 const READ_JOBS: FastifyContextConfig = { ...READ_CLUSTER, shows: { topics: ["jobs"] } };
 const READ_JOB: FastifyContextConfig = { ...READ_CLUSTER, shows: { record: { topic: "jobs", param: "id" } } };
 const Params = Type.Object({ id: Type.String({ pattern: "^[1-9][0-9]{0,15}$" }) });
 
+export const JOB_NOTE = "The answer names a job: read `GET /muster/v1/jobs/{id}` until it has ended.";
+
 /** Routes that list, show and cancel asynchronous jobs. */
-export const jobRoutes: FastifyPluginAsyncTypebox<{ jobs: Jobs; queries: Queries }> = async (
-  app,
-  { jobs, queries },
-) => {
+export const jobRoutes = defineRoutes("Jobs", (route, { jobs, queries }) => {
   const requireJob = (id: string): JobRecord => {
     const job = jobOf(queries.registry, Number(id));
     if (job === null) throw new AppError("not_found", { what: `job ${id}` });
     return job;
   };
 
-  const list = { schema: { response: { 200: JobList } }, config: READ_JOBS };
-  app.get("/jobs", list, async () => ({ jobs: listedJobs(queries.registry).map(toSummary) }));
+  route("GET /jobs", READ_JOBS, { response: { 200: JobList } })
+    .describe("listJobs", "List jobs under way and the newest ended ones")
+    .handle(async () => ({ jobs: listedJobs(queries.registry).map(toSummary) }));
 
-  const show = { schema: { params: Params, response: { 200: Job } }, config: READ_JOB };
-  app.get("/jobs/:id", show, async ({ params }) => toJob(queries, requireJob(params.id)));
+  route("GET /jobs/:id", READ_JOB, { params: Params, response: { 200: Job } })
+    .describe("getJob", "One job with its operations, log and times")
+    .about(
+      "It has ended when `status` is `success`, `error` or `canceled`. To wait for its next change, pass its `index` as `index`.",
+    )
+    .handle(async ({ params }) => toJob(queries, requireJob(params.id)));
 
-  const cancel = { schema: { params: Params, response: { 200: Job } }, config: WRITE };
-  app.delete("/jobs/:id", cancel, async (request) => {
-    const { id } = request.params;
-    await jobs.cancel(Number(id), writeContext(request, { topic: "jobs", id }));
-    return toJob(queries, requireJob(id));
-  });
-};
+  route("DELETE /jobs/:id", OPERATE, { params: Params, response: { 200: Job } })
+    .describe("cancelJob", "Cancel a job")
+    .handle(async (request) => {
+      const { id } = request.params;
+      await jobs.cancel(Number(id), writeContext(request, { topic: "jobs", id }));
+      return toJob(queries, requireJob(id));
+    });
+});
 
 function toSummary({ id, status, by, ops, receivedAt, startedAt, endedAt }: JobRecord): JobHead {
   return {

@@ -1,10 +1,8 @@
 import type { FastifyContextConfig } from "fastify";
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import type { Commands, Queries } from "#agent/api/ports.ts";
+import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
-import type { Clock } from "#agent/ports/clock.ts";
 import { JoinTokenList, NewJoinToken, TokenRequest, type JoinToken } from "#shared/contract/native.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { TOKEN_TTL_MS_DEFAULT } from "#shared/lib/limits.ts";
@@ -12,7 +10,7 @@ import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import { tokensById, tokenStateOf } from "#shared/registry/queries/tokens.ts";
 import type { JoinToken as TokenRecord } from "#shared/registry/records/token.ts";
 
-import { WRITE } from "./route-access.ts";
+import { WRITE, defineRoutes } from "./route-access.ts";
 
 /** Administrators only; works without quorum. Token state depends on the clock as well as the registry. */
 const READ_TOKENS: FastifyContextConfig = {
@@ -21,46 +19,44 @@ const READ_TOKENS: FastifyContextConfig = {
   shows: { topics: ["tokens", "members"], hasLiveData: true },
 };
 
-interface Deps {
-  readonly commands: Commands;
-  readonly queries: Queries;
-  readonly clock: Clock;
-}
-
 /** Routes that create, list and revoke join tokens. A token's secret is returned only once. */
-export const tokenRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { commands, queries, clock }) => {
-  const create = { schema: { body: TokenRequest, response: { 201: NewJoinToken } }, config: WRITE };
-  app.post("/tokens", create, async (request, reply) => {
-    const { ttl_s, note = "" } = request.body ?? {};
-    const ttlMs = ttl_s === undefined ? TOKEN_TTL_MS_DEFAULT : ttl_s * 1000;
-    const created = await commands
-      .createToken({ ttlMs, note }, writeContext(request))
-      .catch((error: unknown) => {
-        throw isKind(error, "idempotency_key_reused") ? keyReusedError(error.facts.key) : error;
-      });
-    // The response contains a secret and must not be cached.
-    reply.code(201).header("cache-control", "no-store");
-    return { id: created.id, token: created.token, expires_at_ms: created.expiresAt };
-  });
+export const tokenRoutes = defineRoutes("Access", (route, { commands, queries, clock }) => {
+  route("POST /tokens", WRITE, { body: TokenRequest, response: { 201: NewJoinToken } })
+    .describe("createJoinToken", "Make a token with which one host may join")
+    .about("Its text is shown only here. It lasts a day unless `ttl_s` says otherwise.")
+    .handle(async (request, reply) => {
+      const { ttl_s, note = "" } = request.body ?? {};
+      const ttlMs = ttl_s === undefined ? TOKEN_TTL_MS_DEFAULT : ttl_s * 1000;
+      const created = await commands
+        .createToken({ ttlMs, note }, writeContext(request))
+        .catch((error: unknown) => {
+          throw isKind(error, "idempotency_key_reused") ? keyReusedError(error.facts.key) : error;
+        });
+      // The response contains a secret and must not be cached.
+      reply.code(201).header("cache-control", "no-store");
+      return { id: created.id, token: created.token, expires_at_ms: created.expiresAt };
+    });
 
-  const list = { schema: { response: { 200: JoinTokenList } }, config: READ_TOKENS };
-  app.get("/tokens", list, async () => {
-    const { registry } = queries;
-    const at = epochMs(Math.max(registry.at, clock.now()));
-    return { tokens: tokensById(registry).map((token) => toWire(token, queries, at)) };
-  });
+  route("GET /tokens", READ_TOKENS, { response: { 200: JoinTokenList } })
+    .describe("listJoinTokens", "List join tokens and what became of them")
+    .handle(async () => {
+      const { registry } = queries;
+      const at = epochMs(Math.max(registry.at, clock.now()));
+      return { tokens: tokensById(registry).map((token) => toWire(token, queries, at)) };
+    });
 
-  const revoke = {
-    schema: { params: Type.Object({ id: Type.String({ maxLength: 64 }) }), response: { 204: Type.Null() } },
-    config: WRITE,
-  };
-  app.delete("/tokens/:id", revoke, async (request, reply) => {
-    const { id } = request.params;
-    await commands.submit({ type: "token.revoke", id }, writeContext(request));
-    reply.code(204);
-    return null;
-  });
-};
+  route("DELETE /tokens/:id", WRITE, {
+    params: Type.Object({ id: Type.String({ maxLength: 64 }) }),
+    response: { 204: Type.Null() },
+  })
+    .describe("revokeJoinToken", "Revoke a join token")
+    .handle(async (request, reply) => {
+      const { id } = request.params;
+      await commands.submit({ type: "token.revoke", id }, writeContext(request));
+      reply.code(204);
+      return null;
+    });
+});
 
 /** Each token gets a new secret, so a retry never matches the original command. */
 function keyReusedError(key: string): AppError {

@@ -1,10 +1,9 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { FastifyContextConfig, FastifyRequest } from "fastify";
 import { Type } from "typebox";
 
 import { callerOf } from "#agent/api/auth/callers.ts";
 import { CHANGES_CLUSTER, CHANGES_REGISTRY } from "#agent/api/http/access-control.ts";
-import type { ApiDeps, Principal, Queries } from "#agent/api/ports.ts";
+import type { Principal, Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { LoginTokenList, LoginTokenRequest, NewLoginToken } from "#shared/contract/login-tokens.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -12,7 +11,7 @@ import { byText } from "#shared/lib/canonical-order.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
 import { isLoginValid, loginOf } from "#shared/registry/permissions.ts";
 
-import { READ_CLUSTER } from "./route-access.ts";
+import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
 
 const TTL_S_DEFAULT = 90 * 86_400;
 
@@ -23,30 +22,26 @@ const REVOKE: FastifyContextConfig = { dialect: "native", gate: { ...CHANGES_CLU
 const Params = Type.Object({ id: Type.String({ maxLength: 64 }) });
 
 /** Routes for the tokens that scripts use to log in as a user. */
-export const loginTokenRoutes: FastifyPluginAsyncTypebox<
-  Pick<ApiDeps, "commands" | "queries" | "clock">
-> = async (app, { commands, queries, clock }) => {
-  const create = {
-    schema: { body: LoginTokenRequest, response: { 201: NewLoginToken } },
-    config: CHANGE_OWN,
-  };
-  app.post("/login-tokens", create, async (request, reply) => {
-    const { note, ttl_s = TTL_S_DEFAULT, user: name } = request.body;
-    const context = writeContext(request);
-    if (context.key !== undefined) {
-      const rule = "has no meaning for a token, whose text is told once; repeat the request without it";
-      throw new AppError("bad_request", { field: "Idempotency-Key", rule });
-    }
-    const { user, login } = ownerOf(request, queries, context.by, name);
-    const issued = await commands.issueLoginToken({ user, login, note, ttlMs: ttl_s * 1000 }, context);
-    reply.code(201);
-    return { id: issued.id, token: issued.token, user, expires_at_ms: issued.expiresAt };
-  });
+export const loginTokenRoutes = defineRoutes("Access", (route, { commands, queries, clock }) => {
+  route("POST /login-tokens", CHANGE_OWN, { body: LoginTokenRequest, response: { 201: NewLoginToken } })
+    .describe("createLoginToken", "Make a token with which a script logs in as you")
+    .about("It takes your password, not another token. The token has your role, and ends with your password.")
+    .handle(async (request, reply) => {
+      const { note, ttl_s = TTL_S_DEFAULT, user: name } = request.body;
+      const context = writeContext(request);
+      if (context.key !== undefined) {
+        const rule = "has no meaning for a token, whose text is told once; repeat the request without it";
+        throw new AppError("bad_request", { field: "Idempotency-Key", rule });
+      }
+      const { user, login } = ownerOf(request, queries, context.by, name);
+      const issued = await commands.issueLoginToken({ user, login, note, ttlMs: ttl_s * 1000 }, context);
+      reply.code(201);
+      return { id: issued.id, token: issued.token, user, expires_at_ms: issued.expiresAt };
+    });
 
-  app.get(
-    "/login-tokens",
-    { schema: { response: { 200: LoginTokenList } }, config: READ_CLUSTER },
-    async ({ principal }) => {
+  route("GET /login-tokens", READ_CLUSTER, { response: { 200: LoginTokenList } })
+    .describe("listLoginTokens", "List your valid login tokens; for administrators, everybody's")
+    .handle(async ({ principal }) => {
       const { loginTokens, users, at } = queries.registry;
       const now = Math.max(at, clock.now());
       const tokens = [...loginTokens.values()]
@@ -66,24 +61,24 @@ export const loginTokenRoutes: FastifyPluginAsyncTypebox<
           expires_at_ms: expiresAt,
         })),
       };
-    },
-  );
+    });
 
-  const revoke = { schema: { params: Params, response: { 204: Type.Null() } }, config: REVOKE };
-  app.delete("/login-tokens/:id", revoke, async (request, reply) => {
-    const { id } = request.params;
-    const context = writeContext(request);
-    const token = queries.registry.loginTokens.get(id);
-    if (token === undefined || !isVisibleTo(token, context.by))
-      throw new AppError("not_found", { what: "that login token" });
-    // Owners may revoke their tokens regardless of role.
-    const { login: _login, ...owner } = context.by;
-    const by = token.user === owner.name ? owner : context.by;
-    await commands.submit({ type: "login_token.revoke", id }, { ...context, by });
-    reply.code(204);
-    return null;
-  });
-};
+  route("DELETE /login-tokens/:id", REVOKE, { params: Params, response: { 204: Type.Null() } })
+    .describe("revokeLoginToken", "Revoke a login token")
+    .handle(async (request, reply) => {
+      const { id } = request.params;
+      const context = writeContext(request);
+      const token = queries.registry.loginTokens.get(id);
+      if (token === undefined || !isVisibleTo(token, context.by))
+        throw new AppError("not_found", { what: "that login token" });
+      // Owners may revoke their tokens regardless of role.
+      const { login: _login, ...owner } = context.by;
+      const by = token.user === owner.name ? owner : context.by;
+      await commands.submit({ type: "login_token.revoke", id }, { ...context, by });
+      reply.code(204);
+      return null;
+    });
+});
 
 function isVisibleTo({ note, user }: LoginToken, to: Principal | null): boolean {
   return note !== undefined && (to?.role === "admin" || to?.name === user);

@@ -1,8 +1,7 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import type { AgentLogs, Diagnostics, WorkloadLogQuery } from "#agent/ports/issues.ts";
+import type { WorkloadLogQuery } from "#agent/ports/issues.ts";
 import { LogPiece, LogQuery } from "#shared/contract/issues.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
@@ -10,7 +9,7 @@ import { resolveInstance, assignedHostOf } from "#shared/registry/queries/instan
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import { DIAGNOSTICS } from "./route-access.ts";
+import { defineRoutes, READ_LOGS } from "./route-access.ts";
 import { findMember } from "./name-lookup.ts";
 
 const LINES_DEFAULT = 50;
@@ -22,31 +21,26 @@ type LogSource = {
   readonly member: Member;
 };
 
-interface Deps {
-  readonly queries: Queries;
-  readonly diagnostics: Diagnostics;
-  readonly agentLogs?: AgentLogs;
-}
-
 /** Serves database, instance and agent logs through any agent. Administrators only: logs may hold secrets. */
-export const logRoutes: FastifyPluginAsyncTypebox<Deps> = async (
-  app,
-  { queries, diagnostics, agentLogs },
-) => {
-  const schema = { params: Params, querystring: LogQuery, response: { 200: LogPiece } };
-  const config = { ...DIAGNOSTICS, routine: "probe" } as const;
-  app.get("/logs/:name", { schema, config }, async ({ params, query }) => {
-    const { kind, uuid, member } = resolveLogSource(queries, params.name, query);
-    // A cursor is valid only on the host that issued it, and instances can move.
-    const [uid, own = ""] = query.cursor?.split(":") ?? [];
-    const part = { lines: query.lines ?? LINES_DEFAULT, cursor: Number(uid) === member.uid ? own : "" };
-    const chunk = await (kind === "agent"
-      ? agentLogs?.read(member.peer, part)
-      : diagnostics.logs(member.peer, { kind, uuid, ...part }));
-    const { text = "", cursor = "" } = chunk ?? {};
-    return { kind, host: member.name, text, cursor: `${member.uid}:${cursor}` };
-  });
-};
+export const logRoutes = defineRoutes("Troubles", (route, { queries, diagnostics, agentLogs }) => {
+  route("GET /logs/:name", READ_LOGS, { params: Params, querystring: LogQuery, response: { 200: LogPiece } })
+    .describe("readLog", "What a database, an instance or an agent has printed")
+    .with({ pathParams: { name: "Name or uuid of a database, an instance or a host." } })
+    .about(
+      "The last `lines`; with the `cursor` of an answer, what has come since. `host` chooses a copy. A host is meant where no program has the name, or with `kind=agent`.",
+    )
+    .handle(async ({ params, query }) => {
+      const { kind, uuid, member } = resolveLogSource(queries, params.name, query);
+      // A cursor is valid only on the host that issued it, and instances can move.
+      const [uid, own = ""] = query.cursor?.split(":") ?? [];
+      const part = { lines: query.lines ?? LINES_DEFAULT, cursor: Number(uid) === member.uid ? own : "" };
+      const chunk = await (kind === "agent"
+        ? agentLogs?.read(member.peer, part)
+        : diagnostics.logs(member.peer, { kind, uuid, ...part }));
+      const { text = "", cursor = "" } = chunk ?? {};
+      return { kind, host: member.name, text, cursor: `${member.uid}:${cursor}` };
+    });
+});
 
 function resolveLogSource(
   queries: Queries,

@@ -1,8 +1,8 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
 import type { IndexStamps } from "#agent/api/index-stamps.ts";
-import type { Commands, Queries } from "#agent/api/ports.ts";
+import { described, Flag, NO_CONTENT } from "#agent/api/openapi/operation.ts";
+import type { Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/http/conditional-requests.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { Member, MemberList, MemberPatch } from "#shared/contract/native.ts";
@@ -13,7 +13,7 @@ import { groupOf } from "#shared/registry/queries/groups.ts";
 import type { Member as MemberRecord } from "#shared/registry/records/member.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 
-import { READ_MEMBERS, WRITE, WRITE_CLUSTER } from "./route-access.ts";
+import { READ_MEMBERS, WRITE, WRITE_CLUSTER, defineRoutes } from "./route-access.ts";
 import { requireGroup } from "./host-groups.ts";
 import { findMember } from "./name-lookup.ts";
 import { currentMemberRoles } from "./member-roles.ts";
@@ -24,36 +24,40 @@ const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 })
 /** `force` allows removing a member that is still alive. */
 const Removal = Type.Object({ force: Type.Optional(Type.Boolean()) });
 
-export const memberRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
-  app,
-  { commands, queries },
-) => {
-  app.get("/members", { schema: { response: { 200: MemberList } }, config: READ_MEMBERS }, async () => {
-    const roles = currentMemberRoles(queries);
-    const records = [...queries.registry.members.values()].sort((a, b) => a.uid - b.uid);
-    return { members: records.map((record) => toMember(queries, app.history, record, roles)) };
-  });
+export const memberRoutes = defineRoutes("Hosts", (route, { commands, queries }, app) => {
+  route("GET /members", READ_MEMBERS, { response: { 200: MemberList } })
+    .describe("listMembers", "List members with role and liveness")
+    .handle(async () => {
+      const roles = currentMemberRoles(queries);
+      const records = [...queries.registry.members.values()].sort((a, b) => a.uid - b.uid);
+      return { members: records.map((record) => toMember(queries, app.history, record, roles)) };
+    });
 
   /** `:name` is a member's name, peer id, UUID or uid. */
-  const change = { schema: { params: Params, body: MemberPatch, response: { 200: Member } }, config: WRITE };
-  app.patch("/members/:name", change, async (request) => {
-    const { peer } = requireMember(queries, request.params.name);
-    const { group } = request.body;
-    const command = { group: group === null ? "" : requireGroup(queries, group).uuid };
-    const context = writeContext(request, { topic: "members", id: peer });
-    await commands.submit({ type: "member.configure", peer, ...command }, context);
-    return toMember(queries, app.history, requireMember(queries, peer), currentMemberRoles(queries));
-  });
+  route("PATCH /members/:name", WRITE, { params: Params, body: MemberPatch, response: { 200: Member } })
+    .describe("changeMember", "Put a host into a node group, or with null into none")
+    .handle(async (request) => {
+      const { peer } = requireMember(queries, request.params.name);
+      const { group } = request.body;
+      const command = { group: group === null ? "" : requireGroup(queries, group).uuid };
+      const context = writeContext(request, { topic: "members", id: peer });
+      await commands.submit({ type: "member.configure", peer, ...command }, context);
+      return toMember(queries, app.history, requireMember(queries, peer), currentMemberRoles(queries));
+    });
 
   /** Removes a host permanently; its identity can never rejoin. Accepts a name, peer id, UUID or uid. */
-  const removal = { params: Params, querystring: Removal };
-  app.delete("/members/:name", { schema: removal, config: WRITE_CLUSTER }, async (request, reply) => {
-    const member = requireMember(queries, request.params.name);
-    const context = writeContext(request, { topic: "members", id: member.peer });
-    await commands.removeMember(member.peer, { ...context, force: request.query.force ?? false });
-    return reply.code(204).send();
-  });
-};
+  route("DELETE /members/:name", WRITE_CLUSTER, { params: Params, querystring: Removal })
+    .describe("removeMember", "Remove a host for good", {
+      ...NO_CONTENT,
+      query: { force: described(Flag, "Also one that is alive, or alone has disks of instances.") },
+    })
+    .handle(async (request, reply) => {
+      const member = requireMember(queries, request.params.name);
+      const context = writeContext(request, { topic: "members", id: member.peer });
+      await commands.removeMember(member.peer, { ...context, force: request.query.force ?? false });
+      return reply.code(204).send();
+    });
+});
 
 function requireMember(queries: Queries, name: string): MemberRecord {
   const member = findMember(queries, name);

@@ -1,13 +1,10 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import type { Queries } from "#agent/api/ports.ts";
-import type { RecentHistory } from "#agent/ports/issues.ts";
 import { Curves, HostChanges, RoundTrips, Sizes } from "#shared/contract/dashboard.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-import { READ_CLUSTER } from "./route-access.ts";
+import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
 import { findMember } from "./name-lookup.ts";
 
 const Name = Type.String({ minLength: 1, maxLength: 253 });
@@ -15,10 +12,7 @@ const params = Type.Object({ name: Name });
 const config = { ...READ_CLUSTER, routine: "probe" } as const;
 
 /** Serves the agents' in-memory metric history through any agent. */
-export const metricHistoryRoutes: FastifyPluginAsyncTypebox<{
-  queries: Queries;
-  metricHistory?: RecentHistory;
-}> = async (app, { queries, metricHistory }) => {
+export const metricHistoryRoutes = defineRoutes("Dashboard", (route, { queries, metricHistory }) => {
   if (metricHistory === undefined) return;
   const peerOf = (name: string): MemberId => {
     const member = findMember(queries, name);
@@ -26,23 +20,29 @@ export const metricHistoryRoutes: FastifyPluginAsyncTypebox<{
     return member.peer;
   };
 
-  app.get("/hosts/:name/curves", { schema: { params, response: { 200: Curves } }, config }, (request) =>
-    metricHistory.curves(peerOf(request.params.name)),
-  );
+  route("GET /hosts/:name/curves", config, { params, response: { 200: Curves } })
+    .describe(
+      "getCurves",
+      "Load, memory and disk of a host by the minute, for a day or since its agent's start",
+    )
+    .handle((request) => metricHistory.curves(peerOf(request.params.name)));
 
-  const changes = { schema: { params, response: { 200: HostChanges } }, config };
-  app.get("/hosts/:name/changes", changes, async (request) =>
-    metricHistory.changes(peerOf(request.params.name)),
-  );
+  route("GET /hosts/:name/changes", config, { params, response: { 200: HostChanges } })
+    .describe("listHostChanges", "What the asked agent has seen change in a host")
+    .handle(async (request) => metricHistory.changes(peerOf(request.params.name)));
 
-  const trips = { schema: { params, response: { 200: RoundTrips } }, config };
-  app.get("/hosts/:name/round-trips", trips, (request) =>
-    metricHistory.roundTrips(peerOf(request.params.name)),
-  );
+  route("GET /hosts/:name/round-trips", config, { params, response: { 200: RoundTrips } })
+    .describe(
+      "getRoundTrips",
+      "Round trips between a host and some others; `rtt_ms[a][b]` is from `hosts[a]` to `hosts[b]`",
+    )
+    .handle((request) => metricHistory.roundTrips(peerOf(request.params.name)));
 
-  const sizes = { schema: { params: Type.Object({ id: Name }), response: { 200: Sizes } }, config };
-  app.get("/elastic-clusters/:id/sizes", sizes, async ({ params: { id } }) => {
-    if (queries.registry.elasticClusters.has(id)) return metricHistory.sizes(id);
-    throw new AppError("not_found", { what: `the elastic cluster ${id}` });
-  });
-};
+  const sizes = { params: Type.Object({ id: Name }), response: { 200: Sizes } };
+  route("GET /elastic-clusters/:id/sizes", config, sizes)
+    .describe("listSizes", "The sizes of an elastic cluster in the last day")
+    .handle(async ({ params: { id } }) => {
+      if (queries.registry.elasticClusters.has(id)) return metricHistory.sizes(id);
+      throw new AppError("not_found", { what: `the elastic cluster ${id}` });
+    });
+});

@@ -1,12 +1,10 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
+import { returnsText } from "#agent/api/openapi/operation.ts";
 
-import type { Metrics } from "#agent/ports/metrics.ts";
-
-import { READ } from "./route-access.ts";
+import { READ, defineRoutes } from "./route-access.ts";
 
 /** `GET metrics` returns this agent's metrics in the Prometheus text format. */
-export const metricsRoutes: FastifyPluginAsyncTypebox<{ metrics: Metrics }> = async (app, { metrics }) => {
-  app.get("/metrics", { config: { ...READ, routine: "probe" } }, async (_request, reply) =>
-    reply.type(metrics.contentType).send(await metrics.render()),
-  );
-};
+export const metricsRoutes = defineRoutes("Agent", (route, { metrics }) => {
+  route("GET /metrics", { ...READ, routine: "probe" })
+    .describe("getMetrics", "Metrics for Prometheus", returnsText("text/plain"))
+    .handle(async (_request, reply) => reply.type(metrics.contentType).send(await metrics.render()));
+});

@@ -1,6 +1,12 @@
 import type { FastifyContextConfig } from "fastify";
 
 import { CHANGES_CLUSTER, CHANGES_REGISTRY, READS_REGISTRY } from "#agent/api/http/access-control.ts";
+import { routePlugin } from "#agent/api/http/declare-route.ts";
+import type { Jobs } from "#agent/api/ports.ts";
+
+import type { NativeDeps } from "./index.ts";
+
+export const defineRoutes = routePlugin<NativeDeps & { readonly jobs: Jobs }>;
 
 /** Always public: health probes and joining hosts have no credentials. */
 export const OPEN: FastifyContextConfig = {
@@ -25,8 +31,13 @@ export const READ: FastifyContextConfig = {
 
 export const READ_CLUSTER: FastifyContextConfig = { dialect: "native", gate: READS_REGISTRY };
 export const WRITE: FastifyContextConfig = { dialect: "native", gate: CHANGES_REGISTRY };
+export const OPERATE: FastifyContextConfig = { ...WRITE, gate: { ...CHANGES_REGISTRY, auth: "operate" } };
 /** For writes that need a vote or the leader before they are committed. */
 export const WRITE_CLUSTER: FastifyContextConfig = { dialect: "native", gate: CHANGES_CLUSTER };
+export const OPERATE_CLUSTER: FastifyContextConfig = {
+  ...WRITE,
+  gate: { ...CHANGES_CLUSTER, auth: "operate" },
+};
 /**
  * Administrators only: backups, which hold password verifiers, and ending a split brain. Without quorum, only on the
  * unix socket.
@@ -36,9 +47,15 @@ export const ADMIN_RECOVERY: FastifyContextConfig = {
   gate: { before: "member", auth: "write", needs: "nothing", confirmsLogin: true },
 };
 
-/** Read-only host diagnostics for administrators. Works without quorum. */
+/** Read-only host diagnostics. Works without quorum. */
 export const DIAGNOSTICS: FastifyContextConfig = {
   dialect: "native",
+  gate: { before: "any", auth: "operate", needs: "nothing" },
+};
+
+/** Administrators only, since programs may print secrets. Works without quorum. */
+export const READ_LOGS: FastifyContextConfig = {
+  ...PROBE,
   gate: { before: "any", auth: "write", needs: "nothing" },
 };
 

@@ -1,7 +1,7 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
 import type { IndexStamps } from "#agent/api/index-stamps.ts";
+import { AnyObject, described, partial, Text } from "#agent/api/openapi/operation.ts";
 import type { Commands, Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/http/conditional-requests.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
@@ -25,7 +25,7 @@ import { serviceClusters, type ServiceClusterView } from "#shared/services/clust
 import { schedulableServices } from "#shared/services/schedulable.ts";
 import { hostServices } from "#shared/services/host-services.ts";
 
-import { ON_SOCKET, READ_SERVICES, WRITE } from "./route-access.ts";
+import { ON_SOCKET, READ_SERVICES, defineRoutes, OPERATE } from "./route-access.ts";
 
 interface Deps {
   readonly commands: Commands;
@@ -38,53 +38,72 @@ const ClusterParams = Type.Object({ id: Type.Integer({ minimum: 0 }) });
 const LocalParams = Type.Object({ name: Type.String({ minLength: 1, maxLength: 63 }) });
 const ServiceDefinition = Type.Record(Type.String(), Type.Unknown());
 
+const SERVICE_PATH = { pathParams: { name: "Name of a service of this host." } };
+
 /** Routes for all hosts' services, service clusters, and the services that this host monitors. */
-export const serviceRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, deps) => {
+export const serviceRoutes = defineRoutes("Services", (route, deps, app) => {
   const { commands, queries, services, clock } = deps;
 
-  app.get("/services", { schema: { response: { 200: ServiceList } }, config: READ_SERVICES }, async () => ({
-    services: allServices(deps),
-  }));
+  route("GET /services", READ_SERVICES, { response: { 200: ServiceList } })
+    .describe("listServices", "List the services of all hosts")
+    .handle(async () => ({ services: allServices(deps) }));
 
-  const list = { schema: { response: { 200: ServiceClusterList } }, config: READ_SERVICES };
-  app.get("/service-clusters", list, async () => ({
-    clusters: serviceClusters(queries.registry, queries.membership, clock.now()).map((cluster) =>
-      toCluster(queries, app.history, cluster),
-    ),
-  }));
+  route("GET /service-clusters", READ_SERVICES, { response: { 200: ServiceClusterList } })
+    .describe("listServiceClusters", "List clusters of services")
+    .handle(async () => ({
+      clusters: serviceClusters(queries.registry, queries.membership, clock.now()).map((cluster) =>
+        toCluster(queries, app.history, cluster),
+      ),
+    }));
 
   const change = { params: ClusterParams, body: ServiceClusterPatch, response: { 200: ServiceCluster } };
-  app.patch("/service-clusters/:id", { schema: change, config: WRITE }, async (request) => {
-    const { id } = request.params;
-    const context = writeContext(request, { topic: "serviceClusters", id: String(id) });
-    await commands.submit(commandOf(id, request.body), context);
-    const changed = serviceClusters(queries.registry, queries.membership, clock.now()).find(
-      (cluster) => cluster.id === id,
-    );
-    if (changed === undefined) throw new AppError("service_cluster_not_found", { cluster: String(id) });
-    return toCluster(queries, app.history, changed);
-  });
+  route("PATCH /service-clusters/:id", OPERATE, change)
+    .describe("changeServiceCluster", "Take a cluster of services out of use, or back into it")
+    .handle(async (request) => {
+      const { id } = request.params;
+      const context = writeContext(request, { topic: "serviceClusters", id: String(id) });
+      await commands.submit(commandOf(id, request.body), context);
+      const changed = serviceClusters(queries.registry, queries.membership, clock.now()).find(
+        (cluster) => cluster.id === id,
+      );
+      if (changed === undefined) throw new AppError("service_cluster_not_found", { cluster: String(id) });
+      return toCluster(queries, app.history, changed);
+    });
 
-  const local = { schema: { response: { 200: LocalServiceList } }, config: ON_SOCKET };
-  app.get("/local/services", local, async () => ({ services: services.reports().map(toLocal) }));
+  route("GET /local/services", ON_SOCKET, { response: { 200: LocalServiceList } })
+    .describe("listLocalServices", "List what the asked host watches")
+    .handle(async () => ({ services: services.reports().map(toLocal) }));
 
   const register = { params: LocalParams, body: ServiceDefinition, response: { 200: LocalService } };
-  app.put("/local/services/:name", { schema: register, config: ON_SOCKET }, async ({ params, body }) =>
-    toLocal(await services.register(params.name, body)),
-  );
+  route("PUT /local/services/:name", ON_SOCKET, register)
+    .describe("registerService", "Have the asked host watch a service", {
+      ...SERVICE_PATH,
+      body: partial({
+        binary: described(Text, "What the service is."),
+        cluster: described(Text, "The cluster that it belongs to."),
+        backend: Text,
+        check: described(AnyObject, 'How it is looked at, such as `{"http": "http://127.0.0.1/health"}`.'),
+        interval_s: Type.Number(),
+      }),
+    })
+    .about("The body is what an entry of the setting `services` is.")
+    .handle(async ({ params, body }) => toLocal(await services.register(params.name, body)));
 
   const beat = { params: LocalParams, body: ServiceHeartbeat, response: { 200: LocalService } };
-  app.put("/local/services/:name/heartbeat", { schema: beat, config: ON_SOCKET }, async ({ params, body }) =>
-    toLocal(services.heartbeat(params.name, { state: body?.state ?? "pass", output: body?.output ?? "" })),
-  );
+  route("PUT /local/services/:name/heartbeat", ON_SOCKET, beat)
+    .describe("sendHeartbeat", "Say how a service is; without a body, well", SERVICE_PATH)
+    .handle(async ({ params, body }) =>
+      toLocal(services.heartbeat(params.name, { state: body?.state ?? "pass", output: body?.output ?? "" })),
+    );
 
-  const removal = { schema: { params: LocalParams, response: { 204: Type.Null() } }, config: ON_SOCKET };
-  app.delete("/local/services/:name", removal, async ({ params }, reply) => {
-    await services.deregister(params.name);
-    reply.code(204);
-    return null;
-  });
-};
+  route("DELETE /local/services/:name", ON_SOCKET, { params: LocalParams, response: { 204: Type.Null() } })
+    .describe("unregisterService", "Stop watching a registered service", SERVICE_PATH)
+    .handle(async ({ params }, reply) => {
+      await services.deregister(params.name);
+      reply.code(204);
+      return null;
+    });
+});
 
 function allServices({ queries, clock }: Deps): Service[] {
   const { registry, membership } = queries;

@@ -1,13 +1,14 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { FastifyContextConfig } from "fastify";
 import { Type } from "typebox";
 
+import type { RouteConfig } from "#agent/api/http/declare-route.ts";
 import { NewSession, Session, SessionRequest } from "#shared/contract/dashboard.ts";
 import { LOGIN_BODY_BYTES_MAX } from "#shared/lib/limits.ts";
 
-import { READ_CLUSTER } from "./route-access.ts";
+import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
 
-const LOG_IN: FastifyContextConfig = {
+const LOG_IN: RouteConfig = {
+  bodyLimit: LOGIN_BODY_BYTES_MAX,
   dialect: "native",
   gate: { before: "member", auth: "open", needs: "nothing" },
 };
@@ -18,32 +19,31 @@ const CURRENT_USER: FastifyContextConfig = {
 };
 
 /** Browser session routes. They work without quorum. */
-export const sessionRoutes: FastifyPluginAsyncTypebox = async (app) => {
-  const logIn = {
-    schema: { body: SessionRequest, response: { 201: NewSession } },
-    config: LOG_IN,
-    bodyLimit: LOGIN_BODY_BYTES_MAX,
-  };
-  app.post("/session", logIn, async (request, reply) => {
-    const user = await app.accessControl.logIn(request, request.body);
-    request.principal = user;
-    const { cookie, token, expiresAt } = app.accessControl.sessions.open(user);
-    reply.code(201).header("set-cookie", cookie);
-    return { user: { name: user.name, role: user.role }, token, expires_at_ms: expiresAt };
-  });
+export const sessionRoutes = defineRoutes("Dashboard", (route, _deps, app) => {
+  route("POST /session", LOG_IN, { body: SessionRequest, response: { 201: NewSession } })
+    .describe("logIn", "Log a browser in at the asked agent")
+    .about(
+      "It sets a cookie, which stands for the password in every API when `token` comes with it. The session ends after 12 hours, with the password, and when the agent stops.",
+    )
+    .handle(async (request, reply) => {
+      const user = await app.accessControl.logIn(request, request.body);
+      request.principal = user;
+      const { cookie, token, expiresAt } = app.accessControl.sessions.open(user);
+      reply.code(201).header("set-cookie", cookie);
+      return { user: { name: user.name, role: user.role }, token, expires_at_ms: expiresAt };
+    });
 
-  app.get(
-    "/session",
-    { schema: { response: { 200: Session } }, config: CURRENT_USER },
-    async ({ principal }) => ({
+  route("GET /session", CURRENT_USER, { response: { 200: Session } })
+    .describe("getSession", "Who is logged in; before there is a cluster, nobody")
+    .handle(async ({ principal }) => ({
       user: principal === null ? null : { name: principal.name, role: principal.role },
-    }),
-  );
+    }));
 
-  const logOut = { schema: { response: { 204: Type.Null() } }, config: READ_CLUSTER };
-  app.delete("/session", logOut, async ({ principal }, reply) => {
-    if (principal !== null) reply.header("set-cookie", app.accessControl.sessions.end(principal));
-    reply.code(204);
-    return null;
-  });
-};
+  route("DELETE /session", READ_CLUSTER, { response: { 204: Type.Null() } })
+    .describe("logOut", "End the session")
+    .handle(async ({ principal }, reply) => {
+      if (principal !== null) reply.header("set-cookie", app.accessControl.sessions.end(principal));
+      reply.code(204);
+      return null;
+    });
+});

@@ -1,7 +1,4 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
-
 import type { Queries } from "#agent/api/ports.ts";
-import type { Clock } from "#agent/ports/clock.ts";
 import { AgentStatus } from "#shared/contract/native.ts";
 import type { BootstrapFailure, BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -9,35 +6,37 @@ import { clocksOff } from "#shared/issues/hosts.ts";
 import { byText } from "#shared/lib/canonical-order.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { MemberRole } from "#shared/cluster/voters/roles.ts";
-
-import { READ_STATUS } from "./route-access.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { membersBlockingLevel } from "#shared/registry/queries/level-blockers.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
+
+import { READ_STATUS, defineRoutes } from "./route-access.ts";
 import { currentMemberRoles } from "./member-roles.ts";
 import { clusterSummary } from "./views.ts";
 
 type Roles = ReturnType<typeof currentMemberRoles>;
 
 /** Reports this agent's bootstrap, cluster and registry status. */
-export const statusRoutes: FastifyPluginAsyncTypebox<{ queries: Queries; clock: Clock }> = async (
-  app,
-  { queries, clock },
-) => {
-  app.get("/status", { schema: { response: { 200: AgentStatus } }, config: READ_STATUS }, async () => {
-    const roles = currentMemberRoles(queries);
-    return {
-      agent: toAgent(queries, roles.get(queries.agent.peer)),
-      bootstrap: toBootstrap(queries.bootstrap.state),
-      cluster: toCluster(queries, clock.now()),
-      registry: toRegistry(queries, roles),
-      backups: {
-        last_success_ms: queries.backups?.lastSuccessAt ?? null,
-        failure: queries.backups?.failure ?? null,
-      },
-    };
-  });
-};
+export const statusRoutes = defineRoutes("Agent", (route, { queries, clock }) => {
+  route("GET /status", READ_STATUS, { response: { 200: AgentStatus } })
+    .describe("getStatus", "How this agent and its cluster are")
+    .about(
+      "`registry.quorum` says whether writes can succeed, `registry.missing` which voters do not answer.",
+    )
+    .handle(async () => {
+      const roles = currentMemberRoles(queries);
+      return {
+        agent: toAgent(queries, roles.get(queries.agent.peer)),
+        bootstrap: toBootstrap(queries.bootstrap.state),
+        cluster: toCluster(queries, clock.now()),
+        registry: toRegistry(queries, roles),
+        backups: {
+          last_success_ms: queries.backups?.lastSuccessAt ?? null,
+          failure: queries.backups?.failure ?? null,
+        },
+      };
+    });
+});
 
 function toAgent({ agent, bootstrap, registry }: Queries, role?: MemberRole): AgentStatus["agent"] {
   return {

@@ -1,8 +1,7 @@
 import type { FastifyContextConfig } from "fastify";
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
-import type { Commands, Jobs, Queries } from "#agent/api/ports.ts";
+import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { passwordRule } from "#shared/cluster/bootstrap/validate-credential-format.ts";
 import {
@@ -19,7 +18,7 @@ import { findUserByName } from "#shared/registry/queries/users.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import type { Provenance } from "#shared/registry/records/provenance.ts";
 
-import { WRITE } from "./route-access.ts";
+import { WRITE, defineRoutes } from "./route-access.ts";
 
 const ADMIN_READ: FastifyContextConfig = {
   dialect: "native",
@@ -27,14 +26,10 @@ const ADMIN_READ: FastifyContextConfig = {
 };
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 256 }) });
 
-interface Deps {
-  readonly commands: Commands;
-  readonly queries: Queries;
-  readonly jobs: Jobs;
-}
+const USER_PATH = { pathParams: { name: "Name of a user." } };
 
 /** Routes for a compromised account: list what it created since a given time, and revoke that. */
-export const revocationRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { commands, queries, jobs }) => {
+export const revocationRoutes = defineRoutes("Access", (route, { commands, queries, jobs }) => {
   /** Also accepts a deleted user, whose resources may remain. */
   const findActivity = (text: string, since: EpochMs) => {
     const user = findUserByName(queries.registry.users, text);
@@ -45,42 +40,42 @@ export const revocationRoutes: FastifyPluginAsyncTypebox<Deps> = async (app, { c
     return { user, name, activity };
   };
 
-  const listRoute = {
-    schema: { params: Params, querystring: UserArtifactsQuery, response: { 200: Deeds } },
-    config: ADMIN_READ,
-  };
-  app.get("/users/:name/made", listRoute, async ({ params, query }) => {
-    const { user, name, activity } = findActivity(params.name, epochMs(query.since_ms));
-    return { user: name, role: user?.role ?? null, made: activity };
-  });
+  const listRoute = { params: Params, querystring: UserArtifactsQuery, response: { 200: Deeds } };
+  route("GET /users/:name/made", ADMIN_READ, listRoute)
+    .describe("listMadeByUser", "What a user, and those they let in, made since a time", USER_PATH)
+    .handle(async ({ params, query }) => {
+      const { user, name, activity } = findActivity(params.name, epochMs(query.since_ms));
+      return { user: name, role: user?.role ?? null, made: activity };
+    });
 
-  const revoke = { schema: { params: Params, body: Revocation, response: { 200: Revoked } }, config: WRITE };
-  app.post("/users/:name/revoke", revoke, async (request) => {
-    const { since_ms: since, password } = request.body;
-    const { name, activity } = findActivity(request.params.name, epochMs(since));
-    const { key: _key, ...context } = writeContext(request);
-    const rule =
-      password === undefined
-        ? null
-        : passwordRule(password, queries.registry.cluster?.passwordMinLength ?? 1);
-    if (rule !== null) throw new AppError("bad_request", { field: "password", rule });
-    const fresh = password === undefined ? {} : { verifier: await commands.verifierOf(password, context) };
-    await commands.submit({ type: "user.revoke", name, since, ...fresh }, context);
-    // The command may have revoked the caller's own login. It was authorized, so cancel without checking again.
-    const { name: by, role } = context.by;
-    for (const { kind, id } of activity)
-      if (kind === "job")
-        await jobs.cancel(Number(id), { by: { name: by, role } }).catch((error: unknown) => {
-          if (!isKind(error, "not_found")) throw error;
-        });
-    const isLeft = (item: UserArtifact): boolean => item.kind === "member" || item.by === null;
-    return {
-      user: name,
-      taken_back: activity.filter((item) => !isLeft(item)),
-      left: activity.filter(isLeft),
-    };
-  });
-};
+  route("POST /users/:name/revoke", WRITE, { params: Params, body: Revocation, response: { 200: Revoked } })
+    .describe("revokeUser", "Take back what was made with a stolen password, and set another", USER_PATH)
+    .handle(async (request) => {
+      const { since_ms: since, password } = request.body;
+      const { name, activity } = findActivity(request.params.name, epochMs(since));
+      const { key: _key, ...context } = writeContext(request);
+      const rule =
+        password === undefined
+          ? null
+          : passwordRule(password, queries.registry.cluster?.passwordMinLength ?? 1);
+      if (rule !== null) throw new AppError("bad_request", { field: "password", rule });
+      const fresh = password === undefined ? {} : { verifier: await commands.verifierOf(password, context) };
+      await commands.submit({ type: "user.revoke", name, since, ...fresh }, context);
+      // The command may have revoked the caller's own login. It was authorized, so cancel without checking again.
+      const { name: by, role } = context.by;
+      for (const { kind, id } of activity)
+        if (kind === "job")
+          await jobs.cancel(Number(id), { by: { name: by, role } }).catch((error: unknown) => {
+            if (!isKind(error, "not_found")) throw error;
+          });
+      const isLeft = (item: UserArtifact): boolean => item.kind === "member" || item.by === null;
+      return {
+        user: name,
+        taken_back: activity.filter((item) => !isLeft(item)),
+        left: activity.filter(isLeft),
+      };
+    });
+});
 
 function activityOf({ registry }: Queries, name: string, since: EpochMs): UserArtifact[] {
   const { users, changed, receivers, tokens, jobs, members } = objectsCreatedBy(registry, name, since);

@@ -14,12 +14,13 @@ import {
   ERROR_RESPONSES,
   errorStatusesOf,
 } from "./common.ts";
-import type { ResponseDoc, ApiDescription, OperationDetails, Operation } from "./api-description.ts";
+import type { ApiDescription } from "./api-description.ts";
+import type { Operation, OperationDetails, ResponseDoc } from "./operation.ts";
 import { isJson, mapValues, SchemaConverter, type Json } from "./schema-converter.ts";
 
 const JSON_MEDIA = "application/json";
-/** The OpenAPI tag for routes that the API description does not list. */
-const FALLBACK_TAG = { name: "More", description: "Further operations." };
+/** The OpenAPI tag for routes without a description or a known chapter. */
+const FALLBACK_CHAPTER = "More";
 const STATUS_DESCRIPTIONS: Readonly<Record<string, string>> = {
   201: "Created.",
   202: "Accepted: the work continues in the background.",
@@ -42,7 +43,7 @@ export function templateOf({ pathOf }: ApiDescription, { method, url, config }: 
   return config.isErrorStub === true || path === null ? null : templated(path);
 }
 
-export function templated(path: string): string {
+function templated(path: string): string {
   return path.replaceAll(/:(\w+)/g, "{$1}").replace(/\*$/, "{path}");
 }
 
@@ -50,31 +51,22 @@ export function templated(path: string): string {
 export function documentOf(description: ApiDescription, routes: readonly Route[]): Document {
   const { title, about, base, chapters, named, error } = description;
   const writer = new OperationWriter(description, new SchemaConverter({ ...named, Refusal: error }));
-  const remaining = new Map<string, Route>();
-  for (const route of routes) {
-    const path = templateOf(description, route);
-    if (path !== null && !remaining.has(`${route.method} ${path}`))
-      remaining.set(`${route.method} ${path}`, route);
-  }
   const paths: Record<string, Record<string, Json>> = {};
   const tags = new Map<string, string>();
-  const add = (key: string, tag: typeof FALLBACK_TAG, documented?: Operation): void => {
-    const route = remaining.get(key);
-    if (route === undefined) return;
-    remaining.delete(key);
-    tags.set(tag.name, tag.description);
-    const path = key.slice(key.indexOf(" ") + 1);
-    const operation = writer.operation(
-      route,
-      path,
-      documented ?? defaultOperation(route.method, path.replace(base, "")),
-    );
-    (paths[path] ??= {})[route.method.toLowerCase()] = { tags: [tag.name], ...operation };
-  };
-  for (const [name, chapter] of Object.entries(chapters))
-    for (const [key, documented] of Object.entries(chapter.operations))
-      add(templated(key.replace(" ", ` ${base}`)), { name, description: chapter.about }, documented);
-  for (const key of remaining.keys()) add(key, FALLBACK_TAG);
+  const byChapter = Map.groupBy(routes, ({ config: { operation } }) =>
+    operation !== undefined && operation.chapter in chapters ? operation.chapter : FALLBACK_CHAPTER,
+  );
+  for (const [chapter, text] of Object.entries({ ...chapters, [FALLBACK_CHAPTER]: "Further operations." })) {
+    for (const route of byChapter.get(chapter) ?? []) {
+      const path = templateOf(description, route);
+      const method = route.method.toLowerCase();
+      // Of several aliases, only the first is documented.
+      if (path === null || paths[path]?.[method] !== undefined) continue;
+      const operation = route.config.operation ?? defaultOperation(route.method, path.replace(base, ""));
+      (paths[path] ??= {})[method] = { tags: [chapter], ...writer.operation(route, path, operation) };
+      tags.set(chapter, text);
+    }
+  }
   return {
     openapi: "3.1.0",
     info: {
@@ -94,7 +86,7 @@ export function documentOf(description: ApiDescription, routes: readonly Route[]
 function defaultOperation(method: string, path: string): Operation {
   const words = path.replaceAll("{", "by-").match(/[a-z\d]+/gi) ?? [];
   const id = words.map((word) => word.charAt(0).toUpperCase() + word.slice(1)).join("");
-  return [`${method.toLowerCase()}${id}`, `${method} ${path}`];
+  return { id: `${method.toLowerCase()}${id}`, summary: `${method} ${path}`, chapter: FALLBACK_CHAPTER };
 }
 
 /** Builds OpenAPI operations and collects the components they reference. */
@@ -112,7 +104,7 @@ class OperationWriter {
     return { ...this.#shared, schemas: this.#schemas.components };
   }
 
-  operation(route: Route, path: string, [operationId, summary, details = {}]: Operation): Json {
+  operation(route: Route, path: string, { id: operationId, summary, ...details }: Operation): Json {
     const security = securityOf(route);
     for (const [name, login] of Object.entries(SECURITY_SCHEMES))
       if (security.some((one) => name in one)) this.#refer("securitySchemes", name, login);

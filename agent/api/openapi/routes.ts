@@ -1,11 +1,13 @@
-import type { FastifyPluginAsync, FastifyReply } from "fastify";
+import type { FastifyReply } from "fastify";
 
 import type { ServerName } from "#agent/api/dialect-servers.ts";
+import { routePlugin } from "#agent/api/http/declare-route.ts";
 import { OPEN } from "#agent/api/native/route-access.ts";
 import type { Route } from "#agent/api/http/route-table.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 import type { Published } from "./publish.ts";
+import { AnyObject, returnsText } from "./operation.ts";
 
 const BASE_PATH = "/muster/v1/openapi";
 
@@ -18,7 +20,7 @@ export interface OpenApiDeps {
  * Serves each API's OpenAPI document and HTML page. Public, since they hold no cluster data. The generator is loaded on
  * first request and its output cached.
  */
-export const openApiRoutes: FastifyPluginAsync<OpenApiDeps> = async (app, { names, routesOf }) => {
+export const openApiRoutes = routePlugin<OpenApiDeps>("Agent", (route, { names, routesOf }) => {
   const cache = new Map<ServerName, Promise<Published>>();
   const build = async (name: ServerName): Promise<Published> => {
     const { publish } = await import("./publish.ts");
@@ -35,8 +37,15 @@ export const openApiRoutes: FastifyPluginAsync<OpenApiDeps> = async (app, { name
     return reply.type("text/html; charset=utf-8").header("content-security-policy", policy).send(page);
   };
 
-  app.get(BASE_PATH, { config: OPEN }, (_request, reply) => send(reply, "native"));
-  app.get<{ Params: { api: string } }>(`${BASE_PATH}/:api`, { config: OPEN }, ({ params }, reply) =>
-    send(reply, params.api),
-  );
-};
+  route(`GET ${BASE_PATH}`, OPEN)
+    .describe("getApiPage", "This API's page for people", returnsText("text/html"))
+    .handle((_request, reply) => send(reply, "native"));
+  route(`GET ${BASE_PATH}/:api`, OPEN)
+    .describe("getApiDocument", "The OpenAPI document of an API", {
+      pathParams: {
+        api: "`native.json`, `redis.json`, `orchestrator.json`, `ganeti.json`, `senlin.json` or `cinder.json`. Without `.json` the answer is a page of HTML.",
+      },
+      responses: { 200: { body: AnyObject } },
+    })
+    .handle(({ params }, reply) => send(reply, params.api));
+});

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import type { ServerName } from "#agent/api/dialect-servers.ts";
 import { READ_CLUSTER, WRITE } from "#agent/api/native/route-access.ts";
-import { templated, type Document } from "#agent/api/openapi/document.ts";
+import type { Document } from "#agent/api/openapi/document.ts";
 import { DESCRIPTIONS } from "#agent/api/openapi/publish.ts";
 import { FakeApi } from "#test/support/fakes/fake-api.ts";
 
@@ -56,18 +56,11 @@ describe.each(Object.keys(DESCRIPTIONS) as ServerName[])("the API %s", (name) =>
     expect(await problemsIn(text)).toEqual(EXPECTED_PROBLEMS[name] ?? []);
   });
 
-  test("describes only existing routes", () => {
-    const { base, chapters } = DESCRIPTIONS[name];
-    const keys = Object.values(chapters).flatMap(({ operations }) => Object.keys(operations));
-    const lost = keys.filter((key) => {
-      const [method = "", path = ""] = key.split(" ");
-      return document.paths[templated(base + path)]?.[method.toLowerCase()] === undefined;
-    });
-    expect(lost).toEqual([]);
+  test("describes every route in a known chapter, and has no empty chapter", () => {
+    expect(document.tags.map((tag) => tag.name)).toEqual(Object.keys(DESCRIPTIONS[name].chapters));
   });
 
   test.skipIf(name === "native")("describes every route with its response", () => {
-    expect(document.tags.map((tag) => tag.name)).not.toContain("More");
     expect(text).not.toContain('"2XX"');
   });
 

@@ -24,9 +24,9 @@ export const PERMISSIONS: MutationGroup = {
       name: "operators may restore a database",
       edits: [
         {
-          file: "agent/api/auth/operator-permissions.ts",
-          find: '"POST /backup"',
-          put: '"POST /backup", "POST /restore"',
+          file: "agent/api/native/databases.ts",
+          find: '"POST /databases/:node/restore", WRITE',
+          put: '"POST /databases/:node/restore", OPERATE',
         },
       ],
     },
@@ -34,9 +34,9 @@ export const PERMISSIONS: MutationGroup = {
       name: "operators may reinstall an instance",
       edits: [
         {
-          file: "agent/api/auth/operator-permissions.ts",
-          find: '"POST /reboot"',
-          put: '"POST /reboot", "POST /reinstall"',
+          file: "agent/api/dialects/ganeti/instance-operations.ts",
+          find: '"POST /2/instances/:instance/reinstall", WRITE',
+          put: '"POST /2/instances/:instance/reinstall", OPERATE',
         },
       ],
     },
@@ -45,8 +45,8 @@ export const PERMISSIONS: MutationGroup = {
       edits: [
         {
           file: "agent/api/native/database-replica-sets.ts",
-          find: '"/databases/sets/:set", drop',
-          put: '"/databases/sets/:set", { ...drop, config: READ_SET }',
+          find: '"DELETE /databases/sets/:set", WRITE',
+          put: '"DELETE /databases/sets/:set", READ_SET',
         },
       ],
     },

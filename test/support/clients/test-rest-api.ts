@@ -62,6 +62,6 @@ export class TestRestApi extends RestApi {
     this.#stack.dispose();
     const violations = this.#validator.violations();
     if (violations.length > 0)
-      throw new Error(`not as agent/api/openapi/apis says:\n${violations.join("\n")}`);
+      throw new Error(`traffic does not match the OpenAPI document:\n${violations.join("\n")}`);
   }
 }

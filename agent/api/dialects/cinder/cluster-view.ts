@@ -1,32 +1,32 @@
+import { type Static, Type } from "typebox";
+
+import { described, each, Flag, Integer, object, orNull, Text } from "#agent/api/openapi/operation.ts";
 import { type Microversion, isAtLeast } from "#agent/api/openstack/microversions.ts";
 import { type EpochMs, isoMilliseconds } from "#shared/lib/time.ts";
 import type { ServiceClusterView } from "#shared/services/cluster-views.ts";
 
 import { REPLICATION_SINCE } from "./microversions.ts";
 
-/** Cluster fields in list, enable and disable responses. */
-export interface ClusterSummary {
-  readonly name: string;
-  readonly binary: string;
-  readonly state: "up" | "down";
-  readonly status: "enabled" | "disabled";
-  /** Since microversion 3.26. */
-  readonly replication_status?: string | null;
-}
+export const State = Type.Enum(["up", "down"]);
+export const Status = Type.Enum(["enabled", "disabled"]);
+const Time = described(Text, "UTC without a zone; empty for never.");
+const SUMMARY = { ...each("name binary", Text), state: State, status: Status };
+const REPLICATION = { replication_status: described(orNull(Text), "Since 3.26.") };
+export const BACKEND = { ...REPLICATION, frozen: Flag, active_backend_id: orNull(Text) };
 
-export interface ClusterDetail extends ClusterSummary {
-  readonly num_hosts: number;
-  readonly num_down_hosts: number;
-  readonly last_heartbeat: string;
-  readonly created_at: string;
-  readonly updated_at: string;
-  readonly disabled_reason: string | null;
-  /** Since microversion 3.26. */
-  readonly frozen?: boolean;
-  readonly active_backend_id?: string | null;
-}
+export const ClusterSummary = object(SUMMARY, REPLICATION);
+export const ChangedCluster = object({ ...SUMMARY, disabled_reason: orNull(Text) }, REPLICATION);
+export const ClusterDetail = object(
+  {
+    ...SUMMARY,
+    ...each("num_hosts num_down_hosts", Integer),
+    ...each("last_heartbeat created_at updated_at", Time),
+    disabled_reason: orNull(Text),
+  },
+  BACKEND,
+);
 
-export function toSummary(cluster: ServiceClusterView, version: Microversion): ClusterSummary {
+export function toSummary(cluster: ServiceClusterView, version: Microversion): Static<typeof ClusterSummary> {
   const { name, binary, state, disabled, replicationStatus } = cluster;
   return {
     name,
@@ -37,7 +37,7 @@ export function toSummary(cluster: ServiceClusterView, version: Microversion): C
   };
 }
 
-export function toDetail(cluster: ServiceClusterView, version: Microversion): ClusterDetail {
+export function toDetail(cluster: ServiceClusterView, version: Microversion): Static<typeof ClusterDetail> {
   const { frozen, activeBackendId } = cluster;
   return {
     ...toSummary(cluster, version),

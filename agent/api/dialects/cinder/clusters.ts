@@ -1,7 +1,7 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { FastifyError } from "fastify";
 import { Type } from "typebox";
 
+import { object, returns } from "#agent/api/openapi/operation.ts";
 import { isAtLeast } from "#agent/api/openstack/microversions.ts";
 import { STATUS_MESSAGES } from "#agent/api/openstack/status-messages.ts";
 import { sendError, writeContext } from "#agent/api/http/route-helpers.ts";
@@ -9,24 +9,22 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { type ServiceClusterView, serviceClusters } from "#shared/services/cluster-views.ts";
 
 import { bodyError } from "./body-errors.ts";
-import type { CinderDeps } from "./deps.ts";
 import { toCinderError } from "./errors.ts";
-import { filterClusters, type Query } from "./filters.ts";
+import { filterClusters, type Query, FILTER_QUERY } from "./filters.ts";
 import { findCluster } from "./find-cluster.ts";
-import { READ, READ_CLUSTERS, WRITE } from "./route-access.ts";
+import { READ, READ_CLUSTERS, defineRoutes, OPERATE } from "./route-access.ts";
 import { parseDisabledReason } from "./disabled-reason.ts";
 import { DisableBody, EnableBody } from "./schemas.ts";
 import { CLUSTERS_SINCE, versionOf } from "./microversions.ts";
-import { toDetail, toSummary } from "./cluster-view.ts";
+import { toDetail, toSummary, ChangedCluster, ClusterDetail, ClusterSummary } from "./cluster-view.ts";
 
 const ClusterPath = Type.Object({ name: Type.String() });
 const BinaryQuery = Type.Object({ binary: Type.Optional(Type.String()) });
 
+const CHANGED = returns(object({ cluster: ChangedCluster }));
+
 /** Routes of the Cinder clusters API. Any project id in the prefix is accepted, as Muster has no projects. */
-export const clusterRoutes: FastifyPluginAsyncTypebox<CinderDeps> = async (
-  app,
-  { commands, queries, clock },
-) => {
+export const clusterRoutes = defineRoutes("Clusters", (route, { commands, queries, clock }, app) => {
   const all = (): ServiceClusterView[] => serviceClusters(queries.registry, queries.membership, clock.now());
 
   app.setErrorHandler<FastifyError>((error, request, reply) =>
@@ -37,46 +35,60 @@ export const clusterRoutes: FastifyPluginAsyncTypebox<CinderDeps> = async (
     done();
   });
 
-  app.get("/clusters", { config: READ_CLUSTERS }, async (request) => {
-    const version = versionOf(request);
-    const chosen = filterClusters(request.query as Query, version, all());
-    return { clusters: chosen.map((cluster) => toSummary(cluster, version)) };
-  });
+  route("GET /clusters", READ_CLUSTERS)
+    .describe("listClusters", "List clusters")
+    .with(returns(object({ clusters: Type.Array(ClusterSummary) }), FILTER_QUERY))
+    .handle(async (request) => {
+      const version = versionOf(request);
+      const chosen = filterClusters(request.query as Query, version, all());
+      return { clusters: chosen.map((cluster) => toSummary(cluster, version)) };
+    });
 
-  app.get("/clusters/detail", { config: READ_CLUSTERS }, async (request) => {
-    const version = versionOf(request);
-    const chosen = filterClusters(request.query as Query, version, all());
-    return { clusters: chosen.map((cluster) => toDetail(cluster, version)) };
-  });
+  route("GET /clusters/detail", READ_CLUSTERS)
+    .describe("listClusterDetails", "List clusters in full")
+    .with(returns(object({ clusters: Type.Array(ClusterDetail) }), FILTER_QUERY))
+    .handle(async (request) => {
+      const version = versionOf(request);
+      const chosen = filterClusters(request.query as Query, version, all());
+      return { clusters: chosen.map((cluster) => toDetail(cluster, version)) };
+    });
 
-  const one = { config: READ_CLUSTERS, schema: { params: ClusterPath, querystring: BinaryQuery } };
-  app.get("/clusters/:name", one, async (request) => {
-    const { params, query } = request;
-    const cluster = findCluster(all(), params.name, query.binary || null);
-    return { cluster: toDetail(cluster, versionOf(request)) };
-  });
+  route("GET /clusters/:name", READ_CLUSTERS, { params: ClusterPath, querystring: BinaryQuery })
+    .describe("getCluster", "One cluster", returns(object({ cluster: ClusterDetail })))
+    .handle(async (request) => {
+      const { params, query } = request;
+      const cluster = findCluster(all(), params.name, query.binary || null);
+      return { cluster: toDetail(cluster, versionOf(request)) };
+    });
 
-  app.put("/clusters/disable", { config: WRITE, schema: { body: DisableBody } }, async (request) => {
-    const { name, binary, disabled_reason } = request.body;
-    const reason = parseDisabledReason(disabled_reason);
-    const cluster = findCluster(all(), name, binary || null);
-    await commands.submit({ type: "servicecluster.disable", id: cluster.id, reason }, writeContext(request));
-    const changed = toSummary({ ...cluster, disabled: true }, versionOf(request));
-    return { cluster: { ...changed, disabled_reason: reason } };
-  });
+  route("PUT /clusters/disable", OPERATE, { body: DisableBody })
+    .describe("disableCluster", "Take a cluster out of use", CHANGED)
+    .handle(async (request) => {
+      const { name, binary, disabled_reason } = request.body;
+      const reason = parseDisabledReason(disabled_reason);
+      const cluster = findCluster(all(), name, binary || null);
+      await commands.submit(
+        { type: "servicecluster.disable", id: cluster.id, reason },
+        writeContext(request),
+      );
+      const changed = toSummary({ ...cluster, disabled: true }, versionOf(request));
+      return { cluster: { ...changed, disabled_reason: reason } };
+    });
 
-  app.put("/clusters/enable", { config: WRITE, schema: { body: EnableBody } }, async (request) => {
-    const { name, binary } = request.body;
-    const cluster = findCluster(all(), name, binary || null);
-    await commands.submit({ type: "servicecluster.enable", id: cluster.id }, writeContext(request));
-    const changed = toSummary({ ...cluster, disabled: false }, versionOf(request));
-    return { cluster: { ...changed, disabled_reason: null } };
-  });
+  route("PUT /clusters/enable", OPERATE, { body: EnableBody })
+    .describe("enableCluster", "Put it back into use", CHANGED)
+    .handle(async (request) => {
+      const { name, binary } = request.body;
+      const cluster = findCluster(all(), name, binary || null);
+      await commands.submit({ type: "servicecluster.enable", id: cluster.id }, writeContext(request));
+      const changed = toSummary({ ...cluster, disabled: false }, versionOf(request));
+      return { cluster: { ...changed, disabled_reason: null } };
+    });
 
   app.put("/clusters/:name", { config: READ }, async ({ originalUrl }) => {
     throw new AppError("not_found", { what: originalUrl }, "Unknown action");
   });
-};
+});
 
 export function pathNotFound(url: string): AppError {
   return new AppError("not_found", { what: url }, STATUS_MESSAGES[404]);

@@ -1,3 +1,4 @@
+import { described, each, Flag, Integer, Text } from "#agent/api/openapi/operation.ts";
 import { type Microversion, isAtLeast } from "#agent/api/openstack/microversions.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { ServiceClusterView } from "#shared/services/cluster-views.ts";
@@ -22,6 +23,16 @@ const REPLICATION_FILTERS: Readonly<Record<string, Filter>> = {
   replication_status: (text) => (cluster) => cluster.replicationStatus === text,
   frozen: flag((cluster) => cluster.frozen),
   active_backend_id: (text) => (cluster) => cluster.activeBackendId === text,
+};
+
+export const FILTER_QUERY = {
+  query: {
+    ...each("name binary", Text),
+    ...each("is_up disabled", Flag),
+    ...each("num_hosts num_down_hosts", Integer),
+    ...each("replication_status active_backend_id", described(Text, "Since 3.26.")),
+    frozen: described(Flag, "Since 3.26."),
+  },
 };
 
 /** Applies the query's filters. The last repeated value wins; empty ones are ignored. Throws `bad_request`. */

@@ -1,5 +1,6 @@
-import type { FastifyPluginAsync } from "fastify";
+import { Type } from "typebox";
 
+import { each, object, orNull, returns, Text } from "#agent/api/openapi/operation.ts";
 import { isAtLeast, type Microversion } from "#agent/api/openstack/microversions.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
@@ -8,43 +9,55 @@ import { type ServiceClusterView, serviceClusters } from "#shared/services/clust
 import { serviceClusterKey } from "#shared/services/schedulable.ts";
 import { hostServices, type HostService } from "#shared/services/host-services.ts";
 
-import type { CinderDeps } from "./deps.ts";
 import { matchesClusterName, type Query } from "./filters.ts";
 import { DEFAULT_BINARY } from "./find-cluster.ts";
-import { READ_CLUSTERS, WRITE } from "./route-access.ts";
+import { READ_CLUSTERS, WRITE, defineRoutes } from "./route-access.ts";
 import { BACKEND_STATES_SINCE, CLUSTERS_SINCE, versionOf } from "./microversions.ts";
-import { toTime } from "./cluster-view.ts";
+import { toTime, BACKEND, State, Status } from "./cluster-view.ts";
+
+export const ServiceView = object(
+  {
+    ...each("host zone binary", Text),
+    state: State,
+    status: Status,
+    ...each("updated_at disabled_reason", orNull(Text)),
+  },
+  { cluster: orNull(Text), ...BACKEND, backend_state: State },
+);
 
 /** Lists individual services, to show which host of a cluster is down (Block Storage API v3, "Services"). */
-export const serviceRoutes: FastifyPluginAsync<CinderDeps> = async (app, { queries, clock }) => {
-  app.get("/os-services", { config: READ_CLUSTERS }, async (request) => {
-    const { registry, membership } = queries;
-    const now = clock.now();
-    const clusters = new Map(
-      serviceClusters(registry, membership, now).map((one) => [
-        serviceClusterKey({ cluster: one.name, binary: one.binary }),
-        one,
-      ]),
-    );
-    const query = request.query as Query;
-    const queryParam = (key: string): string => [query[key] ?? ""].flat().at(-1) ?? "";
-    const [host, binary] = [queryParam("host"), queryParam("binary")];
-    const services = hostServices(registry, membership, now)
-      .filter((service) => host === "" || matchesClusterName({ name: nameOf(service) }, host))
-      .filter((service) => binary === "" || service.binary === binary)
-      .map((service) => ({
-        host: nameOf(service),
-        zone: zoneOf(registry, service),
-        ...toService(service, clusters.get(serviceClusterKey(service)), versionOf(request)),
-      }));
-    return { services };
-  });
+export const serviceRoutes = defineRoutes("Clusters", (route, { queries, clock }, app) => {
+  route("GET /os-services", READ_CLUSTERS)
+    .describe("listServices", "List services")
+    .with(returns(object({ services: Type.Array(ServiceView) }), { query: each("host binary", Text) }))
+    .handle(async (request) => {
+      const { registry, membership } = queries;
+      const now = clock.now();
+      const clusters = new Map(
+        serviceClusters(registry, membership, now).map((one) => [
+          serviceClusterKey({ cluster: one.name, binary: one.binary }),
+          one,
+        ]),
+      );
+      const query = request.query as Query;
+      const queryParam = (key: string): string => [query[key] ?? ""].flat().at(-1) ?? "";
+      const [host, binary] = [queryParam("host"), queryParam("binary")];
+      const services = hostServices(registry, membership, now)
+        .filter((service) => host === "" || matchesClusterName({ name: nameOf(service) }, host))
+        .filter((service) => binary === "" || service.binary === binary)
+        .map((service) => ({
+          host: nameOf(service),
+          zone: zoneOf(registry, service),
+          ...toService(service, clusters.get(serviceClusterKey(service)), versionOf(request)),
+        }));
+      return { services };
+    });
 
   app.put<{ Params: { readonly action: string } }>("/os-services/:action", { config: WRITE }, async () => {
     const why = "A service is taken out of use with its cluster, or by itself in the settings of its host.";
     throw new AppError("bad_request", { field: "host", rule: "cannot be changed here" }, why);
   });
-};
+});
 
 /** Returns the host name with its backend, in Cinder's format: `storage-1@lvm`. */
 function nameOf({ host, cluster }: HostService): string {

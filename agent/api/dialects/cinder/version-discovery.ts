@@ -1,40 +1,48 @@
-import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
+import { Type } from "typebox";
 
+import { each, object, returns, Text } from "#agent/api/openapi/operation.ts";
 import { baseUrl } from "#agent/api/openstack/base-url.ts";
 import { versionText } from "#agent/api/openstack/microversions.ts";
 
-import type { CinderDeps } from "./deps.ts";
-import { DISCOVERY } from "./route-access.ts";
+import { DISCOVERY, defineRoutes } from "./route-access.ts";
 import { VOLUME } from "./microversions.ts";
 
 const MULTIPLE_CHOICES = 300;
+
+export const VersionView = object({
+  ...each("id status version min_version updated", Text),
+  links: Type.Array(object(each("rel href", Text))),
+});
+const Versions = object({ versions: Type.Array(VersionView) });
 
 /**
  * Version discovery routes. `GET /` is routed to `/volume` if the request names the volume service. Any requested
  * microversion is accepted, so that newer clients can discover the supported range.
  */
-export const versionRoutes: FastifyPluginAsync<Omit<CinderDeps, "commands">> = async (
-  app,
-  { queries, identity },
-) => {
+export const versionRoutes = defineRoutes("Versions", (route, { queries, identity }, app) => {
   const documentAt = (request: FastifyRequest, path: string): object => {
     request.microversion = VOLUME.max;
     return { versions: [volumeVersionDocument(`${baseUrl(request, queries.agent)}${path}`)] };
   };
-  app.get("/volume", { config: DISCOVERY }, async (request, reply) => {
-    // A client that requested `/` gets links without the `/volume` prefix.
-    const path = request.originalUrl.startsWith("/volume") ? "/volume/v3/" : "/v3/";
-    return reply.code(MULTIPLE_CHOICES).send(documentAt(request, path));
-  });
+  route("GET /volume", DISCOVERY)
+    .describe("listVersions", "The versions of this API", { responses: { 300: { body: Versions } } })
+    .handle(async (request, reply) => {
+      // A client that requested `/` gets links without the `/volume` prefix.
+      const path = request.originalUrl.startsWith("/volume") ? "/volume/v3/" : "/v3/";
+      return reply.code(MULTIPLE_CHOICES).send(documentAt(request, path));
+    });
   app.get("/volume/v3", { config: DISCOVERY }, async (request) => documentAt(request, "/volume/v3/"));
   // Both volume and Identity clients request `/v3`; each reads its own key of the response.
-  app.get("/v3", { config: DISCOVERY }, async (request) => {
-    const own = documentAt(request, "/v3/");
-    return identity
-      ? { ...own, version: identityVersionDocument(`${baseUrl(request, queries.agent)}/v3/`) }
-      : own;
-  });
-};
+  route("GET /v3", DISCOVERY)
+    .describe("getVersion", "The range of microversions", returns(Versions))
+    .handle(async (request) => {
+      const own = documentAt(request, "/v3/");
+      return identity
+        ? { ...own, version: identityVersionDocument(`${baseUrl(request, queries.agent)}/v3/`) }
+        : own;
+    });
+});
 
 function identityVersionDocument(self: string): object {
   return {

@@ -1,18 +1,28 @@
-import type { FastifyPluginAsync } from "fastify";
-
+import {
+  AnyObject,
+  described,
+  each,
+  Integer,
+  object,
+  returns,
+  Text,
+  Texts,
+} from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { InstanceKind } from "#shared/model/instances.ts";
 import { hostParametersOf, policyOf } from "#shared/registry/queries/instance-policy.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
+import { InstancePolicy } from "#shared/registry/records/instance-policy.ts";
 
 import { READ_INFO } from "./route-access.ts";
 import { DISK_PARAMETERS } from "./group-view.ts";
 import { hvparamsOf, HYPERVISORS, availableHypervisors } from "./hypervisors.ts";
 import { toNdparams } from "./node-view.ts";
-import { serve } from "./register-route.ts";
+import { defineRoutes } from "./register-route.ts";
 import { toSeconds } from "./python-json.ts";
+import { RECORD_FIELDS } from "./operation-docs.ts";
 
 /** The emulated Ganeti release; clients adapt their behaviour to it. */
 const GANETI_RELEASE = "3.0.2";
@@ -65,9 +75,24 @@ const UNSUPPORTED_FIELDS = {
   master_netdev: "",
 };
 
-export const infoRoutes: FastifyPluginAsync<{ queries: Queries }> = async (app, { queries }) => {
-  serve(app, { method: "GET", url: "/2/info", config: READ_INFO }, () => toInfo(queries));
-};
+export const InfoView = object(
+  {
+    ...RECORD_FIELDS,
+    master: described(Text, "The node that leads; empty while none does."),
+    ...each("software_version vcs_version file_storage_dir", Text),
+    ...each("enabled_hypervisors enabled_disk_templates architecture", Texts),
+    ...each("hvparams beparams nicparams ndparams", AnyObject),
+    ipolicy: InstancePolicy,
+    candidate_pool_size: Integer,
+  },
+  { default_hypervisor: Text },
+);
+
+export const infoRoutes = defineRoutes("Cluster", (route, { queries }) => {
+  route("GET /2/info", READ_INFO)
+    .describe("getInfo", "The cluster", returns(InfoView))
+    .handle(() => toInfo(queries));
+});
 
 export function toInfo(queries: Queries) {
   const { registry, agent, inventory } = queries;

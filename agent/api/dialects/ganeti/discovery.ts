@@ -1,7 +1,10 @@
-import type { FastifyPluginAsync } from "fastify";
+import { Type } from "typebox";
+
+import { Integer, returns, Texts } from "#agent/api/openapi/operation.ts";
 
 import { READ_ALWAYS } from "./route-access.ts";
-import { serve } from "./register-route.ts";
+import { defineRoutes } from "./register-route.ts";
+import { Reference } from "./operation-docs.ts";
 
 /** The remote API version, unchanged since Ganeti 2. */
 const VERSION = 2;
@@ -19,12 +22,19 @@ const FEATURES = [
 ];
 
 /** API discovery routes, available in any cluster state. */
-export const rootRoutes: FastifyPluginAsync = async (app) => {
-  for (const [url, names] of Object.entries(RESOURCES)) {
-    const base = url === "/" ? "" : url;
-    const list = names.map((name) => ({ name, uri: `${base}/${name}` }));
-    serve(app, { method: "GET", url, config: READ_ALWAYS }, () => list);
-  }
-  serve(app, { method: "GET", url: "/version", config: READ_ALWAYS }, () => VERSION);
-  serve(app, { method: "GET", url: "/2/features", config: READ_ALWAYS }, () => FEATURES);
-};
+export const rootRoutes = defineRoutes("Cluster", (route) => {
+  const links = (base: string, names: readonly string[]) =>
+    names.map((name) => ({ name, uri: `${base}/${name}` }));
+  route("GET /", READ_ALWAYS)
+    .describe("listRoot", "What is below the root", returns(Type.Array(Reference)))
+    .handle(() => links("", RESOURCES["/"]));
+  route("GET /2", READ_ALWAYS)
+    .describe("listResources", "What is below `/2`", returns(Type.Array(Reference)))
+    .handle(() => links("/2", RESOURCES["/2"]));
+  route("GET /version", READ_ALWAYS)
+    .describe("getVersion", "The version of this API: 2", returns(Integer))
+    .handle(() => VERSION);
+  route("GET /2/features", READ_ALWAYS)
+    .describe("listFeatures", "What clients may rely on", returns(Texts))
+    .handle(() => FEATURES);
+});

@@ -1,13 +1,25 @@
+import { AnyObject, each, Integer, object, Texts, type Documented } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { groupOf } from "#shared/registry/queries/groups.ts";
 import { hostParametersOf, policyOf } from "#shared/registry/queries/instance-policy.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import type { NodeGroup } from "#shared/registry/records/group.ts";
+import { type NodeGroup, AllocPolicy } from "#shared/registry/records/group.ts";
+import { InstancePolicy } from "#shared/registry/records/instance-policy.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 
 import { toNdparams } from "./node-view.ts";
 import { toSeconds } from "./python-json.ts";
+import { RECORD_FIELDS } from "./operation-docs.ts";
+
+export const GroupView = object({
+  ...RECORD_FIELDS,
+  alloc_policy: AllocPolicy,
+  node_cnt: Integer,
+  node_list: Texts,
+  ipolicy: InstancePolicy,
+  ...each("custom_ipolicy ndparams custom_ndparams diskparams custom_diskparams", AnyObject),
+});
 
 export function toGroups(queries: Pick<Queries, "registry">, groups: readonly NodeGroup[]) {
   const { registry } = queries;
@@ -33,7 +45,7 @@ function toGroup({ registry }: Pick<Queries, "registry">, group: NodeGroup, node
     uuid,
     serial_no: versionOf(registry, "groups", uuid) ?? 1,
     tags,
-  };
+  } satisfies Documented<typeof GroupView>;
 }
 
 /** Parameters per disk template; neither template has any. */

@@ -22,7 +22,6 @@ import { queryRoutes } from "./query.ts";
 import { rootRoutes } from "./discovery.ts";
 import { requireJsonContentType } from "./register-route.ts";
 import { storageRoutes } from "./node-storage.ts";
-import { tagRoutes } from "./tags.ts";
 
 const TRIMMED_FIELDS = [
   "address",
@@ -60,22 +59,21 @@ export const ganetiDialect: FastifyPluginAsync<{
   trimBodies(app, { fields: TRIMMED_FIELDS, whole: ["hvparams", "osparams"] });
   registerErrorFormat(app, toGanetiError, { paths: ["/2", "/version"], loginFirst: true });
   requireJsonContentType(app);
-  const responses = createResponseCache(queries);
-  await app.register(rootRoutes);
-  await app.register(infoRoutes, { queries });
-  await app.register(clusterRoutes, { queries, jobs });
-  await app.register(nodeRoutes, { queries, jobs, responses });
-  await app.register(nodeChangeRoutes, { queries, commands, jobs });
-  await app.register(nodeMoveRoutes, { queries, jobs });
-  await app.register(nodeMembershipRoutes, { queries, commands, jobs });
-  await app.register(storageRoutes, { queries, jobs });
-  await app.register(groupRoutes, { queries, jobs, responses });
-  await app.register(instanceRoutes, { queries, jobs, responses });
-  await app.register(instanceOperationRoutes, { queries, jobs });
-  await app.register(instanceExportRoutes, { queries, jobs });
-  await app.register(networkRoutes, { queries, jobs, responses });
-  await app.register(filterRoutes, { queries, commands });
-  await app.register(tagRoutes, { queries, jobs });
-  await app.register(jobRoutes, { queries, jobs });
-  await app.register(queryRoutes, { queries });
+  const deps = { commands, queries, jobs, responses: createResponseCache(queries) };
+  await app.register(rootRoutes, deps);
+  await app.register(infoRoutes, deps);
+  await app.register(clusterRoutes, deps);
+  await app.register(nodeRoutes, deps);
+  await app.register(nodeChangeRoutes, deps);
+  await app.register(nodeMoveRoutes, deps);
+  await app.register(nodeMembershipRoutes, deps);
+  await app.register(storageRoutes, deps);
+  await app.register(groupRoutes, deps);
+  await app.register(instanceRoutes, deps);
+  await app.register(instanceOperationRoutes, deps);
+  await app.register(instanceExportRoutes, deps);
+  await app.register(networkRoutes, deps);
+  await app.register(filterRoutes, deps);
+  await app.register(jobRoutes, deps);
+  await app.register(queryRoutes, deps);
 };

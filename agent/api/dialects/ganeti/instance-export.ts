@@ -1,50 +1,41 @@
-import type { FastifyPluginAsync } from "fastify";
-
-import type { Jobs, Queries } from "#agent/api/ports.ts";
+import type { Queries } from "#agent/api/ports.ts";
 import { planOnLeader } from "#shared/instances/placement-orders.ts";
 import { prepareInstance, sendInstance } from "#shared/instances/cross-cluster-moves.ts";
 import { deleteInstance, exportInstance } from "#shared/instances/operation-plans.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 import { queryValue } from "./query-params.ts";
-import { wrongAdminState, operationRegistrar, type InstanceOperation } from "./instance-operation-route.ts";
+import { wrongAdminState, type InstanceOperation, instanceOpcodeRoutes } from "./instance-operation-route.ts";
 import { parsePlacement } from "./instance-spec.ts";
 import { findNode } from "./name-lookup.ts";
 import type { OpcodeParams } from "./opcode-params.ts";
 import { wrongInput } from "./failure-steps.ts";
+import { defineRoutes } from "./register-route.ts";
+import { OPCODES } from "./opcodes.ts";
+import { OPERATE, WRITE } from "./route-access.ts";
 
 /** Routes that export an instance to a node or another cluster, and that recreate lost disks. */
-export const instanceExportRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = async (
-  app,
-  { queries, jobs },
-) => {
-  const serveOrder = operationRegistrar(app, { queries, jobs });
+export const instanceExportRoutes = defineRoutes("Instances", (route, { queries, jobs }) => {
+  const instanceRoute = instanceOpcodeRoutes(route, queries, jobs);
 
   // An export within the cluster needs no preparation.
-  serveOrder({
-    method: "PUT",
-    path: "prepare-export",
-    opcode: "OP_BACKUP_PREPARE",
-    fixed: (request) => {
-      const mode = queryValue(request, "mode");
-      return mode === undefined ? {} : { mode };
-    },
-    order: (instance, { mode }) =>
+  instanceRoute("PUT /2/instances/:instance/prepare-export", WRITE, "OP_BACKUP_PREPARE", (request) => {
+    const mode = queryValue(request, "mode");
+    return mode === undefined ? {} : { mode };
+  })
+    .describe("prepareExport", "Prepare a move to another cluster")
+    .with({ omit: ["mode"], query: OPCODES.OP_BACKUP_PREPARE.takes, needs: ["mode"] })
+    .handle((instance, { mode }) =>
       mode === "remote" ? { ...prepareInstance(queries, instance), result: undefined } : { result: null },
-  });
+    );
 
-  serveOrder({
-    method: "PUT",
-    path: "export",
-    opcode: "OP_BACKUP_EXPORT",
-    order: (instance, params) => exportOrder(queries, instance, params),
-  });
+  instanceRoute("PUT /2/instances/:instance/export", WRITE, "OP_BACKUP_EXPORT")
+    .describe("exportInstance", "Copy it to a node, or to another cluster")
+    .handle((instance, params) => exportOrder(queries, instance, params));
 
-  serveOrder({
-    method: "POST",
-    path: "recreate-disks",
-    opcode: "OP_INSTANCE_RECREATE_DISKS",
-    order: (instance, params) => {
+  instanceRoute("POST /2/instances/:instance/recreate-disks", OPERATE, "OP_INSTANCE_RECREATE_DISKS")
+    .describe("recreateDisks", "Make lost disks anew, empty")
+    .handle((instance, params) => {
       const places = parseDiskIndexes(instance, params["disks"]);
       if ("fails" in places) return { steps: [places.fails] };
       const nodes = params["nodes"] as readonly string[] | undefined;
@@ -54,9 +45,8 @@ export const instanceExportRoutes: FastifyPluginAsync<{ queries: Queries; jobs: 
       if ("fails" in place) return { steps: [place.fails] };
       const where = params["iallocator"] === undefined ? place : { ...place, elsewhere: true };
       return planOnLeader({ what: "remake_disks", instance: instance.uuid, where, ...places });
-    },
-  });
-};
+    });
+});
 
 function exportOrder(queries: Queries, instance: Instance, params: OpcodeParams): InstanceOperation {
   const { target_node: target, mode, shutdown, remove_instance: remove } = params;

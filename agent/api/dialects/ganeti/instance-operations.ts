@@ -1,12 +1,13 @@
-import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
 
-import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { AnyObject, described, Flag, orNull, partial, Text } from "#agent/api/openapi/operation.ts";
 import { canMigrate, type MigrationMode } from "#shared/instances/move-plans.ts";
 import { planOnLeader, constraintsOf } from "#shared/instances/placement-orders.ts";
 import type { ReplaceDisksMode } from "#shared/instances/replace-disks.ts";
 import type { InstancePlan } from "#shared/instances/job-steps.ts";
 import {
   changeInstance,
+  deleteInstance,
   growDisk,
   reinstallInstance,
   renameInstance,
@@ -20,87 +21,76 @@ import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-import { queryFlag, queryValue, queryValues } from "./query-params.ts";
+import { queryFlag, queryValue, queryValues, optionalFlag } from "./query-params.ts";
 import { badRequest } from "./errors.ts";
-import { WRITE } from "./route-access.ts";
+import { WRITE, OPERATE } from "./route-access.ts";
 import { parseInstanceChanges, mergedParams } from "./instance-changes.ts";
-import { wrongAdminState, operationRegistrar, type InstanceOperation } from "./instance-operation-route.ts";
+import { wrongAdminState, type InstanceOperation, instanceOpcodeRoutes } from "./instance-operation-route.ts";
 import { parseMigrationMode, parsePlacement } from "./instance-spec.ts";
 import { findInstance, instanceNameIn, instanceNotFound } from "./instances.ts";
 import { requireName } from "./name-lookup.ts";
 import type { OpcodeName } from "./opcodes.ts";
 import { pythonTypeName, type OpcodeParams } from "./opcode-params.ts";
 import { wrongInput, wrongState } from "./failure-steps.ts";
-import { serve } from "./register-route.ts";
+import { defineRoutes } from "./register-route.ts";
 import { submit, type OpcodeWork } from "./submit-job.ts";
-
-interface Deps {
-  readonly queries: Queries;
-  readonly jobs: Jobs;
-}
+import { parametersOf, returnsJob } from "./operation-docs.ts";
 
 /** Operations on existing instances. Errors of a well-formed request are reported in its job. */
-export const instanceOperationRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs }) => {
-  const base = "/2/instances/:instance";
-  const serveOrder = operationRegistrar(app, { queries, jobs });
+export const instanceOperationRoutes = defineRoutes("Instances", (route, { queries, jobs }) => {
+  const instanceRoute = instanceOpcodeRoutes(route, queries, jobs);
 
-  serveOrder({
-    method: "PUT",
-    path: "startup",
-    opcode: "OP_INSTANCE_STARTUP",
-    fixed: (request) => ({
-      force: queryFlag(request, "force"),
-      no_remember: queryFlag(request, "no_remember"),
-    }),
-    order: (instance) => startInstance(queries, instance),
-  });
+  instanceRoute("DELETE /2/instances/:instance", WRITE, "OP_INSTANCE_REMOVE")
+    .describe("deleteInstance", "Delete it with its disks")
+    .handle((instance, params) => {
+      const graceS = params["shutdown_timeout"] as number | undefined;
+      const force = params["ignore_failures"] === true;
+      return deleteInstance(queries, instance, { force, ...(graceS === undefined ? {} : { graceS }) });
+    });
 
-  serveOrder({
-    method: "PUT",
-    path: "shutdown",
-    opcode: "OP_INSTANCE_SHUTDOWN",
-    fixed: (request) => ({ no_remember: queryFlag(request, "no_remember") }),
-    order: (instance, { timeout }) => {
+  instanceRoute("PUT /2/instances/:instance/startup", OPERATE, "OP_INSTANCE_STARTUP", (request) => ({
+    force: queryFlag(request, "force"),
+    no_remember: queryFlag(request, "no_remember"),
+  }))
+    .describe("startInstance", "Start it", { omit: ["force"] })
+    .handle((instance) => startInstance(queries, instance));
+
+  instanceRoute("PUT /2/instances/:instance/shutdown", OPERATE, "OP_INSTANCE_SHUTDOWN", (request) => ({
+    no_remember: queryFlag(request, "no_remember"),
+  }))
+    .describe("stopInstance", "Stop it")
+    .handle((instance, { timeout }) => {
       if (instance.wanted === "offline") return { steps: [wrongAdminState(instance, "shutdown")] };
       return stopInstance(queries, instance, timeout === undefined ? {} : { graceS: Number(timeout) });
-    },
-  });
+    });
 
   // All three reboot types do a graceful restart. A stopped instance is started.
-  serveOrder({
-    method: "POST",
-    path: "reboot",
-    opcode: "OP_INSTANCE_REBOOT",
-    fixed: (request) => {
-      const type = queryValue(request, "type");
-      return {
-        ...(type === undefined ? {} : { reboot_type: type }),
-        ...(queryValue(request, "ignore_secondaries") === undefined
-          ? {}
-          : { ignore_secondaries: queryFlag(request, "ignore_secondaries") }),
-      };
-    },
-    order: (instance, { shutdown_timeout: graceS }) =>
+  instanceRoute("POST /2/instances/:instance/reboot", OPERATE, "OP_INSTANCE_REBOOT", (request) => {
+    const type = queryValue(request, "type");
+    return {
+      ...(type === undefined ? {} : { reboot_type: type }),
+      ...optionalFlag(request, "ignore_secondaries"),
+    };
+  })
+    .describe("rebootInstance", "Stop and start it")
+    .handle((instance, { shutdown_timeout: graceS }) =>
       instance.wanted === "up"
         ? restartInstance(queries, instance, graceS as number | undefined)
         : startInstance(queries, instance),
-  });
+    );
 
-  serveOrder({
-    method: "PUT",
-    path: "rename",
-    opcode: "OP_INSTANCE_RENAME",
-    order: (instance, params) => {
+  instanceRoute("PUT /2/instances/:instance/rename", WRITE, "OP_INSTANCE_RENAME")
+    .describe("renameInstance", "Rename it")
+    .handle((instance, params) => {
       const name = requireName("instance", params["new_name"]);
       return { ...renameInstance(queries, instance, name), result: name };
-    },
-  });
+    });
 
-  serveOrder({
-    method: "PUT",
-    path: "modify",
-    opcode: "OP_INSTANCE_SET_PARAMS",
-    order: (instance, params) => {
+  instanceRoute("PUT /2/instances/:instance/modify", WRITE, "OP_INSTANCE_SET_PARAMS")
+    .describe("changeInstance", "Change its memory, processors, disks, cards or parameters")
+    .with({ omit: ["instance_name", "instance_uuid"] })
+    .about('Each item of `disks` and `nics` is a change, such as `["add", -1, {"size": "1G"}]`.')
+    .handle((instance, params) => {
       const desired = parseInstanceChanges(queries, instance, params);
       if ("fails" in desired) return { steps: [desired.fails] };
       const { changes, summary } = desired;
@@ -112,15 +102,13 @@ export const instanceOperationRoutes: FastifyPluginAsync<Deps> = async (app, { q
       if (plans.length === 0) return { steps: [wrongInput("No changes submitted")] };
       const state = offline === undefined ? [] : [["admin_state", offline ? "offline" : "down"]];
       return { ...combinePlans(plans), result: [...summary, ...state] };
-    },
-  });
+    });
 
-  serveOrder({
-    method: "POST",
-    path: "disk/:disk/grow",
-    opcode: "OP_INSTANCE_GROW_DISK",
-    fixed: (request) => ({ disk: parseDiskIndex(request) }),
-    order: (instance, { amount, absolute, disk }) => {
+  instanceRoute("POST /2/instances/:instance/disk/:disk/grow", WRITE, "OP_INSTANCE_GROW_DISK", (request) => ({
+    disk: parseDiskIndex(request),
+  }))
+    .describe("growDisk", "Grow a disk by `amount`, or with `absolute` to it")
+    .handle((instance, { amount, absolute, disk }) => {
       const more = parseSizeMib(amount);
       if (more === null) throw badRequest("amount", `'${String(amount)}' is no size`);
       const index = Number(disk);
@@ -130,40 +118,40 @@ export const instanceOperationRoutes: FastifyPluginAsync<Deps> = async (app, { q
         return { steps: [wrongInput(`Invalid disk index: ${index} (instance has ${there})`)] };
       }
       return growDisk(queries, instance, index, absolute === true ? more : known.size + more);
-    },
-  });
+    });
 
   // Disks are always available to their instance, so activation and deactivation are no-ops.
-  serveOrder({
-    method: "PUT",
-    path: "activate-disks",
-    opcode: "OP_INSTANCE_ACTIVATE_DISKS",
-    fixed: (request) =>
-      queryValue(request, "ignore_size") === undefined
-        ? {}
-        : { ignore_size: queryFlag(request, "ignore_size") },
-    order: (instance) => {
+  instanceRoute("PUT /2/instances/:instance/activate-disks", WRITE, "OP_INSTANCE_ACTIVATE_DISKS", (request) =>
+    optionalFlag(request, "ignore_size"),
+  )
+    .describe("activateDisks", "List its disks, which are always active")
+    .handle((instance) => {
       const node = nameOf(queries.registry, assignedHostOf(instance) ?? "");
       return { result: instance.disks.map((_disk, index) => [node, `disk/${index}`, null]) };
-    },
-  });
-  serveOrder({
-    method: "PUT",
-    path: "deactivate-disks",
-    opcode: "OP_INSTANCE_DEACTIVATE_DISKS",
-    fixed: (request) =>
-      queryValue(request, "force") === undefined ? {} : { force: queryFlag(request, "force") },
-    order: (instance, { force }) =>
+    });
+  instanceRoute(
+    "PUT /2/instances/:instance/deactivate-disks",
+    WRITE,
+    "OP_INSTANCE_DEACTIVATE_DISKS",
+    (request) => optionalFlag(request, "force"),
+  )
+    .describe("deactivateDisks", "Changes nothing")
+    .handle((instance, { force }) =>
       instance.wanted === "up" && force !== true
         ? { steps: [wrongAdminState(instance, "shutdown disks")] }
         : { result: null },
-  });
-  serveOrder({
-    method: "POST",
-    path: "replace-disks",
-    opcode: "OP_INSTANCE_REPLACE_DISKS",
-    fixed: parseReplaceDisksQuery,
-    order: (instance, params) => {
+    );
+  instanceRoute(
+    "POST /2/instances/:instance/replace-disks",
+    OPERATE,
+    "OP_INSTANCE_REPLACE_DISKS",
+    parseReplaceDisksQuery,
+  )
+    .describe("replaceDisks", "Copy its disks to its replica anew, or to another node", {
+      body: orNull({ ...parametersOf("OP_INSTANCE_REPLACE_DISKS"), required: [] }),
+      query: { mode: described(Text, "Required, here or in the body.") },
+    })
+    .handle((instance, params) => {
       const message = "The instance has a strange layout, expected one secondary but found 0";
       if (!DISK_TEMPLATES[instance.diskTemplate].isMirrored)
         return { steps: [wrongState(`replace the disks of ${instance.name}`, message)] };
@@ -175,8 +163,7 @@ export const instanceOperationRoutes: FastifyPluginAsync<Deps> = async (app, { q
       const where = parsePlacement(queries, params);
       if ("fails" in where) return { steps: [where.fails] };
       return planOnLeader({ what: "replace_disks", instance: instance.uuid, where, mode });
-    },
-  });
+    });
 
   const move = (instance: Instance, params: OpcodeParams, migration?: MigrationMode): InstanceOperation => {
     if (params["cleanup"] === true) return { result: null };
@@ -194,17 +181,12 @@ export const instanceOperationRoutes: FastifyPluginAsync<Deps> = async (app, { q
       ...(migration && { migration }),
     });
   };
-  serveOrder({
-    method: "PUT",
-    path: "failover",
-    opcode: "OP_INSTANCE_FAILOVER",
-    order: (instance, params) => move(instance, params),
-  });
-  serveOrder({
-    method: "PUT",
-    path: "migrate",
-    opcode: "OP_INSTANCE_MIGRATE",
-    order: (instance, params) => {
+  instanceRoute("PUT /2/instances/:instance/failover", OPERATE, "OP_INSTANCE_FAILOVER")
+    .describe("failOverInstance", "Stop it and start it on another node")
+    .handle((instance, params) => move(instance, params));
+  instanceRoute("PUT /2/instances/:instance/migrate", OPERATE, "OP_INSTANCE_MIGRATE")
+    .describe("migrateInstance", "Move it to another node; a virtual machine keeps running")
+    .handle((instance, params) => {
       if (canMigrate(queries, instance)) return move(instance, params, parseMigrationMode(params));
       // A VM migration is expected to preserve memory, so a restart instead needs `allow_failover`.
       const isDown = instance.wanted !== "up" || INSTANCE_KINDS[instance.kind].isVm;
@@ -217,38 +199,40 @@ export const instanceOperationRoutes: FastifyPluginAsync<Deps> = async (app, { q
         ...plan,
         log: [" - INFO: it ends on its node and begins anew on the other", ...(plan.log ?? [])],
       };
-    },
-  });
+    });
 
   // A reinstall is one job: shutdown, reinstall and optionally startup.
-  serve(app, { method: "POST", url: `${base}/reinstall`, config: WRITE }, (request) => {
-    const instanceName = instanceNameIn(request);
-    const { os, start, osparams } = parseReinstall(request);
-    const instance = findInstance(queries, request);
-    const params = { instance_name: instanceName };
-    const summary = { ...params, ...(os === undefined ? {} : { os_type: os }), osparams };
-    const part = (
-      name: OpcodeName,
-      given: OpcodeParams,
-      order: (one: Instance) => InstancePlan,
-    ): OpcodeWork => ({
-      name,
-      params: given,
-      ...(instance === undefined ? { steps: [instanceNotFound(instanceName)] } : order(instance)),
-      result: null,
+  route("POST /2/instances/:instance/reinstall", WRITE)
+    .describe("reinstallInstance", "Install its system anew")
+    .with(returnsJob({ body: orNull(partial({ os: Text, start: Flag, osparams: AnyObject })) }))
+    .handle((request) => {
+      const instanceName = instanceNameIn(request);
+      const { os, start, osparams } = parseReinstall(request);
+      const instance = findInstance(queries, request);
+      const params = { instance_name: instanceName };
+      const summary = { ...params, ...(os === undefined ? {} : { os_type: os }), osparams };
+      const part = (
+        name: OpcodeName,
+        given: OpcodeParams,
+        order: (one: Instance) => InstancePlan,
+      ): OpcodeWork => ({
+        name,
+        params: given,
+        ...(instance === undefined ? { steps: [instanceNotFound(instanceName)] } : order(instance)),
+        result: null,
+      });
+      return submit(
+        jobs,
+        request,
+        part("OP_INSTANCE_SHUTDOWN", params, (one) => stopInstance(queries, one)),
+        part("OP_INSTANCE_REINSTALL", summary, (one) => {
+          const system = os === undefined ? {} : { system: os };
+          return reinstallInstance(queries, one, { ...system, params: mergedParams(one, osparams) });
+        }),
+        ...(start ? [part("OP_INSTANCE_STARTUP", params, (one) => startInstance(queries, one))] : []),
+      );
     });
-    return submit(
-      jobs,
-      request,
-      part("OP_INSTANCE_SHUTDOWN", params, (one) => stopInstance(queries, one)),
-      part("OP_INSTANCE_REINSTALL", summary, (one) => {
-        const system = os === undefined ? {} : { system: os };
-        return reinstallInstance(queries, one, { ...system, params: mergedParams(one, osparams) });
-      }),
-      ...(start ? [part("OP_INSTANCE_STARTUP", params, (one) => startInstance(queries, one))] : []),
-    );
-  });
-};
+});
 
 function combinePlans(plans: readonly InstancePlan[]): Pick<InstancePlan, "steps" | "locks" | "log"> {
   return {

@@ -1,3 +1,17 @@
+import { Type } from "typebox";
+
+import {
+  AnyObject,
+  described,
+  each,
+  Flag,
+  Integer,
+  object,
+  orNull,
+  Text,
+  Texts,
+  type Documented,
+} from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { resolveNic } from "#shared/instances/nics.ts";
 import { whyNoFailover } from "#shared/instances/failover.ts";
@@ -14,8 +28,43 @@ import { versionOf } from "#shared/registry/record-versions.ts";
 
 import { hvparamsOf, HYPERVISORS } from "./hypervisors.ts";
 import { toSeconds } from "./python-json.ts";
+import { RECORD_FIELDS } from "./operation-docs.ts";
 
 type ClusterQueries = Pick<Queries, "registry" | "membership">;
+
+export const InstanceResponse = object(
+  {
+    ...RECORD_FIELDS,
+    status: described(
+      Text,
+      "`running`; `ADMIN_down`, `ADMIN_offline` or `USER_down`; or a fault that begins with `ERROR_`.",
+    ),
+    admin_state: Type.Enum(["up", "down", "offline"]),
+    oper_state: described(orNull(Flag), "Whether it runs; null while its node does not answer."),
+    ...each("oper_ram oper_vcpus network_port", orNull(Integer)),
+    ...each("os disk_template", Text),
+    pnode: orNull(Text),
+    snodes: Texts,
+    ...each(
+      "nic.ips nic.macs nic.modes nic.uuids nic.names nic.links nic.networks nic.networks.names nic.bridges disk.uuids disk.names",
+      Type.Array(orNull(Text)),
+    ),
+    "disk.sizes": Type.Array(Integer),
+    disk_usage: Integer,
+    beparams: object({ ...each("memory minmem maxmem vcpus spindle_use", Integer), auto_balance: Flag }),
+    ...each("hvparams custom_hvparams custom_beparams custom_osparams", AnyObject),
+    custom_nicparams: Type.Array(AnyObject),
+  },
+  {
+    last_end: described(
+      object({ reason: Text, exit_code: orNull(Integer), time: Type.Number(), output: Texts }),
+      "How its program last ended unasked. Not in lists, like those below.",
+    ),
+    trouble: described(Text, "What is wrong with it now."),
+    replica: described(Text, "`up to date` or `behind`, where it has one."),
+    port: described(Integer, "Where it answers on its node."),
+  },
+);
 
 /** Formats an instance with fields that Ganeti lacks: last unexpected exit, problem, port and replica state. */
 export function toInstanceDetail(queries: ClusterQueries, instance: Instance, showsSecrets: boolean) {
@@ -82,7 +131,7 @@ export function toInstance(queries: ClusterQueries, view: InstanceView, showsSec
     uuid,
     serial_no: versionOf(queries.registry, "instances", uuid) ?? 1,
     tags,
-  };
+  } satisfies Documented<typeof InstanceResponse>;
 }
 
 export function toInstanceInfo(queries: ClusterQueries, instance: Instance, isStatic: boolean) {

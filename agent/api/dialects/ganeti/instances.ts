@@ -1,12 +1,13 @@
-import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
+import { Type } from "typebox";
 
-import type { ResponseCache } from "#agent/api/http/response-cache.ts";
-import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { described, each, object, returns, Text, Texts } from "#agent/api/openapi/operation.ts";
+import type { Queries } from "#agent/api/ports.ts";
 import { canSeeSecrets } from "#agent/api/http/route-helpers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { planOnLeader, type InstanceOrder } from "#shared/instances/placement-orders.ts";
 import { instanceView } from "#shared/instances/status-views.ts";
-import { placeNewInstances, deleteInstance } from "#shared/instances/operation-plans.ts";
+import { placeNewInstances } from "#shared/instances/operation-plans.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { resolveInstance, instancesByName } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -14,27 +15,25 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { queryFlag } from "./query-params.ts";
 import { consoleOf } from "./console.ts";
 import { badRequest } from "./errors.ts";
-import { READ_PRIVILEGED, READ, READ_INSTANCES, WRITE } from "./route-access.ts";
+import { READ_PRIVILEGED, READ, READ_INSTANCES, WRITE, OPERATE } from "./route-access.ts";
 import { availableSystems } from "./hypervisors.ts";
 import { resolveImportSource, waitForExportReport } from "./instance-import.ts";
 import { InstanceJsonCache } from "./instance-json-cache.ts";
-import { toInstanceDetail, toInstanceInfo } from "./instance-view.ts";
+import { toInstanceDetail, toInstanceInfo, InstanceResponse } from "./instance-view.ts";
 import { parseInstanceSpec } from "./instance-spec.ts";
 import { parseOpcodeParams, wrongType, type OpcodeParams } from "./opcode-params.ts";
-import { serve } from "./register-route.ts";
+import { defineRoutes } from "./register-route.ts";
 import { wrongInput } from "./failure-steps.ts";
 import { submit } from "./submit-job.ts";
-import { registerTagWrites } from "./tags.ts";
+import { registerTagRoutes } from "./tags.ts";
+import { bodyOf, flagParam, parametersOf, returnsJob, returnsListWithEtag } from "./operation-docs.ts";
 
-interface Deps {
-  readonly queries: Queries;
-  readonly jobs: Jobs;
-  readonly responses: ResponseCache;
-}
+export const NewInstanceBody = parametersOf("OP_INSTANCE_CREATE", [], {
+  __version__: described(Type.Literal(1), "Required, but in a list of several."),
+});
 
-/** Routes that list, create and delete instances. Other operations are in instance-operations.ts. */
-export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, responses }) => {
-  const url = "/2/instances/:instance";
+/** Routes that list and create instances. Other operations are in instance-operations.ts. */
+export const instanceRoutes = defineRoutes("Instances", (route, { queries, jobs, responses }) => {
   const existing = (request: FastifyRequest): Instance => {
     const found = findInstance(queries, request);
     if (found === undefined) throw new AppError("instance_not_found", { instance: instanceNameIn(request) });
@@ -48,101 +47,103 @@ export const instanceRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
     return responses.withEtag(key, request, () => texts.all());
   };
 
-  serve(app, { method: "GET", url: "/2/instances", config: READ_INSTANCES }, (request) => {
-    if (queryFlag(request, "bulk")) return allInstances(request);
-    const all = instancesByName(queries.registry);
-    return all.map(({ name }) => ({ id: name, name, uri: `/2/instances/${name}` }));
-  });
-  serve(app, { method: "GET", url, config: READ_INSTANCES }, (request) =>
-    toInstanceDetail(queries, existing(request), canSeeSecrets(request)),
-  );
-  serve(app, { method: "GET", url: "/2/os", config: READ }, () =>
-    [...availableSystems(queries).keys()].sort(),
-  );
+  route("GET /2/instances", READ_INSTANCES)
+    .describe("listInstances", "List instances", returnsListWithEtag(InstanceResponse))
+    .handle((request) => {
+      if (queryFlag(request, "bulk")) return allInstances(request);
+      const all = instancesByName(queries.registry);
+      return all.map(({ name }) => ({ id: name, name, uri: `/2/instances/${name}` }));
+    });
+  route("GET /2/instances/:instance", READ_INSTANCES)
+    .describe("getInstance", "One instance", returns(InstanceResponse))
+    .handle((request) => toInstanceDetail(queries, existing(request), canSeeSecrets(request)));
+  route("GET /2/os", READ)
+    .describe("listSystems", "What hosts let instances run", returns(Texts))
+    .handle(() => [...availableSystems(queries).keys()].sort());
 
-  serve(
-    app,
-    { method: "GET", url: `${url}/tags`, config: READ_INSTANCES },
-    (request) => existing(request).tags,
-  );
-  registerTagWrites(app, jobs, `${url}/tags`, (request) => ({
-    kind: "instance",
-    of: "instance",
-    name: instanceNameIn(request),
-    id: findInstance(queries, request)?.uuid ?? instanceNameIn(request),
-  }));
-
-  serve(app, { method: "GET", url: `${url}/console`, config: READ_PRIVILEGED }, (request) => {
-    const found = consoleOf(queries, instanceView(queries, existing(request)));
-    if (found === null)
-      throw new AppError("overloaded", { what: "the console" }, "Instance console unavailable");
-    return found;
+  registerTagRoutes(route, jobs, "Instance", {
+    read: READ_INSTANCES,
+    existing,
+    nameIn: instanceNameIn,
+    idOf: (request) => findInstance(queries, request)?.uuid ?? instanceNameIn(request),
   });
+
+  route("GET /2/instances/:instance/console", READ_PRIVILEGED)
+    .describe("getConsole", "How to reach its console; 503 while it does not run")
+    .with(
+      returns(object(each("instance kind", Text), { ...each("host user message", Text), command: Texts })),
+    )
+    .handle((request) => {
+      const found = consoleOf(queries, instanceView(queries, existing(request)));
+      if (found === null)
+        throw new AppError("overloaded", { what: "the console" }, "Instance console unavailable");
+      return found;
+    });
 
   // This GET creates a job, so it needs write access.
-  serve(app, { method: "GET", url: `${url}/info`, config: WRITE }, (request) => {
-    const isStatic = queryFlag(request, "static");
-    const instanceName = instanceNameIn(request);
-    const instance = findInstance(queries, request);
-    const params = { instances: [instanceName], static: isStatic, use_locking: false };
-    const name = "OP_INSTANCE_QUERY_DATA";
-    if (instance === undefined)
-      return submit(jobs, request, { name, params, steps: [instanceNotFound(instanceName)] });
-    const result = { [instance.name]: toInstanceInfo(queries, instance, isStatic) };
-    return submit(jobs, request, { name, params, result });
-  });
+  route("GET /2/instances/:instance/info", OPERATE)
+    .describe("queryInstance", "All details, as the result of a job")
+    .with(returnsJob({ query: { static: flagParam("without how it is now.") } }))
+    .handle((request) => {
+      const isStatic = queryFlag(request, "static");
+      const instanceName = instanceNameIn(request);
+      const instance = findInstance(queries, request);
+      const params = { instances: [instanceName], static: isStatic, use_locking: false };
+      const name = "OP_INSTANCE_QUERY_DATA";
+      if (instance === undefined)
+        return submit(jobs, request, { name, params, steps: [instanceNotFound(instanceName)] });
+      const result = { [instance.name]: toInstanceInfo(queries, instance, isStatic) };
+      return submit(jobs, request, { name, params, result });
+    });
 
-  serve(app, { method: "POST", url: "/2/instances", config: WRITE }, async (request) => {
-    const name = "OP_INSTANCE_CREATE";
-    const params = parseOpcodeParams(name, requireVersion1Body(request.body), {});
-    await waitForExportReport(queries, params);
-    const order = creationOrder(queries, params, queryFlag(request, "dry-run"));
-    if ("fails" in order) return submit(jobs, request, { name, params, steps: [order.fails] });
-    return submit(jobs, request, { name, params, ...planOnLeader(order) });
-  });
+  route("POST /2/instances", WRITE)
+    .describe("createInstance", "Create an instance, or import one", returnsJob({ body: NewInstanceBody }))
+    .about(
+      'It must fit the `ipolicy` of the cluster. By default that wants a card, for which `"nics": [{}]` will do.',
+    )
+    .handle(async (request) => {
+      const name = "OP_INSTANCE_CREATE";
+      const params = parseOpcodeParams(name, requireVersion1Body(request.body), {});
+      await waitForExportReport(queries, params);
+      const order = creationOrder(queries, params, queryFlag(request, "dry-run"));
+      if ("fails" in order) return submit(jobs, request, { name, params, steps: [order.fails] });
+      return submit(jobs, request, { name, params, ...planOnLeader(order) });
+    });
 
   // Each instance is created by its own job; the returned job lists their ids.
-  serve(app, { method: "POST", url: "/2/instances-multi-alloc", config: WRITE }, async (request) => {
-    const name = "OP_INSTANCE_MULTI_ALLOC";
-    const params = parseOpcodeParams(name, request.body, {});
-    const all = ((params["instances"] ?? []) as readonly OpcodeParams[]).map((one) => {
-      const { __version__: _version, OP_ID: _opcode, ...own } = one;
-      const read = parseOpcodeParams("OP_INSTANCE_CREATE", own, {});
-      return { read, wanted: parseInstanceSpec(queries, read) };
+  route("POST /2/instances-multi-alloc", WRITE)
+    .describe("createInstances", "Create several instances, each by a job of its own")
+    .with(
+      returnsJob({ body: bodyOf("OP_INSTANCE_MULTI_ALLOC", [], { instances: Type.Array(NewInstanceBody) }) }),
+    )
+    .handle(async (request) => {
+      const name = "OP_INSTANCE_MULTI_ALLOC";
+      const params = parseOpcodeParams(name, request.body, {});
+      const all = ((params["instances"] ?? []) as readonly OpcodeParams[]).map((one) => {
+        const { __version__: _version, OP_ID: _opcode, ...own } = one;
+        const read = parseOpcodeParams("OP_INSTANCE_CREATE", own, {});
+        return { read, wanted: parseInstanceSpec(queries, read) };
+      });
+      const specs = all.flatMap(({ wanted: desired }) => ("fails" in desired ? [] : [desired.wish]));
+      const placements = new Map(
+        placeNewInstances(queries, specs, {}).map(({ host }, i) => [specs[i]?.uuid ?? "", host] as const),
+      );
+      const allocatable: string[] = [];
+      const failed: string[] = [];
+      const submitted: (readonly [true, number])[] = [];
+      for (const { read, wanted: desired } of all) {
+        const host = "fails" in desired ? null : (placements.get(desired.wish.uuid) ?? null);
+        (host === null ? failed : allocatable).push(String(read["instance_name"]));
+        if (host === null || "fails" in desired || queryFlag(request, "dry-run")) continue;
+        const part = String(read["instance_name"]);
+        const where = { ...desired.where, likely: host.peer };
+        const work = planOnLeader({ what: "create_instance", wish: desired.wish, where, tells: "name" });
+        const order = { name: "OP_INSTANCE_CREATE", params: read, ...work, part } as const;
+        submitted.push([true, await submit(jobs, request, order)]);
+      }
+      return submit(jobs, request, { name, params, result: { allocatable, failed, jobs: submitted } });
     });
-    const specs = all.flatMap(({ wanted: desired }) => ("fails" in desired ? [] : [desired.wish]));
-    const placements = new Map(
-      placeNewInstances(queries, specs, {}).map(({ host }, i) => [specs[i]?.uuid ?? "", host] as const),
-    );
-    const allocatable: string[] = [];
-    const failed: string[] = [];
-    const submitted: (readonly [true, number])[] = [];
-    for (const { read, wanted: desired } of all) {
-      const host = "fails" in desired ? null : (placements.get(desired.wish.uuid) ?? null);
-      (host === null ? failed : allocatable).push(String(read["instance_name"]));
-      if (host === null || "fails" in desired || queryFlag(request, "dry-run")) continue;
-      const part = String(read["instance_name"]);
-      const where = { ...desired.where, likely: host.peer };
-      const work = planOnLeader({ what: "create_instance", wish: desired.wish, where, tells: "name" });
-      const order = { name: "OP_INSTANCE_CREATE", params: read, ...work, part } as const;
-      submitted.push([true, await submit(jobs, request, order)]);
-    }
-    return submit(jobs, request, { name, params, result: { allocatable, failed, jobs: submitted } });
-  });
-
-  serve(app, { method: "DELETE", url, config: WRITE }, (request) => {
-    const name = "OP_INSTANCE_REMOVE";
-    const instanceName = instanceNameIn(request);
-    const params = parseOpcodeParams(name, request.body, { instance_name: instanceName });
-    const instance = findInstance(queries, request);
-    if (instance === undefined)
-      return submit(jobs, request, { name, params, steps: [instanceNotFound(instanceName)] });
-    const graceS = params["shutdown_timeout"] as number | undefined;
-    const force = params["ignore_failures"] === true;
-    const work = deleteInstance(queries, instance, { force, ...(graceS === undefined ? {} : { graceS }) });
-    return submit(jobs, request, { name, params, ...work, result: null });
-  });
-};
+});
 
 function creationOrder(
   queries: Queries,

@@ -1,8 +1,8 @@
-import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
 import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
-import type { Commands, Queries } from "#agent/api/ports.ts";
+import { each, Integer, object, partial, returns, Text } from "#agent/api/openapi/operation.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { isMalformed } from "#shared/lib/record-filter.ts";
@@ -15,7 +15,8 @@ import { queryFlag } from "./query-params.ts";
 import { badRequest } from "./errors.ts";
 import { READ_FILTERS, WRITE } from "./route-access.ts";
 import { wrongType, type OpcodeParams } from "./opcode-params.ts";
-import { serve } from "./register-route.ts";
+import { defineRoutes } from "./register-route.ts";
+import { returnsList } from "./operation-docs.ts";
 
 const UUID = /^[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}$/;
 
@@ -27,7 +28,7 @@ const ReasonEntry = Type.Tuple([
 ]);
 
 /** Fields of a job filter rule. `reason_trail` is an alias of `reason`. */
-export const FILTER_FIELDS = {
+const FILTER_FIELDS = {
   priority: Type.Integer({ minimum: 0 }),
   predicates: Type.Array(Predicate, { maxItems: 16 }),
   action: Type.Union([
@@ -39,12 +40,17 @@ export const FILTER_FIELDS = {
 };
 type FilterBody = Partial<Static<ReturnType<typeof Type.Object<typeof FILTER_FIELDS>>>>;
 
+export const FilterView = object({
+  uuid: Text,
+  ...each("watermark priority", Integer),
+  predicates: FILTER_FIELDS.predicates,
+  action: FILTER_FIELDS.action,
+  reason_trail: FILTER_FIELDS.reason_trail,
+});
+export const FilterRule = { ...partial(FILTER_FIELDS), additionalProperties: false };
+
 /** Job filter routes. Filter changes do not run as jobs, so a filter cannot block its own removal. */
-export const filterRoutes: FastifyPluginAsync<{ queries: Queries; commands: Commands }> = async (
-  app,
-  { queries, commands },
-) => {
-  const url = "/2/filters/:filter";
+export const filterRoutes = defineRoutes("Jobs", (route, { queries, commands }) => {
   const set = async (request: FastifyRequest, uuid: string): Promise<string> => {
     await commands.submit(
       { type: "job_filter.set", uuid, ...parseFilterBody(request.body) },
@@ -53,29 +59,38 @@ export const filterRoutes: FastifyPluginAsync<{ queries: Queries; commands: Comm
     return uuid;
   };
 
-  serve(app, { method: "GET", url: "/2/filters", config: READ_FILTERS }, (request) => {
-    const filters = filtersInOrder(queries.registry);
-    if (queryFlag(request, "bulk")) return filters.map(toFilter);
-    return filters.map(({ uuid }) => ({ uuid, uri: `/2/filters/${uuid}` }));
-  });
-  serve(app, { method: "GET", url, config: READ_FILTERS }, (request) => {
-    const found = queries.registry.jobFilters.get(uuidIn(request));
-    if (found === undefined) throw new AppError("not_found", { what: `the filter ${uuidIn(request)}` });
-    return toFilter(found);
-  });
-  serve(app, { method: "POST", url: "/2/filters", config: WRITE }, (request) =>
-    set(request, crypto.randomUUID()),
-  );
-  serve(app, { method: "PUT", url, config: WRITE }, (request) => {
-    const uuid = uuidIn(request);
-    if (!UUID.test(uuid)) throw badRequest("uuid", `'${uuid}' is no UUID in small letters`);
-    return set(request, uuid);
-  });
-  serve(app, { method: "DELETE", url, config: WRITE }, async (request) => {
-    await commands.submit({ type: "job_filter.delete", uuid: uuidIn(request) }, writeContext(request));
-    return null;
-  });
-};
+  route("GET /2/filters", READ_FILTERS)
+    .describe("listFilters", "List filters", returnsList(FilterView))
+    .handle((request) => {
+      const filters = filtersInOrder(queries.registry);
+      if (queryFlag(request, "bulk")) return filters.map(toFilter);
+      return filters.map(({ uuid }) => ({ uuid, uri: `/2/filters/${uuid}` }));
+    });
+  route("GET /2/filters/:filter", READ_FILTERS)
+    .describe("getFilter", "One filter", returns(FilterView))
+    .handle((request) => {
+      const found = queries.registry.jobFilters.get(uuidIn(request));
+      if (found === undefined) throw new AppError("not_found", { what: `the filter ${uuidIn(request)}` });
+      return toFilter(found);
+    });
+  route("POST /2/filters", WRITE)
+    .describe("createFilter", "Create a filter; answers with its uuid", returns(Text, { body: FilterRule }))
+    .handle((request) => set(request, crypto.randomUUID()));
+  route("PUT /2/filters/:filter", WRITE)
+    .describe("setFilter", "Replace or create a filter; answers with its uuid")
+    .with(returns(Text, { body: FilterRule }))
+    .handle((request) => {
+      const uuid = uuidIn(request);
+      if (!UUID.test(uuid)) throw badRequest("uuid", `'${uuid}' is no UUID in small letters`);
+      return set(request, uuid);
+    });
+  route("DELETE /2/filters/:filter", WRITE)
+    .describe("deleteFilter", "Delete a filter", returns(Type.Null()))
+    .handle(async (request) => {
+      await commands.submit({ type: "job_filter.delete", uuid: uuidIn(request) }, writeContext(request));
+      return null;
+    });
+});
 
 export function toFilter({ watermark, priority, predicates, action, most, reason, uuid }: JobFilter) {
   return {

@@ -1,3 +1,16 @@
+import { Type } from "typebox";
+
+import {
+  AnyObject,
+  described,
+  each,
+  Integer,
+  object,
+  orNull,
+  Text,
+  Texts,
+  type Documented,
+} from "#agent/api/openapi/operation.ts";
 import { REMOTE_IMPORT_LOG_PREFIX } from "#shared/instances/cross-cluster-moves.ts";
 import { timingLogLines } from "#shared/jobs/timeline.ts";
 import type { Job, JobOp } from "#shared/registry/records/job.ts";
@@ -52,6 +65,32 @@ const TARGETS: Readonly<Record<string, string>> = {
   OP_NODE_POWERCYCLE: "node_name",
 };
 
+const TimePair = described(Type.Tuple([Integer, Integer]), "Seconds since the epoch, and microseconds.");
+const StatusName = Type.Enum(["queued", "waiting", "running", "canceling", "success", "error", "canceled"]);
+export const LogEntries = described(
+  Type.Array(Type.Tuple([Integer, TimePair, Text, Type.Unknown()])),
+  "Each with serial, time, kind and text.",
+);
+
+export const JobView = object(
+  {
+    id: Integer,
+    status: StatusName,
+    summary: Texts,
+    ops: described(Type.Array(AnyObject), "Its opcodes, each with `OP_ID` and its parameters."),
+    opstatus: Texts,
+    received_ts: TimePair,
+    ...each("start_ts end_ts", orNull(TimePair)),
+  },
+  {
+    opresult: described(
+      Type.Array(Type.Unknown()),
+      "Of each opcode its result, or `[class, [message, kind]]` if it failed. Not in lists.",
+    ),
+    oplog: Type.Array(LogEntries),
+  },
+);
+
 /** Formats a job for lists. Jobs submitted through other APIs keep their own operation names. */
 export function toJob(job: Job) {
   return {
@@ -63,7 +102,7 @@ export function toJob(job: Job) {
     received_ts: toTimestamp(job.receivedAt),
     start_ts: job.startedAt === null ? null : toTimestamp(job.startedAt),
     end_ts: job.endedAt === null ? null : toTimestamp(job.endedAt),
-  };
+  } satisfies Documented<typeof JobView>;
 }
 
 export function toFullJob(state: Registry, job: Job) {

@@ -1,6 +1,8 @@
-import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
+import { Type } from "typebox";
 
-import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { Flag, Integer, object, orNull, returns, Text, Texts } from "#agent/api/openapi/operation.ts";
+import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { jobOf, listedJobs } from "#shared/jobs/job-list.ts";
@@ -10,59 +12,75 @@ import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import { queryFlag } from "./query-params.ts";
 import { readGetBody } from "./get-request-body.ts";
 import { badRequest } from "./errors.ts";
-import { READ_JOB, READ_JOBS, WAIT, WRITE } from "./route-access.ts";
-import { logOf, toFullJob, toJob } from "./job-view.ts";
+import { READ_JOB, READ_JOBS, WAIT, OPERATE } from "./route-access.ts";
+import { logOf, toFullJob, toJob, JobView, LogEntries } from "./job-view.ts";
 import type { OpcodeParams } from "./opcode-params.ts";
-import { serve } from "./register-route.ts";
+import { defineRoutes } from "./register-route.ts";
+import { returnsList } from "./operation-docs.ts";
 
 /** Long-poll timeout, the same as Ganeti's. */
 const WAIT_MS = 10_000;
 
 /** Job routes. They cover jobs submitted through any API. */
-export const jobRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = async (
-  app,
-  { queries, jobs },
-) => {
-  serve(app, { method: "GET", url: "/2/jobs", config: READ_JOBS }, (request) => {
-    const listed = listedJobs(queries.registry);
-    if (queryFlag(request, "bulk")) return listed.map(toJob);
-    return listed.map(({ id }) => ({ id, uri: `/2/jobs/${id}` }));
-  });
+export const jobRoutes = defineRoutes("Jobs", (route, { queries, jobs }) => {
+  route("GET /2/jobs", READ_JOBS)
+    .describe("listJobs", "List jobs", returnsList(JobView))
+    .handle((request) => {
+      const listed = listedJobs(queries.registry);
+      if (queryFlag(request, "bulk")) return listed.map(toJob);
+      return listed.map(({ id }) => ({ id, uri: `/2/jobs/${id}` }));
+    });
 
-  serve(app, { method: "GET", url: "/2/jobs/:job", config: READ_JOB }, (request) => {
-    const job = jobOf(queries.registry, idIn(request));
-    if (job === null) throw jobNotFound(request);
-    return toFullJob(queries.registry, job);
-  });
+  route("GET /2/jobs/:job", READ_JOB)
+    .describe("getJob", "One job with results and log", returns(JobView))
+    .handle((request) => {
+      const job = jobOf(queries.registry, idIn(request));
+      if (job === null) throw jobNotFound(request);
+      return toFullJob(queries.registry, job);
+    });
 
-  serve(app, { method: "DELETE", url: "/2/jobs/:job", config: WRITE }, async (request) => {
-    const id = idIn(request);
-    const missing = [false, `Job ${id} not found in queue`];
-    const before = jobOf(queries.registry, id);
-    if (before !== null && hasEnded(before)) return missing;
-    try {
-      const status = await jobs.cancel(id, writeContext(request));
-      if (status === "canceled") return [true, "Job successfully cancelled"];
-      return status === "canceling"
-        ? [false, "Job no longer waiting, can't cancel (informed it anyway)"]
-        : missing;
-    } catch (error) {
-      if (isKind(error, "not_found")) return missing;
-      throw error;
-    }
-  });
+  route("DELETE /2/jobs/:job", OPERATE)
+    .describe("cancelJob", "Cancel a job; tells whether that worked, and why not")
+    .with(returns(Type.Tuple([Flag, Text])))
+    .handle(async (request) => {
+      const id = idIn(request);
+      const missing = [false, `Job ${id} not found in queue`];
+      const before = jobOf(queries.registry, id);
+      if (before !== null && hasEnded(before)) return missing;
+      try {
+        const status = await jobs.cancel(id, writeContext(request));
+        if (status === "canceled") return [true, "Job successfully cancelled"];
+        return status === "canceling"
+          ? [false, "Job no longer waiting, can't cancel (informed it anyway)"]
+          : missing;
+      } catch (error) {
+        if (isKind(error, "not_found")) return missing;
+        throw error;
+      }
+    });
 
   // This GET has a body, which lists the fields to watch.
-  serve(app, { method: "GET", url: "/2/jobs/:job/wait", config: WAIT }, async (request) => {
-    const waitRequest = parseWaitRequest(queries, await readGetBody(request));
-    const { by, signal } = writeContext(request);
-    const hasChanged = (job: Job): boolean => waitRequest.hasChanged(job);
-    const options = { by, signal: signal ?? new AbortController().signal, timeoutMs: WAIT_MS };
-    const job = await jobs.wait(idIn(request), hasChanged, options);
-    if (job === null) throw jobNotFound(request);
-    return hasEnded(job) || waitRequest.hasChanged(job) ? waitRequest.format(job) : null;
-  });
-};
+  route("GET /2/jobs/:job/wait", WAIT)
+    .describe("waitForJob", "Wait up to 10 s for a change; null without one")
+    .with(
+      returns(orNull(object({ job_info: Type.Array(Type.Unknown()), log_entries: LogEntries })), {
+        body: object(
+          { fields: Texts },
+          { previous_job_info: orNull(Type.Array(Type.Unknown())), previous_log_serial: orNull(Integer) },
+        ),
+      }),
+    )
+    .about("A client that cannot send a body with GET passes `index` to `GET /2/jobs/{job}` instead.")
+    .handle(async (request) => {
+      const waitRequest = parseWaitRequest(queries, await readGetBody(request));
+      const { by, signal } = writeContext(request);
+      const hasChanged = (job: Job): boolean => waitRequest.hasChanged(job);
+      const options = { by, signal: signal ?? new AbortController().signal, timeoutMs: WAIT_MS };
+      const job = await jobs.wait(idIn(request), hasChanged, options);
+      if (job === null) throw jobNotFound(request);
+      return hasEnded(job) || waitRequest.hasChanged(job) ? waitRequest.format(job) : null;
+    });
+});
 
 /** Parses the job fields to watch and the values that the client last saw. Throws `bad_request`. */
 function parseWaitRequest(queries: Queries, body: unknown) {

@@ -1,3 +1,15 @@
+import { Type } from "typebox";
+
+import {
+  described,
+  each,
+  Integer,
+  object,
+  orNull,
+  Text,
+  Texts,
+  type Documented,
+} from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { offsetInSubnet } from "#shared/lib/ipv4.ts";
 import { groupByUuid } from "#shared/registry/queries/groups.ts";
@@ -12,8 +24,20 @@ import type { Network } from "#shared/registry/records/network.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 
 import { toSeconds } from "./python-json.ts";
+import { RECORD_FIELDS } from "./operation-docs.ts";
 
 type Registry = Pick<Queries, "registry">;
+
+export const NetworkView = object({
+  ...RECORD_FIELDS,
+  network: Text,
+  ...each("gateway network6 gateway6 mac_prefix", orNull(Text)),
+  ...each("free_count reserved_count", Integer),
+  map: described(Text, "One character for each address: `X` taken, `.` free."),
+  group_list: described(Type.Array(Texts), "Each with group, mode, link and VLAN."),
+  inst_list: Texts,
+  external_reservations: Text,
+});
 
 export function allNetworks({ registry }: Registry) {
   return networksByName(registry).map((network) => toNetwork({ registry }, network));
@@ -48,5 +72,5 @@ export function toNetwork({ registry }: Registry, network: Network) {
     uuid,
     serial_no: versionOf(registry, "networks", uuid) ?? 1,
     tags,
-  };
+  } satisfies Documented<typeof NetworkView>;
 }

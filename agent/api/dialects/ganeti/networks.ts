@@ -1,7 +1,7 @@
-import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
 
-import type { ResponseCache } from "#agent/api/http/response-cache.ts";
-import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { returns } from "#agent/api/openapi/operation.ts";
+import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { offsetInSubnet, subnetOf } from "#shared/lib/ipv4.ts";
 import type { Command } from "#shared/registry/commands.ts";
@@ -12,21 +12,16 @@ import type { Network } from "#shared/registry/records/network.ts";
 import { queryFlag } from "./query-params.ts";
 import { READ_NETWORKS, WRITE } from "./route-access.ts";
 import { requireName, findGroup, findNetwork } from "./name-lookup.ts";
-import { allNetworks, toNetwork } from "./network-view.ts";
-import { parseOpcodeParams, type OpcodeParams } from "./opcode-params.ts";
-import { serve } from "./register-route.ts";
+import { allNetworks, toNetwork, NetworkView } from "./network-view.ts";
+import type { OpcodeParams } from "./opcode-params.ts";
+import { defineRoutes, opcodeRoutes } from "./register-route.ts";
 import { submit } from "./submit-job.ts";
-import { registerTagWrites } from "./tags.ts";
-
-interface Deps {
-  readonly queries: Queries;
-  readonly jobs: Jobs;
-  readonly responses: ResponseCache;
-}
+import { registerTagRoutes } from "./tags.ts";
+import { returnsJob, returnsList } from "./operation-docs.ts";
 
 /** Routes for networks, their address pools and their connections to node groups. */
-export const networkRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, responses }) => {
-  const url = "/2/networks/:network";
+export const networkRoutes = defineRoutes("Networks", (route, { queries, jobs, responses }) => {
+  const opcodeRoute = opcodeRoutes(route, jobs);
   const find = (request: FastifyRequest): Network | undefined => findNetwork(queries, nameIn(request));
   const existing = (request: FastifyRequest): Network => {
     const found = find(request);
@@ -36,98 +31,97 @@ export const networkRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jo
   /** Falls back to the given name for an unknown network, so that the job's error names it. */
   const idOf = (request: FastifyRequest): string => find(request)?.uuid ?? nameIn(request);
 
-  serve(app, { method: "GET", url: "/2/networks", config: READ_NETWORKS }, (request) => {
-    if (queryFlag(request, "bulk")) return responses.text("networks", () => allNetworks(queries));
-    return networksByName(queries.registry).map(({ name }) => ({ name, uri: `/2/networks/${name}` }));
-  });
-  serve(app, { method: "GET", url, config: READ_NETWORKS }, (request) =>
-    toNetwork(queries, existing(request)),
-  );
-  serve(
-    app,
-    { method: "GET", url: `${url}/tags`, config: READ_NETWORKS },
-    (request) => existing(request).tags,
-  );
-  registerTagWrites(app, jobs, `${url}/tags`, (request) => ({
-    kind: "network",
-    of: "network",
-    name: nameIn(request),
-    id: idOf(request),
-  }));
+  route("GET /2/networks", READ_NETWORKS)
+    .describe("listNetworks", "List networks", returnsList(NetworkView))
+    .handle((request) => {
+      if (queryFlag(request, "bulk")) return responses.text("networks", () => allNetworks(queries));
+      return networksByName(queries.registry).map(({ name }) => ({ name, uri: `/2/networks/${name}` }));
+    });
+  route("GET /2/networks/:network", READ_NETWORKS)
+    .describe("getNetwork", "One network", returns(NetworkView))
+    .handle((request) => toNetwork(queries, existing(request)));
 
-  serve(app, { method: "POST", url: "/2/networks", config: WRITE }, (request) => {
-    const name = "OP_NETWORK_ADD";
-    const params = parseOpcodeParams(name, request.body, {});
-    const subnet = String(params["network"]);
-    const hosts = params["conflicts_check"] === false ? [] : hostsIn(queries, subnet);
-    const { reserve = [], ...details } = parseNetworkSettings(params);
-    const command = {
-      type: "network.create" as const,
-      uuid: crypto.randomUUID(),
-      name: requireName("network", params["network_name"]),
-      subnet,
-      ...details,
-      reserve: [...reserve, ...hosts.map(({ addr }) => addr)],
-      tags: (params["tags"] ?? []) as string[],
-    } satisfies Command;
-    const log = hosts.map((host) => ` - INFO: Reserved IP address of node '${host.name}' (${host.addr})`);
-    return submit(jobs, request, { name, params, commands: [command], result: null, log });
-  });
+  registerTagRoutes(route, jobs, "Network", { read: READ_NETWORKS, existing, nameIn, idOf });
 
-  serve(app, { method: "DELETE", url, config: WRITE }, (request) => {
-    const params = { network_name: nameIn(request) };
-    const groups = (find(request)?.links ?? []).map(
-      ({ group }) => groupByUuid(queries.registry, group)?.name,
-    );
-    const connected = `Network '${nameIn(request)}' is connected to the following node groups`;
-    const commands = [{ type: "network.delete", uuid: idOf(request) } as const];
-    const log = groups.length === 0 ? [] : [` - WARNING: ${connected}: ${groups.join(", ")}`];
-    return submit(jobs, request, { name: "OP_NETWORK_REMOVE", params, commands, result: null, log });
-  });
+  opcodeRoute("POST /2/networks", WRITE, "OP_NETWORK_ADD")
+    .describe("createNetwork", "Create a network")
+    .handle((params) => {
+      const subnet = String(params["network"]);
+      const hosts = params["conflicts_check"] === false ? [] : hostsIn(queries, subnet);
+      const { reserve = [], ...details } = parseNetworkSettings(params);
+      const command = {
+        type: "network.create" as const,
+        uuid: crypto.randomUUID(),
+        name: requireName("network", params["network_name"]),
+        subnet,
+        ...details,
+        reserve: [...reserve, ...hosts.map(({ addr }) => addr)],
+        tags: (params["tags"] ?? []) as string[],
+      } satisfies Command;
+      const log = hosts.map((host) => ` - INFO: Reserved IP address of node '${host.name}' (${host.addr})`);
+      return { commands: [command], result: null, log };
+    });
 
-  serve(app, { method: "PUT", url: `${url}/rename`, config: WRITE }, (request) => {
-    const name = "OP_NETWORK_RENAME";
-    const params = parseOpcodeParams(name, request.body, { network_name: nameIn(request) });
-    const newName = requireName("network", params["new_name"]);
-    const commands = [{ type: "network.update", uuid: idOf(request), name: newName } as const];
-    return submit(jobs, request, { name, params, commands, result: newName });
-  });
+  route("DELETE /2/networks/:network", WRITE)
+    .describe("deleteNetwork", "Delete a network that is not connected", returnsJob())
+    .handle((request) => {
+      const params = nameParam(request);
+      const groups = (find(request)?.links ?? []).map(
+        ({ group }) => groupByUuid(queries.registry, group)?.name,
+      );
+      const connected = `Network '${nameIn(request)}' is connected to the following node groups`;
+      const commands = [{ type: "network.delete", uuid: idOf(request) } as const];
+      const log = groups.length === 0 ? [] : [` - WARNING: ${connected}: ${groups.join(", ")}`];
+      return submit(jobs, request, { name: "OP_NETWORK_REMOVE", params, commands, result: null, log });
+    });
 
-  serve(app, { method: "PUT", url: `${url}/modify`, config: WRITE }, (request) => {
-    const name = "OP_NETWORK_SET_PARAMS";
-    const params = parseOpcodeParams(name, request.body, { network_name: nameIn(request) });
-    const release = params["remove_reserved_ips"] as string[] | undefined;
-    const command = {
-      type: "network.update",
-      uuid: idOf(request),
-      ...parseNetworkSettings(params),
-      ...(release === undefined ? {} : { release }),
-    } as const;
-    return submit(jobs, request, { name, params, commands: [command], result: null });
-  });
+  opcodeRoute("PUT /2/networks/:network/rename", WRITE, "OP_NETWORK_RENAME", nameParam)
+    .describe("renameNetwork", "Rename it")
+    .handle((params, request) => {
+      const newName = requireName("network", params["new_name"]);
+      const commands = [{ type: "network.update", uuid: idOf(request), name: newName } as const];
+      return { commands, result: newName };
+    });
 
-  serve(app, { method: "PUT", url: `${url}/connect`, config: WRITE }, (request) => {
-    const name = "OP_NETWORK_CONNECT";
-    const params = parseOpcodeParams(name, request.body, { network_name: nameIn(request) });
-    const command = {
-      type: "network.connect",
-      uuid: idOf(request),
-      group: groupIn(queries, params),
-      mode: params["network_mode"] as "bridged",
-      link: String(params["network_link"]),
-      vlan: (params["network_vlan"] ?? "") as string,
-    } as const;
-    return submit(jobs, request, { name, params, commands: [command], result: null });
-  });
+  opcodeRoute("PUT /2/networks/:network/modify", WRITE, "OP_NETWORK_SET_PARAMS", nameParam)
+    .describe("changeNetwork", "Change it; `none` takes a value back", { omit: ["network_name"] })
+    .handle((params, request) => {
+      const release = params["remove_reserved_ips"] as string[] | undefined;
+      const command = {
+        type: "network.update",
+        uuid: idOf(request),
+        ...parseNetworkSettings(params),
+        ...(release === undefined ? {} : { release }),
+      } as const;
+      return { commands: [command], result: null };
+    });
 
-  serve(app, { method: "PUT", url: `${url}/disconnect`, config: WRITE }, (request) => {
-    const name = "OP_NETWORK_DISCONNECT";
-    const params = parseOpcodeParams(name, request.body, { network_name: nameIn(request) });
-    const group = groupIn(queries, params);
-    const commands = [{ type: "network.disconnect", uuid: idOf(request), group } as const];
-    return submit(jobs, request, { name, params, commands, result: null });
-  });
-};
+  opcodeRoute("PUT /2/networks/:network/connect", WRITE, "OP_NETWORK_CONNECT", nameParam)
+    .describe("connectNetwork", "Connect a node group to it")
+    .handle((params, request) => {
+      const command = {
+        type: "network.connect",
+        uuid: idOf(request),
+        group: groupIn(queries, params),
+        mode: params["network_mode"] as "bridged",
+        link: String(params["network_link"]),
+        vlan: (params["network_vlan"] ?? "") as string,
+      } as const;
+      return { commands: [command], result: null };
+    });
+
+  opcodeRoute("PUT /2/networks/:network/disconnect", WRITE, "OP_NETWORK_DISCONNECT", nameParam)
+    .describe("disconnectNetwork", "Disconnect a node group")
+    .handle((params, request) => {
+      const group = groupIn(queries, params);
+      const commands = [{ type: "network.disconnect", uuid: idOf(request), group } as const];
+      return { commands, result: null };
+    });
+});
+
+function nameParam(request: FastifyRequest): OpcodeParams {
+  return { network_name: nameIn(request) };
+}
 
 function nameIn({ params }: FastifyRequest): string {
   return (params as { readonly network: string }).network;

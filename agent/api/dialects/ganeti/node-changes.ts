@@ -1,20 +1,19 @@
-import type { FastifyPluginAsync } from "fastify";
-
 import type { Commands, Jobs, Queries } from "#agent/api/ports.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Command, CommandOf } from "#shared/registry/commands.ts";
 
-import { queryFlag, queryValue } from "./query-params.ts";
+import { queryFlag, optionalFlag } from "./query-params.ts";
 import { isUnchanged } from "./unchanged-values.ts";
 import { badRequest } from "./errors.ts";
-import { WRITE, WRITE_CLUSTER } from "./route-access.ts";
+import { WRITE, OPERATE, OPERATE_CLUSTER } from "./route-access.ts";
 import { findNode, nodeNameIn } from "./name-lookup.ts";
 import { parseOpcodeParams, wrongType, type OpcodeParams } from "./opcode-params.ts";
 import { mergeNdparams } from "./policy-overrides.ts";
-import { currentNodeRoles } from "./node-roles.ts";
+import { currentNodeRoles, RoleName } from "./node-roles.ts";
 import { wrongState } from "./failure-steps.ts";
-import { serve } from "./register-route.ts";
+import { defineRoutes } from "./register-route.ts";
 import { submit } from "./submit-job.ts";
+import { flagParam, NODE_PARAMS, opcodeJob, returnsJob } from "./operation-docs.ts";
 
 interface Deps {
   readonly queries: Queries;
@@ -39,65 +38,81 @@ const FLAGS = [
 ] as const satisfies readonly (readonly [flag: string, role: Role])[];
 
 /** Routes that change a node's role and parameters. */
-export const nodeChangeRoutes: FastifyPluginAsync<Deps> = async (app, { queries, commands, jobs }) => {
-  const url = "/2/nodes/:node";
-
-  serve(app, { method: "PUT", url: `${url}/role`, config: WRITE_CLUSTER }, async (request) => {
-    const desired = request.body;
-    if (typeof desired !== "string") throw wrongType(desired, "str");
-    const node = nodeNameIn(request);
-    const force = queryFlag(request, "force");
-    const promote = queryFlag(request, "auto-promote") || queryFlag(request, "auto_promote");
-    const name = "OP_NODE_SET_PARAMS";
-    const common = { node_name: node, force, auto_promote: promote };
-    // Ganeti refuses this role. Here it hands leadership over, with or without `force`.
-    if (desired === "master") {
-      await transferLeadership({ queries, commands }, node, queryFlag(request, "dry-run"));
+export const nodeChangeRoutes = defineRoutes("Nodes", (route, { queries, commands, jobs }) => {
+  route("PUT /2/nodes/:node/role", OPERATE_CLUSTER)
+    .describe("setNodeRole", "Give it a role")
+    .with(
+      returnsJob({
+        body: RoleName,
+        query: {
+          force: flagParam("is accepted, and changes nothing."),
+          "auto-promote": flagParam("lets another node become a candidate."),
+        },
+      }),
+    )
+    .handle(async (request) => {
+      const desired = request.body;
+      if (typeof desired !== "string") throw wrongType(desired, "str");
+      const node = nodeNameIn(request);
+      const force = queryFlag(request, "force");
+      const promote = queryFlag(request, "auto-promote") || queryFlag(request, "auto_promote");
+      const name = "OP_NODE_SET_PARAMS";
+      const common = { node_name: node, force, auto_promote: promote };
+      // Ganeti refuses this role. Here it hands leadership over, with or without `force`.
+      if (desired === "master") {
+        await transferLeadership({ queries, commands }, node, queryFlag(request, "dry-run"));
+        return submit(jobs, request, {
+          name,
+          params: { ...common, master: true },
+          result: [["master", "True"]],
+        });
+      }
+      const known = Object.hasOwn(ROLES, desired) ? ROLES[desired] : undefined;
+      if (known === undefined) throw badRequest("role", `Can't set '${desired}' role`);
+      const [role, flags] = known;
+      const params = { ...common, ...flags };
       return submit(jobs, request, {
         name,
-        params: { ...common, master: true },
-        result: [["master", "True"]],
+        params,
+        commands: [assignRoleCommand(queries, node, role, promote)],
       });
-    }
-    const known = Object.hasOwn(ROLES, desired) ? ROLES[desired] : undefined;
-    if (known === undefined) throw badRequest("role", `Can't set '${desired}' role`);
-    const [role, flags] = known;
-    const params = { ...common, ...flags };
-    return submit(jobs, request, {
-      name,
-      params,
-      commands: [assignRoleCommand(queries, node, role, promote)],
     });
-  });
 
-  serve(app, { method: "POST", url: `${url}/modify`, config: WRITE }, (request) => {
-    const name = "OP_NODE_SET_PARAMS";
-    const node = nodeNameIn(request);
-    const params = parseOpcodeParams(name, request.body, { node_name: node });
-    const changes = parseNodeChanges(queries, node, params);
-    if (changes.length === 0)
-      throw badRequest(
-        "body",
-        "Please pass at least one modification: master_candidate, drained, offline or ndparams",
-      );
-    return submit(jobs, request, { name, params, commands: changes });
-  });
+  route("POST /2/nodes/:node/modify", OPERATE)
+    .describe("changeNode", "Change its role by flags, or its `ndparams`")
+    .with(opcodeJob("OP_NODE_SET_PARAMS", { omit: NODE_PARAMS }))
+    .handle((request) => {
+      const name = "OP_NODE_SET_PARAMS";
+      const node = nodeNameIn(request);
+      const params = parseOpcodeParams(name, request.body, { node_name: node });
+      const changes = parseNodeChanges(queries, node, params);
+      if (changes.length === 0)
+        throw badRequest(
+          "body",
+          "Please pass at least one modification: master_candidate, drained, offline or ndparams",
+        );
+      return submit(jobs, request, { name, params, commands: changes });
+    });
 
   // Power cycling always fails: the host's workloads would not shut down cleanly.
-  serve(app, { method: "POST", url: `${url}/powercycle`, config: WRITE }, (request) => {
-    const name = "OP_NODE_POWERCYCLE";
-    const node = nodeNameIn(request);
-    const force = queryValue(request, "force") === undefined ? {} : { force: queryFlag(request, "force") };
-    const params = parseOpcodeParams(name, request.body, { node_name: node, ...force });
-    const member = findNode(queries, node);
-    const sentence = "Nodes are not power cycled here; use what switches their power";
-    const step: StepSpec =
-      member === undefined
-        ? { do: "fail", error: { kind: "member_not_found", facts: { peer: node } } }
-        : wrongState(`power cycle ${member.name}`, sentence);
-    return submit(jobs, request, { name, params, steps: [step] });
-  });
-};
+  route("POST /2/nodes/:node/powercycle", WRITE)
+    .describe("powerCycleNode", "A job that fails: hosts are not turned off", opcodeJob("OP_NODE_POWERCYCLE"))
+    .handle((request) => {
+      const name = "OP_NODE_POWERCYCLE";
+      const node = nodeNameIn(request);
+      const params = parseOpcodeParams(name, request.body, {
+        node_name: node,
+        ...optionalFlag(request, "force"),
+      });
+      const member = findNode(queries, node);
+      const sentence = "Nodes are not power cycled here; use what switches their power";
+      const step: StepSpec =
+        member === undefined
+          ? { do: "fail", error: { kind: "member_not_found", facts: { peer: node } } }
+          : wrongState(`power cycle ${member.name}`, sentence);
+      return submit(jobs, request, { name, params, steps: [step] });
+    });
+});
 
 async function transferLeadership(
   { queries, commands }: Pick<Deps, "queries" | "commands">,

@@ -1,7 +1,7 @@
-import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
 
 import { isDryRun } from "#agent/api/http/dry-run.ts";
-import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { each, orNull, Text } from "#agent/api/openapi/operation.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { canMigrate, evacuateHost } from "#shared/instances/move-plans.ts";
 import { planOnLeader, constraintsOf, type PlacementRequest } from "#shared/instances/placement-orders.ts";
@@ -9,48 +9,55 @@ import { instancesByName } from "#shared/registry/queries/instances.ts";
 
 import { queryFlag, queryValue } from "./query-params.ts";
 import { badRequest } from "./errors.ts";
-import { WRITE } from "./route-access.ts";
+import { OPERATE } from "./route-access.ts";
 import { parseMigrationMode, parsePlacement } from "./instance-spec.ts";
 import { findNode, nodeNameIn } from "./name-lookup.ts";
 import type { OpcodeName } from "./opcodes.ts";
 import { parseOpcodeParams, type OpcodeParams } from "./opcode-params.ts";
 import { wrongState } from "./failure-steps.ts";
-import { serve } from "./register-route.ts";
+import { defineRoutes } from "./register-route.ts";
 import { submit, type OpcodeWork } from "./submit-job.ts";
-
-interface Deps {
-  readonly queries: Queries;
-  readonly jobs: Jobs;
-}
+import { NODE_PARAMS, opcodeJob, parametersOf, returnsJob } from "./operation-docs.ts";
 
 /** Routes that move all instances off a node. Each move is its own job; the returned job lists their ids. */
-export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs }) => {
-  const url = "/2/nodes/:node";
+export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) => {
+  route("POST /2/nodes/:node/evacuate", OPERATE)
+    .describe("evacuateNode", "Move all its instances, each by a job of its own")
+    .with(
+      returnsJob({
+        body: orNull(parametersOf("OP_NODE_EVACUATE", NODE_PARAMS)),
+        query: each("iallocator remote_node", Text),
+      }),
+    )
+    .about("The body may be left out where the query names the target.")
+    .handle((request) => {
+      const name = "OP_NODE_EVACUATE";
+      // Ganeti's 2010 documentation puts these parameters in the query.
+      const iallocator = queryValue(request, "iallocator");
+      const remote = queryValue(request, "remote_node");
+      const isOld = iallocator !== undefined || remote !== undefined;
+      const fixed = {
+        node_name: nodeNameIn(request),
+        ...(isOld ? { mode: "all" } : {}),
+        ...(iallocator === undefined ? {} : { iallocator }),
+        ...(remote === undefined ? {} : { remote_node: remote }),
+      };
+      return moveAll(request, name, "OP_INSTANCE_FAILOVER", parseOpcodeParams(name, request.body, fixed));
+    });
 
-  serve(app, { method: "POST", url: `${url}/evacuate`, config: WRITE }, (request) => {
-    const name = "OP_NODE_EVACUATE";
-    // Ganeti's 2010 documentation puts these parameters in the query.
-    const iallocator = queryValue(request, "iallocator");
-    const remote = queryValue(request, "remote_node");
-    const isOld = iallocator !== undefined || remote !== undefined;
-    const fixed = {
-      node_name: nodeNameIn(request),
-      ...(isOld ? { mode: "all" } : {}),
-      ...(iallocator === undefined ? {} : { iallocator }),
-      ...(remote === undefined ? {} : { remote_node: remote }),
-    };
-    return moveAll(request, name, "OP_INSTANCE_FAILOVER", parseOpcodeParams(name, request.body, fixed));
-  });
-
-  serve(app, { method: "POST", url: `${url}/migrate`, config: WRITE }, (request) => {
-    const name = "OP_NODE_MIGRATE";
-    const live = queryValue(request, "live") === undefined ? undefined : queryFlag(request, "live");
-    const mode = queryValue(request, "mode") ?? (live === undefined ? undefined : live ? "live" : "non-live");
-    if (live !== undefined && queryValue(request, "mode") !== undefined)
-      throw badRequest("live", "Only one of 'live' and 'mode' should be passed");
-    const fixed = { node_name: nodeNameIn(request), ...(mode === undefined ? {} : { mode }) };
-    return moveAll(request, name, "OP_INSTANCE_MIGRATE", parseOpcodeParams(name, request.body, fixed));
-  });
+  route("POST /2/nodes/:node/migrate", OPERATE)
+    .describe("migrateNode", "Migrate all its instances, each by a job of its own")
+    .with(opcodeJob("OP_NODE_MIGRATE", { omit: NODE_PARAMS }))
+    .handle((request) => {
+      const name = "OP_NODE_MIGRATE";
+      const live = queryValue(request, "live") === undefined ? undefined : queryFlag(request, "live");
+      const mode =
+        queryValue(request, "mode") ?? (live === undefined ? undefined : live ? "live" : "non-live");
+      if (live !== undefined && queryValue(request, "mode") !== undefined)
+        throw badRequest("live", "Only one of 'live' and 'mode' should be passed");
+      const fixed = { node_name: nodeNameIn(request), ...(mode === undefined ? {} : { mode }) };
+      return moveAll(request, name, "OP_INSTANCE_MIGRATE", parseOpcodeParams(name, request.body, fixed));
+    });
 
   async function moveAll(
     request: FastifyRequest,
@@ -139,7 +146,7 @@ export const nodeMoveRoutes: FastifyPluginAsync<Deps> = async (app, { queries, j
     }
     return operations;
   }
-};
+});
 
 function failureReason({ steps }: ReturnType<typeof evacuateHost>[number]["work"]): string {
   const [step] = steps;

@@ -1,3 +1,5 @@
+import { Type } from "typebox";
+
 import type { Queries } from "#agent/api/ports.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { rolesOf } from "#shared/cluster/voters/roles.ts";
@@ -12,6 +14,8 @@ export const ROLE_LETTERS = {
   drained: "D",
   offline: "O",
 } as const satisfies Record<NodeRole, string>;
+
+export const RoleName = Type.Enum(Object.keys(ROLE_LETTERS));
 
 /**
  * Returns each node's Ganeti role: the leader is `master`; voters and standbys are candidates. An unresponsive node

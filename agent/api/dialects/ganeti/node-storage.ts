@@ -1,17 +1,20 @@
-import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
 
-import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { described, Text } from "#agent/api/openapi/operation.ts";
+import type { Queries } from "#agent/api/ports.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { queryFlag, splitCommaList, queryValue } from "./query-params.ts";
 import { badRequest } from "./errors.ts";
-import { WAIT, WRITE } from "./route-access.ts";
+import { WAIT, OPERATE } from "./route-access.ts";
 import { findNode, nodeNameIn } from "./name-lookup.ts";
 import { factsOf, storageOf, toMib } from "./node-view.ts";
 import { parseOpcodeParams } from "./opcode-params.ts";
-import { serve } from "./register-route.ts";
+import { defineRoutes } from "./register-route.ts";
 import { submit } from "./submit-job.ts";
+import { flagParam, returnsJob } from "./operation-docs.ts";
+import { type OpcodeName, OPCODES } from "./opcodes.ts";
 
 const OUTPUT_FIELDS = ["node", "type", "name", "size", "used", "free", "allocatable"] as const;
 
@@ -19,15 +22,13 @@ const LVM_TIMEOUT_MS = 60_000;
 /** Number of pages in which a host reports its storage units, twelve per page. */
 const LIST_PAGES = 8;
 
+const UNIT_QUERY = { ...OPCODES.OP_NODE_QUERY_STORAGE.takes, name: described(Text, "Of the storage unit.") };
+
 /**
  * Node storage routes: the persistent data directory (`file`), and LVM physical volumes and volume groups if lvm2 is
  * installed.
  */
-export const storageRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = async (
-  app,
-  { queries, jobs },
-) => {
-  const url = "/2/nodes/:node/storage";
+export const storageRoutes = defineRoutes("Nodes", (route, { queries, jobs }) => {
   /** Builds a no-op command that fails if the node does not exist. */
   const exists = (node: string) => ({
     type: "tags.add" as const,
@@ -36,51 +37,63 @@ export const storageRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }>
     tags: [],
   });
 
-  serve(app, { method: "GET", url, config: WAIT }, (request) => {
-    const fields = splitCommaList(requireQueryValue(request, "output_fields"));
-    const unknown = fields.filter((field) => !OUTPUT_FIELDS.some((known) => known === field));
-    if (unknown.length > 0)
-      throw badRequest("output_fields", `Unknown output fields selected: ${unknown.join(", ")}`);
-    const name = "OP_NODE_QUERY_STORAGE";
-    const type = queryValue(request, "storage_type");
-    const { storage_type = "file" } = parseOpcodeParams(
-      name,
-      type === undefined ? {} : { storage_type: type },
-      {},
-    );
-    const node = nodeNameIn(request);
-    const member = findNode(queries, node);
-    const params = { output_fields: fields, storage_type, nodes: [node] };
-    const commands = [exists(node)];
-    if (member !== undefined && isLvm(storage_type)) {
-      const query = { kind: storage_type, fields, node: member.name };
-      const parts = Array.from({ length: LIST_PAGES }, (_, part) => ({ ...query, part }));
+  route("GET /2/nodes/:node/storage", WAIT)
+    .describe("queryStorage", "Its storage units, as the result of a job")
+    .with(
+      returnsJob({
+        query: {
+          storage_type: UNIT_QUERY.storage_type,
+          output_fields: described(Text, "Of `node,type,name,size,used,free,allocatable`."),
+        },
+        needs: ["output_fields"],
+      }),
+    )
+    .handle((request) => {
+      const fields = splitCommaList(requireQueryValue(request, "output_fields"));
+      const unknown = fields.filter((field) => !OUTPUT_FIELDS.some((known) => known === field));
+      if (unknown.length > 0)
+        throw badRequest("output_fields", `Unknown output fields selected: ${unknown.join(", ")}`);
+      const name = "OP_NODE_QUERY_STORAGE";
+      const type = queryValue(request, "storage_type");
+      const { storage_type = "file" } = parseOpcodeParams(
+        name,
+        type === undefined ? {} : { storage_type: type },
+        {},
+      );
+      const node = nodeNameIn(request);
+      const member = findNode(queries, node);
+      const params = { output_fields: fields, storage_type, nodes: [node] };
+      const commands = [exists(node)];
+      if (member !== undefined && isLvm(storage_type)) {
+        const query = { kind: storage_type, fields, node: member.name };
+        const parts = Array.from({ length: LIST_PAGES }, (_, part) => ({ ...query, part }));
+        return submit(jobs, request, {
+          name,
+          params,
+          commands,
+          steps: [onHost("storage.list", member, parts)],
+        });
+      }
+      const unit = member === undefined || storage_type !== "file" ? null : unitOf(queries, member);
       return submit(jobs, request, {
         name,
         params,
         commands,
-        steps: [onHost("storage.list", member, parts)],
+        result: unit === null ? [] : [fields.map((field) => unit[field as keyof typeof unit])],
+        log:
+          unit === null
+            ? [` - WARNING: Can't get storage data of the type '${String(storage_type)}' from node ${node}`]
+            : [],
       });
-    }
-    const unit = member === undefined || storage_type !== "file" ? null : unitOf(queries, member);
-    return submit(jobs, request, {
-      name,
-      params,
-      commands,
-      result: unit === null ? [] : [fields.map((field) => unit[field as keyof typeof unit])],
-      log:
-        unit === null
-          ? [` - WARNING: Can't get storage data of the type '${String(storage_type)}' from node ${node}`]
-          : [],
     });
-  });
 
-  const registerAction = (
-    action: "modify" | "repair",
-    { only, done }: { readonly only: string; readonly done: string },
-    stepOf: (request: FastifyRequest, member: Member, name: string) => StepSpec,
-  ) =>
-    serve(app, { method: "PUT", url: `${url}/${action}`, config: WRITE }, (request) => {
+  const unitAction =
+    (
+      opcode: OpcodeName,
+      { only, done }: { readonly only: string; readonly done: string },
+      stepOf: (request: FastifyRequest, member: Member, name: string) => StepSpec,
+    ) =>
+    (request: FastifyRequest) => {
       const type = requireQueryValue(request, "storage_type");
       const unit = requireQueryValue(request, "name");
       parseOpcodeParams("OP_NODE_QUERY_STORAGE", { storage_type: type }, {});
@@ -89,22 +102,38 @@ export const storageRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }>
       const node = nodeNameIn(request);
       const member = findNode(queries, node);
       return submit(jobs, request, {
-        name: action === "modify" ? "OP_NODE_MODIFY_STORAGE" : "OP_REPAIR_NODE_STORAGE",
+        name: opcode,
         params: { node_name: node, storage_type: type, name: unit },
         commands: [exists(node)],
         steps: member === undefined ? [] : [stepOf(request, member, unit)],
         result: null,
       });
-    });
-  registerAction("modify", { only: "lvm-pv", done: "modified" }, (request, member, name) => {
-    if (queryValue(request, "allocatable") === undefined)
-      throw badRequest("allocatable", "Missing the required 'allocatable' parameter");
-    return onHost("storage.allow", member, [{ name, allocatable: queryFlag(request, "allocatable") }]);
-  });
-  registerAction("repair", { only: "lvm-vg", done: "repaired" }, (_request, member, name) =>
-    onHost("storage.repair", member, [{ name }]),
-  );
-};
+    };
+
+  route("PUT /2/nodes/:node/storage/modify", OPERATE)
+    .describe("changeStorage", "Take an `lvm-pv` out of use, or back into it")
+    .with(
+      returnsJob({
+        query: { ...UNIT_QUERY, allocatable: flagParam("in use.") },
+        needs: ["storage_type", "name", "allocatable"],
+      }),
+    )
+    .handle(
+      unitAction("OP_NODE_MODIFY_STORAGE", { only: "lvm-pv", done: "modified" }, (request, member, name) => {
+        if (queryValue(request, "allocatable") === undefined)
+          throw badRequest("allocatable", "Missing the required 'allocatable' parameter");
+        return onHost("storage.allow", member, [{ name, allocatable: queryFlag(request, "allocatable") }]);
+      }),
+    );
+  route("PUT /2/nodes/:node/storage/repair", OPERATE)
+    .describe("repairStorage", "Repair an `lvm-vg`")
+    .with(returnsJob({ query: UNIT_QUERY, needs: ["storage_type", "name"] }))
+    .handle(
+      unitAction("OP_REPAIR_NODE_STORAGE", { only: "lvm-vg", done: "repaired" }, (_request, member, name) =>
+        onHost("storage.repair", member, [{ name }]),
+      ),
+    );
+});
 
 function isLvm(type: unknown): boolean {
   return type === "lvm-pv" || type === "lvm-vg";

@@ -1,3 +1,17 @@
+import { Type } from "typebox";
+
+import {
+  AnyObject,
+  described,
+  each,
+  Flag,
+  Integer,
+  object,
+  orNull,
+  Text,
+  Texts,
+  type Documented,
+} from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import { isRunning } from "#shared/instances/status-views.ts";
@@ -11,6 +25,7 @@ import { versionOf } from "#shared/registry/record-versions.ts";
 
 import { ROLE_LETTERS, type NodeRole } from "./node-roles.ts";
 import { toSeconds } from "./python-json.ts";
+import { RECORD_FIELDS } from "./operation-docs.ts";
 
 const MIB = 1024 * 1024;
 
@@ -28,6 +43,22 @@ const NO_LIVE_DATA = {
   cnodes: null,
   csockets: null,
 };
+
+export const NodeView = object({
+  ...RECORD_FIELDS,
+  role: Type.Enum(Object.values(ROLE_LETTERS)),
+  ...each("offline drained master_candidate master_capable vm_capable", Flag),
+  ...each(
+    "mtotal mnode mfree dtotal dfree",
+    described(orNull(Integer), "MiB; null while it does not answer."),
+  ),
+  ...each("ctotal cnos cnodes csockets sptotal spfree", orNull(Integer)),
+  ...each("pinst_cnt sinst_cnt", Integer),
+  ...each("pinst_list sinst_list", Texts),
+  ...each("pip sip", Text),
+  ndparams: AnyObject,
+  "group.uuid": orNull(Text),
+});
 
 /** Formats a node for bulk lists, with sizes in MiB. `load` lists the instances on it. */
 export function toNode(queries: Queries, member: Member, role: NodeRole, load: HostLoad = NO_LOAD) {
@@ -55,7 +86,7 @@ export function toNode(queries: Queries, member: Member, role: NodeRole, load: H
     uuid,
     serial_no: versionOf(registry, "members", member.peer) ?? 1,
     tags,
-  };
+  } satisfies Documented<typeof NodeView>;
 }
 
 export function storageOf(facts: HostFacts): StoragePath | undefined {

@@ -1,7 +1,7 @@
-import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
 
-import type { ResponseCache } from "#agent/api/http/response-cache.ts";
-import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { returns } from "#agent/api/openapi/operation.ts";
+import type { Queries } from "#agent/api/ports.ts";
 import { byText } from "#shared/lib/canonical-order.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import type { Member } from "#shared/registry/records/member.ts";
@@ -9,45 +9,41 @@ import type { Member } from "#shared/registry/records/member.ts";
 import { queryFlag } from "./query-params.ts";
 import { READ_NODES } from "./route-access.ts";
 import { requireNode, findNode, nodeNameIn } from "./name-lookup.ts";
-import { toNode } from "./node-view.ts";
-import { currentNodeRoles, type NodeRole } from "./node-roles.ts";
-import { serve } from "./register-route.ts";
-import { registerTagWrites } from "./tags.ts";
-
-interface Deps {
-  readonly queries: Queries;
-  readonly jobs: Jobs;
-  readonly responses: ResponseCache;
-}
+import { toNode, NodeView } from "./node-view.ts";
+import { currentNodeRoles, type NodeRole, RoleName } from "./node-roles.ts";
+import { defineRoutes } from "./register-route.ts";
+import { registerTagRoutes } from "./tags.ts";
+import { returnsListWithEtag } from "./operation-docs.ts";
 
 /** Node routes. They are served from gossiped state, without querying any host. */
-export const nodeRoutes: FastifyPluginAsync<Deps> = async (app, { queries, jobs, responses }) => {
-  const url = "/2/nodes/:node";
+export const nodeRoutes = defineRoutes("Nodes", (route, { queries, jobs, responses }) => {
   const existing = (request: FastifyRequest): Member => requireNode(queries, nodeNameIn(request));
   const roleOf = ({ peer }: Member): NodeRole => currentNodeRoles(queries).get(peer) ?? "regular";
 
-  serve(app, { method: "GET", url: "/2/nodes", config: READ_NODES }, (request) => {
-    if (queryFlag(request, "bulk")) return responses.withEtag("nodes", request, () => allNodes(queries));
-    return nodesByName(queries).map(({ name }) => ({ id: name, name, uri: `/2/nodes/${name}` }));
+  route("GET /2/nodes", READ_NODES)
+    .describe("listNodes", "List nodes", returnsListWithEtag(NodeView))
+    .handle((request) => {
+      if (queryFlag(request, "bulk")) return responses.withEtag("nodes", request, () => allNodes(queries));
+      return nodesByName(queries).map(({ name }) => ({ id: name, name, uri: `/2/nodes/${name}` }));
+    });
+  route("GET /2/nodes/:node", READ_NODES)
+    .describe("getNode", "One node", returns(NodeView))
+    .handle((request) => {
+      const node = existing(request);
+      const load = hostLoads(queries.registry).get(node.peer);
+      return { ...toNode(queries, node, roleOf(node), load), secondary_ip: node.addr };
+    });
+  route("GET /2/nodes/:node/role", READ_NODES)
+    .describe("getNodeRole", "Its role", returns(RoleName))
+    .handle((request) => roleOf(existing(request)));
+
+  registerTagRoutes(route, jobs, "Node", {
+    read: READ_NODES,
+    existing,
+    nameIn: nodeNameIn,
+    idOf: (request) => findNode(queries, nodeNameIn(request))?.peer ?? nodeNameIn(request),
   });
-  serve(app, { method: "GET", url, config: READ_NODES }, (request) => {
-    const node = existing(request);
-    const load = hostLoads(queries.registry).get(node.peer);
-    return { ...toNode(queries, node, roleOf(node), load), secondary_ip: node.addr };
-  });
-  serve(app, { method: "GET", url: `${url}/role`, config: READ_NODES }, (request) =>
-    roleOf(existing(request)),
-  );
-  serve(
-    app,
-    { method: "GET", url: `${url}/tags`, config: READ_NODES },
-    (request) => existing(request).tags ?? [],
-  );
-  registerTagWrites(app, jobs, `${url}/tags`, (request) => {
-    const name = nodeNameIn(request);
-    return { kind: "node", of: "member", name, id: findNode(queries, name)?.peer ?? name };
-  });
-};
+});
 
 export function allNodes(queries: Queries) {
   const roles = currentNodeRoles(queries);

@@ -24,3 +24,8 @@ export function queryFlag(request: FastifyRequest, name: string): boolean {
   if (!/^\s*[+-]?\d+\s*$/.test(text)) throw badRequest(name, `Invalid value for the '${name}' parameter`);
   return Number(text) !== 0;
 }
+
+/** Returns a flag as an opcode parameter, or no parameter if the query lacks it. */
+export function optionalFlag(request: FastifyRequest, name: string): Record<string, boolean> {
+  return queryValue(request, name) === undefined ? {} : { [name]: queryFlag(request, name) };
+}

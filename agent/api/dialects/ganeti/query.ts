@@ -1,5 +1,17 @@
-import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
+import { Type } from "typebox";
 
+import {
+  described,
+  each,
+  Integer,
+  object,
+  orNull,
+  partial,
+  returns,
+  Text,
+  Texts,
+} from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { canSeeSecrets } from "#agent/api/http/route-helpers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -12,7 +24,7 @@ import { badRequest } from "./errors.ts";
 import { READ_PRIVILEGED, READ } from "./route-access.ts";
 import type { Field, Resource, Row } from "./query-types.ts";
 import { RESOURCES } from "./query-resources.ts";
-import { serve } from "./register-route.ts";
+import { defineRoutes } from "./register-route.ts";
 
 /** Maximum fields per query. Ganeti has 292 instance fields, and some clients request them all. */
 const FIELDS_MAX = 1024;
@@ -22,29 +34,60 @@ const REPEATS_MAX = 8;
 /** Ganeti's per-value result status (`RS_NORMAL` and so on). */
 const STATUS = { known: 0, noSuchField: 1, noData: 2, offline: 4 } as const;
 
+export const FieldView = object(each("name title kind doc", Text));
+export const QueryResult = object({
+  fields: Type.Array(FieldView),
+  data: described(
+    Type.Array(Type.Array(Type.Tuple([Integer, Type.Unknown()]))),
+    "Rows of `[status, value]`: 0 known, 1 no such field, 2 no data, 4 offline.",
+  ),
+});
+const FIELD_NAMES = { fields: described(Text, "Names of fields, with commas between them.") };
+
 /** Filtered queries on any resource type, such as `/2/query/node?fields=name,role`. */
-export const queryRoutes: FastifyPluginAsync<{ queries: Queries }> = async (app, { queries }) => {
-  const url = "/2/query/:resource";
-  serve(app, { method: "GET", url, config: READ_PRIVILEGED }, (request) => {
-    const names = queryValue(request, "fields");
-    if (names === undefined) throw badRequest("fields", "Missing 'fields' query argument");
-    return runQuery(queries, request, parseFieldNames(names), null);
-  });
+export const queryRoutes = defineRoutes("Cluster", (route, { queries }) => {
+  route("GET /2/query/:resource", READ_PRIVILEGED)
+    .describe("query", "Some fields of all objects of a kind")
+    .with(returns(QueryResult, { query: FIELD_NAMES, needs: ["fields"] }))
+    .handle((request) => {
+      const names = queryValue(request, "fields");
+      if (names === undefined) throw badRequest("fields", "Missing 'fields' query argument");
+      return runQuery(queries, request, parseFieldNames(names), null);
+    });
 
-  serve(app, { method: "PUT", url, config: READ_PRIVILEGED }, (request) => {
-    const body = (request.body ?? {}) as Readonly<Record<string, unknown>>;
-    const names = body["fields"] ?? queryValue(request, "fields");
-    if (names === undefined) throw badRequest("fields", "Missing 'fields' query argument");
-    return runQuery(queries, request, parseFieldNames(names), body["qfilter"] ?? body["filter"]);
-  });
+  route("PUT /2/query/:resource", READ_PRIVILEGED)
+    .describe("queryFiltered", "The same of those that pass a filter")
+    .with(
+      returns(QueryResult, {
+        query: FIELD_NAMES,
+        body: orNull(
+          partial({
+            fields: Texts,
+            qfilter: described(
+              orNull(Type.Array(Type.Unknown())),
+              'Such as `["&", ["=", "pnode", "a"], ["?", "oper_state"]]`.',
+            ),
+          }),
+        ),
+      }),
+    )
+    .handle((request) => {
+      const body = (request.body ?? {}) as Readonly<Record<string, unknown>>;
+      const names = body["fields"] ?? queryValue(request, "fields");
+      if (names === undefined) throw badRequest("fields", "Missing 'fields' query argument");
+      return runQuery(queries, request, parseFieldNames(names), body["qfilter"] ?? body["filter"]);
+    });
 
-  serve(app, { method: "GET", url: `${url}/fields`, config: READ }, (request) => {
-    const { fields } = resourceIn(request);
-    const names = queryValue(request, "fields");
-    if (names === undefined) return { fields: fields.toSorted((a, b) => byText(a.name, b.name)) };
-    return { fields: parseFieldNames(names).map((name) => fieldOf(fields, name)) };
-  });
-};
+  route("GET /2/query/:resource/fields", READ)
+    .describe("listFields", "The fields that a kind has")
+    .with(returns(object({ fields: Type.Array(FieldView) }), { query: FIELD_NAMES }))
+    .handle((request) => {
+      const { fields } = resourceIn(request);
+      const names = queryValue(request, "fields");
+      if (names === undefined) return { fields: fields.toSorted((a, b) => byText(a.name, b.name)) };
+      return { fields: parseFieldNames(names).map((name) => fieldOf(fields, name)) };
+    });
+});
 
 function runQuery(queries: Queries, request: FastifyRequest, names: readonly string[], filter: unknown) {
   const { fields, rows } = resourceIn(request);

@@ -1,37 +1,62 @@
-import type { FastifyInstance, FastifyRequest } from "fastify";
+import type { FastifyInstance, FastifyRequest, FastifyContextConfig } from "fastify";
 
-import type { Gate, ResponseSource } from "#agent/api/http/access-control.ts";
-import { NOT_MODIFIED } from "#agent/api/http/response-cache.ts";
+import {
+  type DeclareRoute,
+  type Endpoint,
+  mapHandler,
+  routeBuilder,
+  type RouteBuilder,
+  routePlugin,
+} from "#agent/api/http/declare-route.ts";
+import { NOT_MODIFIED, type ResponseCache } from "#agent/api/http/response-cache.ts";
+import type { ApiDeps, Jobs } from "#agent/api/ports.ts";
 
 import { unsupportedMedia } from "./errors.ts";
 import { toPythonJson } from "./python-json.ts";
+import { type OpcodeDetails, opcodeJob } from "./operation-docs.ts";
+import type { OpcodeName } from "./opcodes.ts";
+import { type OpcodeParams, parseOpcodeParams } from "./opcode-params.ts";
+import { type OpcodeWork, submit } from "./submit-job.ts";
 
-interface Route {
-  readonly method: "GET" | "PUT" | "POST" | "DELETE";
-  readonly url: string;
-  readonly config: { readonly dialect: "ganeti"; readonly gate: Gate; readonly shows?: ResponseSource };
-  /** The response contains a secret and must not be cached. */
-  readonly isSecret?: true;
+/** Returns a value to serialize, or an already serialized buffer. */
+type Handler = (request: FastifyRequest) => unknown;
+export type GanetiRoute = (endpoint: Endpoint, config: FastifyContextConfig) => RouteBuilder<Handler>;
+
+export interface GanetiDeps extends Pick<ApiDeps, "commands" | "queries"> {
+  readonly jobs: Jobs;
+  readonly responses: ResponseCache;
 }
 
-/** Registers a route whose handler returns a value to serialize, or an already serialized buffer. */
-export function serve(
-  app: FastifyInstance,
-  { method, url, config, isSecret }: Route,
-  handler: (request: FastifyRequest) => unknown,
-): void {
-  app.route({
-    method,
-    url,
-    config,
-    handler: async (request, reply) => {
+/** Like `routePlugin`, but responses are serialized the way Python does it. */
+export function defineRoutes(chapter: string, declare: (route: GanetiRoute, deps: GanetiDeps) => void) {
+  return routePlugin<GanetiDeps>(chapter, (route, deps) => declare(withPythonJson(route), deps));
+}
+
+function withPythonJson(route: DeclareRoute): GanetiRoute {
+  return (endpoint, config) =>
+    mapHandler(route(endpoint, config), (handler: Handler) => async (request, reply) => {
       const response = await handler(request);
       if (response === NOT_MODIFIED) return reply.code(304).send();
       reply.header("content-type", "application/json");
-      if (isSecret) reply.header("cache-control", "no-store");
       return reply.send(Buffer.isBuffer(response) ? response : toPythonJson(response));
-    },
-  });
+    });
+}
+
+/** Returns the opcode parameters taken from the URL. */
+export type UrlParams = (request: FastifyRequest) => OpcodeParams;
+type OpcodeHandler = (params: OpcodeParams, request: FastifyRequest) => Omit<OpcodeWork, "name" | "params">;
+
+/** Declares routes that parse one opcode from the request, and submit the handler's work as a job. */
+export function opcodeRoutes(route: GanetiRoute, jobs: Jobs) {
+  return (endpoint: Endpoint, config: FastifyContextConfig, name: OpcodeName, urlParams?: UrlParams) =>
+    routeBuilder<OpcodeHandler, OpcodeDetails>((workOf, id, summary, details) =>
+      route(endpoint, config)
+        .describe(id, summary, opcodeJob(name, details))
+        .handle((request) => {
+          const params = parseOpcodeParams(name, request.body, urlParams?.(request) ?? {});
+          return submit(jobs, request, { name, params, ...workOf(params, request) });
+        }),
+    );
 }
 
 /**

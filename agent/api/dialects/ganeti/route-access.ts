@@ -1,34 +1,37 @@
+import type { FastifyContextConfig } from "fastify";
+
 import {
   CHANGES_CLUSTER,
   CHANGES_REGISTRY,
   READS_REGISTRY,
-  type Gate,
   type ResponseSource,
 } from "#agent/api/http/access-control.ts";
 
-interface RouteConfig {
-  readonly dialect: "ganeti";
-  readonly gate: Gate;
-  readonly shows?: ResponseSource;
-}
-
 /** For routes that expose no cluster data. */
-export const READ_ALWAYS: RouteConfig = {
+export const READ_ALWAYS: FastifyContextConfig = {
   dialect: "ganeti",
   gate: { before: "any", auth: "read", needs: "nothing" },
 };
-export const READ: RouteConfig = { dialect: "ganeti", gate: READS_REGISTRY };
+export const READ: FastifyContextConfig = { dialect: "ganeti", gate: READS_REGISTRY };
 /** For routes that require Ganeti's `read` or `write` user option. */
-export const READ_PRIVILEGED: RouteConfig = { dialect: "ganeti", gate: { ...READS_REGISTRY, auth: "ask" } };
-export const WRITE: RouteConfig = { dialect: "ganeti", gate: CHANGES_REGISTRY };
+export const READ_PRIVILEGED: FastifyContextConfig = {
+  dialect: "ganeti",
+  gate: { ...READS_REGISTRY, auth: "ask" },
+};
+export const WRITE: FastifyContextConfig = { dialect: "ganeti", gate: CHANGES_REGISTRY };
+export const OPERATE: FastifyContextConfig = { ...WRITE, gate: { ...CHANGES_REGISTRY, auth: "operate" } };
 /** For writes that may need the leader before they are committed. */
-export const WRITE_CLUSTER: RouteConfig = { dialect: "ganeti", gate: CHANGES_CLUSTER };
+export const WRITE_CLUSTER: FastifyContextConfig = { dialect: "ganeti", gate: CHANGES_CLUSTER };
+export const OPERATE_CLUSTER: FastifyContextConfig = {
+  ...WRITE,
+  gate: { ...CHANGES_CLUSTER, auth: "operate" },
+};
 
 /**
  * Open to callers who may bootstrap until this host is in a cluster. Afterwards for cluster administrators only, since
  * a join token grants membership.
  */
-export const ADD_NODE: RouteConfig = {
+export const ADD_NODE: FastifyContextConfig = {
   dialect: "ganeti",
   gate: {
     before: "any",
@@ -39,7 +42,7 @@ export const ADD_NODE: RouteConfig = {
   },
 };
 
-const shows = (source: ResponseSource): RouteConfig => ({ ...READ, shows: source });
+const shows = (source: ResponseSource): FastifyContextConfig => ({ ...READ, shows: source });
 
 export const READ_GROUPS = shows({ topics: ["groups", "members", "cluster"] });
 export const READ_NETWORKS = shows({ topics: ["networks", "groups", "cluster"] });
@@ -55,4 +58,4 @@ export const READ_NODES = shows({ topics: ["members", "instances", "groups", "cl
 export const READ_JOBS = shows({ topics: ["jobs"] });
 export const READ_JOB = shows({ record: { topic: "jobs", param: "job" } });
 /** Ganeti requires its `write` user option for long polls, which tie up the server. */
-export const WAIT: RouteConfig = { ...READ, gate: { ...READS_REGISTRY, auth: "write" } };
+export const WAIT: FastifyContextConfig = { ...READ, gate: { ...READS_REGISTRY, auth: "operate" } };

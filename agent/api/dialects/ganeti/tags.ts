@@ -1,51 +1,61 @@
-import type { FastifyInstance, FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest, FastifyContextConfig } from "fastify";
 
-import type { Jobs, Queries } from "#agent/api/ports.ts";
+import { described, orNull, returns, Texts } from "#agent/api/openapi/operation.ts";
+import type { Jobs } from "#agent/api/ports.ts";
 import type { Command } from "#shared/registry/commands.ts";
 
 import { queryValues } from "./query-params.ts";
 import { badRequest } from "./errors.ts";
-import { READ_TAGS, WRITE } from "./route-access.ts";
+import { WRITE } from "./route-access.ts";
 import { wrongType } from "./opcode-params.ts";
-import { serve } from "./register-route.ts";
+import type { GanetiRoute } from "./register-route.ts";
 import { submit } from "./submit-job.ts";
+import { returnsJob } from "./operation-docs.ts";
 
-/**
- * A taggable object, with its type in Ganeti (`kind`) and in the registry (`of`). For an unknown object, `id` is the
- * requested name.
- */
-interface Tagged {
-  readonly kind: "cluster" | "nodegroup" | "node" | "network" | "instance";
-  readonly of: "cluster" | "group" | "member" | "network" | "instance";
-  readonly name?: string;
-  readonly id: string;
+/** Each taggable type's path, and its name in Ganeti (`kind`) and in the registry (`of`). */
+const TAGGABLE = {
+  Cluster: { path: "/2", kind: "cluster", of: "cluster" },
+  Group: { path: "/2/groups/:group", kind: "nodegroup", of: "group" },
+  Instance: { path: "/2/instances/:instance", kind: "instance", of: "instance" },
+  Network: { path: "/2/networks/:network", kind: "network", of: "network" },
+  Node: { path: "/2/nodes/:node", kind: "node", of: "member" },
+} as const;
+
+interface TagOwner {
+  readonly read: FastifyContextConfig;
+  readonly existing: (request: FastifyRequest) => { readonly tags?: readonly string[] } | null;
+  readonly nameIn?: (request: FastifyRequest) => string;
+  /** For an unknown object, returns the requested name. */
+  readonly idOf: (request: FastifyRequest) => string;
 }
 
-export const tagRoutes: FastifyPluginAsync<{ queries: Queries; jobs: Jobs }> = async (
-  app,
-  { queries, jobs },
-) => {
-  const tags = () => queries.registry.cluster?.tags ?? [];
-  serve(app, { method: "GET", url: "/2/tags", config: READ_TAGS }, tags);
-  registerTagWrites(app, jobs, "/2/tags", () => ({ kind: "cluster", of: "cluster", id: "" }));
-};
-
-export function registerTagWrites(
-  app: FastifyInstance,
+export function registerTagRoutes(
+  route: GanetiRoute,
   jobs: Jobs,
-  url: string,
-  find: (request: FastifyRequest) => Tagged,
+  owner: keyof typeof TAGGABLE,
+  { read, existing, nameIn, idOf }: TagOwner,
 ): void {
+  const { path, kind, of } = TAGGABLE[owner];
   const change = (type: "tags.add" | "tags.remove") => (request: FastifyRequest) => {
     const tags = parseTags(request);
-    const { kind, of, name, id } = find(request);
-    const command: Command = { type, of, id, tags };
-    const params = { kind, tags, ...(name === undefined ? {} : { name }) };
+    const command: Command = { type, of, id: idOf(request), tags };
+    const params = { kind, tags, ...(nameIn && { name: nameIn(request) }) };
     const opcode = type === "tags.add" ? "OP_TAGS_SET" : "OP_TAGS_DEL";
     return submit(jobs, request, { name: opcode, params, commands: [command], result: null });
   };
-  serve(app, { method: "PUT", url, config: WRITE }, change("tags.add"));
-  serve(app, { method: "DELETE", url, config: WRITE }, change("tags.remove"));
+  const details = returnsJob({
+    query: { tag: described(Texts, "The tags, unless the body lists them.") },
+    body: orNull(Texts),
+  });
+  route(`GET ${path}/tags`, read)
+    .describe(`get${owner}Tags`, "Its tags", returns(Texts))
+    .handle((request) => existing(request)?.tags ?? []);
+  route(`PUT ${path}/tags`, WRITE)
+    .describe(`add${owner}Tags`, "Add tags", details)
+    .handle(change("tags.add"));
+  route(`DELETE ${path}/tags`, WRITE)
+    .describe(`remove${owner}Tags`, "Remove tags", details)
+    .handle(change("tags.remove"));
 }
 
 /**

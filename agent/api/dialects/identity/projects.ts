@@ -1,24 +1,22 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { FastifyRequest } from "fastify";
 import { Type } from "typebox";
 
+import { AnyObject, object, returns } from "#agent/api/openapi/operation.ts";
 import { baseUrl } from "#agent/api/openstack/base-url.ts";
-import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-import { catalogAt, toProject } from "./token-view.ts";
-import { READ } from "./route-access.ts";
+import { catalogAt, toProject, Catalog, ProjectView } from "./token-view.ts";
+import { READ, defineRoutes } from "./route-access.ts";
 
 const UserPath = Type.Object({ user: Type.String() });
+
+const PROJECTS = returns(object({ projects: Type.Array(ProjectView), links: AnyObject }));
 
 /**
  * Project and catalog routes, which dashboards call after login before requesting a project token (Identity API v3,
  * "Users", "Projects" and "Authentication"). Paths with other projects belong to the volume service.
  */
-export const projectRoutes: FastifyPluginAsyncTypebox<{ readonly queries: Queries }> = async (
-  app,
-  { queries },
-) => {
+export const projectRoutes = defineRoutes("Identity", (route, { queries }) => {
   const baseOf = (request: FastifyRequest): string => baseUrl(request, queries.agent);
   const linksOf = (request: FastifyRequest) => ({ self: `${baseOf(request)}${request.originalUrl}` });
   const listProjects = (request: FastifyRequest): object => {
@@ -28,20 +26,25 @@ export const projectRoutes: FastifyPluginAsyncTypebox<{ readonly queries: Querie
     );
     return { projects: matches ? [project] : [], links: { ...linksOf(request), previous: null, next: null } };
   };
-  app.get("/v3/auth/projects", { config: READ }, async (request) => listProjects(request));
-  app.get("/v3/projects", { config: READ }, async (request) => listProjects(request));
-  app.get("/v3/projects/default", { config: READ }, async (request) => ({
-    project: toProject(baseOf(request)),
-  }));
-  app.get("/v3/auth/catalog", { config: READ }, async (request) => ({
-    catalog: catalogAt(baseOf(request)),
-    links: linksOf(request),
-  }));
-  app.get("/v3/users/:user/projects", { config: READ, schema: { params: UserPath } }, async (request) => {
-    const { user } = request.params;
-    const by = request.principal;
-    if (by?.role !== "admin" && by?.name !== user) throw new AppError("forbidden", { needs: "write" });
-    if (!queries.registry.users.has(user)) throw new AppError("user_not_found", { name: user });
-    return listProjects(request);
-  });
-};
+  route("GET /v3/auth/projects", READ)
+    .describe("listOwnProjects", "The caller's projects", PROJECTS)
+    .handle(async (request) => listProjects(request));
+  route("GET /v3/projects", READ)
+    .describe("listProjects", "List projects, of which there is one", PROJECTS)
+    .handle(async (request) => listProjects(request));
+  route("GET /v3/projects/default", READ)
+    .describe("getProject", "The one project", returns(object({ project: ProjectView })))
+    .handle(async (request) => ({ project: toProject(baseOf(request)) }));
+  route("GET /v3/auth/catalog", READ)
+    .describe("getCatalog", "Where the services are", returns(object({ catalog: Catalog, links: AnyObject })))
+    .handle(async (request) => ({ catalog: catalogAt(baseOf(request)), links: linksOf(request) }));
+  route("GET /v3/users/:user/projects", READ, { params: UserPath })
+    .describe("listUserProjects", "A user's projects", PROJECTS)
+    .handle(async (request) => {
+      const { user } = request.params;
+      const by = request.principal;
+      if (by?.role !== "admin" && by?.name !== user) throw new AppError("forbidden", { needs: "write" });
+      if (!queries.registry.users.has(user)) throw new AppError("user_not_found", { name: user });
+      return listProjects(request);
+    });
+});

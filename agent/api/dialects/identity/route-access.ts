@@ -1,5 +1,10 @@
 import type { FastifyContextConfig } from "fastify";
 
+import { routePlugin } from "#agent/api/http/declare-route.ts";
+import type { ApiDeps } from "#agent/api/ports.ts";
+
+export const defineRoutes = routePlugin<Pick<ApiDeps, "commands" | "queries">>;
+
 const dialect = "identity";
 
 export const LOGIN: FastifyContextConfig = {

@@ -1,3 +1,6 @@
+import { Type } from "typebox";
+
+import { each, Flag, object, Text, Texts, type Documented } from "#agent/api/openapi/operation.ts";
 import type { Principal } from "#agent/api/ports.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
 
@@ -5,6 +8,25 @@ const DOMAIN = { id: "default", name: "Default" };
 /** Muster has no projects; every requested project maps to this one. */
 const PROJECT = { id: "default", name: "default", domain: DOMAIN };
 const REGION = "RegionOne";
+
+const Named = object(each("id name", Text));
+export const Catalog = Type.Array(
+  object({
+    ...each("id type name", Text),
+    endpoints: Type.Array(object(each("id interface region url", Text))),
+  }),
+);
+export const TokenView = object(
+  {
+    methods: Texts,
+    user: Named,
+    project: Named,
+    roles: Type.Array(Named),
+    ...each("issued_at expires_at", Text),
+  },
+  { catalog: Catalog },
+);
+export const ProjectView = object({ ...each("id name domain_id", Text), enabled: Flag });
 
 /** Formats a token for its owner. `baseUrl` is this agent's URL as the client sees it; null omits the catalog. */
 export function toToken(
@@ -38,10 +60,10 @@ export function toProject(baseUrl: string): Readonly<Record<string, unknown>> {
     tags: [],
     options: {},
     links: { self: `${baseUrl}/v3/projects/${id}` },
-  };
+  } satisfies Documented<typeof ProjectView>;
 }
 
-export function catalogAt(baseUrl: string): object[] {
+export function catalogAt(baseUrl: string) {
   return [
     service("clustering", "senlin", `${baseUrl}/clustering`),
     service("volumev3", "cinder", `${baseUrl}/volume/v3`),
@@ -49,7 +71,7 @@ export function catalogAt(baseUrl: string): object[] {
   ];
 }
 
-function service(type: string, name: string, url: string): object {
+function service(type: string, name: string, url: string) {
   const endpoint = { id: type, interface: "public", region: REGION, region_id: REGION, url };
   return { id: type, type, name, endpoints: [endpoint] };
 }

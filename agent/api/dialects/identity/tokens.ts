@@ -1,15 +1,15 @@
 import type { FastifyRequest } from "fastify";
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
+import { described, object, Text, NO_CONTENT } from "#agent/api/openapi/operation.ts";
 import { baseUrl } from "#agent/api/openstack/base-url.ts";
-import type { ApiDeps, ValidToken, Principal, WriteContext } from "#agent/api/ports.ts";
+import type { ValidToken, Principal, WriteContext } from "#agent/api/ports.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { LOGIN_BODY_BYTES_MAX, PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 
-import { toToken } from "./token-view.ts";
-import { LOGIN, READ, REVOKE } from "./route-access.ts";
+import { toToken, TokenView } from "./token-view.ts";
+import { LOGIN, READ, REVOKE, defineRoutes } from "./route-access.ts";
 
 /** Token lifetime, equal to Keystone's default. */
 const TTL_MS = 3_600_000;
@@ -37,37 +37,41 @@ const Body = Type.Object({
   }),
 });
 
+const TOKEN = { body: object({ token: TokenView }), headers: { "X-Subject-Token": "The token." } };
+const SUBJECT = {
+  headers: { "X-Subject-Token": described(Text, "The token that is meant.") },
+  needs: ["X-Subject-Token"],
+};
+
 /** Issues, validates and revokes tokens (Identity API v3, "Authentication and token management"). */
-export const tokenRoutes: FastifyPluginAsyncTypebox<Pick<ApiDeps, "commands" | "queries">> = async (
-  app,
-  { commands, queries },
-) => {
+export const tokenRoutes = defineRoutes("Identity", (route, { commands, queries }, app) => {
   const tokenResponse = (request: FastifyRequest, { token, principal }: ValidToken): object => {
     const wantsCatalog = !("nocatalog" in (request.query as object));
     return { token: toToken(token, principal, wantsCatalog ? baseUrl(request, queries.agent) : null) };
   };
 
-  const logIn = { config: LOGIN, schema: { body: Body }, bodyLimit: LOGIN_BODY_BYTES_MAX };
-  app.post("/v3/auth/tokens", logIn, async (request, reply) => {
-    const { methods, password, token } = request.body.auth.identity;
-    let by: Principal;
-    let from: { readonly parent?: string } = {};
-    if (methods.includes("password") && password !== undefined) {
-      const { id = "", name = id, password: secret } = password.user;
-      by = await app.accessControl.logIn(request, { username: name, password: secret });
-    } else if (methods.includes("token") && token !== undefined) {
-      const known = await app.accessControl.tokenOf(request, token.id);
-      by = known.principal;
-      // Token exchange must not extend a login forever. If the registry cannot track parents, return the same token.
-      if (queries.registry.level < CHAINS_SINCE)
-        return reply.code(201).header("x-subject-token", token.id).send(tokenResponse(request, known));
-      from = { parent: known.token.id };
-    } else throw new AppError("unauthenticated", {});
-    request.principal = by;
-    const text = await commands.createLoginToken({ ttlMs: TTL_MS, ...from }, { by });
-    const created = await app.accessControl.tokenOf(request, text);
-    return reply.code(201).header("x-subject-token", text).send(tokenResponse(request, created));
-  });
+  route("POST /v3/auth/tokens", { ...LOGIN, bodyLimit: LOGIN_BODY_BYTES_MAX }, { body: Body })
+    .describe("createToken", "Log in with a password or a token", { responses: { 201: TOKEN } })
+    .handle(async (request, reply) => {
+      const { methods, password, token } = request.body.auth.identity;
+      let by: Principal;
+      let from: { readonly parent?: string } = {};
+      if (methods.includes("password") && password !== undefined) {
+        const { id = "", name = id, password: secret } = password.user;
+        by = await app.accessControl.logIn(request, { username: name, password: secret });
+      } else if (methods.includes("token") && token !== undefined) {
+        const known = await app.accessControl.tokenOf(request, token.id);
+        by = known.principal;
+        // Token exchange must not extend a login forever. If the registry cannot track parents, return the same token.
+        if (queries.registry.level < CHAINS_SINCE)
+          return reply.code(201).header("x-subject-token", token.id).send(tokenResponse(request, known));
+        from = { parent: known.token.id };
+      } else throw new AppError("unauthenticated", {});
+      request.principal = by;
+      const text = await commands.createLoginToken({ ttlMs: TTL_MS, ...from }, { by });
+      const created = await app.accessControl.tokenOf(request, text);
+      return reply.code(201).header("x-subject-token", text).send(tokenResponse(request, created));
+    });
 
   const subjectOf = async (request: FastifyRequest): Promise<ValidToken & { readonly text: string }> => {
     const text = String(request.headers["x-subject-token"] ?? "");
@@ -84,19 +88,23 @@ export const tokenRoutes: FastifyPluginAsyncTypebox<Pick<ApiDeps, "commands" | "
     return by;
   };
 
-  app.get("/v3/auth/tokens", { config: READ }, async (request, reply) => {
-    const found = await subjectOf(request);
-    requireOwnerOrAdmin(request, found);
-    return reply.header("x-subject-token", found.text).send(tokenResponse(request, found));
-  });
+  route("GET /v3/auth/tokens", READ)
+    .describe("getToken", "Look at a token", { ...SUBJECT, responses: { 200: TOKEN } })
+    .handle(async (request, reply) => {
+      const found = await subjectOf(request);
+      requireOwnerOrAdmin(request, found);
+      return reply.header("x-subject-token", found.text).send(tokenResponse(request, found));
+    });
 
-  app.delete("/v3/auth/tokens", { config: REVOKE }, async (request, reply) => {
-    const found = await subjectOf(request);
-    const by = requireOwnerOrAdmin(request, found);
-    const { name, role } = by;
-    // A viewer is authorized by owning the token, not by role.
-    const context: WriteContext = role === "admin" ? { by } : { by: { name, role } };
-    await commands.submit({ type: "login_token.revoke", id: found.token.id }, context);
-    return reply.code(204).send();
-  });
-};
+  route("DELETE /v3/auth/tokens", REVOKE)
+    .describe("revokeToken", "Revoke a token", { ...SUBJECT, ...NO_CONTENT })
+    .handle(async (request, reply) => {
+      const found = await subjectOf(request);
+      const by = requireOwnerOrAdmin(request, found);
+      const { name, role } = by;
+      // A viewer is authorized by owning the token, not by role.
+      const context: WriteContext = role === "admin" ? { by } : { by: { name, role } };
+      await commands.submit({ type: "login_token.revoke", id: found.token.id }, context);
+      return reply.code(204).send();
+    });
+});

@@ -1,27 +1,34 @@
+import { Type, type Static } from "typebox";
+
+import { object, orNull, Text } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
+import { DurabilityStatus, SetBackup } from "#shared/contract/orchestrator.ts";
 import { replicaSetsByUuid, routersByUuid } from "#shared/registry/queries/replica-sets.ts";
 import type { DecryptedNode } from "#shared/registry/records/node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-import {
-  queryNodeHealth,
-  type BackupHealth,
-  type NodeHealth,
-  type DurabilityStatus,
-  type ReplicationInfo,
-} from "./node-status.ts";
-import { toWireNode, type NodeViewer, type WireNode } from "./wire-format.ts";
+import { queryNodeHealth, CONFIG_PROGRESS, HEALTH, ReplicationView } from "./node-status.ts";
+import { toWireNode, type NodeViewer, type WireNode, LOGINS, NODE_FIELDS } from "./wire-format.ts";
 
-type NodeStatus = Omit<WireNode, "cfg"> & NodeHealth & { readonly uuid: string };
+type NodeStatus = Static<typeof RouterView>;
+type StorageStatus = Static<typeof StorageView>;
 
-interface StorageStatus extends NodeStatus {
-  readonly replicaset_uuid: string;
-  readonly replicaset_name?: string;
-  readonly promise?: DurabilityStatus;
-  readonly backup?: BackupHealth;
-  readonly replicas: readonly (NodeStatus & { readonly replication_info: ReplicationInfo | null })[];
-}
+const NODE_STATUS = { uuid: Text, ...NODE_FIELDS, ...HEALTH };
+export const StorageView = object(
+  {
+    ...NODE_STATUS,
+    replicaset_uuid: Text,
+    replicas: Type.Array(
+      object(
+        { ...NODE_STATUS, replication_info: orNull(ReplicationView) },
+        { ...LOGINS, ...CONFIG_PROGRESS },
+      ),
+    ),
+  },
+  { ...LOGINS, ...CONFIG_PROGRESS, replicaset_name: Text, promise: DurabilityStatus, backup: SetBackup },
+);
+export const RouterView = object(NODE_STATUS, { ...LOGINS, ...CONFIG_PROGRESS });
 
 /** Returns the status of all routers and replica sets. A set appears as its primary with nested replicas. */
 export async function clusterStatus(

@@ -1,9 +1,14 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
-import type { Commands, Queries, Target } from "#agent/api/ports.ts";
+import type { Queries, Target } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { ForceQuery } from "#shared/contract/dry-run.ts";
+import {
+  RollbackResponse,
+  UnchangedDatabases,
+  VersionDiff,
+  VersionNumber,
+} from "#shared/contract/orchestrator.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import {
   appliedConfiguration,
@@ -19,9 +24,10 @@ import type { ConfigVersion, Configuration } from "#shared/registry/records/conf
 
 import { normalizeLoginsForDiff } from "./normalize-logins.ts";
 import { requireValidOptions } from "./validate-options.ts";
-import { READ_STAGED, READ_VERSIONS, WRITE } from "./route-access.ts";
+import { READ_STAGED, READ_VERSIONS, WRITE, defineRoutes } from "./route-access.ts";
 import { VersionPath } from "./schemas.ts";
-import { ok, nodeViewerFor, toWireConfiguration, warningsOf } from "./wire-format.ts";
+import { ok, nodeViewerFor, toWireConfiguration, warningsOf, ConfigurationView } from "./wire-format.ts";
+import { enveloped, withLogins } from "./operation-docs.ts";
 
 const VERSIONS: Target = { topic: "configVersions", id: "" };
 
@@ -31,76 +37,86 @@ const Scope = Type.Object({
   database: Type.Optional(Type.Array(Type.String({ maxLength: 128 }))),
 });
 
+const SPARES_MANAGED = {
+  about: "Databases that `muster databases create` has made stay as they are, unless `database` names them.",
+};
+
 /**
  * Orchestrator API reference, "Setting up configuration versions" and "Resetting cluster configuration". Version
  * inspection and rollback are Muster extensions.
  */
-export const versionRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
-  app,
-  { commands, queries },
-) => {
-  app.get("/api/v1/version", { config: READ_VERSIONS }, async () =>
-    ok({ version: appliedConfiguration(queries.registry)?.version ?? 0 }),
-  );
+export const versionRoutes = defineRoutes("Configuration", (route, { commands, queries }) => {
+  route("GET /api/v1/version", READ_VERSIONS)
+    .describe("getVersion", "The applied version; 0 before the first", enveloped(VersionNumber))
+    .handle(async () => ok({ version: appliedConfiguration(queries.registry)?.version ?? 0 }));
 
-  app.post("/api/v1/version", { config: WRITE, schema: { querystring: ForceQuery } }, async (request) => {
-    const context = writeContext(request, VERSIONS);
-    await requireValidOptions(queries);
-    const { result } = await commands.submit({ type: "config.apply" }, context);
-    return ok({ version: result.value.version });
-  });
+  route("POST /api/v1/version", WRITE, { querystring: ForceQuery })
+    .describe("applyVersion", "Apply what is staged", enveloped(VersionNumber))
+    .handle(async (request) => {
+      const context = writeContext(request, VERSIONS);
+      await requireValidOptions(queries);
+      const { result } = await commands.submit({ type: "config.apply" }, context);
+      return ok({ version: result.value.version });
+    });
 
-  app.get("/api/v1/version/diff", { config: READ_STAGED }, async () => {
-    const { registry } = queries;
-    const applied = appliedConfiguration(registry);
-    const [from, to] = normalizeLoginsForDiff(
-      effectiveConfiguration(registry),
-      stagedConfiguration(registry),
-      queries,
-    );
-    const changes = changesBetween(from, to);
-    return ok({ version: applied?.version ?? 0, changes, warnings: warningsOf(registry.weights) });
-  });
+  route("GET /api/v1/version/diff", READ_STAGED)
+    .describe("getDiff", "What the next version would change", enveloped(VersionDiff))
+    .handle(async () => {
+      const { registry } = queries;
+      const applied = appliedConfiguration(registry);
+      const [from, to] = normalizeLoginsForDiff(
+        effectiveConfiguration(registry),
+        stagedConfiguration(registry),
+        queries,
+      );
+      const changes = changesBetween(from, to);
+      return ok({ version: applied?.version ?? 0, changes, warnings: warningsOf(registry.weights) });
+    });
 
   const one = { params: VersionPath };
-  app.get("/api/v1/version/:version", { config: READ_VERSIONS, schema: one }, async (request) => {
-    const { version, createdAt, restores, ...config } = requireVersion(queries, request.params.version);
-    return ok({
-      version,
-      created_at_ms: createdAt,
-      ...(restores === undefined ? {} : { restores }),
-      ...toWireConfiguration(config, nodeViewerFor(request, queries)),
+  route("GET /api/v1/version/:version", READ_VERSIONS, one)
+    .describe("getConfiguration", "All of one version", withLogins(ConfigurationView))
+    .handle(async (request) => {
+      const { version, createdAt, restores, ...config } = requireVersion(queries, request.params.version);
+      return ok({
+        version,
+        created_at_ms: createdAt,
+        ...(restores === undefined ? {} : { restores }),
+        ...toWireConfiguration(config, nodeViewerFor(request, queries)),
+      });
     });
-  });
 
-  const scoped = { ...one, querystring: Scope };
-  app.post("/api/v1/version/:version/rollback", { config: WRITE, schema: scoped }, async (request) => {
-    const version = parseVersionNumber(request.params.version);
-    if (version === null) throw noVersion(request.params.version);
-    const context = writeContext(request, VERSIONS);
-    const current = effectiveConfiguration(queries.registry);
-    const target = queries.registry.configVersions.get(version) ?? current;
-    const { field, spared } = scopeOf(queries, request.query, { current, target });
-    const { result } = await commands.submit({ type: "config.restore", version, ...field }, context);
-    return ok({ version: result.value.version, ...spared });
-  });
+  route("POST /api/v1/version/:version/rollback", WRITE, { ...one, querystring: Scope })
+    .describe("rollBack", "Apply an earlier version as a new one")
+    .with(enveloped(RollbackResponse, SPARES_MANAGED))
+    .handle(async (request) => {
+      const version = parseVersionNumber(request.params.version);
+      if (version === null) throw noVersion(request.params.version);
+      const context = writeContext(request, VERSIONS);
+      const current = effectiveConfiguration(queries.registry);
+      const target = queries.registry.configVersions.get(version) ?? current;
+      const { field, spared } = scopeOf(queries, request.query, { current, target });
+      const { result } = await commands.submit({ type: "config.restore", version, ...field }, context);
+      return ok({ version: result.value.version, ...spared });
+    });
 
-  for (const [path, nodes] of [
-    ["/api/v1/clean/cfg", false],
-    ["/api/v1/clean/all", true],
+  for (const [scope, id, summary] of [
+    ["cfg", "cleanConfiguration", "Forget replica sets, routers and sharding"],
+    ["all", "cleanAll", "Forget the registered nodes, too"],
   ] as const) {
-    app.post(
-      path,
-      { config: WRITE, schema: { querystring: Type.Omit(Scope, ["force"]) } },
-      async (request) => {
+    route(`POST /api/v1/clean/${scope}`, WRITE, { querystring: Type.Omit(Scope, ["force"]) })
+      .describe(id, summary, enveloped(UnchangedDatabases, SPARES_MANAGED))
+      .handle(async (request) => {
         const current = stagedConfiguration(queries.registry);
         const { field, spared } = scopeOf(queries, request.query, { current, target: EMPTY_CONFIGURATION });
-        await commands.submit({ type: "config.clean", nodes, ...field }, writeContext(request));
+        await commands.submit(
+          { type: "config.clean", nodes: scope === "all", ...field },
+          writeContext(request),
+        );
         return ok(spared);
-      },
-    );
+      });
   }
-};
+});
 
 /** Returns the command and response fields for managed databases left unchanged. Throws `not_found`. */
 function scopeOf(

@@ -1,4 +1,8 @@
+import { Type, type Static } from "typebox";
+
+import { described, each, Integer, object, orNull, Text } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
+import type { DurabilityStatus, SetBackup } from "#shared/contract/orchestrator.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { RetainedDataCopy, EngineStatus, ReplicationLink } from "#shared/model/engine-status.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
@@ -7,63 +11,39 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
 
-/** A replica's replication link, with Tarantool's field names. */
-export interface ReplicationInfo {
-  /** The engine's native state name, such as `follow` or `up`. */
-  readonly status: string;
-  /** Replication lag in seconds. */
-  readonly lag: number | null;
-  readonly peer: string | null;
-  readonly message: string | null;
-}
-
-/** A node's live status. Fields are null if it is unreachable or does not report them. */
-export interface NodeHealth {
-  readonly status: "online" | null;
-  readonly total_rps: number | null;
-  /** Muster extension for databases: the applied configuration version, and why the latest is not applied. */
-  readonly applied_version?: number | null;
-  readonly error?: string | null;
-  /** Muster extension: a problem that does not stop the node from serving. */
-  readonly warning?: string;
-  /** Muster extension: data retained from before each reinitialization, newest last. */
-  readonly copies?: readonly RetainedData[];
-}
-
-interface RetainedData {
-  readonly path: string;
-  readonly at_ms: number;
-  readonly bytes: number;
-  readonly reason: string;
-}
-
-/** Muster extension: whether writes are acknowledged before replication, and what a failover would lose now. */
-export interface DurabilityStatus {
-  /** The durability mode in the staged configuration. */
-  readonly wanted: "fast" | "safe";
-  readonly holds: "fast" | "safe";
-  /** Null if unknown because no replica responds. */
-  readonly may_lose: number | null;
-  readonly unit: "changes" | "bytes";
-  /** If set, only writes through this host port have `safe` durability. */
-  readonly port?: number;
-}
-
-/** Muster extension: a replica set's backup status. `late` means that it needs operator attention. */
-export interface BackupHealth {
-  readonly newest_ms: number | null;
-  readonly late: boolean;
-  readonly error: string | null;
-}
-
 export interface HealthReport {
   of(uuid: string): NodeHealth;
   /** Returns null if backups are disabled or no node responds. */
-  backups(set: Pick<ReplicaSet, "nodes">): BackupHealth | null;
-  /** Returns null if the primary does not respond. */
+  backups(set: Pick<ReplicaSet, "nodes">): SetBackup | null;
+  /** Returns null if the primary does not respond. `may_lose` is null if no replica does. */
   promise(set: Pick<ReplicaSet, "uuid" | "master" | "nodes" | "promise">): DurabilityStatus | null;
-  replication(uuid: string, primary: string): ReplicationInfo | null;
+  replication(uuid: string, primary: string): Static<typeof ReplicationView> | null;
 }
+
+/** A node's live status. Fields are null if it is unreachable or does not report them. */
+export const HEALTH = {
+  status: described(orNull(Type.Literal("online")), "Null: it cannot be reached."),
+  total_rps: orNull(Type.Number()),
+};
+/** Muster extension for databases. A `warning` does not stop the node from serving. The newest of `copies` is last. */
+export const CONFIG_PROGRESS = {
+  applied_version: described(orNull(Integer), "The version of the configuration that it follows."),
+  error: described(orNull(Text), "Why it does not follow the newest one."),
+  warning: Text,
+  copies: described(
+    Type.Array(object({ ...each("path reason", Text), ...each("at_ms bytes", Type.Number()) })),
+    "Data that it had before it was made anew.",
+  ),
+};
+export const NodeHealth = object(HEALTH, CONFIG_PROGRESS);
+export type NodeHealth = Static<typeof NodeHealth>;
+
+/** A replication link, with Tarantool's field names. `status` is the engine's own state name; `lag` is in seconds. */
+export const ReplicationView = object({
+  status: Text,
+  lag: orNull(Type.Number()),
+  ...each("peer message", orNull(Text)),
+});
 
 /**
  * Queries the nodes' hosts in parallel, with a short timeout. A node that represents an agent is online while the agent
@@ -129,10 +109,10 @@ export async function queryNodeHealth(
   };
 }
 
-function toRetainedData({ path, atMs, bytes, reason }: RetainedDataCopy): RetainedData {
+function toRetainedData({ path, atMs, bytes, reason }: RetainedDataCopy) {
   return { path, at_ms: atMs, bytes, reason };
 }
 
-function toInfo({ state, lagS, address, error }: ReplicationLink): ReplicationInfo {
+function toInfo({ state, lagS, address, error }: ReplicationLink): Static<typeof ReplicationView> {
   return { status: state, lag: lagS, peer: address, message: error };
 }

@@ -1,53 +1,61 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
-
-import type { Commands, Queries, Target } from "#agent/api/ports.ts";
+import type { Target } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { DetectedNodes } from "#shared/contract/orchestrator.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { restoreMaskedSecrets } from "#shared/lib/mask-secrets.ts";
 import { detectedNodes, nodesByUuid } from "#shared/registry/queries/nodes.ts";
 
-import { queryNodeHealth } from "./node-status.ts";
+import { queryNodeHealth, NodeHealth } from "./node-status.ts";
 import { queryConfigProgress, hasDeclaredDatabases } from "./config-progress.ts";
-import { READ_NODE_HEALTH, READ_DETECTED, READ_NODE, READ_NODES, WRITE } from "./route-access.ts";
+import {
+  READ_NODE_HEALTH,
+  READ_DETECTED,
+  READ_NODE,
+  READ_NODES,
+  WRITE,
+  defineRoutes,
+} from "./route-access.ts";
 import { NodeListCache } from "./node-list-cache.ts";
 import { NodePath, RegisterBody, UpdateBody } from "./schemas.ts";
-import { DONE, maskLogins, ok, nodeViewerFor, toWireNode, type NodeViewer } from "./wire-format.ts";
+import { DONE, maskLogins, ok, nodeViewerFor, toWireNode, type NodeViewer, NodeView } from "./wire-format.ts";
+import { byUuid, enveloped, NO_DATA, withLogins } from "./operation-docs.ts";
 
 // The records that If-Match is checked against.
 const NODES: Target = { topic: "nodes", id: "" };
 const node = (uuid: string): Target => ({ topic: "nodes", id: uuid });
 
 /** Detected and registered nodes: Orchestrator API reference, "Configuring registry". */
-export const nodeRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
-  app,
-  { commands, queries },
-) => {
+export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }) => {
   const lists = new WeakMap<NodeViewer, NodeListCache>();
 
-  app.get("/api/v1/registry/nodes/new", { config: READ_DETECTED }, async () =>
-    ok(detectedNodes(queries.registry)),
-  );
+  route("GET /api/v1/registry/nodes/new", READ_DETECTED)
+    .describe("listDetectedNodes", "List nodes that are not registered yet", enveloped(DetectedNodes))
+    .handle(async () => ok(detectedNodes(queries.registry)));
 
-  app.get("/api/v1/registry/nodes/status", { config: READ_NODE_HEALTH }, async () => {
-    const uuids = nodesByUuid(queries.registry).map(({ uuid }) => uuid);
-    const health = await queryNodeHealth(queries, uuids);
-    return ok(Object.fromEntries(uuids.map((uuid) => [uuid, health.of(uuid)])));
-  });
+  route("GET /api/v1/registry/nodes/status", READ_NODE_HEALTH)
+    .describe("listNodeStatuses", "How all nodes are, by uuid")
+    .with(enveloped(byUuid(NodeHealth)))
+    .handle(async () => {
+      const uuids = nodesByUuid(queries.registry).map(({ uuid }) => uuid);
+      const health = await queryNodeHealth(queries, uuids);
+      return ok(Object.fromEntries(uuids.map((uuid) => [uuid, health.of(uuid)])));
+    });
 
-  app.post("/api/v1/registry/node", { config: WRITE, schema: { body: RegisterBody } }, async (request) => {
-    const { uuid, zone_id, uri, user, repl_user, cfg } = request.body;
-    const logins = { ...(user !== undefined && { user }), ...(repl_user !== undefined && { repl_user }) };
-    await commands.submit(
-      { type: "node.register", uuid, zone_id, uri, ...logins, cfg: cfg ?? {} },
-      writeContext(request, NODES),
-    );
-    return DONE;
-  });
+  route("POST /api/v1/registry/node", WRITE, { body: RegisterBody })
+    .describe("registerNode", "Register a detected node", NO_DATA)
+    .handle(async (request) => {
+      const { uuid, zone_id, uri, user, repl_user, cfg } = request.body;
+      const logins = { ...(user !== undefined && { user }), ...(repl_user !== undefined && { repl_user }) };
+      await commands.submit(
+        { type: "node.register", uuid, zone_id, uri, ...logins, cfg: cfg ?? {} },
+        writeContext(request, NODES),
+      );
+      return DONE;
+    });
 
-  app.put(
-    "/api/v1/registry/node/:node",
-    { config: WRITE, schema: { params: NodePath, body: UpdateBody } },
-    async (request) => {
+  route("PUT /api/v1/registry/node/:node", WRITE, { params: NodePath, body: UpdateBody })
+    .describe("changeNode", "Change what is passed of a node", NO_DATA)
+    .handle(async (request) => {
       const { zone_id, uri, user, repl_user, cfg } = request.body;
       const uuid = request.params.node;
       const stored = queries.registry.nodes.get(uuid);
@@ -62,42 +70,39 @@ export const nodeRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries
       };
       await commands.submit({ type: "node.update", uuid, ...passed }, writeContext(request, node(uuid)));
       return DONE;
-    },
-  );
+    });
 
-  app.get("/api/v1/registry/node", { config: READ_NODES }, async (request, reply) => {
-    const viewNode = nodeViewerFor(request, queries);
-    const list = lists.get(viewNode) ?? new NodeListCache((node) => toWireNode(viewNode(node)));
-    lists.set(viewNode, list);
-    const { registry } = queries;
-    void reply.type("application/json; charset=utf-8");
-    if (!hasDeclaredDatabases(registry)) return reply.send(list.body(registry));
-    const nodes = nodesByUuid(registry);
-    const uuids = nodes.map(({ uuid }) => uuid);
-    return reply.send(list.text(nodes, await queryConfigProgress(queries, uuids, request)));
-  });
+  route("GET /api/v1/registry/node", READ_NODES)
+    .describe("listNodes", "Registered nodes, by uuid", withLogins(byUuid(NodeView)))
+    .handle(async (request, reply) => {
+      const viewNode = nodeViewerFor(request, queries);
+      const list = lists.get(viewNode) ?? new NodeListCache((node) => toWireNode(viewNode(node)));
+      lists.set(viewNode, list);
+      const { registry } = queries;
+      void reply.type("application/json; charset=utf-8");
+      if (!hasDeclaredDatabases(registry)) return reply.send(list.body(registry));
+      const nodes = nodesByUuid(registry);
+      const uuids = nodes.map(({ uuid }) => uuid);
+      return reply.send(list.text(nodes, await queryConfigProgress(queries, uuids, request)));
+    });
 
   // Returns a one-entry map: the API reference uses the same shape for one node and for all.
-  app.get(
-    "/api/v1/registry/node/:node",
-    { config: READ_NODE, schema: { params: NodePath } },
-    async (request) => {
+  route("GET /api/v1/registry/node/:node", READ_NODE, { params: NodePath })
+    .describe("getNode", "One node, as a map of one", withLogins(byUuid(NodeView)))
+    .handle(async (request) => {
       const uuid = request.params.node;
       const found = queries.registry.nodes.get(uuid);
       if (found === undefined) throw new AppError("node_not_registered", { node: uuid });
       const view = toWireNode(nodeViewerFor(request, queries)(found));
       const progress = await queryConfigProgress(queries, [uuid], request);
       return ok(Object.fromEntries([[uuid, { ...view, ...progress.get(uuid) }]]));
-    },
-  );
+    });
 
-  app.delete(
-    "/api/v1/registry/node/:node",
-    { config: WRITE, schema: { params: NodePath } },
-    async (request) => {
+  route("DELETE /api/v1/registry/node/:node", WRITE, { params: NodePath })
+    .describe("unregisterNode", "Unregister a node", NO_DATA)
+    .handle(async (request) => {
       const uuid = request.params.node;
       await commands.submit({ type: "node.unregister", uuid }, writeContext(request, node(uuid)));
       return DONE;
-    },
-  );
-};
+    });
+});

@@ -1,20 +1,16 @@
-import {
-  CHANGES_REGISTRY,
-  READS_REGISTRY,
-  type Gate,
-  type ResponseSource,
-} from "#agent/api/http/access-control.ts";
+import type { FastifyContextConfig } from "fastify";
 
-interface RouteConfig {
-  readonly dialect: "orchestrator";
-  readonly gate: Gate;
-  readonly shows?: ResponseSource;
-}
+import { CHANGES_REGISTRY, READS_REGISTRY, type ResponseSource } from "#agent/api/http/access-control.ts";
+import { routePlugin } from "#agent/api/http/declare-route.ts";
+import type { ApiDeps } from "#agent/api/ports.ts";
 
-export const READ: RouteConfig = { dialect: "orchestrator", gate: READS_REGISTRY };
-export const WRITE: RouteConfig = { dialect: "orchestrator", gate: CHANGES_REGISTRY };
+export const defineRoutes = routePlugin<Pick<ApiDeps, "commands" | "queries">>;
 
-const shows = (source: ResponseSource): RouteConfig => ({ ...READ, shows: source });
+export const READ = { dialect: "orchestrator", gate: READS_REGISTRY } as const;
+export const WRITE: FastifyContextConfig = { dialect: "orchestrator", gate: CHANGES_REGISTRY };
+export const OPERATE: FastifyContextConfig = { ...WRITE, gate: { ...CHANGES_REGISTRY, auth: "operate" } };
+
+const shows = (source: ResponseSource): FastifyContextConfig => ({ ...READ, shows: source });
 
 export const READ_ZONES = shows({ topics: ["zones"] });
 export const READ_ZONE = shows({ record: { topic: "zones", param: "zone" } });

@@ -1,7 +1,9 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
+import { Type } from "typebox";
 
-import type { Commands, Queries, Target } from "#agent/api/ports.ts";
+import { each, Flag, Integer, object, partial, Text } from "#agent/api/openapi/operation.ts";
+import type { Target } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { ZoneWeights } from "#shared/contract/orchestrator.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { stagedConfiguration } from "#shared/registry/queries/configuration.ts";
@@ -10,52 +12,68 @@ import type { DecryptedNode } from "#shared/registry/records/node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
 
-import { READ_STAGED, WRITE } from "./route-access.ts";
+import { READ_STAGED, WRITE, defineRoutes } from "./route-access.ts";
 import { ShardingBody, ShardingQuery } from "./schemas.ts";
 import { DONE, ok, nodeViewerFor } from "./wire-format.ts";
 import { requireVersion } from "./config-versions.ts";
+import { byUuid, NO_DATA, withLogins } from "./operation-docs.ts";
 
 const SHARDING: Target = { topic: "shardings", id: "" };
 
-/** Orchestrator API reference, "Configuring sharding". The response is a vshard configuration. */
-export const shardingRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
-  app,
-  { commands, queries },
-) => {
-  app.post("/api/v1/sharding/cfg", { config: WRITE, schema: { body: ShardingBody } }, async (request) => {
-    const { bucket_count, force } = request.body ?? {};
-    const requested = {
-      ...(bucket_count !== undefined && { bucket_count }),
-      ...(force !== undefined && { force }),
-    };
-    await commands.submit({ type: "sharding.set", ...requested }, writeContext(request, SHARDING));
-    return DONE;
-  });
+const Shard = object({
+  weight: Type.Number(),
+  replicas: byUuid(object(each("uri name", Text), { master: Flag, zone: Text })),
+});
+export const ShardingView = partial({
+  bucket_count: Integer,
+  weights: ZoneWeights,
+  zone: Text,
+  sharding: byUuid(Shard),
+});
 
-  const read = { config: READ_STAGED, schema: { querystring: ShardingQuery } };
-  app.get("/api/v1/sharding/cfg", read, async (request) => {
-    const { role, uuid, version } = request.query;
-    const { registry } = queries;
-    const config = version === undefined ? stagedConfiguration(registry) : requireVersion(queries, version);
-    if (role === "router" && uuid === undefined) {
-      throw new AppError("bad_request", {
-        field: "uuid",
-        rule: "is required for a router: its zone is part of it",
-      });
-    }
-    if (uuid !== undefined && !config.nodes.some((node) => node.uuid === uuid)) {
-      throw new AppError("node_not_registered", { node: uuid });
-    }
-    const nodes = config.nodes.map(nodeViewerFor(request, queries));
-    const locations = nodeLocationsOf(registry);
-    const isUnsharded = (set: ReplicaSet): boolean =>
-      set.nodes.some(({ uuid: node }) => !ENGINES[locations.get(node)?.engine ?? "tarantool"].shards);
-    const replicaSets = config.replicaSets.filter((set) => !isUnsharded(set));
-    requireUriSafeLogins(nodes, replicaSets);
-    const sharded = { ...config, nodes, replicaSets };
-    return ok(shardingConfig(sharded, { role: role ?? null, uuid: uuid ?? null }));
-  });
-};
+/** Orchestrator API reference, "Configuring sharding". The response is a vshard configuration. */
+export const shardingRoutes = defineRoutes("Configuration", (route, { commands, queries }) => {
+  route("POST /api/v1/sharding/cfg", WRITE, { body: ShardingBody })
+    .describe("setSharding", "Spread data over all replica sets", NO_DATA)
+    .about("`force` allows another `bucket_count`, and deletes the data that was spread before.")
+    .handle(async (request) => {
+      const { bucket_count, force } = request.body ?? {};
+      const requested = {
+        ...(bucket_count !== undefined && { bucket_count }),
+        ...(force !== undefined && { force }),
+      };
+      await commands.submit({ type: "sharding.set", ...requested }, writeContext(request, SHARDING));
+      return DONE;
+    });
+
+  route("GET /api/v1/sharding/cfg", READ_STAGED, { querystring: ShardingQuery })
+    .describe("getSharding", "The configuration for vshard; empty without sharding", withLogins(ShardingView))
+    .about(
+      "With `role`, what that kind of node takes; a router needs its `uuid`. Without `version`, of what is staged.",
+    )
+    .handle(async (request) => {
+      const { role, uuid, version } = request.query;
+      const { registry } = queries;
+      const config = version === undefined ? stagedConfiguration(registry) : requireVersion(queries, version);
+      if (role === "router" && uuid === undefined) {
+        throw new AppError("bad_request", {
+          field: "uuid",
+          rule: "is required for a router: its zone is part of it",
+        });
+      }
+      if (uuid !== undefined && !config.nodes.some((node) => node.uuid === uuid)) {
+        throw new AppError("node_not_registered", { node: uuid });
+      }
+      const nodes = config.nodes.map(nodeViewerFor(request, queries));
+      const locations = nodeLocationsOf(registry);
+      const isUnsharded = (set: ReplicaSet): boolean =>
+        set.nodes.some(({ uuid: node }) => !ENGINES[locations.get(node)?.engine ?? "tarantool"].shards);
+      const replicaSets = config.replicaSets.filter((set) => !isUnsharded(set));
+      requireUriSafeLogins(nodes, replicaSets);
+      const sharded = { ...config, nodes, replicaSets };
+      return ok(shardingConfig(sharded, { role: role ?? null, uuid: uuid ?? null }));
+    });
+});
 
 /** A `login:password` that vshard can parse in a URI, where it supports no escaping. */
 const LOGIN = /^[\w!$&'()*+,\-.;=~]+(?::[\w!$&'()*+,\-.;=~]*)?$/;

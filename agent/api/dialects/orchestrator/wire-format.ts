@@ -1,7 +1,20 @@
 import type { FastifyRequest } from "fastify";
+import type { Static } from "typebox";
 
+import {
+  AnyObject,
+  described,
+  each,
+  Flag,
+  Integer,
+  object,
+  orNull,
+  Text,
+  Texts,
+} from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { canSeeSecrets } from "#agent/api/http/route-helpers.ts";
+import { ZoneList, ZoneWeights } from "#shared/contract/orchestrator.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { MASK, withoutSecrets } from "#shared/lib/mask-secrets.ts";
 import { oneWayWeights } from "#shared/registry/queries/zones.ts";
@@ -10,11 +23,35 @@ import type { DecryptedNode, RegisteredNode, StoredLogin } from "#shared/registr
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
+import { byUuid } from "./operation-docs.ts";
+import { CONFIG_PROGRESS } from "./node-status.ts";
+
 export interface Envelope<T> {
   readonly error: { readonly code: 0; readonly message: "ok" };
   readonly data: T;
   readonly status: true;
 }
+
+export const NODE_FIELDS = { ...each("hostname name uri", Text), ...each("zone_id zone", Integer) };
+export const LOGINS = each(
+  "user repl_user",
+  described(Text, "`login:password`; only administrators see the password."),
+);
+
+export const NodeView = object({ ...NODE_FIELDS, cfg: AnyObject }, { ...LOGINS, ...CONFIG_PROGRESS });
+export const ReplicaView = object({ ...NODE_FIELDS, ...each("master off", Flag) }, LOGINS);
+export const ConfigurationView = object(
+  {
+    ...each("version created_at_ms", Integer),
+    zones: ZoneList,
+    weights: ZoneWeights,
+    nodes: byUuid(NodeView),
+    replicasets: byUuid(byUuid(ReplicaView)),
+    routers: Texts,
+    bucket_count: orNull(Integer),
+  },
+  { restores: described(Integer, "The version that it brought back.") },
+);
 
 export function ok<T>(data: T): Envelope<T> {
   return { error: { code: 0, message: "ok" }, data, status: true };
@@ -23,16 +60,8 @@ export function ok<T>(data: T): Envelope<T> {
 export const DONE = ok({});
 
 /** A registered node in API format. The zone appears under two keys, and unset logins are omitted. */
-export interface WireNode {
-  readonly user?: string;
-  readonly hostname: string;
-  readonly repl_user?: string;
-  readonly uri: string;
-  readonly zone_id: number;
-  readonly name: string;
-  readonly cfg: Readonly<Record<string, unknown>>;
-  readonly zone: number;
-}
+export type WireNode = Static<typeof NodeView>;
+type WireReplica = Static<typeof ReplicaView>;
 
 export function toWireNode(node: DecryptedNode): WireNode {
   const { user, hostname, replUser, uri, zoneId, name, cfg } = node;
@@ -46,18 +75,6 @@ export function toWireNode(node: DecryptedNode): WireNode {
     cfg,
     zone: zoneId,
   };
-}
-
-export interface WireReplica {
-  readonly hostname: string;
-  readonly off: boolean;
-  readonly repl_user?: string;
-  readonly uri: string;
-  readonly master: boolean;
-  readonly name: string;
-  readonly user?: string;
-  readonly zone_id: number;
-  readonly zone: number;
 }
 
 export function toWireReplicas(

@@ -1,14 +1,15 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
-
-import type { Commands, Queries, Target } from "#agent/api/ports.ts";
+import { object } from "#agent/api/openapi/operation.ts";
+import type { Target } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { NewZone, WarningsResponse, ZoneList, ZoneWeights } from "#shared/contract/orchestrator.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { zonesById } from "#shared/registry/queries/zones.ts";
 
 import { coerceNumber } from "./coerce-strings.ts";
-import { READ_WEIGHTS, READ_ZONE, READ_ZONES, WRITE } from "./route-access.ts";
+import { READ_WEIGHTS, READ_ZONE, READ_ZONES, WRITE, defineRoutes } from "./route-access.ts";
 import { WeightsBody, ZoneBody, ZonePath } from "./schemas.ts";
 import { DONE, ok, toZoneId, warningsOf } from "./wire-format.ts";
+import { enveloped, NO_DATA } from "./operation-docs.ts";
 
 // The records that If-Match is checked against.
 const ZONES: Target = { topic: "zones", id: "" };
@@ -16,51 +17,59 @@ const WEIGHTS: Target = { topic: "weights", id: "" };
 const zone = (id: number): Target => ({ topic: "zones", id: String(id) });
 
 /** Zones and their weights: Orchestrator API reference, "Configuring the zones" and "Configuring the zone weights". */
-export const zoneRoutes: FastifyPluginAsyncTypebox<{ commands: Commands; queries: Queries }> = async (
-  app,
-  { commands, queries },
-) => {
-  app.post("/api/v1/zone", { config: WRITE, schema: { body: ZoneBody } }, async (request) => {
-    const name = validateZoneName(request.body.name);
-    const { result } = await commands.submit({ type: "zone.create", name }, writeContext(request, ZONES));
-    return ok({ id: result.value.id, name });
-  });
+export const zoneRoutes = defineRoutes("Zones", (route, { commands, queries }) => {
+  route("POST /api/v1/zone", WRITE, { body: ZoneBody })
+    .describe("createZone", "Create a zone", enveloped(NewZone))
+    .handle(async (request) => {
+      const name = validateZoneName(request.body.name);
+      const { result } = await commands.submit({ type: "zone.create", name }, writeContext(request, ZONES));
+      return ok({ id: result.value.id, name });
+    });
 
-  app.get("/api/v1/zone", { config: READ_ZONES }, async () => ok(zonesById(queries.registry)));
+  route("GET /api/v1/zone", READ_ZONES)
+    .describe("listZones", "List zones", enveloped(ZoneList))
+    .handle(async () => ok(zonesById(queries.registry)));
 
   // Returns a list even for one zone: the reference has one sample for "the specified zone or all the zones".
-  app.get("/api/v1/zone/:zone", { config: READ_ZONE, schema: { params: ZonePath } }, async ({ params }) => {
-    const found = queries.registry.zones.get(toZoneId(params.zone));
-    if (found === undefined) throw new AppError("zone_not_found", { zone: params.zone });
-    return ok([found]);
-  });
+  route("GET /api/v1/zone/:zone", READ_ZONE, { params: ZonePath })
+    .describe("getZone", "One zone, as a list of one", enveloped(ZoneList))
+    .handle(async ({ params }) => {
+      const found = queries.registry.zones.get(toZoneId(params.zone));
+      if (found === undefined) throw new AppError("zone_not_found", { zone: params.zone });
+      return ok([found]);
+    });
 
-  app.put(
-    "/api/v1/zone/:zone",
-    { config: WRITE, schema: { params: ZonePath, body: ZoneBody } },
-    async (request) => {
+  route("PUT /api/v1/zone/:zone", WRITE, { params: ZonePath, body: ZoneBody })
+    .describe("renameZone", "Rename a zone", NO_DATA)
+    .handle(async (request) => {
       const id = toZoneId(request.params.zone);
       const name = validateZoneName(request.body.name);
       await commands.submit({ type: "zone.rename", id, name }, writeContext(request, zone(id)));
       return DONE;
-    },
-  );
+    });
 
-  app.delete("/api/v1/zone/:zone", { config: WRITE, schema: { params: ZonePath } }, async (request) => {
-    const id = toZoneId(request.params.zone);
-    await commands.submit({ type: "zone.delete", id }, writeContext(request, zone(id)));
-    return DONE;
-  });
+  route("DELETE /api/v1/zone/:zone", WRITE, { params: ZonePath })
+    .describe("deleteZone", "Delete a zone without nodes", NO_DATA)
+    .handle(async (request) => {
+      const id = toZoneId(request.params.zone);
+      await commands.submit({ type: "zone.delete", id }, writeContext(request, zone(id)));
+      return DONE;
+    });
 
-  app.post("/api/v1/zones/weights", { config: WRITE, schema: { body: WeightsBody } }, async (request) => {
-    const weights = parseWeights(request.body.weights);
-    await commands.submit({ type: "zones.set_weights", weights }, writeContext(request, WEIGHTS));
-    const warnings = warningsOf(weights);
-    return warnings.length === 0 ? DONE : ok({ warnings });
-  });
+  route("POST /api/v1/zones/weights", WRITE, { body: WeightsBody })
+    .describe("setWeights", "Replace all distances")
+    .with(enveloped(WarningsResponse, { body: object({ weights: ZoneWeights }) }))
+    .handle(async (request) => {
+      const weights = parseWeights(request.body.weights);
+      await commands.submit({ type: "zones.set_weights", weights }, writeContext(request, WEIGHTS));
+      const warnings = warningsOf(weights);
+      return warnings.length === 0 ? DONE : ok({ warnings });
+    });
 
-  app.get("/api/v1/zones/weights", { config: READ_WEIGHTS }, async () => ok(queries.registry.weights));
-};
+  route("GET /api/v1/zones/weights", READ_WEIGHTS)
+    .describe("getWeights", "Distances from zone to zone, by their ids", enveloped(ZoneWeights))
+    .handle(async () => ok(queries.registry.weights));
+});
 
 /** Parses a map of zone id to zone id to distance (≥ 0). Throws `zones_weights_error`. */
 function parseWeights(given: unknown): Record<string, Record<string, number>> {

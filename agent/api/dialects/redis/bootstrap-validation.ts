@@ -1,42 +1,55 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
-
 import { disconnectSignal } from "#agent/api/http/client-disconnect.ts";
 import { sendError, type WireError } from "#agent/api/http/route-helpers.ts";
+import { type OperationDetails, returns } from "#agent/api/openapi/operation.ts";
 import { isBootstrapError, toFailure } from "#shared/cluster/bootstrap/error-codes.ts";
 import { BOOTSTRAP_ACTIONS, type BootstrapFailure } from "#shared/cluster/bootstrap/state-machine.ts";
 import type { CopyInfo, RecoveryPlan } from "#shared/cluster/bootstrap/recovery-planning.ts";
-import type { RecoveryCopy, RecoveryOutline } from "#shared/contract/bootstrap.ts";
+import { type RecoveryCopy, RecoveryOutline } from "#shared/contract/bootstrap.ts";
 import type { AppError } from "#shared/errors/app-error.ts";
 import { isoSeconds } from "#shared/lib/time.ts";
 
 import { BOOTSTRAP_PATHS } from "./bootstrap.ts";
-import type { RedisDeps } from "./deps.ts";
-import { toRedisError } from "./errors.ts";
-import { BOOTSTRAP_START } from "./route-access.ts";
+import { toRedisError, ErrorBody } from "./errors.ts";
+import { BOOTSTRAP_START, defineRoutes } from "./route-access.ts";
 import { BootstrapBody } from "./bootstrap-schemas.ts";
 import { toError } from "./bootstrap-status.ts";
 import { toBootstrapRequest } from "./bootstrap-request.ts";
+
+const WOULD_FAIL = { 406: { means: "It would fail.", body: ErrorBody } };
+const VALIDATED: OperationDetails = {
+  responses: { 200: { means: "It would work; no body." }, ...WOULD_FAIL },
+};
+const VALIDATION_DOCS = {
+  create_cluster: ["validateCreate", "Rehearse creating a cluster", VALIDATED],
+  join_cluster: ["validateJoin", "Rehearse a join", VALIDATED],
+  recover_cluster: [
+    "validateRecover",
+    "Rehearse a recovery, and see what it would lose",
+    returns(RecoveryOutline, { responses: WOULD_FAIL }),
+  ],
+} as const;
 
 /**
  * `POST /v1/bootstrap/validate/{action}` runs the action's checks without changes. Returns 200 (with the plan for a
  * recovery, otherwise empty), 406 with the status of a failed bootstrap, or 409 if the action could not start.
  */
-export const validateRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { commands }) => {
+export const validateRoutes = defineRoutes("Bootstrap", (route, { commands }, app) => {
   // Report a malformed request like any other validation failure.
   app.setErrorHandler((error, request, reply) => sendError(request, reply, toValidationError, error));
   for (const path of BOOTSTRAP_PATHS) {
     for (const action of BOOTSTRAP_ACTIONS) {
-      const config = { dialect: "redis", gate: BOOTSTRAP_START } as const;
-      const url = `${path}/validate/${action}`;
-      app.post(url, { schema: { body: BootstrapBody }, config }, async (request, reply) => {
-        const desired = toBootstrapRequest(action, request.body);
-        const found = await commands.validateBootstrap(action, desired, disconnectSignal(request));
-        if (!found.ok) return reply.code(NOT_ACCEPTABLE).send(failureBody(found.failure));
-        return found.recovery === undefined ? reply.send() : reply.send(toPlan(found.recovery));
-      });
+      const [id, summary, details] = VALIDATION_DOCS[action];
+      route(`POST ${path}/validate/${action}`, BOOTSTRAP_START, { body: BootstrapBody })
+        .describe(id, summary, details)
+        .handle(async (request, reply) => {
+          const desired = toBootstrapRequest(action, request.body);
+          const found = await commands.validateBootstrap(action, desired, disconnectSignal(request));
+          if (!found.ok) return reply.code(NOT_ACCEPTABLE).send(failureBody(found.failure));
+          return found.recovery === undefined ? reply.send() : reply.send(toPlan(found.recovery));
+        });
     }
   }
-};
+});
 
 const NOT_ACCEPTABLE = 406;
 

@@ -1,4 +1,3 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
 import { DryRunEnded, isDryRun } from "#agent/api/http/dry-run.ts";
@@ -7,8 +6,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { BOOTSTRAP_ACTIONS, isMember, type BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
 import { requestedLoss } from "#shared/model/loss-warning.ts";
 
-import type { RedisDeps } from "./deps.ts";
-import { BOOTSTRAP_STATUS, BOOTSTRAP_START } from "./route-access.ts";
+import { BOOTSTRAP_STATUS, BOOTSTRAP_START, defineRoutes } from "./route-access.ts";
 import { LocalNodeInfo, toLocalNodeInfo } from "./host-facts.ts";
 import { BootstrapBody } from "./bootstrap-schemas.ts";
 import { BootstrapStatus, STATE_NAMES, toStatus, stateNameOf } from "./bootstrap-status.ts";
@@ -22,19 +20,32 @@ export const BootstrapView = Type.Object({
   local_node_info: Type.Optional(LocalNodeInfo),
 });
 
-const Path = Type.Object({ action: Type.String() });
-
 /** `wait` is handled by the hook in agent/api/bootstrap-long-poll.ts. */
 const WaitQuery = Type.Object({
   wait: Type.Optional(Type.String()),
   state: Type.Optional(Type.Enum([...STATE_NAMES])),
 });
 
+const START_DOCS = {
+  create_cluster: [
+    "createCluster",
+    "Create a cluster",
+    "Needs `cluster.name`, and `credentials.username` and `credentials.password` of its first administrator.",
+  ],
+  join_cluster: [
+    "joinCluster",
+    "Join a cluster",
+    "Needs a join token in `credentials.token`, or addresses in `cluster.nodes` and an administrator's `credentials`.",
+  ],
+  recover_cluster: [
+    "recoverCluster",
+    "Recover a cluster that has lost its majority",
+    "Takes the best copy that is left, or the backup `recovery_filename`.",
+  ],
+} as const;
+
 /** Routes that report and start this host's bootstrap. */
-export const bootstrapRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
-  app,
-  { commands, queries, clock },
-) => {
+export const bootstrapRoutes = defineRoutes("Bootstrap", (route, { commands, queries, clock }, app) => {
   const statusContext = () => ({
     now: clock.now(),
     leaderKnown: queries.status().leader !== null,
@@ -44,10 +55,12 @@ export const bootstrapRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
 
   for (const path of BOOTSTRAP_PATHS) {
     const schema = { querystring: WaitQuery, response: { 200: BootstrapView } };
-    app.get(
-      path,
-      { schema, config: { dialect: "redis", gate: BOOTSTRAP_STATUS, waitsFor } },
-      async ({ principal }) => {
+    route(`GET ${path}`, { dialect: "redis", gate: BOOTSTRAP_STATUS, waitsFor }, schema)
+      .describe("getBootstrap", "How far the bootstrap is, and what this host has")
+      .about(
+        "With `wait`, such as `30s`, it answers once the state is another than `state`, or than it is now.",
+      )
+      .handle(async ({ principal }) => {
         const { state, uid } = queries.bootstrap;
         // An anonymous caller, admitted before the host joined or by `bootstrap.open_status`, gets only the state.
         if (principal === null && isMember(state)) {
@@ -57,32 +70,36 @@ export const bootstrapRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
           bootstrap_status: toStatus(state, statusContext()),
           local_node_info: toLocalNodeInfo(queries.agent, uid, queries.inventory.current()),
         };
-      },
-    );
+      });
 
     for (const action of BOOTSTRAP_ACTIONS) {
-      const config = { dialect: "redis", gate: BOOTSTRAP_START } as const;
-      app.post(`${path}/${action}`, { schema: { body: BootstrapBody }, config }, async (request, reply) => {
-        const desired = toBootstrapRequest(action, request.body);
-        if (isDryRun(request)) {
-          const found = await commands.validateBootstrap(action, desired, disconnectSignal(request));
-          if (!found.ok)
-            throw new AppError("change_refused", {
-              what: "recover the cluster",
-              reason: found.failure.details.message,
-            });
-          throw new DryRunEnded((found.recovery?.losses ?? []).map((text) => requestedLoss("data", text)));
-        }
-        await commands.startBootstrap(action, desired);
-        // Send no body: a client script treats any body, even `{}`, as an error.
-        return reply.code(200).send();
-      });
+      const [id, summary, needs] = START_DOCS[action];
+      route(`POST ${path}/${action}`, BOOTSTRAP_START, { body: BootstrapBody })
+        .describe(id, summary, { responses: { 200: { means: "Started; no body." } } })
+        .about(
+          `${needs} The work continues in the background: read \`GET /v1/bootstrap\` until the state is \`completed\` or \`error\`.`,
+        )
+        .handle(async (request, reply) => {
+          const desired = toBootstrapRequest(action, request.body);
+          if (isDryRun(request)) {
+            const found = await commands.validateBootstrap(action, desired, disconnectSignal(request));
+            if (!found.ok)
+              throw new AppError("change_refused", {
+                what: "recover the cluster",
+                reason: found.failure.details.message,
+              });
+            throw new DryRunEnded((found.recovery?.losses ?? []).map((text) => requestedLoss("data", text)));
+          }
+          await commands.startBootstrap(action, desired);
+          // Send no body: a client script treats any body, even `{}`, as an error.
+          return reply.code(200).send();
+        });
     }
 
     // Without these routes, a mistyped action would get a misleading "not in a cluster" error.
     for (const unknown of [`${path}/:action`, `${path}/validate/:action`]) {
-      const config = { dialect: "redis", gate: BOOTSTRAP_START, isErrorStub: true } as const;
-      app.post(unknown, { schema: { params: Path }, config }, async ({ params: { action } }) => {
+      const config = { ...BOOTSTRAP_START, isErrorStub: true } as const;
+      app.post<{ Params: { action: string } }>(unknown, { config }, async ({ params: { action } }) => {
         const what = `the bootstrap action ${action}`;
         throw new AppError(
           "not_found",
@@ -92,4 +109,4 @@ export const bootstrapRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
       });
     }
   }
-};
+});

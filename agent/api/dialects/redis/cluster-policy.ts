@@ -1,4 +1,3 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
 import type { Queries, Target } from "#agent/api/ports.ts";
@@ -6,8 +5,7 @@ import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { ClusterPolicy, POLICY_DEFAULT } from "#shared/registry/records/cluster.ts";
 
 import { clusterOf } from "./cluster.ts";
-import type { RedisDeps } from "./deps.ts";
-import { READ_SETTINGS, WRITE } from "./route-access.ts";
+import { READ_SETTINGS, WRITE, defineRoutes } from "./route-access.ts";
 
 export const PolicyView = Type.Object({ rack_aware: Type.Boolean(), ...ClusterPolicy.properties });
 const PolicyBody = Type.Partial(PolicyView);
@@ -16,22 +14,25 @@ const PolicyBody = Type.Partial(PolicyView);
 export const CLUSTER: Target = { topic: "cluster", id: "" };
 
 /** Cluster policy routes. Only rack awareness has an effect; other settings are just stored and returned. */
-export const policyRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { commands, queries }) => {
-  const read = { schema: { response: { 200: PolicyView } }, config: READ_SETTINGS };
-  app.get("/v1/cluster/policy", read, async () => toPolicy(queries));
+export const policyRoutes = defineRoutes("Cluster", (route, { commands, queries }) => {
+  route("GET /v1/cluster/policy", READ_SETTINGS, { response: { 200: PolicyView } })
+    .describe("getPolicy", "The policy")
+    .handle(async () => toPolicy(queries));
 
-  const change = { schema: { body: PolicyBody, response: { 200: PolicyView } }, config: WRITE };
-  app.put("/v1/cluster/policy", change, async (request) => {
-    await commands.submit(toCommand(request.body), writeContext(request, CLUSTER));
-    return toPolicy(queries);
-  });
+  route("PUT /v1/cluster/policy", WRITE, { body: PolicyBody, response: { 200: PolicyView } })
+    .describe("changePolicy", "Change the parts of the policy that are passed")
+    .handle(async (request) => {
+      await commands.submit(toCommand(request.body), writeContext(request, CLUSTER));
+      return toPolicy(queries);
+    });
 
-  const restore = { schema: { response: { 200: PolicyView } }, config: WRITE };
-  app.put("/v1/cluster/policy/restore_default", restore, async (request) => {
-    await commands.submit(toCommand(POLICY_DEFAULT), writeContext(request, CLUSTER));
-    return toPolicy(queries);
-  });
-};
+  route("PUT /v1/cluster/policy/restore_default", WRITE, { response: { 200: PolicyView } })
+    .describe("restorePolicy", "Reset the policy, but for `rack_aware`")
+    .handle(async (request) => {
+      await commands.submit(toCommand(POLICY_DEFAULT), writeContext(request, CLUSTER));
+      return toPolicy(queries);
+    });
+});
 
 /** Drops unknown fields so that they never reach the registry. */
 function toCommand({ rack_aware, ...others }: Static<typeof PolicyBody>) {

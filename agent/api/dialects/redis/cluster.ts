@@ -1,4 +1,3 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
@@ -10,9 +9,8 @@ import { RULES, type CommandOf } from "#shared/registry/commands.ts";
 import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
 import { checkRulesLevel } from "#shared/registry/level-requirements.ts";
 
-import type { RedisDeps } from "./deps.ts";
 import { NotAcceptable } from "./errors.ts";
-import { READ_CLUSTER, WRITE } from "./route-access.ts";
+import { READ_CLUSTER, WRITE, defineRoutes } from "./route-access.ts";
 import { SECURITY_FIELDS, refuseUnsupported } from "./security-settings.ts";
 import { DnsSuffixBody } from "./bootstrap-schemas.ts";
 import { omitUnset, toDnsSuffix } from "./bootstrap-request.ts";
@@ -47,20 +45,26 @@ const ClusterBody = Type.Partial(
 
 const DryRunQuery = Type.Object({ dry_run: Type.Optional(Type.Enum(["", "true", "1", "false", "0"])) });
 
-export const clusterRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { commands, queries }) => {
-  const read = { schema: { response: { 200: ClusterView } }, config: READ_CLUSTER };
-  app.get("/v1/cluster", read, async () => toCluster(queries, clusterOf(queries)));
+export const DRY_RUN_NOTE = "With `dry_run` it is only checked.";
+
+export const clusterRoutes = defineRoutes("Cluster", (route, { commands, queries }) => {
+  route("GET /v1/cluster", READ_CLUSTER, { response: { 200: ClusterView } })
+    .describe("getCluster", "The cluster")
+    .handle(async () => toCluster(queries, clusterOf(queries)));
 
   const schema = { body: ClusterBody, querystring: DryRunQuery, response: { 200: ClusterView } };
-  app.put("/v1/cluster", { schema, config: WRITE }, async (request) => {
-    const command = toCommand(clusterOf(queries), request.body);
-    const context = writeContext(request);
-    const { dry_run = "false" } = request.query;
-    if (dry_run !== "false" && dry_run !== "0") return toCluster(queries, previewCommand(queries, command));
-    await commands.submit(command, context);
-    return toCluster(queries, clusterOf(queries));
-  });
-};
+  route("PUT /v1/cluster", WRITE, schema)
+    .describe("changeCluster", "Change the settings that are passed")
+    .about(DRY_RUN_NOTE)
+    .handle(async (request) => {
+      const command = toCommand(clusterOf(queries), request.body);
+      const context = writeContext(request);
+      const { dry_run = "false" } = request.query;
+      if (dry_run !== "false" && dry_run !== "0") return toCluster(queries, previewCommand(queries, command));
+      await commands.submit(command, context);
+      return toCluster(queries, clusterOf(queries));
+    });
+});
 
 export function clusterOf({ registry: { cluster } }: Queries): ClusterInfo {
   if (cluster === null) throw new AppError("not_in_cluster", {});

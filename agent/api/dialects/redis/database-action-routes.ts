@@ -1,4 +1,3 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
 import { AppError } from "#shared/errors/app-error.ts";
@@ -6,9 +5,8 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { ActionView, listActions, toAction } from "./database-actions.ts";
 import { requireBdb } from "./database-list.ts";
 import { BdbPath } from "./databases.ts";
-import type { RedisDeps } from "./deps.ts";
 import { RedisApiError } from "./errors.ts";
-import { READ, READ_ACTIONS } from "./route-access.ts";
+import { READ, READ_ACTIONS, defineRoutes } from "./route-access.ts";
 
 const ActionPath = Type.Object({ uid: Type.String({ maxLength: 64 }) });
 
@@ -28,24 +26,28 @@ const UNSUPPORTED_PATHS: readonly (readonly [path: string, why: string])[] = [
 ];
 
 /** Routes for the progress of database actions, and the module list. */
-export const bdbActionRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { queries }) => {
-  const one = { params: ActionPath, response: { 200: ActionView } };
-  app.get("/v1/actions/:uid", { schema: one, config: READ_ACTIONS }, async ({ params }) => {
-    const found = listActions(queries.registry).find(({ job }) => String(job.id) === params.uid);
-    if (found === undefined) throw new AppError("not_found", { what: `the action ${params.uid}` });
-    return toAction(queries.registry, found);
-  });
+export const bdbActionRoutes = defineRoutes("Databases", (route, { queries }, app) => {
+  route("GET /v1/actions/:uid", READ_ACTIONS, { params: ActionPath, response: { 200: ActionView } })
+    .describe("getAction", "One action")
+    .handle(async ({ params }) => {
+      const found = listActions(queries.registry).find(({ job }) => String(job.id) === params.uid);
+      if (found === undefined) throw new AppError("not_found", { what: `the action ${params.uid}` });
+      return toAction(queries.registry, found);
+    });
 
   const own = { params: BdbPath, response: { 200: Type.Array(ActionView) } };
-  app.get("/v1/actions/bdb/:uid", { schema: own, config: READ_ACTIONS }, async ({ params }) => {
-    const { replicaset } = requireBdb(queries, params.uid);
-    const actions = listActions(queries.registry).filter((action) => action.replicaset === replicaset);
-    return actions.map((action) => toAction(queries.registry, action));
-  });
+  route("GET /v1/actions/bdb/:uid", READ_ACTIONS, own)
+    .describe("listDatabaseActions", "The actions of one database")
+    .handle(async ({ params }) => {
+      const { replicaset } = requireBdb(queries, params.uid);
+      const actions = listActions(queries.registry).filter((action) => action.replicaset === replicaset);
+      return actions.map((action) => toAction(queries.registry, action));
+    });
 
   // A client lists modules before it creates a database.
-  const none = { schema: { response: { 200: Type.Array(Type.Unknown()) } }, config: READ };
-  app.get("/v1/modules", none, async () => []);
+  route("GET /v1/modules", READ, { response: { 200: Type.Array(Type.Unknown()) } })
+    .describe("listModules", "List modules, of which there are none")
+    .handle(async () => []);
 
   for (const [path, why] of UNSUPPORTED_PATHS) {
     const reject = async (): Promise<never> => {
@@ -53,4 +55,4 @@ export const bdbActionRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app,
     };
     app.all(path, { config: { ...READ, isErrorStub: true } }, reject);
   }
-};
+});

@@ -1,15 +1,14 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
+import { described, type OperationDetails, Text } from "#agent/api/openapi/operation.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
 import { epochMs, isoSeconds, type EpochMs } from "#shared/lib/time.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 
 import { requireBdb, listBdbs, type Bdb } from "./database-list.ts";
 import { BdbPath } from "./databases.ts";
-import type { RedisDeps } from "./deps.ts";
 import { RedisApiError, NotAcceptable } from "./errors.ts";
-import { READ } from "./route-access.ts";
+import { READ, defineRoutes } from "./route-access.ts";
 
 /** Rates are per second, averaged since `stime`, unless noted. */
 const METRICS = {
@@ -39,8 +38,12 @@ const Intervals = Type.Object({ uid: Type.Integer(), intervals: Type.Array(Parti
 const ByUid = Type.Record(Type.String(), PartialStats);
 const MetricsQuery = Type.Object({ metrics: Type.Optional(Type.String({ maxLength: 4096 })) });
 
+const METRICS_QUERY: OperationDetails = {
+  query: { metrics: described(Text, "Only these figures, with commas between them.") },
+};
+
 /** Database statistics routes. No history is stored: there is one interval, which ends now. */
-export const bdbStatsRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { queries, clock }) => {
+export const bdbStatsRoutes = defineRoutes("Databases", (route, { queries, clock }) => {
   /** Returns statistics by uid, omitting unresponsive databases. */
   const statsOf = async (
     bdbs: readonly Bdb[],
@@ -83,36 +86,31 @@ export const bdbStatsRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, 
     return { uid: bdb.settings.uid, stats };
   };
 
-  const all = {
-    schema: { querystring: MetricsQuery, response: { 200: Type.Array(Intervals) } },
-    config: READ,
-  };
-  app.get("/v1/bdbs/stats", all, async ({ query }) => {
-    const stats = await statsOf(listBdbs(queries), query.metrics);
-    return [...stats].map(([uid, interval]) => ({ uid, intervals: [interval] }));
-  });
-  const last = { schema: { querystring: MetricsQuery, response: { 200: ByUid } }, config: READ };
-  app.get("/v1/bdbs/stats/last", last, async ({ query }) =>
-    Object.fromEntries(await statsOf(listBdbs(queries), query.metrics)),
-  );
+  route("GET /v1/bdbs/stats", READ, { querystring: MetricsQuery, response: { 200: Type.Array(Intervals) } })
+    .describe("listStats", "Statistics of all databases", METRICS_QUERY)
+    .handle(async ({ query }) => {
+      const stats = await statsOf(listBdbs(queries), query.metrics);
+      return [...stats].map(([uid, interval]) => ({ uid, intervals: [interval] }));
+    });
+  route("GET /v1/bdbs/stats/last", READ, { querystring: MetricsQuery, response: { 200: ByUid } })
+    .describe("listLastStats", "The newest statistics of all databases, by uid", METRICS_QUERY)
+    .handle(async ({ query }) => Object.fromEntries(await statsOf(listBdbs(queries), query.metrics)));
 
-  const one = {
-    schema: { params: BdbPath, querystring: MetricsQuery, response: { 200: Intervals } },
-    config: READ,
-  };
-  app.get("/v1/bdbs/stats/:uid", one, async ({ params, query }) => {
-    const { uid, stats } = await oneOf(params.uid, query.metrics);
-    return { uid, intervals: [stats] };
-  });
-  const oneLast = {
-    schema: { params: BdbPath, querystring: MetricsQuery, response: { 200: ByUid } },
-    config: READ,
-  };
-  app.get("/v1/bdbs/stats/last/:uid", oneLast, async ({ params, query }) => {
-    const { uid, stats } = await oneOf(params.uid, query.metrics);
-    return { [uid]: stats };
-  });
-};
+  const one = { params: BdbPath, querystring: MetricsQuery, response: { 200: Intervals } };
+  route("GET /v1/bdbs/stats/:uid", READ, one)
+    .describe("getStats", "Statistics of one database", METRICS_QUERY)
+    .handle(async ({ params, query }) => {
+      const { uid, stats } = await oneOf(params.uid, query.metrics);
+      return { uid, intervals: [stats] };
+    });
+  const oneLast = { params: BdbPath, querystring: MetricsQuery, response: { 200: ByUid } };
+  route("GET /v1/bdbs/stats/last/:uid", READ, oneLast)
+    .describe("getLastStats", "The newest statistics of one database", METRICS_QUERY)
+    .handle(async ({ params, query }) => {
+      const { uid, stats } = await oneOf(params.uid, query.metrics);
+      return { [uid]: stats };
+    });
+});
 
 type Report = EngineReport & { readonly counts: NonNullable<EngineReport["counts"]> };
 

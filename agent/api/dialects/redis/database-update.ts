@@ -1,4 +1,3 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
@@ -32,53 +31,53 @@ import {
   rejectUnsupportedFeatures,
 } from "./database-spec.ts";
 import { BdbPath, requireIdle, hasDryRunFlag, DryRunQuery } from "./databases.ts";
-import type { RedisDeps } from "./deps.ts";
 import { NotAcceptable } from "./errors.ts";
-import { WRITE } from "./route-access.ts";
+import { WRITE, defineRoutes } from "./route-access.ts";
+import { DRY_RUN_NOTE } from "./cluster.ts";
 
 /** Database update route. Omitted fields stay unchanged, and a GET response can be sent back as is. */
-export const bdbChangeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (
-  app,
-  { commands, queries, jobs },
-) => {
+export const bdbChangeRoutes = defineRoutes("Databases", (route, { commands, queries, jobs }) => {
   const schema = {
     params: BdbPath,
     body: BdbBody,
     querystring: DryRunQuery,
     response: { 200: Type.Partial(BdbView) },
   };
-  app.put("/v1/bdbs/:uid", { schema, config: WRITE }, async (request) => {
-    const { params, body, query } = request;
-    const bdb = requireBdb(queries, params.uid);
-    const { orders, settings } = planChange(queries, bdb, body);
-    for (const one of orders)
-      if (one.what === "change_database") await requireDataFits(queries, bdb, one, settings);
-    const login = newLogin(queries, bdb, body);
-    const { replicaset, set } = bdb;
-    // A new login is applied by a `change_database` order, even if nothing else changes.
-    const needsChangeOrder = login !== null && orders[0]?.what !== "change_database";
-    const [order, ...after] = needsChangeOrder
-      ? [{ what: "change_database", replicaset } as const, ...orders]
-      : orders;
-    if (hasDryRunFlag(query) || order === undefined) return { ...toBdb(queries, bdb), ...settings };
-    requireIdle(bdb);
-    const context = writeContext(request);
-    const { key: _key, ...unkeyedContext } = context;
-    const isAtomic = queries.registry.level >= ROLLBACK_SINCE;
-    const encrypted = login !== null &&
-      isAtomic && { user: await queries.logins.encrypt(login, replicaset, context.signal) };
-    // Older agents apply only a staged login. A dry run ends at its first write, which has to be the job.
-    if (login !== null && !isAtomic && context.review !== "dry_run")
-      for (const { uuid } of set?.nodes ?? [])
-        await commands.submit({ type: "node.update", uuid, user: login }, unkeyedContext);
-    const job = await jobs.submit(
-      databaseJobSpec({ ...order, ...encrypted }, bdb.settings.name, { after: after.map(orderStep) }),
-      context,
-    );
-    const status = "active-change-pending" as const;
-    return { ...toBdb(queries, bdb), ...settings, status, action_uid: String(job) };
-  });
-};
+  route("PUT /v1/bdbs/:uid", WRITE, schema)
+    .describe("changeDatabase", "Change what is passed of a database")
+    .about(DRY_RUN_NOTE)
+    .handle(async (request) => {
+      const { params, body, query } = request;
+      const bdb = requireBdb(queries, params.uid);
+      const { orders, settings } = planChange(queries, bdb, body);
+      for (const one of orders)
+        if (one.what === "change_database") await requireDataFits(queries, bdb, one, settings);
+      const login = newLogin(queries, bdb, body);
+      const { replicaset, set } = bdb;
+      // A new login is applied by a `change_database` order, even if nothing else changes.
+      const needsChangeOrder = login !== null && orders[0]?.what !== "change_database";
+      const [order, ...after] = needsChangeOrder
+        ? [{ what: "change_database", replicaset } as const, ...orders]
+        : orders;
+      if (hasDryRunFlag(query) || order === undefined) return { ...toBdb(queries, bdb), ...settings };
+      requireIdle(bdb);
+      const context = writeContext(request);
+      const { key: _key, ...unkeyedContext } = context;
+      const isAtomic = queries.registry.level >= ROLLBACK_SINCE;
+      const encrypted = login !== null &&
+        isAtomic && { user: await queries.logins.encrypt(login, replicaset, context.signal) };
+      // Older agents apply only a staged login. A dry run ends at its first write, which has to be the job.
+      if (login !== null && !isAtomic && context.review !== "dry_run")
+        for (const { uuid } of set?.nodes ?? [])
+          await commands.submit({ type: "node.update", uuid, user: login }, unkeyedContext);
+      const job = await jobs.submit(
+        databaseJobSpec({ ...order, ...encrypted }, bdb.settings.name, { after: after.map(orderStep) }),
+        context,
+      );
+      const status = "active-change-pending" as const;
+      return { ...toBdb(queries, bdb), ...settings, status, action_uid: String(job) };
+    });
+});
 
 interface Change {
   /** Run in sequence. Empty if nothing needs to change. */

@@ -1,6 +1,6 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
+import { described, type OperationDetails, Text } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { databaseSteps, databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
@@ -16,11 +16,11 @@ import { requireBdb, listBdbs, toBdb, type Bdb } from "./database-list.ts";
 import { storageSettingsOf } from "./database-persistence.ts";
 import { BdbView, type BdbSettings } from "./database-view.ts";
 import { BdbBody, DEFAULT_USER, setSpecOf } from "./database-spec.ts";
-import type { RedisDeps } from "./deps.ts";
 import { RedisApiError, NotAcceptable } from "./errors.ts";
-import { READ, READ_BDBS, WRITE } from "./route-access.ts";
+import { READ, READ_BDBS, WRITE, defineRoutes } from "./route-access.ts";
 import { hasKnownLeader } from "./liveness.ts";
 import { retryAfterJoin } from "./retry-after-join.ts";
+import { DRY_RUN_NOTE } from "./cluster.ts";
 
 export const BdbPath = Type.Object({ uid: Type.String({ maxLength: 16 }) });
 const Fields = Type.Object({ fields: Type.Optional(Type.String({ maxLength: 4096 })) });
@@ -30,102 +30,123 @@ export const DryRunQuery = Type.Object({
 /** Partial because the `fields` parameter can select a subset. */
 const PartialBdb = Type.Partial(BdbView);
 
+const FIELDS_QUERY: OperationDetails = {
+  query: { fields: described(Text, "Only these fields, with commas between them.") },
+};
+
 /** Database routes. A database is a Redis replica set that the cluster places on hosts. */
-export const bdbRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, deps) => {
+export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
   const { commands, queries, jobs } = deps;
-  const all = { querystring: Fields, response: { 200: Type.Array(PartialBdb) } };
-  app.get("/v1/bdbs", { schema: all, config: READ_BDBS }, async ({ query }) =>
-    listBdbs(queries).map((bdb) => pickFields(toBdb(queries, bdb), query.fields)),
-  );
+  route("GET /v1/bdbs", READ_BDBS, { querystring: Fields, response: { 200: Type.Array(PartialBdb) } })
+    .describe("listDatabases", "List databases", FIELDS_QUERY)
+    .handle(async ({ query }) =>
+      listBdbs(queries).map((bdb) => pickFields(toBdb(queries, bdb), query.fields)),
+    );
 
   const one = { params: BdbPath, querystring: Fields, response: { 200: PartialBdb } };
-  app.get("/v1/bdbs/:uid", { schema: one, config: READ_BDBS }, async ({ params, query }) =>
-    pickFields(toBdb(queries, requireBdb(queries, params.uid)), query.fields),
-  );
-
-  const create = { body: BdbBody, querystring: DryRunQuery, response: { 200: PartialBdb } };
-  app.post("/v1/bdbs", { schema: create, config: WRITE }, async (request) => {
-    const { body } = request;
-    const context = writeContext(request);
-    const set = await retryAfterJoin(deps, () => validateCreation(queries, body), context.signal);
-    if (hasDryRunFlag(request.query)) return toBdb(queries, pendingBdb(set, body));
-    const [first = ""] = set.copies;
-    const login = `${DEFAULT_USER}:${body.authentication_redis_pass ?? ""}`;
-    const user = await queries.logins.encrypt(login, first, context.signal);
-    const uid = await reserveUid(body.uid);
-    const settings = settingsOf({ ...set, uid }, body);
-    const spec = databaseJobSpec({ what: "create_database", set: { ...set, uid, user } }, set.name);
-    const ops = spec.ops.map((op) => ({ ...op, params: { ...op.params, database: settings } }));
-    const job = await jobs.submit({ ...spec, ops }, context);
-    return { ...toBdb(queries, pendingBdb({ ...set, uid }, body)), action_uid: String(job) };
-
-    async function reserveUid(desired: number | undefined): Promise<number> {
-      const command = {
-        type: "replicaset.reserve_uid",
-        ...(desired === undefined ? {} : { uid: desired }),
-      } as const;
-      // No idempotency key: a repeated request asks for another database.
-      const { key: _key, ...rest } = context;
-      try {
-        return (await commands.submit(command, rest)).result.value.uid;
-      } catch (error) {
-        if (!(error instanceof AppError) || error.kind !== "bad_request") throw error;
-        throw new RedisApiError("uid_exists", "bad_request", error.facts as { field: string; rule: string });
-      }
-    }
-  });
-
-  const dryRunSchema = { body: BdbBody, response: { 200: PartialBdb } };
-  app.post("/v1/bdbs/dry-run", { schema: dryRunSchema, config: WRITE }, async ({ body }) =>
-    toBdb(queries, pendingBdb(validateCreation(queries, body), body)),
-  );
-
-  const drop = { params: BdbPath, response: { 200: Type.Object({}) } };
-  app.delete("/v1/bdbs/:uid", { schema: drop, config: WRITE }, async (request) => {
-    const bdb = requireBdb(queries, request.params.uid);
-    requireIdle(bdb);
-    const { replicaset, set, settings } = bdb;
-    const { name } = settings;
-    // A failed creation left no replica set, so a no-op job just removes it from the list.
-    const noOpDeletion = {
-      ops: [
-        {
-          name: "DELETE_DATABASE",
-          params: { name, replicaset },
-          steps: [{ do: "answer", result: {} } as const],
-        },
-      ],
-      locks: [lockOf(replicaset)],
-    };
-    const order = { what: "delete_database", replicaset } as const;
-    const spec =
-      set === null ? noOpDeletion : databaseJobSpec(order, name, { before: lastBackup(queries, set) });
-    const ops = spec.ops.map((op) => ({ ...op, params: { ...op.params, database: settings } }));
-    await jobs.submit({ ...spec, ops }, writeContext(request));
-    return {};
-  });
-
-  const check = { schema: { params: BdbPath, response: { 200: Type.Object({}) } }, config: READ };
-  app.get("/v1/bdbs/:uid/availability", check, async ({ params }) => {
-    requireWritable(queries, requireBdb(queries, params.uid), "bdb_unavailable");
-    return {};
-  });
-  app.get("/v1/local/bdbs/:uid/endpoint/availability", check, async ({ params }) => {
-    const bdb = requireBdb(queries, params.uid);
-    requireWritable(queries, bdb, "bdb_endpoint_unavailable");
-    const { port } = bdb.settings;
-    const closed = queries.membership.view(queries.agent.peer).report?.closedPorts ?? [];
-    const reason = closed.find((one) => one.port === port)?.reason;
-    if (reason === undefined) return {};
-    const what = `the port ${port}`;
-    throw new RedisApiError(
-      "bdb_endpoint_unavailable",
-      "overloaded",
-      { what },
-      `${what} is not open here: ${reason}`,
+  route("GET /v1/bdbs/:uid", READ_BDBS, one)
+    .describe("getDatabase", "One database", FIELDS_QUERY)
+    .handle(async ({ params, query }) =>
+      pickFields(toBdb(queries, requireBdb(queries, params.uid)), query.fields),
     );
-  });
-};
+
+  route("POST /v1/bdbs", WRITE, { body: BdbBody, querystring: DryRunQuery, response: { 200: PartialBdb } })
+    .describe("createDatabase", "Create a database")
+    .about(
+      `Needs \`name\` and \`memory_size\`, in bytes of all copies. Without \`authentication_redis_pass\` it asks for no login. It serves once its \`status\` is \`active\`. ${DRY_RUN_NOTE}`,
+    )
+    .handle(async (request) => {
+      const { body } = request;
+      const context = writeContext(request);
+      const set = await retryAfterJoin(deps, () => validateCreation(queries, body), context.signal);
+      if (hasDryRunFlag(request.query)) return toBdb(queries, pendingBdb(set, body));
+      const [first = ""] = set.copies;
+      const login = `${DEFAULT_USER}:${body.authentication_redis_pass ?? ""}`;
+      const user = await queries.logins.encrypt(login, first, context.signal);
+      const uid = await reserveUid(body.uid);
+      const settings = settingsOf({ ...set, uid }, body);
+      const spec = databaseJobSpec({ what: "create_database", set: { ...set, uid, user } }, set.name);
+      const ops = spec.ops.map((op) => ({ ...op, params: { ...op.params, database: settings } }));
+      const job = await jobs.submit({ ...spec, ops }, context);
+      return { ...toBdb(queries, pendingBdb({ ...set, uid }, body)), action_uid: String(job) };
+
+      async function reserveUid(desired: number | undefined): Promise<number> {
+        const command = {
+          type: "replicaset.reserve_uid",
+          ...(desired === undefined ? {} : { uid: desired }),
+        } as const;
+        // No idempotency key: a repeated request asks for another database.
+        const { key: _key, ...rest } = context;
+        try {
+          return (await commands.submit(command, rest)).result.value.uid;
+        } catch (error) {
+          if (!(error instanceof AppError) || error.kind !== "bad_request") throw error;
+          throw new RedisApiError(
+            "uid_exists",
+            "bad_request",
+            error.facts as { field: string; rule: string },
+          );
+        }
+      }
+    });
+
+  route("POST /v1/bdbs/dry-run", WRITE, { body: BdbBody, response: { 200: PartialBdb } })
+    .describe("validateDatabase", "Check a new database without creating it")
+    .handle(async ({ body }) => toBdb(queries, pendingBdb(validateCreation(queries, body), body)));
+
+  route("DELETE /v1/bdbs/:uid", WRITE, { params: BdbPath, response: { 200: Type.Object({}) } })
+    .describe("deleteDatabase", "Back a database up and delete it")
+    .handle(async (request) => {
+      const bdb = requireBdb(queries, request.params.uid);
+      requireIdle(bdb);
+      const { replicaset, set, settings } = bdb;
+      const { name } = settings;
+      // A failed creation left no replica set, so a no-op job just removes it from the list.
+      const noOpDeletion = {
+        ops: [
+          {
+            name: "DELETE_DATABASE",
+            params: { name, replicaset },
+            steps: [{ do: "answer", result: {} } as const],
+          },
+        ],
+        locks: [lockOf(replicaset)],
+      };
+      const order = { what: "delete_database", replicaset } as const;
+      const spec =
+        set === null ? noOpDeletion : databaseJobSpec(order, name, { before: lastBackup(queries, set) });
+      const ops = spec.ops.map((op) => ({ ...op, params: { ...op.params, database: settings } }));
+      await jobs.submit({ ...spec, ops }, writeContext(request));
+      return {};
+    });
+
+  route("GET /v1/bdbs/:uid/availability", READ, { params: BdbPath, response: { 200: Type.Object({}) } })
+    .describe("checkDatabase", "200 while it takes writes, else 503")
+    .handle(async ({ params }) => {
+      requireWritable(queries, requireBdb(queries, params.uid), "bdb_unavailable");
+      return {};
+    });
+  route("GET /v1/local/bdbs/:uid/endpoint/availability", READ, {
+    params: BdbPath,
+    response: { 200: Type.Object({}) },
+  })
+    .describe("checkEndpoint", "200 while it takes writes through the asked node, else 503")
+    .handle(async ({ params }) => {
+      const bdb = requireBdb(queries, params.uid);
+      requireWritable(queries, bdb, "bdb_endpoint_unavailable");
+      const { port } = bdb.settings;
+      const closed = queries.membership.view(queries.agent.peer).report?.closedPorts ?? [];
+      const reason = closed.find((one) => one.port === port)?.reason;
+      if (reason === undefined) return {};
+      const what = `the port ${port}`;
+      throw new RedisApiError(
+        "bdb_endpoint_unavailable",
+        "overloaded",
+        { what },
+        `${what} is not open here: ${reason}`,
+      );
+    });
+});
 
 export function hasDryRunFlag({ dry_run = "false" }: Static<typeof DryRunQuery>): boolean {
   return dry_run !== "false" && dry_run !== "0";

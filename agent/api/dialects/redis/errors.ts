@@ -1,4 +1,5 @@
 import { HTTP_STATUS, type WireError } from "#agent/api/http/route-helpers.ts";
+import { AnyObject, described, object, Text } from "#agent/api/openapi/operation.ts";
 import { isBootstrapError } from "#shared/cluster/bootstrap/error-codes.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";
@@ -80,6 +81,14 @@ export const REDIS_ERROR_CODES: readonly (readonly [code: string, status: number
   ...NOT_ACCEPTABLE_CODES.map((code) => [code, NOT_ACCEPTABLE] as const),
   ...Object.entries(OTHER_CODES),
 ];
+
+export const ErrorBody = object(
+  {
+    error_code: described(Text, "A stable name, such as `config_error`, `node_not_found` or `quorum_lost`."),
+    description: described(Text, "For people."),
+  },
+  { error_details: described(AnyObject, "`message`, and `field` and `rule` where a field is at fault.") },
+);
 
 export class RedisApiError<K extends ErrorKind = ErrorKind> extends AppError<K> {
   readonly code: NotAcceptableCode | OtherCode;

@@ -1,12 +1,11 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
+import { routesIn } from "#agent/api/http/declare-route.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { ownsMemberSlot, membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import type { RedisDeps } from "./deps.ts";
-import { READ, READ_NODES } from "./route-access.ts";
+import { READ, READ_NODES, defineRoutes } from "./route-access.ts";
 import { hasKnownLeader, livenessOf } from "./liveness.ts";
 import { memberOf, NodePath } from "./nodes.ts";
 
@@ -22,35 +21,34 @@ const ClusterCheck = Type.Object({
 const PrimaryHealth = Type.Object({ status: Type.Enum(["active", "inactive"]) });
 
 /** Node and cluster health as this agent sees it. Install scripts join the next host only if all checks pass. */
-export const checkRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { queries }) => {
-  const all = { response: { 200: Type.Array(NodeCheck) } };
-  app.get("/v1/nodes/check", { schema: all, config: READ_NODES }, async () =>
-    membersByUid(queries.registry).map((member) => checkNode(queries, member)),
-  );
+export const checkRoutes = defineRoutes("Nodes", (route, { queries }, app) => {
+  const clusterRoute = routesIn(app, "Cluster");
+  route("GET /v1/nodes/check", READ_NODES, { response: { 200: Type.Array(NodeCheck) } })
+    .describe("checkNodes", "Check all nodes")
+    .handle(async () => membersByUid(queries.registry).map((member) => checkNode(queries, member)));
 
-  const one = { params: NodePath, response: { 200: NodeCheck } };
-  app.get("/v1/nodes/check/:uid", { schema: one, config: READ_NODES }, async ({ params }) =>
-    checkNode(queries, memberOf(queries, params.uid)),
-  );
+  route("GET /v1/nodes/check/:uid", READ_NODES, { params: NodePath, response: { 200: NodeCheck } })
+    .describe("checkNode", "Check one node")
+    .handle(async ({ params }) => checkNode(queries, memberOf(queries, params.uid)));
 
-  const cluster = { response: { 200: ClusterCheck } };
-  app.get("/v1/cluster/check", { schema: cluster, config: READ_NODES }, async () => {
-    const nodes = membersByUid(queries.registry)
-      .filter((member) => affectsHealth(queries, member))
-      .map((member) => checkNode(queries, member));
-    const hasLeader = hasKnownLeader(queries);
-    return {
-      cluster_test_result: hasLeader && nodes.every(({ result }) => result),
-      nodes: nodes.map((node) => ({ ...node, node_uid: String(node.node_uid) })),
-      ...(hasLeader ? {} : { error: "no leader is known; look for voters that are down" }),
-    };
-  });
+  clusterRoute("GET /v1/cluster/check", READ_NODES, { response: { 200: ClusterCheck } })
+    .describe("checkCluster", "Whether every node is active and a leader is known")
+    .handle(async () => {
+      const nodes = membersByUid(queries.registry)
+        .filter((member) => affectsHealth(queries, member))
+        .map((member) => checkNode(queries, member));
+      const hasLeader = hasKnownLeader(queries);
+      return {
+        cluster_test_result: hasLeader && nodes.every(({ result }) => result),
+        nodes: nodes.map((node) => ({ ...node, node_uid: String(node.node_uid) })),
+        ...(hasLeader ? {} : { error: "no leader is known; look for voters that are down" }),
+      };
+    });
 
-  const primary = { response: { 200: PrimaryHealth } };
-  app.get("/v1/local/node/master_healthcheck", { schema: primary, config: READ }, async () => ({
-    status: hasKnownLeader(queries) ? ("active" as const) : ("inactive" as const),
-  }));
-};
+  route("GET /v1/local/node/master_healthcheck", READ, { response: { 200: PrimaryHealth } })
+    .describe("checkLeader", "Whether the asked node knows a leader")
+    .handle(async () => ({ status: hasKnownLeader(queries) ? ("active" as const) : ("inactive" as const) }));
+});
 
 /** Excludes aborted joins: they are cleaned up automatically and must not block the next host. */
 function affectsHealth({ membership }: Queries, member: Member): boolean {

@@ -43,8 +43,8 @@ export const redisDialect: FastifyPluginAsync<RedisDeps> = async (app, deps) => 
   await app.register(nodeRoutes, deps);
   await app.register(nodeActionRoutes, deps);
   await app.register(nodeStatusRoutes, deps);
-  await app.register(checkRoutes, deps);
   await app.register(clusterRoutes, deps);
+  await app.register(checkRoutes, deps);
   await app.register(policyRoutes, deps);
   await app.register(licenseRoutes, deps);
   await app.register(userRoutes, deps);

@@ -1,11 +1,12 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type TSchema } from "typebox";
+
+import { AnyObject, returns } from "#agent/api/openapi/operation.ts";
 
 import { BdbView } from "./database-view.ts";
 import { BootstrapView } from "./bootstrap.ts";
 import { ClusterView } from "./cluster.ts";
 import { NotAcceptable } from "./errors.ts";
-import { READ } from "./route-access.ts";
+import { READ, defineRoutes } from "./route-access.ts";
 import { LicenseView } from "./license.ts";
 import { NodeStatusView } from "./node-status.ts";
 import { NodeView } from "./nodes.ts";
@@ -29,13 +30,15 @@ const OBJECTS: Readonly<Record<string, TSchema>> = {
 const SchemaQuery = Type.Object({ object: Type.Optional(Type.String({ maxLength: 128 })) });
 
 /** GET /v1/jsonschema?object=NAME: the schema of one object; without a name, all of them. */
-export const jsonSchemaRoutes: FastifyPluginAsyncTypebox = async (app) => {
-  app.get("/v1/jsonschema", { schema: { querystring: SchemaQuery }, config: READ }, async ({ query }) => {
-    const { object = "" } = query;
-    if (object === "") return OBJECTS;
-    const found = Object.hasOwn(OBJECTS, object) ? OBJECTS[object] : undefined;
-    if (found !== undefined) return found;
-    const rule = `must be one of ${Object.keys(OBJECTS).join(", ")}`;
-    throw new NotAcceptable("unknown_object", { field: "object", rule });
-  });
-};
+export const jsonSchemaRoutes = defineRoutes("Cluster", (route) => {
+  route("GET /v1/jsonschema", READ, { querystring: SchemaQuery })
+    .describe("getJsonSchema", "The JSON Schema of one object, or of all by name", returns(AnyObject))
+    .handle(async ({ query }) => {
+      const { object = "" } = query;
+      if (object === "") return OBJECTS;
+      const found = Object.hasOwn(OBJECTS, object) ? OBJECTS[object] : undefined;
+      if (found !== undefined) return found;
+      const rule = `must be one of ${Object.keys(OBJECTS).join(", ")}`;
+      throw new NotAcceptable("unknown_object", { field: "object", rule });
+    });
+});

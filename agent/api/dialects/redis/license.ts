@@ -1,4 +1,3 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
@@ -8,8 +7,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { LICENSE_CHARS_MAX } from "#shared/registry/limits.ts";
 
 import { clusterOf } from "./cluster.ts";
-import type { RedisDeps } from "./deps.ts";
-import { READ_SETTINGS, WRITE } from "./route-access.ts";
+import { READ_SETTINGS, WRITE, defineRoutes } from "./route-access.ts";
 import { CLUSTER } from "./cluster-policy.ts";
 
 /** Clients read the license text from `license` or `key`. Its limits are not parsed: Muster enforces none. */
@@ -27,20 +25,29 @@ export const LicenseView = Type.Object({
 
 const LicenseBody = Type.Object({ license: Type.String({ maxLength: LICENSE_CHARS_MAX }) });
 
-export const licenseRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { commands, queries }) => {
-  const read = { schema: { response: { 200: LicenseView } }, config: READ_SETTINGS };
-  app.get("/v1/license", read, async () => toLicense(queries));
+export const licenseRoutes = defineRoutes("Cluster", (route, { commands, queries }) => {
+  route("GET /v1/license", READ_SETTINGS, { response: { 200: LicenseView } })
+    .describe("getLicense", "The license text; 404 without one")
+    .handle(async () => toLicense(queries));
 
-  const change = { schema: { body: LicenseBody }, config: WRITE };
-  app.put("/v1/license", change, async (request, reply) => {
-    const { license } = request.body;
-    const violation = licenseViolation(license);
-    if (violation !== null) throw new AppError("invalid_license", { violation });
-    await commands.submit({ type: "cluster.configure", license }, writeContext(request, CLUSTER));
-    // An empty string removes the license, so the response has no body.
-    return license === "" ? reply.send() : reply.send(toLicense(queries));
-  });
-};
+  route("PUT /v1/license", WRITE, { body: LicenseBody })
+    .describe("setLicense", "Keep a license text", {
+      responses: {
+        200: {
+          means: "The license; no body after an empty text, which removes it.",
+          body: LicenseView,
+        },
+      },
+    })
+    .handle(async (request, reply) => {
+      const { license } = request.body;
+      const violation = licenseViolation(license);
+      if (violation !== null) throw new AppError("invalid_license", { violation });
+      await commands.submit({ type: "cluster.configure", license }, writeContext(request, CLUSTER));
+      // An empty string removes the license, so the response has no body.
+      return license === "" ? reply.send() : reply.send(toLicense(queries));
+    });
+});
 
 function toLicense(queries: Queries): Static<typeof LicenseView> {
   const { license } = clusterOf(queries);

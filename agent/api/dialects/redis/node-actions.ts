@@ -1,4 +1,3 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
@@ -8,9 +7,8 @@ import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import type { RedisDeps } from "./deps.ts";
 import { NotAcceptable } from "./errors.ts";
-import { READ_NODES, WRITE_CLUSTER } from "./route-access.ts";
+import { READ_NODES, WRITE_CLUSTER, defineRoutes } from "./route-access.ts";
 import { memberOf, NodePath } from "./nodes.ts";
 
 /** A Redis Enterprise action object. Node actions complete before the response is sent. */
@@ -23,28 +21,33 @@ const ActionView = Type.Object({
 const ActionPath = Type.Object({ ...NodePath.properties, action: Type.String() });
 
 /** Node action routes. Only `remove` is supported. */
-export const nodeActionRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { commands, queries }) => {
+export const nodeActionRoutes = defineRoutes("Nodes", (route, { commands, queries }) => {
   const list = { params: NodePath, response: { 200: Type.Object({ actions: Type.Array(ActionView) }) } };
-  app.get("/v1/nodes/:uid/actions", { schema: list, config: READ_NODES }, async ({ params }) => {
-    memberOf(queries, params.uid);
-    return { actions: [] };
-  });
+  route("GET /v1/nodes/:uid/actions", READ_NODES, list)
+    .describe("listNodeActions", "Actions under way for a node, which is always none")
+    .handle(async ({ params }) => {
+      memberOf(queries, params.uid);
+      return { actions: [] };
+    });
 
   const start = { params: ActionPath, response: { 200: ActionView } };
-  app.post("/v1/nodes/:uid/actions/:action", { schema: start, config: WRITE_CLUSTER }, async (request) => {
-    const { uid, action } = request.params;
-    if (action !== "remove") {
-      const rule = "must be remove: nodes have no other actions here";
-      throw new NotAcceptable("action_not_supported", { field: "action", rule });
-    }
-    const member = memberOf(queries, uid);
-    requireEmpty(queries, member);
-    // No idempotency key is needed: a retry finds that the node is gone.
-    const { key: _key, ...context } = writeContext(request);
-    await commands.removeMember(member.peer, { ...context, force: true });
-    return { name: action, node_uid: uid, status: "completed", progress: 100 } as const;
-  });
-};
+  route("POST /v1/nodes/:uid/actions/:action", WRITE_CLUSTER, start)
+    .describe("actOnNode", "Remove a node for good")
+    .about("Refused while it has instances, or takes the writes of a database.")
+    .handle(async (request) => {
+      const { uid, action } = request.params;
+      if (action !== "remove") {
+        const rule = "must be remove: nodes have no other actions here";
+        throw new NotAcceptable("action_not_supported", { field: "action", rule });
+      }
+      const member = memberOf(queries, uid);
+      requireEmpty(queries, member);
+      // No idempotency key is needed: a retry finds that the node is gone.
+      const { key: _key, ...context } = writeContext(request);
+      await commands.removeMember(member.peer, { ...context, force: true });
+      return { name: action, node_uid: uid, status: "completed", progress: 100 } as const;
+    });
+});
 
 /** Rejects a node with instances or primaries: unlike in Redis Enterprise, the operator must move them first. */
 function requireEmpty({ registry }: Queries, { peer, name }: Member): void {

@@ -1,12 +1,10 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import type { RedisDeps } from "./deps.ts";
-import { READ_NODES } from "./route-access.ts";
+import { READ_NODES, defineRoutes } from "./route-access.ts";
 import { factsOf } from "./host-facts.ts";
 import { livenessOf, NODE_STATUS } from "./liveness.ts";
 import { memberOf, NodePath } from "./nodes.ts";
@@ -30,19 +28,19 @@ export const NodeStatusView = Type.Object({
   node_overbooking_depth: Type.Integer(),
 });
 
-export const nodeStatusRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { queries }) => {
-  const all = { response: { 200: Type.Record(Type.String(), NodeStatusView) } };
-  app.get("/v1/nodes/status", { schema: all, config: READ_NODES }, async () =>
-    Object.fromEntries(
-      membersByUid(queries.registry).map((member) => [String(member.uid), toNodeStatus(queries, member)]),
-    ),
-  );
+export const nodeStatusRoutes = defineRoutes("Nodes", (route, { queries }) => {
+  route("GET /v1/nodes/status", READ_NODES, { response: { 200: Type.Record(Type.String(), NodeStatusView) } })
+    .describe("listNodeStatuses", "The status of all nodes, by uid")
+    .handle(async () =>
+      Object.fromEntries(
+        membersByUid(queries.registry).map((member) => [String(member.uid), toNodeStatus(queries, member)]),
+      ),
+    );
 
-  const one = { params: NodePath, response: { 200: NodeStatusView } };
-  app.get("/v1/nodes/:uid/status", { schema: one, config: READ_NODES }, async ({ params }) =>
-    toNodeStatus(queries, memberOf(queries, params.uid)),
-  );
-};
+  route("GET /v1/nodes/:uid/status", READ_NODES, { params: NodePath, response: { 200: NodeStatusView } })
+    .describe("getNodeStatus", "The status of one node")
+    .handle(async ({ params }) => toNodeStatus(queries, memberOf(queries, params.uid)));
+});
 
 function toNodeStatus(queries: Queries, member: Member): Static<typeof NodeStatusView> {
   const facts = factsOf(queries, member.peer);

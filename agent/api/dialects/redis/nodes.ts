@@ -1,4 +1,3 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
@@ -10,9 +9,8 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import type { RedisDeps } from "./deps.ts";
 import { NotAcceptable } from "./errors.ts";
-import { READ_NODES, WRITE } from "./route-access.ts";
+import { READ_NODES, WRITE, defineRoutes } from "./route-access.ts";
 import { factsOf, HOST_FIELDS, toHostFields } from "./host-facts.ts";
 import { isIpAddress } from "./ip-address.ts";
 import { livenessOf, NODE_STATUS } from "./liveness.ts";
@@ -67,48 +65,54 @@ const NodeBody = Type.Partial(
 );
 
 /** Exposes cluster members as Redis Enterprise nodes. */
-export const nodeRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { commands, queries }) => {
-  const all = { response: { 200: Type.Array(NodeView) } };
-  app.get("/v1/nodes", { schema: all, config: READ_NODES }, async () =>
-    membersByUid(queries.registry).map((member) => toNode(queries, member)),
-  );
+export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }) => {
+  route("GET /v1/nodes", READ_NODES, { response: { 200: Type.Array(NodeView) } })
+    .describe("listNodes", "List nodes")
+    .handle(async () => membersByUid(queries.registry).map((member) => toNode(queries, member)));
 
   const one = { params: NodePath, response: { 200: NodeView } };
-  app.get("/v1/nodes/:uid", { schema: one, config: READ_NODES }, async ({ params }) =>
-    toNode(queries, memberOf(queries, params.uid)),
-  );
+  route("GET /v1/nodes/:uid", READ_NODES, one)
+    .describe("getNode", "One node")
+    .handle(async ({ params }) => toNode(queries, memberOf(queries, params.uid)));
 
-  const change = { ...one, body: NodeBody };
-  app.put("/v1/nodes/:uid", { schema: change, config: WRITE }, async (request) => {
-    const { uid } = request.params;
-    const { addr, external_addr, accept_servers, max_listeners, max_redis_servers, ...racks } = request.body;
-    const member = memberOf(queries, uid);
-    const { rack_id, second_rack_id } = omitUnset({
-      rack_id: racks.rack_id,
-      second_rack_id: racks.second_rack_id,
+  route("PUT /v1/nodes/:uid", WRITE, { ...one, body: NodeBody })
+    .describe("changeNode", "Change a node")
+    .about("`rack_id` is set once; `addr` changes while the node is down.")
+    .handle(async (request) => {
+      const { uid } = request.params;
+      const { addr, external_addr, accept_servers, max_listeners, max_redis_servers, ...racks } =
+        request.body;
+      const member = memberOf(queries, uid);
+      const { rack_id, second_rack_id } = omitUnset({
+        rack_id: racks.rack_id,
+        second_rack_id: racks.second_rack_id,
+      });
+      checkAddresses({ addr: addr === undefined ? [] : [addr], external_addr: external_addr ?? [] });
+      checkRack("rack_id", rack_id);
+      checkRack("second_rack_id", second_rack_id);
+      const isChanged = addr !== undefined && addr !== member.addr;
+      if (
+        isChanged &&
+        livenessOf(queries, member) !== "down" &&
+        !isAddressCorrection(queries, member, addr)
+      ) {
+        const rule = `cannot be changed while node ${uid} is online, except from an address that is not its own to one that is`;
+        throw new NotAcceptable("node_not_offline", { field: "addr", rule });
+      }
+      const changes = omitUnset({
+        addr,
+        external_addrs: external_addr,
+        accept_servers,
+        max_listeners,
+        max_redis_servers,
+        rack_id,
+        second_rack_id,
+      });
+      const command = { type: "member.configure", peer: member.peer, ...changes } as const;
+      await commands.submit(command, writeContext(request));
+      return toNode(queries, memberOf(queries, uid));
     });
-    checkAddresses({ addr: addr === undefined ? [] : [addr], external_addr: external_addr ?? [] });
-    checkRack("rack_id", rack_id);
-    checkRack("second_rack_id", second_rack_id);
-    const isChanged = addr !== undefined && addr !== member.addr;
-    if (isChanged && livenessOf(queries, member) !== "down" && !isAddressCorrection(queries, member, addr)) {
-      const rule = `cannot be changed while node ${uid} is online, except from an address that is not its own to one that is`;
-      throw new NotAcceptable("node_not_offline", { field: "addr", rule });
-    }
-    const changes = omitUnset({
-      addr,
-      external_addrs: external_addr,
-      accept_servers,
-      max_listeners,
-      max_redis_servers,
-      rack_id,
-      second_rack_id,
-    });
-    const command = { type: "member.configure", peer: member.peer, ...changes } as const;
-    await commands.submit(command, writeContext(request));
-    return toNode(queries, memberOf(queries, uid));
-  });
-};
+});
 
 /** Returns whether the node owns the new address but not the recorded one, which was misset while it was down. */
 function isAddressCorrection(queries: Queries, { peer, addr }: Member, to: string): boolean {

@@ -6,6 +6,11 @@ import {
   READS_REGISTRY,
   type Gate,
 } from "#agent/api/http/access-control.ts";
+import { routePlugin } from "#agent/api/http/declare-route.ts";
+
+import type { RedisDeps } from "./deps.ts";
+
+export const defineRoutes = routePlugin<RedisDeps>;
 
 const dialect = "redis";
 
@@ -22,11 +27,9 @@ export const BOOTSTRAP_STATUS: Gate = {
   needs: "nothing",
   allowsOpenStatus: true,
 };
-export const BOOTSTRAP_START: Gate = {
-  before: "any",
-  auth: "once_member",
-  needs: "nothing",
-  callers: "bootstrap",
+export const BOOTSTRAP_START: FastifyContextConfig = {
+  dialect,
+  gate: { before: "any", auth: "once_member", needs: "nothing", callers: "bootstrap" },
 };
 
 // Liveness, leadership and host inventory are not in the registry.

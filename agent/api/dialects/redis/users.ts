@@ -1,7 +1,7 @@
-import type { FastifyPluginAsyncTypebox } from "@fastify/type-provider-typebox";
 import type { FastifyRequest } from "fastify";
 import { Type, type Static } from "typebox";
 
+import type { OperationDetails } from "#agent/api/openapi/operation.ts";
 import type { Queries, Target, WriteContext } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
 import { passwordRule, userNameRule } from "#shared/cluster/bootstrap/validate-credential-format.ts";
@@ -13,9 +13,8 @@ import { findUserByName, usersByUid } from "#shared/registry/queries/users.ts";
 import type { User } from "#shared/registry/records/user.ts";
 
 import { clusterOf, passwordMinLengthOf } from "./cluster.ts";
-import type { RedisDeps } from "./deps.ts";
 import { NotAcceptable } from "./errors.ts";
-import { READ, READ_USERS, WRITE } from "./route-access.ts";
+import { READ, READ_USERS, WRITE, defineRoutes } from "./route-access.ts";
 import { ROLE_UIDS, roleOf, rolesAt, RoleView } from "./user-roles.ts";
 
 /** A user, without the password or its hash. */
@@ -56,61 +55,65 @@ const NewPassword = Type.Object({ username: Type.Optional(Login), new_password: 
 /** If-Match applies to the whole user list, since URLs use uids and records are keyed by name. */
 const USERS: Target = { topic: "users", id: "" };
 
+const EMPTY_RESPONSE: OperationDetails = { responses: { 200: {} } };
+
 /** User routes. Any user may read; only administrators may write. */
-export const userRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { commands, queries }) => {
-  const all = { response: { 200: Type.Array(UserView) } };
-  app.get("/v1/users", { schema: all, config: READ_USERS }, async () =>
-    usersByUid(queries.registry).map(toUser),
-  );
+export const userRoutes = defineRoutes("Users", (route, { commands, queries }, app) => {
+  route("GET /v1/users", READ_USERS, { response: { 200: Type.Array(UserView) } })
+    .describe("listUsers", "List users")
+    .handle(async () => usersByUid(queries.registry).map(toUser));
 
   const one = { params: UserPath, response: { 200: UserView } };
-  app.get("/v1/users/:uid", { schema: one, config: READ_USERS }, async ({ params }) =>
-    toUser(userOf(queries, params.uid)),
-  );
+  route("GET /v1/users/:uid", READ_USERS, one)
+    .describe("getUser", "One user, by uid or login name")
+    .handle(async ({ params }) => toUser(userOf(queries, params.uid)));
 
-  const create = { body: UserBody, response: { 200: UserView } };
-  app.post("/v1/users", { schema: create, config: WRITE }, async (request) => {
-    const { email, password } = request.body;
-    check("email", userNameRule(email));
-    const changes = toChanges(request.body);
-    const context = contextOf(request, password);
-    const same = findUserByName(queries.registry.users, email);
-    if (same !== null) throw new AppError("user_exists", { name: same.name });
-    const verifier = await commands.verifierOf(checkedPassword(password, queries), context);
-    const command = { type: "user.create", name: email, role: "viewer", ...changes, verifier } as const;
-    const { result } = await commands.submit(command, context);
-    return toUser(userOf(queries, String(result.value.uid)));
-  });
+  route("POST /v1/users", WRITE, { body: UserBody, response: { 200: UserView } })
+    .describe("createUser", "Create a user whose `role` is `admin`, `operator` or, by default, `viewer`")
+    .handle(async (request) => {
+      const { email, password } = request.body;
+      check("email", userNameRule(email));
+      const changes = toChanges(request.body);
+      const context = contextOf(request, password);
+      const same = findUserByName(queries.registry.users, email);
+      if (same !== null) throw new AppError("user_exists", { name: same.name });
+      const verifier = await commands.verifierOf(checkedPassword(password, queries), context);
+      const command = { type: "user.create", name: email, role: "viewer", ...changes, verifier } as const;
+      const { result } = await commands.submit(command, context);
+      return toUser(userOf(queries, String(result.value.uid)));
+    });
 
-  const change = { ...one, body: UserChanges };
-  app.put("/v1/users/:uid", { schema: change, config: WRITE }, async (request) => {
-    const { email, password } = request.body;
-    const { uid } = request.params;
-    const { name } = userOf(queries, uid);
-    if (email !== undefined && email !== name) {
-      const rule = `is ${name} for good; make another user and delete this one`;
-      throw new NotAcceptable("email_fixed", { field: "email", rule });
-    }
-    const changes = toChanges(request.body);
-    const context = contextOf(request, password);
-    const fresh =
-      password === undefined
-        ? {}
-        : { verifier: await commands.verifierOf(checkedPassword(password, queries), context) };
-    await commands.submit({ type: "user.update", name, ...changes, ...fresh }, context);
-    return toUser(userOf(queries, uid));
-  });
+  route("PUT /v1/users/:uid", WRITE, { ...one, body: UserChanges })
+    .describe("changeUser", "Change what is passed of a user")
+    .handle(async (request) => {
+      const { email, password } = request.body;
+      const { uid } = request.params;
+      const { name } = userOf(queries, uid);
+      if (email !== undefined && email !== name) {
+        const rule = `is ${name} for good; make another user and delete this one`;
+        throw new NotAcceptable("email_fixed", { field: "email", rule });
+      }
+      const changes = toChanges(request.body);
+      const context = contextOf(request, password);
+      const fresh =
+        password === undefined
+          ? {}
+          : { verifier: await commands.verifierOf(checkedPassword(password, queries), context) };
+      await commands.submit({ type: "user.update", name, ...changes, ...fresh }, context);
+      return toUser(userOf(queries, uid));
+    });
 
   /** In Redis Enterprise this replaces a user's password list; a Muster user has exactly one password. */
-  const passwordChange = { body: NewPassword };
-  app.put("/v1/users/password", { schema: passwordChange, config: WRITE }, async (request, reply) => {
-    const { username, new_password: password } = request.body;
-    const context = contextOf(request, password);
-    const { name } = userOf(queries, username ?? context.by.name);
-    const verifier = await commands.verifierOf(checkedPassword(password, queries), context);
-    await commands.submit({ type: "user.update", name, verifier }, context);
-    return reply.send();
-  });
+  route("PUT /v1/users/password", WRITE, { body: NewPassword })
+    .describe("changePassword", "Replace the password of `username`, or the caller's", EMPTY_RESPONSE)
+    .handle(async (request, reply) => {
+      const { username, new_password: password } = request.body;
+      const context = contextOf(request, password);
+      const { name } = userOf(queries, username ?? context.by.name);
+      const verifier = await commands.verifierOf(checkedPassword(password, queries), context);
+      await commands.submit({ type: "user.update", name, verifier }, context);
+      return reply.send();
+    });
   app.post("/v1/users/password", { config: WRITE }, async () => {
     const rule = "cannot be added to the one that a user has; replace that by a PUT, or make another user";
     throw new NotAcceptable("one_password_only", { field: "new_password", rule });
@@ -120,21 +123,25 @@ export const userRoutes: FastifyPluginAsyncTypebox<RedisDeps> = async (app, { co
     throw new NotAcceptable("cannot_delete_last_password", { field: "old_password", rule });
   });
 
-  const roles = { response: { 200: Type.Array(RoleView) } };
-  app.get("/v1/roles", { schema: roles, config: READ }, async () => rolesAt(queries.registry.level));
-  const role = { params: UserPath, response: { 200: RoleView } };
-  app.get("/v1/roles/:uid", { schema: role, config: READ }, async ({ params }) => {
-    const found = rolesAt(queries.registry.level).find(({ uid }) => String(uid) === params.uid);
-    if (found === undefined) throw new AppError("not_found", { what: `the role ${params.uid}` });
-    return found;
-  });
+  route("GET /v1/roles", READ, { response: { 200: Type.Array(RoleView) } })
+    .describe("listRoles", "List roles")
+    .handle(async () => rolesAt(queries.registry.level));
+  route("GET /v1/roles/:uid", READ, { params: UserPath, response: { 200: RoleView } })
+    .describe("getRole", "One role")
+    .handle(async ({ params }) => {
+      const found = rolesAt(queries.registry.level).find(({ uid }) => String(uid) === params.uid);
+      if (found === undefined) throw new AppError("not_found", { what: `the role ${params.uid}` });
+      return found;
+    });
 
-  app.delete("/v1/users/:uid", { schema: { params: UserPath }, config: WRITE }, async (request, reply) => {
-    const { name } = userOf(queries, request.params.uid);
-    await commands.submit({ type: "user.delete", name }, writeContext(request, USERS));
-    return reply.send();
-  });
-};
+  route("DELETE /v1/users/:uid", WRITE, { params: UserPath })
+    .describe("deleteUser", "Delete a user", EMPTY_RESPONSE)
+    .handle(async (request, reply) => {
+      const { name } = userOf(queries, request.params.uid);
+      await commands.submit({ type: "user.delete", name }, writeContext(request, USERS));
+      return reply.send();
+    });
+});
 
 /** Finds a user by uid or by email, which events use as the id. Throws `user_not_found`. */
 function userOf({ registry }: Queries, uid: string): User {

@@ -1,3 +1,15 @@
+import { Type } from "typebox";
+
+import {
+  AnyObject,
+  described,
+  each,
+  Integer,
+  object,
+  orNull,
+  Text,
+  Texts,
+} from "#agent/api/openapi/operation.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/canonical-order.ts";
 import { epochMs } from "#shared/lib/time.ts";
@@ -7,6 +19,7 @@ import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import { projectOf, pythonTime, timeOf } from "./views.ts";
+import { OWNED } from "./operation-docs.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -37,6 +50,33 @@ export const ACTION_NAMES = [
   ...CLUSTER_ACTION_NAMES,
   ...NODE_ACTIONS.flatMap((names) => namesOf("NODE", names)),
 ];
+
+export const ActionView = object(
+  {
+    ...OWNED,
+    ...each("id action target status_reason", Text),
+    status: Type.Enum([
+      "READY",
+      "RUNNING",
+      "WAITING",
+      "WAITING_LIFECYCLE_COMPLETION",
+      "SUCCEEDED",
+      "FAILED",
+      "CANCELLED",
+    ]),
+    ...each("start_time end_time", described(orNull(Type.Number()), "Seconds since the epoch.")),
+    ...each("outputs data", AnyObject),
+    ...each("depends_on depended_by", Texts),
+  },
+  { cause: Text, inputs: AnyObject, timeout: Integer, cluster_id: described(Text, "Since 1.14.") },
+);
+export const EventView = object({
+  ...each("id action oid oname otype project user status_reason timestamp", Text),
+  level: Type.Enum(["INFO", "WARNING", "ERROR"]),
+  status: Type.Enum(["start", "end", "error"]),
+  cluster_id: orNull(Text),
+  cluster: orNull(AnyObject),
+});
 
 function namesOf(target: "CLUSTER" | "NODE", names: string): readonly string[] {
   return names.split(" ").map((name) => `${target}_${name}`);

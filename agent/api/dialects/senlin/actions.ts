@@ -1,6 +1,8 @@
-import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
+import { Type } from "typebox";
 
 import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { each, object, Text } from "#agent/api/openapi/operation.ts";
 
 import {
   type Action,
@@ -13,25 +15,23 @@ import {
   toAction,
   toEvent,
   typeOf,
+  ActionView,
+  EventView,
 } from "./action-view.ts";
-import type { SenlinDeps } from "./deps.ts";
 import { senlinError } from "./errors.ts";
 import { findResource, resourceNotFound } from "./find-resource.ts";
-import { requireVersion, readsTopics, WRITE } from "./route-access.ts";
+import { requireVersion, readsTopics, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { applyListQuery, oneOf, type Listing } from "./list-query.ts";
 import { hasMicroversion } from "./microversions.ts";
 import { unwrapBody, stringField } from "./body-validation.ts";
-
-interface Path {
-  Params: { readonly id: string };
-}
+import { queryOf, returnsList, returnsOne, under } from "./operation-docs.ts";
 
 /** The microversion that added `cluster_id` to actions. */
 const CLUSTER_ID_SINCE = 14;
 const CANCELLABLE = ["INIT", "WAITING", "READY", "RUNNING", "WAITING_LIFECYCLE_COMPLETION"];
 const STATUSES = [...CANCELLABLE, "SUCCEEDED", "FAILED", "CANCELLED", "SUSPENDED"];
 
-export const ACTIONS: Listing<Action> = {
+const ACTIONS: Listing<Action> = {
   id: ({ id }) => id,
   filters: {
     name: { of: ({ name, target }) => `${name.toLowerCase()}_${target.slice(0, 8)}` },
@@ -49,7 +49,7 @@ export const ACTIONS: Listing<Action> = {
   },
 };
 
-export const EVENTS: Listing<Event> = {
+const EVENTS: Listing<Event> = {
   id: ({ id }) => id,
   filters: {
     oid: { of: ({ action }) => action.target },
@@ -75,7 +75,7 @@ export const EVENTS: Listing<Event> = {
 const GOPHERCLOUD = /\bgophercloud\//i;
 
 /** Routes for Senlin actions, which are jobs, and their events. */
-export const actionRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queries, jobs }) => {
+export const actionRoutes = defineRoutes("Actions", (route, { queries, jobs }, app) => {
   const requireAction = (identity: string): Action => {
     const actions = actionsOf(queries.registry);
     const action = findResource(actions, identity);
@@ -83,52 +83,69 @@ export const actionRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { querie
     return action;
   };
 
-  app.get("/actions", { config: readsTopics(...ACTION_TOPICS) }, async (request) => {
-    const includesClusterId = hasMicroversion(request, CLUSTER_ID_SINCE);
-    const actions = applyListQuery(request, actionsOf(queries.registry).values(), ACTIONS);
-    return { actions: actions.map((action) => toAction(queries.registry, action, { includesClusterId })) };
-  });
-  app.get<Path>("/actions/:id", { config: readsTopics(...ACTION_TOPICS) }, async (request) => ({
-    action: toAction(queries.registry, requireAction(request.params.id), {
-      includesClusterId: hasMicroversion(request, CLUSTER_ID_SINCE),
-    }),
-  }));
+  route("GET /actions", readsTopics(...ACTION_TOPICS))
+    .describe("listActions", "List actions", returnsList("actions", ActionView, queryOf(ACTIONS)))
+    .handle(async (request) => {
+      const includesClusterId = hasMicroversion(request, CLUSTER_ID_SINCE);
+      const actions = applyListQuery(request, actionsOf(queries.registry).values(), ACTIONS);
+      return { actions: actions.map((action) => toAction(queries.registry, action, { includesClusterId })) };
+    });
+  route("GET /actions/:id", readsTopics(...ACTION_TOPICS))
+    .describe("getAction", "One action", returnsOne("action", ActionView))
+    .handle(async (request) => ({
+      action: toAction(queries.registry, requireAction(request.params.id), {
+        includesClusterId: hasMicroversion(request, CLUSTER_ID_SINCE),
+      }),
+    }));
 
   app.post("/actions", { config: WRITE }, async () => {
     throw senlinError("Forbidden", "You are not authorized to complete this operation.");
   });
 
-  app.patch<Path>("/actions/:id", { config: WRITE }, async (request, reply) => {
-    requireVersion(request, 12);
-    const desired = stringField(unwrapBody(request.body, "action", true), "status");
-    if (desired !== "CANCELLED")
-      throw senlinError("BadRequest", `Unknown status ${desired ?? "None"} for action ${request.params.id}.`);
-    const { id, job, status } = requireAction(request.params.id);
-    if (!CANCELLABLE.includes(status)) {
-      const allowed = CANCELLABLE.map((one) => `'${one}'`).join(", ");
-      const why = `is in status (${status}) while expected status must be one of ([${allowed}]).`;
-      throw senlinError("ActionImmutable", `Action (${id.slice(0, 8)}) ${why}`);
-    }
-    await jobs.cancel(job.id, writeContext(request));
-    const message = "The request is accepted for processing.<br /><br />\n\n\n";
-    return reply.code(202).send({ message, code: "202 Accepted", title: "Accepted" });
-  });
+  route("PATCH /actions/:id", OPERATE)
+    .describe("cancelAction", "Cancel an action (since 1.12)", {
+      body: under("action", under("status", Type.Literal("CANCELLED"))),
+      responses: { 202: { body: object(each("code title message", Text)) } },
+    })
+    .handle(async (request, reply) => {
+      requireVersion(request, 12);
+      const desired = stringField(unwrapBody(request.body, "action", true), "status");
+      if (desired !== "CANCELLED")
+        throw senlinError(
+          "BadRequest",
+          `Unknown status ${desired ?? "None"} for action ${request.params.id}.`,
+        );
+      const { id, job, status } = requireAction(request.params.id);
+      if (!CANCELLABLE.includes(status)) {
+        const allowed = CANCELLABLE.map((one) => `'${one}'`).join(", ");
+        const why = `is in status (${status}) while expected status must be one of ([${allowed}]).`;
+        throw senlinError("ActionImmutable", `Action (${id.slice(0, 8)}) ${why}`);
+      }
+      await jobs.cancel(job.id, writeContext(request));
+      const message = "The request is accepted for processing.<br /><br />\n\n\n";
+      return reply.code(202).send({ message, code: "202 Accepted", title: "Accepted" });
+    });
 
   const formatEvent = ({ headers }: FastifyRequest, event: Event) =>
     toEvent(queries.registry, event, { omitsCluster: GOPHERCLOUD.test(headers["user-agent"] ?? "") });
-  app.get("/events", { config: readsTopics("jobs", "elasticClusters") }, async (request) => ({
-    events: applyListQuery(request, eventsOf(queries.registry).values(), EVENTS).map((event) =>
-      formatEvent(request, event),
-    ),
-  }));
-  app.get<Path>("/events/:id", { config: readsTopics("jobs", "elasticClusters") }, async (request) => {
-    const { params } = request;
-    const events = eventsOf(queries.registry);
-    const event = findResource(
-      new Map([...events].map(([id, one]) => [id, { ...one, name: "" }])),
-      params.id,
-    );
-    if (event === null) throw resourceNotFound("event", params.id);
-    return { event: formatEvent(request, event) };
-  });
-};
+  route("GET /events", readsTopics("jobs", "elasticClusters"))
+    .describe("listEvents", "List beginnings and ends of actions")
+    .with(returnsList("events", EventView, queryOf(EVENTS)))
+    .handle(async (request) => ({
+      events: applyListQuery(request, eventsOf(queries.registry).values(), EVENTS).map((event) =>
+        formatEvent(request, event),
+      ),
+    }));
+  route("GET /events/:id", readsTopics("jobs", "elasticClusters"))
+    .describe("getEvent", "One event", returnsOne("event", EventView))
+    .handle(async (request) => {
+      const { params } = request;
+      const events = eventsOf(queries.registry);
+      const event = findResource(
+        new Map([...events].map(([id, one]) => [id, { ...one, name: "" }])),
+        params.id,
+      );
+      if (event === null) throw resourceNotFound("event", params.id);
+      return { event: formatEvent(request, event) };
+    });
+});

@@ -10,7 +10,7 @@ import type { SenlinDeps } from "./deps.ts";
 import { RouteNotFound, toSenlinError } from "./errors.ts";
 import { READ } from "./route-access.ts";
 import { nodeRoutes } from "./nodes.ts";
-import { profileRoutes } from "./profiles-and-policies.ts";
+import { profileRoutes, policyRoutes } from "./profiles-and-policies.ts";
 import { receiverRoutes, webhookRoutes } from "./receivers.ts";
 import { CLUSTERING } from "./microversions.ts";
 import { typeRoutes } from "./spec-type-routes.ts";
@@ -29,9 +29,10 @@ export const senlinDialect: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
   await app.register(async (api) => {
     negotiateVersions(api, CLUSTERING);
     for (const routes of [
-      typeRoutes,
       serviceInfoRoutes,
       profileRoutes,
+      policyRoutes,
+      typeRoutes,
       clusterRoutes,
       nodeRoutes,
       actionRoutes,

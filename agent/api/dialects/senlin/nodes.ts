@@ -1,6 +1,5 @@
-import type { FastifyPluginAsync } from "fastify";
-
 import { canSeeSecrets, writeContext } from "#agent/api/http/route-helpers.ts";
+import { AnyObject, Flag, Text } from "#agent/api/openapi/operation.ts";
 import { nodeName } from "#shared/registry/queries/elastic.ts";
 import { resolveInstance } from "#shared/registry/queries/instances.ts";
 import {
@@ -29,11 +28,10 @@ import {
 } from "./submit-action.ts";
 import { parseRecovery } from "./cluster-actions.ts";
 import { parseForce } from "./clusters.ts";
-import type { SenlinDeps } from "./deps.ts";
 import { malformed, senlinError } from "./errors.ts";
 import { requireResource, findResource, resourceNotFound, requireReferenced } from "./find-resource.ts";
 import { BODY_SCHEMAS } from "./body-schemas.ts";
-import { requireVersion, READ, readsTopics, WRITE } from "./route-access.ts";
+import { requireVersion, READ, readsTopics, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { listCacheKey, createListCache } from "./list-cache.ts";
 import { queuedJobSpec } from "./action-queue.ts";
 import { applyListQuery, oneOf, queryFlag, type Listing } from "./list-query.ts";
@@ -53,7 +51,19 @@ import {
   stringField,
   type Values,
 } from "./body-validation.ts";
-import { toNode, INITIAL_STATE } from "./views.ts";
+import { toNode, INITIAL_STATE, NodeView } from "./views.ts";
+import {
+  deletes,
+  exchanges,
+  NodeActionBody,
+  NodeOperationBody,
+  queryOf,
+  returnsList,
+  returnsOne,
+  schemaOf,
+  startsAction,
+  under,
+} from "./operation-docs.ts";
 
 interface Path {
   Params: { readonly id: string };
@@ -65,7 +75,7 @@ const DELETIONS_MAX = 256;
 const TAINTED_SINCE = 13;
 const READ_TOPICS = ["elasticNodes", "elasticClusters", "profiles", "instances"] as const;
 
-export const NODE_LISTING: Listing<ElasticNode> = {
+const NODE_LISTING: Listing<ElasticNode> = {
   id: ({ id }) => id,
   filters: {
     cluster_id: { of: ({ cluster }) => cluster },
@@ -86,7 +96,7 @@ export const NODE_LISTING: Listing<ElasticNode> = {
 };
 
 /** Senlin node routes. A node is an instance, standalone or in an elastic cluster. */
-export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
+export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
   const { queries } = deps;
   const requireNode = (identity: string): ElasticNode =>
     requireResource(queries.registry.elasticNodes, "node", identity);
@@ -94,138 +104,160 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
     cluster === null ? null : (queries.registry.elasticClusters.get(cluster) ?? null);
 
   const cache = createListCache(app, queries, READ_TOPICS);
-  app.get("/nodes", { config: readsTopics(...READ_TOPICS) }, async (request, reply) => {
-    const text = cache.text(listCacheKey(request), () => {
-      const query = request.query as Record<string, string | undefined>;
-      const { cluster_id: identity } = query;
-      if (identity !== undefined && identity !== "") {
-        const cluster = findResource(queries.registry.elasticClusters, identity);
-        if (cluster === null) throw senlinError("BadRequest", `Cannot find the given cluster: ${identity}.`);
-        query["cluster_id"] = cluster.id;
-      }
+  route("GET /nodes", readsTopics(...READ_TOPICS))
+    .describe("listNodes", "List nodes")
+    .with(returnsList("nodes", NodeView, { ...queryOf(NODE_LISTING), cluster_id: Text }))
+    .handle(async (request, reply) => {
+      const text = cache.text(listCacheKey(request), () => {
+        const query = request.query as Record<string, string | undefined>;
+        const { cluster_id: identity } = query;
+        if (identity !== undefined && identity !== "") {
+          const cluster = findResource(queries.registry.elasticClusters, identity);
+          if (cluster === null)
+            throw senlinError("BadRequest", `Cannot find the given cluster: ${identity}.`);
+          query["cluster_id"] = cluster.id;
+        }
+        const includesTainted = hasMicroversion(request, TAINTED_SINCE);
+        const nodes = applyListQuery(request, queries.registry.elasticNodes.values(), NODE_LISTING);
+        return { nodes: nodes.map((node) => toNode(queries.registry, node, { includesTainted })) };
+      });
+      return reply.type("application/json").send(text);
+    });
+
+  route("GET /nodes/:id", READ)
+    .describe("getNode", "One node", returnsOne("node", NodeView, { query: { show_details: Flag } }))
+    .handle(async (request) => {
+      const isDetailed = queryFlag(request.query as Record<string, string>, "show_details") ?? false;
+      const node = requireNode(request.params.id);
+      const view = toNode(queries.registry, node, {
+        includesTainted: hasMicroversion(request, TAINTED_SINCE),
+      });
+      return {
+        node: isDetailed ? { ...view, details: toDetails(queries, node, canSeeSecrets(request)) } : view,
+      };
+    });
+
+  route("POST /nodes", WRITE)
+    .describe("createNode", "Create a node", exchanges("node", BODY_SCHEMAS.newNode, 202, NodeView))
+    .handle(async (request, reply) => {
+      const given = validateFields(unwrapBody(request.body, "node"), BODY_SCHEMAS.newNode);
+      const own = {
+        name: nameField(given) ?? "",
+        role: stringField(given, "role") ?? "",
+        metadata: mapField(given, "metadata") ?? {},
+      };
+      const profile = requireReferenced(
+        queries.registry.profiles,
+        "profile",
+        stringField(given, "profile_id") ?? "",
+      );
+      const desired = stringField(given, "cluster_id") ?? "";
+      const owner =
+        desired === "" ? null : requireReferenced(queries.registry.elasticClusters, "cluster", desired);
+      const randomId: string = crypto.randomUUID();
+      let id = randomId;
+      const { action, spec } = await submitAction(
+        deps,
+        writeContext(request),
+        { inputs: {} },
+        (requested) => {
+          const cluster =
+            owner === null ? null : requireResource(queries.registry.elasticClusters, "cluster", owner.id);
+          if (cluster === null) {
+            const order = {
+              what: "create_node",
+              id,
+              ...own,
+              by: userNameOf(request),
+              profile: profile.id,
+            } as const;
+            return orderJobSpec(requested, nodeSubject({ id, name: own.name, cluster }), order);
+          }
+          if (queries.registry.profiles.get(cluster.profile)?.type !== profile.type)
+            throw senlinError(
+              "BadRequest",
+              "Node and cluster have different profile type, operation aborted.",
+            );
+          if (!canAddNodeConcurrently(queries.registry, cluster))
+            requireClusterUnlocked(queries.registry, cluster, "NODE_CREATE");
+          const desired = sizeWithOneMore(queries, cluster);
+          const error = checkSizeLimits(cluster, { desired, minSize: null, maxSize: null, strict: true });
+          if (error !== null) throw senlinError("BadRequest", error);
+          id = newNodeIdOf(queries.registry, cluster, randomId);
+          const { role, metadata } = own;
+          const order = { what: "create_member", id, role, metadata, profile: profile.id } as const;
+          const name = nodeName(cluster, cluster.nextIndex, id);
+          return orderJobSpec(requested, nodeSubject({ id, name, cluster: cluster.id }), order);
+        },
+      );
       const includesTainted = hasMicroversion(request, TAINTED_SINCE);
-      const nodes = applyListQuery(request, queries.registry.elasticNodes.values(), NODE_LISTING);
-      return { nodes: nodes.map((node) => toNode(queries.registry, node, { includesTainted })) };
+      const created = previewResult(deps, spec, (state) =>
+        toNode(state, requireResource(state.elasticNodes, "node", id), { includesTainted }),
+      );
+      const node = { ...created, ...INITIAL_STATE };
+      return replyAccepted(request, reply, queries.agent, action).send({
+        node: { ...node, physical_id: null },
+      });
     });
-    return reply.type("application/json").send(text);
-  });
 
-  app.get<Path>("/nodes/:id", { config: READ }, async (request) => {
-    const isDetailed = queryFlag(request.query as Record<string, string>, "show_details") ?? false;
-    const node = requireNode(request.params.id);
-    const view = toNode(queries.registry, node, { includesTainted: hasMicroversion(request, TAINTED_SINCE) });
-    return {
-      node: isDetailed ? { ...view, details: toDetails(queries, node, canSeeSecrets(request)) } : view,
-    };
-  });
-
-  app.post("/nodes", { config: WRITE }, async (request, reply) => {
-    const given = validateFields(unwrapBody(request.body, "node"), BODY_SCHEMAS.newNode);
-    const own = {
-      name: nameField(given) ?? "",
-      role: stringField(given, "role") ?? "",
-      metadata: mapField(given, "metadata") ?? {},
-    };
-    const profile = requireReferenced(
-      queries.registry.profiles,
-      "profile",
-      stringField(given, "profile_id") ?? "",
-    );
-    const desired = stringField(given, "cluster_id") ?? "";
-    const owner =
-      desired === "" ? null : requireReferenced(queries.registry.elasticClusters, "cluster", desired);
-    const randomId: string = crypto.randomUUID();
-    let id = randomId;
-    const { action, spec } = await submitAction(deps, writeContext(request), { inputs: {} }, (requested) => {
-      const cluster =
-        owner === null ? null : requireResource(queries.registry.elasticClusters, "cluster", owner.id);
-      if (cluster === null) {
-        const order = {
-          what: "create_node",
-          id,
-          ...own,
-          by: userNameOf(request),
-          profile: profile.id,
-        } as const;
-        return orderJobSpec(requested, nodeSubject({ id, name: own.name, cluster }), order);
+  route("PATCH /nodes/:id", WRITE)
+    .describe("changeNode", "Change a node", exchanges("node", BODY_SCHEMAS.nodeChange, 202, NodeView))
+    .handle(async (request, reply) => {
+      const { tainted: _tainted, ...older } = BODY_SCHEMAS.nodeChange;
+      const schema = hasMicroversion(request, TAINTED_SINCE) ? BODY_SCHEMAS.nodeChange : older;
+      const given = validateFields(unwrapBody(request.body, "node", true), schema);
+      const requested = {
+        name: nameField(given),
+        role: stringField(given, "role"),
+        metadata: mapField(given, "metadata"),
+        tainted: booleanField(given, "tainted"),
+      };
+      const node = requireNode(request.params.id);
+      const desired = stringField(given, "profile_id");
+      const profile =
+        desired === undefined ? undefined : requireReferenced(queries.registry.profiles, "profile", desired);
+      if (profile !== undefined && profile.type !== queries.registry.profiles.get(node.profile)?.type) {
+        const why = "Cannot update a node to a different profile type, operation aborted.";
+        throw senlinError("BadRequest", why);
       }
-      if (queries.registry.profiles.get(cluster.profile)?.type !== profile.type)
-        throw senlinError("BadRequest", "Node and cluster have different profile type, operation aborted.");
-      if (!canAddNodeConcurrently(queries.registry, cluster))
-        requireClusterUnlocked(queries.registry, cluster, "NODE_CREATE");
-      const desired = sizeWithOneMore(queries, cluster);
-      const error = checkSizeLimits(cluster, { desired, minSize: null, maxSize: null, strict: true });
-      if (error !== null) throw senlinError("BadRequest", error);
-      id = newNodeIdOf(queries.registry, cluster, randomId);
-      const { role, metadata } = own;
-      const order = { what: "create_member", id, role, metadata, profile: profile.id } as const;
-      const name = nodeName(cluster, cluster.nextIndex, id);
-      return orderJobSpec(requested, nodeSubject({ id, name, cluster: cluster.id }), order);
+      const { profile: another, ...changes } = requireChanges(node, { ...requested, profile: profile?.id });
+      const before = toNode(queries.registry, node, {
+        includesTainted: hasMicroversion(request, TAINTED_SINCE),
+      });
+      const { action } = await submitAction(deps, writeContext(request), { inputs: given }, (desired) => {
+        const current = requireNode(node.id);
+        requireNodeUnlocked(current, "NODE_UPDATE");
+        const order = { what: "update_node", node: current.id, changes, profile: another ?? null } as const;
+        return orderJobSpec(desired, nodeSubject(current), order);
+      });
+      return replyAccepted(request, reply, queries.agent, action).send({ node: before });
     });
-    const includesTainted = hasMicroversion(request, TAINTED_SINCE);
-    const created = previewResult(deps, spec, (state) =>
-      toNode(state, requireResource(state.elasticNodes, "node", id), { includesTainted }),
-    );
-    const node = { ...created, ...INITIAL_STATE };
-    return replyAccepted(request, reply, queries.agent, action).send({
-      node: { ...node, physical_id: null },
-    });
-  });
 
-  app.patch<Path>("/nodes/:id", { config: WRITE }, async (request, reply) => {
-    const { tainted: _tainted, ...older } = BODY_SCHEMAS.nodeChange;
-    const schema = hasMicroversion(request, TAINTED_SINCE) ? BODY_SCHEMAS.nodeChange : older;
-    const given = validateFields(unwrapBody(request.body, "node", true), schema);
-    const requested = {
-      name: nameField(given),
-      role: stringField(given, "role"),
-      metadata: mapField(given, "metadata"),
-      tainted: booleanField(given, "tainted"),
-    };
-    const node = requireNode(request.params.id);
-    const desired = stringField(given, "profile_id");
-    const profile =
-      desired === undefined ? undefined : requireReferenced(queries.registry.profiles, "profile", desired);
-    if (profile !== undefined && profile.type !== queries.registry.profiles.get(node.profile)?.type) {
-      const why = "Cannot update a node to a different profile type, operation aborted.";
-      throw senlinError("BadRequest", why);
-    }
-    const { profile: another, ...changes } = requireChanges(node, { ...requested, profile: profile?.id });
-    const before = toNode(queries.registry, node, {
-      includesTainted: hasMicroversion(request, TAINTED_SINCE),
+  route("DELETE /nodes/:id", WRITE)
+    .describe("deleteNode", "Delete a node", deletes("Also while it is busy."))
+    .handle(async (request, reply) => {
+      const isForced = parseForce(request);
+      const { id } = requireNode(request.params.id);
+      const { action } = await submitAction(deps, writeContext(request), { inputs: {} }, (desired) => {
+        const node = requireNode(id);
+        const cluster = clusterOf(node);
+        if (!isForced && node.work !== null) {
+          const why = `The node '${request.params.id}' is in status ${node.status.toUpperCase()}.`;
+          throw senlinError("ActionInProgress", why, 1);
+        }
+        if (!isForced) requireUnused(queries.registry, "node", id);
+        const order = { what: "delete_node", node: id, isForced } as const;
+        const subject = nodeSubject(node);
+        if (cluster === null) return orderJobSpec(desired, subject, order);
+        if (isBusy(queries.registry, cluster)) {
+          const wait = { order, subject, maxQueued: DELETIONS_MAX, what: "deletions" };
+          return queuedJobSpec(queries.registry, desired, cluster, wait);
+        }
+        requireClusterUnlocked(queries.registry, cluster, "NODE_DELETE");
+        return orderJobSpec(desired, subject, order);
+      });
+      return replyAccepted(request, reply, queries.agent, action).type("application/json").send("null");
     });
-    const { action } = await submitAction(deps, writeContext(request), { inputs: given }, (desired) => {
-      const current = requireNode(node.id);
-      requireNodeUnlocked(current, "NODE_UPDATE");
-      const order = { what: "update_node", node: current.id, changes, profile: another ?? null } as const;
-      return orderJobSpec(desired, nodeSubject(current), order);
-    });
-    return replyAccepted(request, reply, queries.agent, action).send({ node: before });
-  });
-
-  app.delete<Path>("/nodes/:id", { config: WRITE }, async (request, reply) => {
-    const isForced = parseForce(request);
-    const { id } = requireNode(request.params.id);
-    const { action } = await submitAction(deps, writeContext(request), { inputs: {} }, (desired) => {
-      const node = requireNode(id);
-      const cluster = clusterOf(node);
-      if (!isForced && node.work !== null) {
-        const why = `The node '${request.params.id}' is in status ${node.status.toUpperCase()}.`;
-        throw senlinError("ActionInProgress", why, 1);
-      }
-      if (!isForced) requireUnused(queries.registry, "node", id);
-      const order = { what: "delete_node", node: id, isForced } as const;
-      const subject = nodeSubject(node);
-      if (cluster === null) return orderJobSpec(desired, subject, order);
-      if (isBusy(queries.registry, cluster)) {
-        const wait = { order, subject, maxQueued: DELETIONS_MAX, what: "deletions" };
-        return queuedJobSpec(queries.registry, desired, cluster, wait);
-      }
-      requireClusterUnlocked(queries.registry, cluster, "NODE_DELETE");
-      return orderJobSpec(desired, subject, order);
-    });
-    return replyAccepted(request, reply, queries.agent, action).type("application/json").send("null");
-  });
 
   const act = async (
     request: Parameters<typeof replyAccepted>[0],
@@ -241,29 +273,33 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
     return replyAccepted(request, reply, queries.agent, action).send({ action });
   };
 
-  app.post<Path>("/nodes/:id/actions", { config: WRITE }, async (request, reply) => {
-    const [key, given] = singleEntry(request.body, "action", ".");
-    if (key !== "check" && key !== "recover") throw malformed(`Unrecognized action '${key}' specified`);
-    if (!isMap(given)) throw malformed("The params provided is not a map.");
-    if (key === "check") {
-      const order = (node: ElasticNode) => ({ what: "check_node", node: node.id }) as const;
-      return act(request, reply, { name: "NODE_CHECK", inputs: given, order });
-    }
-    const fields = ["operation", "operation_params", "check", "delete_timeout", "force_recreate"];
-    const order = (node: ElasticNode) =>
-      ({ what: "recover_node", node: node.id, ...parseRecovery(given, fields) }) as const;
-    return act(request, reply, { name: "NODE_RECOVER", inputs: given, order });
-  });
+  route("POST /nodes/:id/actions", OPERATE)
+    .describe("actOnNode", "Check or recover a node", startsAction(NodeActionBody))
+    .handle(async (request, reply) => {
+      const [key, given] = singleEntry(request.body, "action", ".");
+      if (key !== "check" && key !== "recover") throw malformed(`Unrecognized action '${key}' specified`);
+      if (!isMap(given)) throw malformed("The params provided is not a map.");
+      if (key === "check") {
+        const order = (node: ElasticNode) => ({ what: "check_node", node: node.id }) as const;
+        return act(request, reply, { name: "NODE_CHECK", inputs: given, order });
+      }
+      const fields = ["operation", "operation_params", "check", "delete_timeout", "force_recreate"];
+      const order = (node: ElasticNode) =>
+        ({ what: "recover_node", node: node.id, ...parseRecovery(given, fields) }) as const;
+      return act(request, reply, { name: "NODE_RECOVER", inputs: given, order });
+    });
 
-  app.post<Path>("/nodes/:id/ops", { config: WRITE }, async (request, reply) => {
-    requireVersion(request, 4);
-    const only = singleEntry(request.body, "operation", ".");
-    const order = (node: ElasticNode) => {
-      const { operation } = operationOf(only, queries.registry.profiles.get(node.profile)?.type ?? "");
-      return { what: "operate_node", node: node.id, operation } as const;
-    };
-    return act(request, reply, { name: "NODE_OPERATION", inputs: Object.fromEntries([only]), order });
-  });
+  route("POST /nodes/:id/ops", OPERATE)
+    .describe("operateNode", "Run an operation on a node (since 1.4)", startsAction(NodeOperationBody))
+    .handle(async (request, reply) => {
+      requireVersion(request, 4);
+      const only = singleEntry(request.body, "operation", ".");
+      const order = (node: ElasticNode) => {
+        const { operation } = operationOf(only, queries.registry.profiles.get(node.profile)?.type ?? "");
+        return { what: "operate_node", node: node.id, operation } as const;
+      };
+      return act(request, reply, { name: "NODE_OPERATION", inputs: Object.fromEntries([only]), order });
+    });
 
   const parseAdoption = (body: unknown) => {
     const given = validateFields(isMap(body) ? body : {}, BODY_SCHEMAS.adoption);
@@ -276,49 +312,58 @@ export const nodeRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
     return { given, type, instance, spec: specOf(instance, type, mapField(given, "overrides") ?? {}) };
   };
 
-  app.post("/nodes/adopt-preview", { config: WRITE }, async (request) => {
-    requireVersion(request, 7);
-    return { node_profile: { node_preview: parseAdoption(request.body).spec } };
-  });
-
-  app.post("/nodes/adopt", { config: WRITE }, async (request) => {
-    requireVersion(request, 7);
-    const { given, type, instance, spec } = parseAdoption(request.body);
-    const own = {
-      id: crypto.randomUUID(),
-      name: nameField(given) ?? instance.name,
-      role: stringField(given, "role") ?? "",
-      metadata: mapField(given, "metadata") ?? {},
-      by: userNameOf(request),
-    };
-    const profile = crypto.randomUUID();
-    await submitAction(deps, writeContext(request), { inputs: given }, (desired) => {
-      const created: Command = {
-        type: "profile.create",
-        id: profile,
-        name: `prof-${own.name}`.slice(0, 255),
-        kind: type,
-        spec,
-        metadata: {},
-        by: own.by,
-      };
-      const adopt: Command = {
-        type: "elasticnode.adopt",
-        ...own,
-        profile,
-        instance: instance.uuid,
-        action: desired.action,
-      };
-      const subject = nodeSubject({ ...own, cluster: null });
-      return actionJobSpec(desired, "NODE_ADOPT", subject, [commands(created, adopt)]);
+  route("POST /nodes/adopt-preview", WRITE)
+    .describe("previewAdoption", "The spec that its profile would have (since 1.7)")
+    .with(
+      returnsOne("node_profile", under("node_preview", AnyObject), { body: schemaOf(BODY_SCHEMAS.adoption) }),
+    )
+    .handle(async (request) => {
+      requireVersion(request, 7);
+      return { node_profile: { node_preview: parseAdoption(request.body).spec } };
     });
-    const node = findResource(queries.registry.elasticNodes, own.id);
-    if (node === null) throw senlinError("BadRequest", `The instance '${instance.name}' is a node already.`);
-    return {
-      node: toNode(queries.registry, node, { includesTainted: hasMicroversion(request, TAINTED_SINCE) }),
-    };
-  });
-};
+
+  route("POST /nodes/adopt", WRITE)
+    .describe("adoptNode", "Make a node of an instance (since 1.7)")
+    .with(returnsOne("node", NodeView, { body: schemaOf(BODY_SCHEMAS.adoption) }))
+    .handle(async (request) => {
+      requireVersion(request, 7);
+      const { given, type, instance, spec } = parseAdoption(request.body);
+      const own = {
+        id: crypto.randomUUID(),
+        name: nameField(given) ?? instance.name,
+        role: stringField(given, "role") ?? "",
+        metadata: mapField(given, "metadata") ?? {},
+        by: userNameOf(request),
+      };
+      const profile = crypto.randomUUID();
+      await submitAction(deps, writeContext(request), { inputs: given }, (desired) => {
+        const created: Command = {
+          type: "profile.create",
+          id: profile,
+          name: `prof-${own.name}`.slice(0, 255),
+          kind: type,
+          spec,
+          metadata: {},
+          by: own.by,
+        };
+        const adopt: Command = {
+          type: "elasticnode.adopt",
+          ...own,
+          profile,
+          instance: instance.uuid,
+          action: desired.action,
+        };
+        const subject = nodeSubject({ ...own, cluster: null });
+        return actionJobSpec(desired, "NODE_ADOPT", subject, [commands(created, adopt)]);
+      });
+      const node = findResource(queries.registry.elasticNodes, own.id);
+      if (node === null)
+        throw senlinError("BadRequest", `The instance '${instance.name}' is a node already.`);
+      return {
+        node: toNode(queries.registry, node, { includesTainted: hasMicroversion(request, TAINTED_SINCE) }),
+      };
+    });
+});
 
 /** Derives a profile spec that would reproduce this instance. */
 function specOf({ name, system, memory, vcpus, params, disks }: Instance, full: string, overrides: Values) {

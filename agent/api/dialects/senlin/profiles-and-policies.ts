@@ -1,5 +1,6 @@
-import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
 
+import { NO_CONTENT } from "#agent/api/openapi/operation.ts";
 import { repr } from "#agent/api/openstack/python-repr.ts";
 import { canSeeSecrets, writeContext } from "#agent/api/http/route-helpers.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -25,16 +26,13 @@ import type { SenlinDeps } from "./deps.ts";
 import { senlinError } from "./errors.ts";
 import { requireResource, resourceNotFound } from "./find-resource.ts";
 import { BODY_SCHEMAS } from "./body-schemas.ts";
-import { requireVersion, readsTopics, WRITE } from "./route-access.ts";
+import { requireVersion, readsTopics, WRITE, defineRoutes } from "./route-access.ts";
 import { applyListQuery, type Listing } from "./list-query.ts";
 import { validateFields, isMap, mapField, nameField, unwrapBody, type Values } from "./body-validation.ts";
-import { toPolicy, toProfile } from "./views.ts";
+import { toPolicy, toProfile, PolicyView, ProfileView } from "./views.ts";
+import { exchanges, queryOf, returnsList, returnsOne } from "./operation-docs.ts";
 
-interface Path {
-  Params: { readonly id: string };
-}
-
-export const SPEC_LISTING: Listing<Policy> = {
+const SPEC_LISTING: Listing<Policy> = {
   id: ({ id }) => id,
   filters: { name: { of: ({ name }) => name }, type: { of: ({ type }) => type } },
   sorts: {
@@ -45,134 +43,150 @@ export const SPEC_LISTING: Listing<Policy> = {
   },
 };
 
-/** Routes for profiles (node templates) and policies (cluster behaviour). */
-export const profileRoutes: FastifyPluginAsync<SenlinDeps> = async (app, { queries, commands, clock }) => {
-  app.get("/profiles", { config: readsTopics("profiles") }, async (request) => ({
-    profiles: applyListQuery<Profile>(request, queries.registry.profiles.values(), SPEC_LISTING).map((one) =>
-      toProfile(queries.registry, redactProfile(request, one)),
-    ),
-  }));
-  app.get<Path>("/profiles/:id", { config: readsTopics("profiles") }, async (request) => {
-    const known = requireResource(queries.registry.profiles, "profile", request.params.id);
-    return { profile: toProfile(queries.registry, redactProfile(request, known)) };
-  });
+/** Routes for profiles, the templates of nodes. */
+export const profileRoutes = defineRoutes("Profiles", (route, { queries, commands, clock }) => {
+  const requireProfile = (id: string) => requireResource(queries.registry.profiles, "profile", id);
 
-  app.post("/profiles", { config: WRITE }, async (request, reply) => {
-    const part = unwrapBody(request.body, "profile");
-    const given = validateFields(part, BODY_SCHEMAS.newProfile);
-    const own = { id: crypto.randomUUID(), name: nameField(given) ?? "", by: userNameOf(request) };
-    const parsed = parseProfile(queries.registry, given, `Failed in creating profile ${own.name}: `);
-    const metadata = mapField(given, "metadata") ?? {};
-    await commands.submit(
-      { type: "profile.create", ...own, ...toCommandFields(parsed), metadata },
-      writeContext(request),
-    );
-    return reply.code(201).send({
-      profile: toProfile(queries.registry, requireResource(queries.registry.profiles, "profile", own.id)),
+  route("GET /profiles", readsTopics("profiles"))
+    .describe("listProfiles", "List profiles", returnsList("profiles", ProfileView, queryOf(SPEC_LISTING)))
+    .handle(async (request) => ({
+      profiles: applyListQuery<Profile>(request, queries.registry.profiles.values(), SPEC_LISTING).map(
+        (one) => toProfile(queries.registry, redactProfile(request, one)),
+      ),
+    }));
+  route("GET /profiles/:id", readsTopics("profiles"))
+    .describe("getProfile", "One profile", returnsOne("profile", ProfileView))
+    .handle(async (request) => {
+      const known = requireProfile(request.params.id);
+      return { profile: toProfile(queries.registry, redactProfile(request, known)) };
     });
-  });
 
-  app.post("/profiles/validate", { config: WRITE }, async (request) => {
-    requireVersion(request, 2);
-    const given = validateFields(unwrapBody(request.body, "profile"), BODY_SCHEMAS.trial);
-    const fake = {
-      id: "",
-      name: "validated_profile",
-      by: userNameOf(request),
-      createdAt: clock.now(),
-      updatedAt: null,
-    };
-    const view = toProfile(queries.registry, {
-      ...fake,
-      ...parseProfile(queries.registry, given, null),
-      metadata: {},
+  route("POST /profiles", WRITE)
+    .describe("createProfile", "Create a profile")
+    .with(exchanges("profile", BODY_SCHEMAS.newProfile, 201, ProfileView))
+    .handle(async (request, reply) => {
+      const part = unwrapBody(request.body, "profile");
+      const given = validateFields(part, BODY_SCHEMAS.newProfile);
+      const own = { id: crypto.randomUUID(), name: nameField(given) ?? "", by: userNameOf(request) };
+      const parsed = parseProfile(queries.registry, given, `Failed in creating profile ${own.name}: `);
+      const metadata = mapField(given, "metadata") ?? {};
+      await commands.submit(
+        { type: "profile.create", ...own, ...toCommandFields(parsed), metadata },
+        writeContext(request),
+      );
+      return reply.code(201).send({ profile: toProfile(queries.registry, requireProfile(own.id)) });
     });
-    return { profile: { ...view, created_at: null, id: null, metadata: null } };
-  });
 
-  app.patch<Path>("/profiles/:id", { config: WRITE }, async (request) => {
-    const given = validateFields(unwrapBody(request.body, "profile", true), BODY_SCHEMAS.profileChange);
-    const requested = { name: nameField(given), metadata: mapField(given, "metadata") };
-    const known = requireResource(queries.registry.profiles, "profile", request.params.id);
-    const changes = requireChanges(known, requested);
-    await commands.submit({ type: "profile.update", id: known.id, ...changes }, writeContext(request));
-    return {
-      profile: toProfile(queries.registry, requireResource(queries.registry.profiles, "profile", known.id)),
-    };
-  });
-
-  app.delete<Path>("/profiles/:id", { config: WRITE }, async (request, reply) => {
-    const { id } = requireResource(queries.registry.profiles, "profile", request.params.id);
-    const users = [...queries.registry.elasticClusters.values(), ...queries.registry.elasticNodes.values()];
-    if (users.some(({ profile }) => profile === id))
-      throw inUse("profile", id, "still referenced by some clusters and/or nodes.");
-    await commands.submit({ type: "profile.delete", id }, writeContext(request));
-    return reply.code(204).send();
-  });
-
-  app.get("/policies", { config: readsTopics("policies") }, async (request) => ({
-    policies: applyListQuery(request, queries.registry.policies.values(), SPEC_LISTING).map((one) =>
-      toPolicy(queries.registry, redactPolicy(request, one)),
-    ),
-  }));
-  app.get<Path>("/policies/:id", { config: readsTopics("policies") }, async (request) => {
-    const known = requireResource(queries.registry.policies, "policy", request.params.id);
-    return { policy: toPolicy(queries.registry, redactPolicy(request, known)) };
-  });
-
-  app.post("/policies", { config: WRITE }, async (request, reply) => {
-    const part = unwrapBody(request.body, "policy");
-    const given = validateFields(part, BODY_SCHEMAS.newPolicy);
-    const own = { id: crypto.randomUUID(), name: nameField(given) ?? "", by: userNameOf(request) };
-    await commands.submit(
-      { type: "policy.create", ...own, ...toCommandFields(parsePolicy(given, queries.registry)) },
-      writeContext(request),
-    );
-    return reply.code(201).send({
-      policy: toPolicy(queries.registry, requireResource(queries.registry.policies, "policy", own.id)),
+  route("POST /profiles/validate", WRITE)
+    .describe("validateProfile", "Check a spec (since 1.2)")
+    .with(exchanges("profile", BODY_SCHEMAS.trial, 200, ProfileView))
+    .handle(async (request) => {
+      requireVersion(request, 2);
+      const given = validateFields(unwrapBody(request.body, "profile"), BODY_SCHEMAS.trial);
+      const fake = unsaved(request, "validated_profile", clock.now());
+      const view = toProfile(queries.registry, {
+        ...fake,
+        ...parseProfile(queries.registry, given, null),
+        metadata: {},
+      });
+      return { profile: { ...view, created_at: null, id: null, metadata: null } };
     });
-  });
 
-  app.post("/policies/validate", { config: WRITE }, async (request) => {
-    requireVersion(request, 2);
-    const given = validateFields(unwrapBody(request.body, "policy"), BODY_SCHEMAS.trial);
-    const fake = {
-      id: "",
-      name: "validated_policy",
-      by: userNameOf(request),
-      createdAt: clock.now(),
-      updatedAt: null,
-    };
-    return {
-      policy: {
-        ...toPolicy(queries.registry, { ...fake, ...parsePolicy(given, queries.registry) }),
-        created_at: null,
-        id: null,
-      },
-    };
-  });
+  route("PATCH /profiles/:id", WRITE)
+    .describe("changeProfile", "Change its name or metadata")
+    .with(exchanges("profile", BODY_SCHEMAS.profileChange, 200, ProfileView))
+    .handle(async (request) => {
+      const given = validateFields(unwrapBody(request.body, "profile", true), BODY_SCHEMAS.profileChange);
+      const requested = { name: nameField(given), metadata: mapField(given, "metadata") };
+      const known = requireProfile(request.params.id);
+      const changes = requireChanges(known, requested);
+      await commands.submit({ type: "profile.update", id: known.id, ...changes }, writeContext(request));
+      return { profile: toProfile(queries.registry, requireProfile(known.id)) };
+    });
 
-  app.patch<Path>("/policies/:id", { config: WRITE }, async (request) => {
-    const given = validateFields(unwrapBody(request.body, "policy", true), BODY_SCHEMAS.policyChange);
-    const requested = { name: nameField(given) };
-    const known = requireResource(queries.registry.policies, "policy", request.params.id);
-    const { name = known.name } = requireChanges(known, requested);
-    await commands.submit({ type: "policy.rename", id: known.id, name }, writeContext(request));
-    return {
-      policy: toPolicy(queries.registry, requireResource(queries.registry.policies, "policy", known.id)),
-    };
-  });
+  route("DELETE /profiles/:id", WRITE)
+    .describe("deleteProfile", "Delete a profile that is not in use", NO_CONTENT)
+    .handle(async (request, reply) => {
+      const { id } = requireProfile(request.params.id);
+      const users = [...queries.registry.elasticClusters.values(), ...queries.registry.elasticNodes.values()];
+      if (users.some(({ profile }) => profile === id))
+        throw inUse("profile", id, "still referenced by some clusters and/or nodes.");
+      await commands.submit({ type: "profile.delete", id }, writeContext(request));
+      return reply.code(204).send();
+    });
+});
 
-  app.delete<Path>("/policies/:id", { config: WRITE }, async (request, reply) => {
-    const { id } = requireResource(queries.registry.policies, "policy", request.params.id);
-    const isBound = [...queries.registry.elasticClusters.values()].some(({ policies }) =>
-      policies.some(({ policy }) => policy === id),
-    );
-    if (isBound) throw inUse("policy", request.params.id, "still attached to some clusters.");
-    await commands.submit({ type: "policy.delete", id }, writeContext(request));
-    return reply.code(204).send();
-  });
-};
+/** Routes for policies, which control a cluster's behaviour. */
+export const policyRoutes = defineRoutes("Policies", (route, { queries, commands, clock }) => {
+  const requirePolicy = (id: string) => requireResource(queries.registry.policies, "policy", id);
+
+  route("GET /policies", readsTopics("policies"))
+    .describe("listPolicies", "List policies", returnsList("policies", PolicyView, queryOf(SPEC_LISTING)))
+    .handle(async (request) => ({
+      policies: applyListQuery(request, queries.registry.policies.values(), SPEC_LISTING).map((one) =>
+        toPolicy(queries.registry, redactPolicy(request, one)),
+      ),
+    }));
+  route("GET /policies/:id", readsTopics("policies"))
+    .describe("getPolicy", "One policy", returnsOne("policy", PolicyView))
+    .handle(async (request) => {
+      const known = requirePolicy(request.params.id);
+      return { policy: toPolicy(queries.registry, redactPolicy(request, known)) };
+    });
+
+  route("POST /policies", WRITE)
+    .describe("createPolicy", "Create a policy", exchanges("policy", BODY_SCHEMAS.newPolicy, 201, PolicyView))
+    .handle(async (request, reply) => {
+      const part = unwrapBody(request.body, "policy");
+      const given = validateFields(part, BODY_SCHEMAS.newPolicy);
+      const own = { id: crypto.randomUUID(), name: nameField(given) ?? "", by: userNameOf(request) };
+      await commands.submit(
+        { type: "policy.create", ...own, ...toCommandFields(parsePolicy(given, queries.registry)) },
+        writeContext(request),
+      );
+      return reply.code(201).send({ policy: toPolicy(queries.registry, requirePolicy(own.id)) });
+    });
+
+  route("POST /policies/validate", WRITE)
+    .describe("validatePolicy", "Check a spec (since 1.2)")
+    .with(exchanges("policy", BODY_SCHEMAS.trial, 200, PolicyView))
+    .handle(async (request) => {
+      requireVersion(request, 2);
+      const given = validateFields(unwrapBody(request.body, "policy"), BODY_SCHEMAS.trial);
+      const fake = unsaved(request, "validated_policy", clock.now());
+      return {
+        policy: {
+          ...toPolicy(queries.registry, { ...fake, ...parsePolicy(given, queries.registry) }),
+          created_at: null,
+          id: null,
+        },
+      };
+    });
+
+  route("PATCH /policies/:id", WRITE)
+    .describe("renamePolicy", "Rename a policy")
+    .with(exchanges("policy", BODY_SCHEMAS.policyChange, 200, PolicyView))
+    .handle(async (request) => {
+      const given = validateFields(unwrapBody(request.body, "policy", true), BODY_SCHEMAS.policyChange);
+      const requested = { name: nameField(given) };
+      const known = requirePolicy(request.params.id);
+      const { name = known.name } = requireChanges(known, requested);
+      await commands.submit({ type: "policy.rename", id: known.id, name }, writeContext(request));
+      return { policy: toPolicy(queries.registry, requirePolicy(known.id)) };
+    });
+
+  route("DELETE /policies/:id", WRITE)
+    .describe("deletePolicy", "Delete a policy that is not attached", NO_CONTENT)
+    .handle(async (request, reply) => {
+      const { id } = requirePolicy(request.params.id);
+      const isBound = [...queries.registry.elasticClusters.values()].some(({ policies }) =>
+        policies.some(({ policy }) => policy === id),
+      );
+      if (isBound) throw inUse("policy", request.params.id, "still attached to some clusters.");
+      await commands.submit({ type: "policy.delete", id }, writeContext(request));
+      return reply.code(204).send();
+    });
+});
 
 export function inUse(what: string, id: string, why: string): Error {
   return senlinError("ResourceInUse", `The ${what} '${id}' cannot be deleted: ${why}`);
@@ -190,6 +204,11 @@ export function requireUnused(
 
 export function userNameOf({ principal }: FastifyRequest): string {
   return principal?.name ?? "";
+}
+
+/** The record fields of a spec that is only validated. */
+function unsaved(request: FastifyRequest, name: string, createdAt: Policy["createdAt"]) {
+  return { id: "", name, by: userNameOf(request), createdAt, updatedAt: null };
 }
 
 function toCommandFields({ type, spec }: Pick<Profile, "type" | "spec">) {

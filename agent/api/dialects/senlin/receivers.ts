@@ -1,5 +1,6 @@
-import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
 
+import { described, each, NO_CONTENT, orNull, partial, Text } from "#agent/api/openapi/operation.ts";
 import { baseUrl } from "#agent/api/openstack/base-url.ts";
 import type { Principal } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/route-helpers.ts";
@@ -14,7 +15,7 @@ import type { SenlinDeps } from "./deps.ts";
 import { malformed, senlinError } from "./errors.ts";
 import { requireResource, findResource } from "./find-resource.ts";
 import { BODY_SCHEMAS } from "./body-schemas.ts";
-import { readsTopics, TRIGGER, WRITE } from "./route-access.ts";
+import { readsTopics, TRIGGER, WRITE, defineRoutes } from "./route-access.ts";
 import { applyListQuery, oneOf, type Listing } from "./list-query.ts";
 import { notify } from "./receiver-messages.ts";
 import { userNameOf, requireChanges } from "./profiles-and-policies.ts";
@@ -28,13 +29,22 @@ import {
   stringField,
   type Values,
 } from "./body-validation.ts";
-import { toReceiver } from "./views.ts";
+import { toReceiver, ReceiverView } from "./views.ts";
+import {
+  exchanges,
+  NumberOrString,
+  queryOf,
+  returnsList,
+  returnsOne,
+  schemaOf,
+  startsAction,
+} from "./operation-docs.ts";
 
 interface Path {
   Params: { readonly id: string };
 }
 
-export const RECEIVER_LISTING: Listing<Receiver> = {
+const RECEIVER_LISTING: Listing<Receiver> = {
   id: ({ id }) => id,
   filters: {
     name: { of: ({ name }) => name },
@@ -54,7 +64,7 @@ export const RECEIVER_LISTING: Listing<Receiver> = {
 };
 
 /** Routes for receivers: URLs that trigger a cluster action, for example from a monitoring system. */
-export const receiverRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
+export const receiverRoutes = defineRoutes("Receivers", (route, deps) => {
   const { queries, commands } = deps;
   const { agent } = queries;
   const requireReceiver = (identity: string): Receiver => {
@@ -66,72 +76,94 @@ export const receiverRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) 
 
   // Receiver ids are secrets, so reading them needs write access.
   const READ_SECRET = { ...readsTopics("receivers"), gate: WRITE.gate };
-  app.get("/receivers", { config: READ_SECRET }, async (request) => {
-    const { cluster_id: identity } = request.query as Record<string, string | undefined>;
-    if (identity !== undefined) {
-      const cluster = findResource(queries.registry.elasticClusters, identity);
-      Object.assign(request.query as object, { cluster_id: cluster?.id ?? identity });
-    }
-    return {
-      receivers: applyListQuery(request, queries.registry.receivers.values(), RECEIVER_LISTING).map((one) =>
-        format(request, one),
-      ),
-    };
-  });
-  app.get<Path>("/receivers/:id", { config: READ_SECRET }, async (request) => ({
-    receiver: format(request, requireReceiver(request.params.id)),
-  }));
+  route("GET /receivers", READ_SECRET)
+    .describe("listReceivers", "List receivers")
+    .with(returnsList("receivers", ReceiverView, { ...queryOf(RECEIVER_LISTING), cluster_id: Text }))
+    .handle(async (request) => {
+      const { cluster_id: identity } = request.query as Record<string, string | undefined>;
+      if (identity !== undefined) {
+        const cluster = findResource(queries.registry.elasticClusters, identity);
+        Object.assign(request.query as object, { cluster_id: cluster?.id ?? identity });
+      }
+      return {
+        receivers: applyListQuery(request, queries.registry.receivers.values(), RECEIVER_LISTING).map((one) =>
+          format(request, one),
+        ),
+      };
+    });
+  route("GET /receivers/:id", READ_SECRET)
+    .describe("getReceiver", "One receiver", returnsOne("receiver", ReceiverView))
+    .handle(async (request) => ({ receiver: format(request, requireReceiver(request.params.id)) }));
 
-  app.post("/receivers", { config: WRITE }, async (request, reply) => {
-    const given = validateFields(unwrapBody(request.body, "receiver"), BODY_SCHEMAS.newReceiver);
-    const name = nameField(given) ?? "";
-    const kind = enumField(given, "type", ReceiverKind.enum) ?? "webhook";
-    const identity = stringField(given, "cluster_id");
-    if (identity === undefined && kind === "webhook")
-      throw senlinError("BadRequest", "Cluster identity is required for creating webhook receiver.");
-    const action = actionOf(given);
-    if (action === undefined && kind === "webhook")
-      throw senlinError("BadRequest", "Action name is required for creating webhook receiver.");
-    const cluster = identity === undefined ? null : findResource(queries.registry.elasticClusters, identity);
-    if (cluster === null && identity !== undefined)
-      throw senlinError("BadRequest", `The referenced cluster '${identity}' could not be found.`);
-    const id = crypto.randomUUID();
-    const uid = request.principal?.login?.uid ?? null;
-    const own = {
-      key: crypto.randomUUID(),
-      id,
-      name,
-      kind,
-      cluster: cluster?.id ?? null,
-      action: action ?? null,
-      params: mapField(given, "params") ?? {},
-      by: userNameOf(request),
-      uid,
-    };
-    await commands.submit({ type: "receiver.create", ...own }, writeContext(request));
-    return reply.code(201).send({ receiver: format(request, requireReceiver(id)) });
-  });
+  route("POST /receivers", WRITE)
+    .describe("createReceiver", "Create a receiver")
+    .with(exchanges("receiver", BODY_SCHEMAS.newReceiver, 201, ReceiverView))
+    .handle(async (request, reply) => {
+      const given = validateFields(unwrapBody(request.body, "receiver"), BODY_SCHEMAS.newReceiver);
+      const name = nameField(given) ?? "";
+      const kind = enumField(given, "type", ReceiverKind.enum) ?? "webhook";
+      const identity = stringField(given, "cluster_id");
+      if (identity === undefined && kind === "webhook")
+        throw senlinError("BadRequest", "Cluster identity is required for creating webhook receiver.");
+      const action = actionOf(given);
+      if (action === undefined && kind === "webhook")
+        throw senlinError("BadRequest", "Action name is required for creating webhook receiver.");
+      const cluster =
+        identity === undefined ? null : findResource(queries.registry.elasticClusters, identity);
+      if (cluster === null && identity !== undefined)
+        throw senlinError("BadRequest", `The referenced cluster '${identity}' could not be found.`);
+      const id = crypto.randomUUID();
+      const uid = request.principal?.login?.uid ?? null;
+      const own = {
+        key: crypto.randomUUID(),
+        id,
+        name,
+        kind,
+        cluster: cluster?.id ?? null,
+        action: action ?? null,
+        params: mapField(given, "params") ?? {},
+        by: userNameOf(request),
+        uid,
+      };
+      await commands.submit({ type: "receiver.create", ...own }, writeContext(request));
+      return reply.code(201).send({ receiver: format(request, requireReceiver(id)) });
+    });
 
-  app.patch<Path>("/receivers/:id", { config: WRITE }, async (request) => {
-    const given = validateFields(unwrapBody(request.body, "receiver", true), BODY_SCHEMAS.receiverChange);
-    const requested = { name: nameField(given), action: actionOf(given), params: mapField(given, "params") };
-    const receiver = requireReceiver(request.params.id);
-    const changes = requireChanges(receiver, requested);
-    await commands.submit({ type: "receiver.update", key: receiver.key, ...changes }, writeContext(request));
-    return { receiver: format(request, requireReceiver(receiver.id)) };
-  });
+  route("PATCH /receivers/:id", WRITE)
+    .describe("changeReceiver", "Change a receiver")
+    .with(exchanges("receiver", BODY_SCHEMAS.receiverChange, 200, ReceiverView))
+    .handle(async (request) => {
+      const given = validateFields(unwrapBody(request.body, "receiver", true), BODY_SCHEMAS.receiverChange);
+      const requested = {
+        name: nameField(given),
+        action: actionOf(given),
+        params: mapField(given, "params"),
+      };
+      const receiver = requireReceiver(request.params.id);
+      const changes = requireChanges(receiver, requested);
+      await commands.submit(
+        { type: "receiver.update", key: receiver.key, ...changes },
+        writeContext(request),
+      );
+      return { receiver: format(request, requireReceiver(receiver.id)) };
+    });
 
-  app.delete<Path>("/receivers/:id", { config: WRITE }, async (request, reply) => {
-    const { key } = requireReceiver(request.params.id);
-    await commands.submit({ type: "receiver.delete", key }, writeContext(request));
-    return reply.code(204).send();
-  });
+  route("DELETE /receivers/:id", WRITE)
+    .describe("deleteReceiver", "Delete a receiver", NO_CONTENT)
+    .handle(async (request, reply) => {
+      const { key } = requireReceiver(request.params.id);
+      await commands.submit({ type: "receiver.delete", key }, writeContext(request));
+      return reply.code(204).send();
+    });
 
-  app.post<Path>("/receivers/:id/notify", { config: WRITE }, async (request, reply) => {
-    await notify(deps, request, requireReceiver(request.params.id));
-    return reply.code(204).send();
-  });
-};
+  route("POST /receivers/:id/notify", WRITE)
+    .describe("notifyReceiver", "Queue an action until the cluster is free")
+    .with({ ...NO_CONTENT, body: orNull(schemaOf(BODY_SCHEMAS.message)) })
+    .handle(async (request, reply) => {
+      await notify(deps, request, requireReceiver(request.params.id));
+      return reply.code(204).send();
+    });
+});
 
 function actionOf(given: Values): string | undefined {
   const action = stringField(given, "action");
@@ -142,7 +174,7 @@ function actionOf(given: Values): string | undefined {
 }
 
 /** Webhook trigger routes. The receiver id is the only credential. */
-export const webhookRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) => {
+export const webhookRoutes = defineRoutes("Receivers", (route, deps, app) => {
   const { queries } = deps;
 
   const webhookOf = (request: FastifyRequest<Path>) => {
@@ -156,24 +188,32 @@ export const webhookRoutes: FastifyPluginAsync<SenlinDeps> = async (app, deps) =
     return { version, receiver, target, name };
   };
   // A caller without a valid id is refused before the body is read.
-  const onRequest = async (request: FastifyRequest<Path>): Promise<void> => void webhookOf(request);
+  app.addHook<Path>("onRequest", async (request) => void webhookOf(request));
 
-  app.post<Path>("/webhooks/:id/trigger", { config: TRIGGER, onRequest }, async (request, reply) => {
-    const { version, receiver, target, name } = webhookOf(request);
-    request.principal = ownerOf(queries, receiver);
-    const body = isMap(request.body) ? request.body : {};
-    const { params } = body;
-    const given = version === "1" ? (isMap(params) ? params : {}) : body;
-    const parsed = parseWebhookAction(name, { own: receiver.params, given }, deps);
-    const about = { inputs: parsed.inputs, cause: "Receiver" } as const;
-    const { action } = await submitAction(deps, writeContext(request), about, (desired) => {
-      const cluster = requireResource(queries.registry.elasticClusters, "cluster", target);
-      requireClusterUnlocked(queries.registry, cluster, parsed.name);
-      return orderJobSpec(desired, clusterSubject(cluster), parsed.order(cluster));
+  route("POST /webhooks/:id/trigger", TRIGGER)
+    .describe("triggerWebhook", "Call a webhook", {
+      ...startsAction(orNull(partial(each("count number", NumberOrString)))),
+      pathParams: { id: "The whole id of the receiver, which is its secret." },
+      query: { V: described(Text, "`2`; with `1` the body is below `params`.") },
+      needs: ["V"],
+    })
+    .about("The body counts only where the receiver's `params` do not say how many nodes.")
+    .handle(async (request, reply) => {
+      const { version, receiver, target, name } = webhookOf(request);
+      request.principal = ownerOf(queries, receiver);
+      const body = isMap(request.body) ? request.body : {};
+      const { params } = body;
+      const given = version === "1" ? (isMap(params) ? params : {}) : body;
+      const parsed = parseWebhookAction(name, { own: receiver.params, given }, deps);
+      const about = { inputs: parsed.inputs, cause: "Receiver" } as const;
+      const { action } = await submitAction(deps, writeContext(request), about, (desired) => {
+        const cluster = requireResource(queries.registry.elasticClusters, "cluster", target);
+        requireClusterUnlocked(queries.registry, cluster, parsed.name);
+        return orderJobSpec(desired, clusterSubject(cluster), parsed.order(cluster));
+      });
+      return replyAccepted(request, reply, queries.agent, action).send({ action });
     });
-    return replyAccepted(request, reply, queries.agent, action).send({ action });
-  });
-};
+});
 
 /** Returns the user a receiver acts as. Throws if its creator is no longer an administrator. */
 function ownerOf(queries: SenlinDeps["queries"], { by, uid }: Receiver): Principal {

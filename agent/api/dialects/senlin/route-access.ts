@@ -1,16 +1,22 @@
 import type { FastifyContextConfig, FastifyRequest } from "fastify";
 
 import { CHANGES_REGISTRY, READS_REGISTRY } from "#agent/api/http/access-control.ts";
+import { routePlugin } from "#agent/api/http/declare-route.ts";
 import { versionText } from "#agent/api/openstack/microversions.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 
 import { senlinError } from "./errors.ts";
 import { hasMicroversion, versionOf } from "./microversions.ts";
+import type { SenlinDeps } from "./deps.ts";
+
+export const defineRoutes = routePlugin<SenlinDeps>;
 
 const dialect = "senlin";
 
 export const READ = { dialect, gate: READS_REGISTRY } as const satisfies FastifyContextConfig;
 export const WRITE = { dialect, gate: CHANGES_REGISTRY } as const satisfies FastifyContextConfig;
+/** operator-permissions.ts further limits the actions that operators may request. */
+export const OPERATE: FastifyContextConfig = { ...WRITE, gate: { ...CHANGES_REGISTRY, auth: "operate" } };
 export const ADMIN = {
   dialect,
   gate: { ...READS_REGISTRY, auth: "write" },

@@ -1,16 +1,23 @@
-import type { FastifyPluginAsync, FastifyRequest } from "fastify";
+import type { FastifyRequest } from "fastify";
+import { Type } from "typebox";
 
+import { each, object, Text } from "#agent/api/openapi/operation.ts";
 import { versionText } from "#agent/api/openstack/microversions.ts";
 
 import { senlinBaseUrl } from "./submit-action.ts";
-import type { SenlinDeps } from "./deps.ts";
-import { DISCOVERY } from "./route-access.ts";
+import { DISCOVERY, defineRoutes } from "./route-access.ts";
 import { CLUSTERING } from "./microversions.ts";
+import { returnsOne, under } from "./operation-docs.ts";
 
 const MULTIPLE_CHOICES = 300;
 
+export const VersionView = object({
+  ...each("id min_version max_version status", Text),
+  links: Type.Array(object(each("rel href", Text))),
+});
+
 /** Version discovery routes. Clients follow the links, so these keep the request's base URL. */
-export const versionRoutes: FastifyPluginAsync<Pick<SenlinDeps, "queries">> = async (app, { queries }) => {
+export const versionRoutes = defineRoutes("Service", (route, { queries }) => {
   const document = (request: FastifyRequest) => ({
     id: versionText(CLUSTERING.min),
     links: [
@@ -24,9 +31,12 @@ export const versionRoutes: FastifyPluginAsync<Pick<SenlinDeps, "queries">> = as
     updated: "2016-01-18T00:00:00Z",
   });
   for (const path of ["/clustering", "/clustering/versions", "/versions"]) {
-    app.get(path, { config: DISCOVERY }, async (request, reply) =>
-      reply.code(MULTIPLE_CHOICES).send({ versions: [document(request)] }),
-    );
+    route(`GET ${path}`, DISCOVERY)
+      .describe("listVersions", "The versions of this API")
+      .with({ responses: { 300: { body: under("versions", Type.Array(VersionView)) } } })
+      .handle(async (request, reply) => reply.code(MULTIPLE_CHOICES).send({ versions: [document(request)] }));
   }
-  app.get("/clustering/v1", { config: DISCOVERY }, async (request) => ({ version: document(request) }));
-};
+  route("GET /clustering/v1", DISCOVERY)
+    .describe("getVersion", "The range of microversions", returnsOne("version", VersionView))
+    .handle(async (request) => ({ version: document(request) }));
+});

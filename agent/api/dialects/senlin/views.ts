@@ -1,17 +1,93 @@
+import { type TSchema, Type } from "typebox";
+
+import {
+  AnyObject,
+  described,
+  each,
+  Flag,
+  Integer,
+  object,
+  orNull,
+  partial,
+  Text,
+  Texts,
+  type Documented,
+} from "#agent/api/openapi/operation.ts";
 import { str } from "#agent/api/openstack/python-repr.ts";
 import { type EpochMs, isoSeconds } from "#shared/lib/time.ts";
 import { priorityOf } from "#shared/elastic/effective-policies.ts";
 import { acceptsRequests } from "#shared/elastic/balancer-backends.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
-import type { Binding, ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import {
+  type Binding,
+  type ElasticCluster,
+  ElasticClusterStatus,
+} from "#shared/registry/records/elastic-cluster.ts";
+import { type ElasticNode, ElasticNodeStatus } from "#shared/registry/records/elastic-node.ts";
 import type { Policy, Profile } from "#shared/registry/records/profile.ts";
 import type { Receiver } from "#shared/registry/records/receiver.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
+import { OWNED, Time } from "./operation-docs.ts";
+
 // Senlin response objects, with sorted keys. Everything is in one project, whose id is the Muster cluster's.
 
 type State = Readonly<RegistryState>;
+
+const PROVISIONED = {
+  ...each("id profile_id status_reason", Text),
+  profile_name: orNull(Text),
+  init_at: Time,
+  ...each("metadata data dependents", AnyObject),
+};
+const upper = (words: readonly string[]): TSchema =>
+  Type.Enum([...new Set(["INIT", ...words.map((word) => word.toUpperCase())])]);
+
+const SPEC = {
+  ...OWNED,
+  id: described(orNull(Text), "Null of one that was only validated."),
+  type: Text,
+  spec: AnyObject,
+};
+export const ProfileView = object({ ...SPEC, metadata: orNull(AnyObject) });
+export const PolicyView = object({ ...SPEC, data: AnyObject });
+export const ClusterView = object({
+  ...OWNED,
+  ...PROVISIONED,
+  status: upper(ElasticClusterStatus.enum),
+  ...each("desired_capacity min_size max_size timeout", Integer),
+  ...each("nodes policies", described(Texts, "Their ids.")),
+  config: AnyObject,
+});
+export const NodeView = object(
+  {
+    ...OWNED,
+    ...PROVISIONED,
+    status: upper(ElasticNodeStatus.enum),
+    cluster_id: described(Text, "Empty for none."),
+    index: Integer,
+    role: Text,
+    physical_id: described(orNull(Text), "Uuid of its instance."),
+  },
+  {
+    tainted: Flag,
+    details: described(AnyObject, "Its instance: `host`, `addresses`, `status`, `image`, `flavor`."),
+  },
+);
+export const BindingView = object({
+  ...each("id cluster_id cluster_name policy_id policy_name policy_type", Text),
+  enabled: Flag,
+  last_op: Time,
+  priority: Integer,
+});
+export const ReceiverView = object({
+  ...OWNED,
+  id: Text,
+  type: Type.Enum(["webhook", "message"]),
+  ...each("cluster_id action", orNull(Text)),
+  params: AnyObject,
+  channel: described(partial(each("alarm_url notify_url", Text)), "The URL to call."),
+});
 
 export function projectOf({ cluster }: Pick<State, "cluster">): string {
   return cluster?.id.replaceAll("-", "") ?? "";
@@ -39,7 +115,7 @@ export function toProfile(state: State, profile: Profile) {
     type,
     updated_at: timeOf(updatedAt),
     user: by,
-  };
+  } satisfies Documented<typeof ProfileView>;
 }
 
 export function toPolicy(state: State, policy: Policy) {
@@ -55,7 +131,7 @@ export function toPolicy(state: State, policy: Policy) {
     type,
     updated_at: timeOf(updatedAt),
     user: by,
-  };
+  } satisfies Documented<typeof PolicyView>;
 }
 
 export function toCluster(
@@ -86,10 +162,10 @@ export function toCluster(
     timeout: cluster.timeoutS,
     updated_at: timeOf(cluster.updatedAt),
     user: cluster.by,
-  };
+  } satisfies Documented<typeof ClusterView>;
 }
 
-function toClusterData({ policies }: ElasticCluster): object {
+function toClusterData({ policies }: ElasticCluster) {
   const balanced = policies.flatMap(({ policy, address }) =>
     address === undefined ? [] : [[policy, { vip_address: address }]],
   );
@@ -97,7 +173,7 @@ function toClusterData({ policies }: ElasticCluster): object {
 }
 
 /** `lb_member` is the id of the instance that serves the load balancer's traffic. */
-function toNodeData({ elasticClusters }: State, node: ElasticNode): object {
+function toNodeData({ elasticClusters }: State, node: ElasticNode) {
   const cluster = node.cluster === null ? undefined : elasticClusters.get(node.cluster);
   const isBalanced = cluster?.policies.some(({ enabled, address }) => enabled && address !== undefined);
   return {
@@ -139,7 +215,7 @@ export function toNode(
     ...(includesTainted ? { tainted: node.tainted } : {}),
     updated_at: timeOf(node.updatedAt),
     user: node.by,
-  };
+  } satisfies Documented<typeof NodeView>;
 }
 
 /** Field overrides that make a create response show the resource as still initializing. */
@@ -175,7 +251,7 @@ export function toBinding({ cluster, binding, policy }: BoundPolicy) {
     policy_name: policy.name,
     policy_type: policy.type,
     priority: priorityOf(policy),
-  };
+  } satisfies Documented<typeof BindingView>;
 }
 
 export function toReceiver(state: State, receiver: Receiver, baseUrl: string) {
@@ -200,5 +276,5 @@ export function toReceiver(state: State, receiver: Receiver, baseUrl: string) {
     type: kind,
     updated_at: timeOf(updatedAt),
     user: by,
-  };
+  } satisfies Documented<typeof ReceiverView>;
 }

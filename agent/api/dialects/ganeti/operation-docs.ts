@@ -1,19 +1,23 @@
-import { Type, type TSchema } from "typebox";
+import { type TSchema, Type } from "typebox";
 
-import type { Opcode } from "#agent/api/dialects/ganeti/opcode-schema.ts";
-import { GANETI_ONLY_CLUSTER_PARAMS, OPCODES, type OpcodeName } from "#agent/api/dialects/ganeti/opcodes.ts";
 import {
   AnyObject,
+  described,
   each,
+  type Fields,
   Flag,
+  Integer,
   object,
+  type OperationDetails,
   orNull,
+  partial,
+  returns,
   Text,
   Texts,
-  described,
-  Integer,
-  type Fields,
-} from "#agent/api/openapi/api-description.ts";
+} from "#agent/api/openapi/operation.ts";
+
+import { GANETI_ONLY_CLUSTER_PARAMS, type OpcodeName, OPCODES } from "./opcodes.ts";
+import type { Opcode } from "./opcode-schema.ts";
 
 const COMMON_PARAMS = {
   depends: described(
@@ -29,21 +33,19 @@ const Size = described(Type.Union([Integer, Text]), "MiB, or a text such as `2G`
 
 /** Detailed schemas for parameters that opcodes accept as any object and validate later. */
 const NESTED_SCHEMAS: Fields = {
-  beparams: object(
-    {},
-    { ...each("memory minmem maxmem", Size), ...each("vcpus spindle_use", Integer), auto_balance: Flag },
-  ),
+  beparams: partial({
+    ...each("memory minmem maxmem", Size),
+    ...each("vcpus spindle_use", Integer),
+    auto_balance: Flag,
+  }),
 };
 const CREATE_SCHEMAS: Fields = {
-  disks: Type.Array(object({}, { size: Size, name: Text })),
+  disks: Type.Array(partial({ size: Size, name: Text })),
   nics: Type.Array(
-    object(
-      {},
-      {
-        ...each("network name mac mode link vlan", Text),
-        ip: described(Text, "An address, or `pool` for a free one of `network`."),
-      },
-    ),
+    partial({
+      ...each("network name mac mode link vlan", Text),
+      ip: described(Text, "An address, or `pool` for a free one of `network`."),
+    }),
   ),
 };
 
@@ -82,7 +84,7 @@ export function parametersOf(name: OpcodeName, fixed: readonly string[] = [], mo
     fields[other] = described(fields[key] ?? AnyObject, `Another name of \`${key}\`.${instead}`);
   }
   const required = needs.filter((key) => !fixed.includes(key) && !Object.values(renamed).includes(key));
-  return { ...object({}, { ...fields, ...more, ...COMMON_PARAMS }), required };
+  return { ...partial({ ...fields, ...more, ...COMMON_PARAMS }), required };
 }
 
 /** Returns an opcode's body schema; the body is optional unless it has a required parameter. */
@@ -91,3 +93,47 @@ export function bodyOf(name: OpcodeName, fixed: readonly string[] = [], more: Fi
   const schema = parametersOf(name, fixed, more);
   return needs.some((key) => !fixed.includes(key)) ? schema : orNull(schema);
 }
+
+export const RECORD_FIELDS = {
+  ...each("name uuid", Text),
+  ...each("ctime mtime", described(Type.Number(), "Seconds since the epoch.")),
+  serial_no: Integer,
+  tags: Texts,
+};
+
+export const Reference = object({ uri: Text }, { id: Type.Union([Text, Integer]), name: Text, uuid: Text });
+
+export const flagParam = (means: string): TSchema => described(Integer, `1: ${means}`);
+const JOB_QUERY = {
+  "dry-run": flagParam("only makes the checks."),
+  reason: described(Text, "Is kept with the job."),
+};
+
+export const returnsJob = (more: OperationDetails = {}): OperationDetails => ({
+  ...more,
+  query: { ...more.query, ...JOB_QUERY },
+  responses: { 200: { means: "The id of its job.", body: Integer } },
+});
+
+export interface OpcodeDetails extends OperationDetails {
+  /** Opcode parameters that come from the URL instead of the body. */
+  readonly omit?: readonly string[];
+}
+
+/** Describes a job operation whose body holds an opcode's parameters. */
+export const opcodeJob = (name: OpcodeName, { omit, ...more }: OpcodeDetails = {}): OperationDetails =>
+  returnsJob({ body: bodyOf(name, omit), ...more });
+
+export const returnsList = (full: TSchema): OperationDetails =>
+  returns(Type.Union([Type.Array(full), Type.Array(Reference)]), {
+    query: { bulk: flagParam("whole objects in place of references.") },
+  });
+
+export const returnsListWithEtag = (full: TSchema): OperationDetails => {
+  const { responses, ...details } = returnsList(full);
+  const headers = { "If-None-Match": described(Text, "With `bulk`: the `ETag` of an earlier answer.") };
+  return { ...details, headers, responses: { ...responses, 304: { means: "Unchanged." } } };
+};
+
+/** The opcode parameters that a node in the path replaces. */
+export const NODE_PARAMS = ["node_name", "node_uuid"];
