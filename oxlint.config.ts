@@ -183,8 +183,17 @@ export const WALLS: Walls = {
     "#agent/api/openstack/**",
     "#agent/api/http/response-cache.ts",
   ],
-  // The dashboard imports only types: the schemas would pull TypeBox into its bundle.
-  web: [OWN, "#shared/contract/**", "preact", "preact/*", "uplot", "uplot/**"],
+  // The dashboard imports only types from the contract: the schemas would pull TypeBox into its bundle.
+  web: [
+    OWN,
+    "#shared/contract/**",
+    "#shared/lib/error-message.ts",
+    "#shared/lib/format.ts",
+    "preact",
+    "preact/*",
+    "uplot",
+    "uplot/**",
+  ],
   "agent/cli": [
     OWN,
     "#shared/contract/**",

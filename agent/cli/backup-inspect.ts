@@ -10,6 +10,7 @@ import {
   decodeBackupState,
   type BackupHeader,
 } from "#shared/contract/backup.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
 /** A backup's contents, excluding secrets. */
@@ -51,7 +52,7 @@ export async function inspectBackup(path: string): Promise<BackupSummary> {
   } catch (error) {
     return {
       file: path,
-      problem: error instanceof Error ? error.message : String(error),
+      problem: errorMessage(error),
       head,
       content: null,
     };

@@ -5,6 +5,7 @@ import { requireRunnableDefinition } from "#agent/host/programs/os-definition-ch
 import { findQemu, whyEmulated } from "#agent/host/programs/qemu-detection.ts";
 import { requireVolumeSupport, createVolumeRequester } from "#agent/host/programs/lvm-requests.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { isUnder } from "#shared/lib/paths.ts";
 
 import { printLine } from "./terminal-output.ts";
@@ -36,7 +37,7 @@ export async function checkGuestPrerequisites(
     ({ kind, image, definition, kernel }) => kind === "vm" || (image ?? definition ?? kernel) !== undefined,
   );
   const problems: string[] = [];
-  const note = (error: unknown): void => void problems.push((error as Error).message);
+  const note = (error: unknown): void => void problems.push(errorMessage(error));
   if (guests.some(({ command }) => Array.isArray(command))) await findRuntimes(isService).catch(note);
   if (guests.some(({ command }) => !Array.isArray(command))) {
     await findQemu().catch(note);
@@ -73,6 +74,6 @@ export async function checkVolumePrerequisites(
     else printLine(`only root can check the volume group ${group}`);
     return [];
   } catch (error) {
-    return [(error as Error).message.replaceAll(/\s*\n\s*/g, ": ")];
+    return [errorMessage(error).replaceAll(/\s*\n\s*/g, ": ")];
   }
 }

@@ -1,4 +1,5 @@
 import type { ControllerView } from "#agent/ports/controllers.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /** Delay between elections when primaries keep failing. Doubles up to `BACKOFF_MS_MAX`. */
@@ -66,7 +67,7 @@ export class FailoverTracker {
     const isLate = nowMs - this.#lastElectionMs >= STABLE_AFTER_MS;
     this.#rapidElections = isLate ? 0 : this.#rapidElections + 1;
     this.#lastElectionMs = nowMs;
-    const waitMs = Math.min(BACKOFF_INITIAL_MS * 2 ** (this.#rapidElections - 1), BACKOFF_MS_MAX);
+    const waitMs = backoffMs(this.#rapidElections - 1, BACKOFF_INITIAL_MS, BACKOFF_MS_MAX);
     this.nextElectionAtMs = nowMs + (this.#rapidElections === 0 ? 0 : waitMs);
   }
 

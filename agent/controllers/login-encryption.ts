@@ -2,6 +2,7 @@ import type { ClusterView, Controller } from "#agent/ports/controllers.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { LoginKeys } from "#agent/ports/database-logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 import { ENCRYPT_BATCH_NODES_MAX } from "#shared/registry/limits.ts";
 import { isKeyExposed, loginKeyOf, LOGINS_LEVEL } from "#shared/registry/queries/logins.ts";
@@ -83,7 +84,7 @@ export class LoginEncryption implements Controller {
       await work();
       this.#failures = 0;
     } catch (error) {
-      const pauseMs = Math.min(BACKOFF_INITIAL_MS * 2 ** this.#failures, BACKOFF_MS_MAX);
+      const pauseMs = backoffMs(this.#failures, BACKOFF_INITIAL_MS, BACKOFF_MS_MAX);
       this.#failures += 1;
       this.#notBeforeMs = nowMs + pauseMs;
       this.#deps.log.warn({ err: error, pauseMs }, "failed to encrypt node logins");

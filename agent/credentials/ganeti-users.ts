@@ -6,6 +6,7 @@ import type { Log } from "#agent/ports/log.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { GANETI_USERS_BYTES_MAX } from "#shared/lib/limits.ts";
 import { decodeTextFile } from "#shared/lib/decode-text.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 /** The realm that is part of HA1 password hashes (RFC 2617, section 3.2.2.2). */
 const REALM = "Ganeti Remote API";
@@ -69,10 +70,7 @@ export class GanetiUsers implements FileUsers {
       this.#log.info({ path, users: users.size }, "loaded the users file");
       return { fingerprint, users };
     } catch (error) {
-      this.#log.warn(
-        { path, cause: error instanceof Error ? error.message : String(error) },
-        "failed to read the users file",
-      );
+      this.#log.warn({ path, cause: errorMessage(error) }, "failed to read the users file");
       return { fingerprint, users: new Map() };
     }
   }

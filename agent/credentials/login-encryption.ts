@@ -1,3 +1,4 @@
+import { startTimer } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { LoginKeys, Logins, LoginsStatus, Secrets } from "#agent/ports/database-logins.ts";
 import type { Registry, SubmitOptions, Submitted } from "#agent/ports/registry.ts";
@@ -123,35 +124,28 @@ export class LoginEncryption implements Logins {
    */
   async #waitForActiveKey(signal: AbortSignal | undefined): Promise<LoginKey | null> {
     const { registry, files, clock } = this.#deps;
-    const abort = new AbortController();
-    const timedOut = clock.sleep(KEY_WAIT_MS_MAX, abort.signal).then(
-      () => true,
-      () => true,
-    );
-    try {
-      for (;;) {
-        signal?.throwIfAborted();
-        const { state } = registry;
-        const inUse = loginKeyOf(state);
-        const key = inUse === null ? undefined : files.keys.get(inUse.id);
-        if (key !== undefined) return key;
-        const hasOlderMembers =
-          inUse === null && membersBlockingLevel(state, LOGINS_LEVEL, clock.now()).length > 0;
-        if (hasOlderMembers || state.cluster === null) return null;
-        const changed = Promise.withResolvers<false>();
-        const notify = (): void => changed.resolve(false);
-        using watches = new DisposableStack();
-        watches.use(registry.onChange(notify));
-        watches.use(registry.onReset(notify));
-        watches.use(files.onAdded(notify));
-        if (await Promise.race([changed.promise, timedOut])) {
-          throw unavailable(
-            inUse === null ? "the cluster has no key for them yet" : this.#whyMissing(inUse.id),
-          );
-        }
+    const timedOut = Promise.withResolvers<true>();
+    using _timer = startTimer(clock, KEY_WAIT_MS_MAX, () => timedOut.resolve(true));
+    for (;;) {
+      signal?.throwIfAborted();
+      const { state } = registry;
+      const inUse = loginKeyOf(state);
+      const key = inUse === null ? undefined : files.keys.get(inUse.id);
+      if (key !== undefined) return key;
+      const hasOlderMembers =
+        inUse === null && membersBlockingLevel(state, LOGINS_LEVEL, clock.now()).length > 0;
+      if (hasOlderMembers || state.cluster === null) return null;
+      const changed = Promise.withResolvers<false>();
+      const notify = (): void => changed.resolve(false);
+      using watches = new DisposableStack();
+      watches.use(registry.onChange(notify));
+      watches.use(registry.onReset(notify));
+      watches.use(files.onAdded(notify));
+      if (await Promise.race([changed.promise, timedOut.promise])) {
+        throw unavailable(
+          inUse === null ? "the cluster has no key for them yet" : this.#whyMissing(inUse.id),
+        );
       }
-    } finally {
-      abort.abort();
     }
   }
 

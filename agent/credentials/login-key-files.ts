@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { LoginKey } from "./login-key.ts";
 
 const EXTENSION = ".key";
@@ -100,7 +101,7 @@ export class LoginKeyFiles {
   }
 
   #warnUnreadable(path: string, error: unknown): void {
-    const cause = error instanceof Error ? error.message : String(error);
+    const cause = errorMessage(error);
     if (this.#unreadable.get(path) === cause) return;
     this.#unreadable.set(path, cause);
     this.#log.warn({ path, cause }, "failed to read a login key");

@@ -12,6 +12,7 @@ import { BackupScheduler } from "./backups/scheduler.ts";
 import type { BackupSource, BackupStore } from "./backups/store-interface.ts";
 import type { Database } from "./database.ts";
 import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 const LIST_MS_MAX = 4000;
 
@@ -89,7 +90,7 @@ export class BackupManager implements Disposable {
       if (error instanceof AppError) throw error;
       throw new AppError("change_refused", {
         what,
-        reason: error instanceof Error ? error.message : String(error),
+        reason: errorMessage(error),
       });
     }
   }

@@ -35,6 +35,7 @@ import { PrimaryLease, type ServingTerm } from "#agent/databases/ha/primary-leas
 import { Sharder } from "#agent/databases/tasks/apply-sharding.ts";
 import { timedCalls } from "#agent/host/supervision/timed-calls.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
+import { raceTimeout } from "#agent/lib/timeouts.ts";
 
 const REPORT_MS_MAX = 2000;
 const TEXT_CHARS_MAX = 500;
@@ -404,11 +405,6 @@ export class Database implements AsyncDisposable {
 
   /** Returns the engine's report, or null if the engine does not respond in time. */
   async #report(): Promise<EngineReport | null> {
-    const cancelTimeout = new AbortController();
-    const timeout = this.#clock.sleep(REPORT_MS_MAX, cancelTimeout.signal).then(
-      () => null,
-      () => null,
-    );
     this.#pendingReport ??= this.#engine
       .report()
       .then(
@@ -425,8 +421,7 @@ export class Database implements AsyncDisposable {
       .finally(() => {
         this.#pendingReport = null;
       });
-    const response = await Promise.race([this.#pendingReport, timeout]);
-    cancelTimeout.abort();
+    const response = await raceTimeout(this.#clock, REPORT_MS_MAX, this.#pendingReport, () => null);
     if (response !== null) this.#lastReport = response;
     // A busy engine will resume in the same state, so reuse its last report.
     const report = response ?? (this.#primaryRole.isBusy ? this.#lastReport : null);

@@ -5,6 +5,7 @@ import { Type, type Static } from "typebox";
 import { StoreDamaged } from "#agent/ports/store.ts";
 import { Generation } from "#shared/model/engine-status.ts";
 import { StateFile } from "#agent/databases/engines/state-file.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 /** Engine-independent state that the agent persists for each database. */
 const LocalState = Type.Object({
@@ -55,7 +56,7 @@ export interface AdoptableStateStore extends LocalStateStore {
 export async function openLocalState(path: string, givenUuid: string | null): Promise<AdoptableStateStore> {
   const file = new StateFile(path, { schema: LocalState, defaults: DEFAULTS });
   const before = await file.read().catch((error: unknown) => {
-    const cause = error instanceof Error ? error.message : String(error);
+    const cause = errorMessage(error);
     throw new StoreDamaged(cause, "remove it, and give the database its uuid in the configuration");
   });
   const isNew = givenUuid === null && before.uuid === "";

@@ -12,6 +12,7 @@ import type { EngineSetting } from "#agent/ports/database-engines.ts";
 import { portBindError } from "#agent/host/supervision/free-port.ts";
 import { HostedDatabase } from "#shared/databases/plans/create.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 
 /** Poll interval and limit while waiting for a removed database to release its port. */
@@ -57,7 +58,7 @@ export class ProvisionedDatabases {
     // An existing NAME.former directory holds another database's retained files.
     if (isNew && name.endsWith(RETAINED_SUFFIX)) await this.#moveAside(setting.workDir);
     await mkdir(setting.workDir, { recursive: true, mode: 0o700 }).catch((error: unknown) => {
-      throw new AppError("path_error", { path: setting.workDir, cause: (error as Error).message });
+      throw new AppError("path_error", { path: setting.workDir, cause: errorMessage(error) });
     });
     await this.#file.change(({ databases }) => ({
       databases: [...databases.filter((one) => one.uuid !== uuid), entry],

@@ -4,6 +4,7 @@ import type { Duplex } from "node:stream";
 
 import { Type, type Static } from "typebox";
 
+import { raceTimeout, startTimer } from "#agent/lib/timeouts.ts";
 import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import type { ConsoleKind, ConsoleOutput, Consoles } from "#agent/ports/instances.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
@@ -60,11 +61,11 @@ class ConsoleConnection {
   }
 
   /** Reads console output from an offset. Idempotent, because a response may be lost. */
-  async read(from: number, timeout: Promise<unknown>): Promise<ConsoleOutput> {
+  async read(from: number, clock: Clock): Promise<ConsoleOutput> {
     this.#discard(from);
     this.#socket.resume();
     if (this.#buffer.length === 0 && this.#closeReason === null)
-      await Promise.race([this.#changed.promise, timeout]);
+      await raceTimeout(clock, LONG_POLL_MS, this.#changed.promise);
     const chunk = this.#buffer.subarray(0, BUFFER_BYTES_MAX);
     const ended = chunk.length === 0 ? this.#closeReason : null;
     return { data: chunk.toString("base64"), next: this.#bufferOffset + chunk.length, ended };
@@ -153,20 +154,14 @@ export class MeshConsoles implements Consoles, Disposable {
       this.#connections.delete(request.session);
       return null;
     }
+    const { clock } = this.#deps;
+    if (request.do === "read") return connection.read(request.from, clock);
     const controller = new AbortController();
-    const timeout = this.#deps.clock.sleep(LONG_POLL_MS, controller.signal).then(
-      () => controller.abort(),
-      () => undefined,
-    );
-    try {
-      if (request.do === "read") return await connection.read(request.from, timeout);
-      await connection.write(Buffer.from(request.data, "base64"), controller.signal).catch(() => {
-        throw new AppError("overloaded", { what: "the console" });
-      });
-      return null;
-    } finally {
-      controller.abort();
-    }
+    using _timer = startTimer(clock, LONG_POLL_MS, () => controller.abort());
+    await connection.write(Buffer.from(request.data, "base64"), controller.signal).catch(() => {
+      throw new AppError("overloaded", { what: "the console" });
+    });
+    return null;
   }
 
   /** Opens a console session and closes any earlier one, whose client may have disconnected silently. */

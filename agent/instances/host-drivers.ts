@@ -12,6 +12,7 @@ import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { timedCalls } from "#agent/host/supervision/timed-calls.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import type { Hypervisor } from "#shared/instances/qemu-config.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { INSTANCE_KINDS, type HostInstances } from "#shared/model/instances.ts";
 import { ContainerDriver } from "./drivers/container/driver.ts";
 import { findWorkingRuntime } from "./drivers/container/runtime-probe.ts";
@@ -86,7 +87,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     ? await findRuntimes(privileged !== null)
         .then((found) => findWorkingRuntime(runner, found, probe))
         .catch((error: unknown) => {
-          log.warn({ reason: (error as Error).message }, "containers are unavailable on this host");
+          log.warn({ reason: errorMessage(error) }, "containers are unavailable on this host");
           return error as Error;
         })
     : new Error("this host offers no containers");
@@ -132,7 +133,7 @@ async function hypervisorFor(
       log.warn({ reason: found.whyEmulated }, "VMs on this host are emulated and will be slow");
     return found;
   } catch (error) {
-    const { message } = error as Error;
+    const message = errorMessage(error);
     log.warn({ reason: message }, "VMs are unavailable on this host");
     return message;
   }

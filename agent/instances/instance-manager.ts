@@ -58,6 +58,7 @@ import { holdToReplace, untilCaughtUp } from "./replication-tasks.ts";
 import { StartSlots } from "./start-slots.ts";
 import { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";
+import { errorCode } from "#shared/lib/error-code.ts";
 import { usageOnHost, type NamedUsage } from "./usage-sampling.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
@@ -493,7 +494,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
 async function sharedDirectoryId(directory: string): Promise<string> {
   const path = join(directory, ".muster-folder");
   await writeFile(path, `${randomUUID()}\n`, { flag: "wx", mode: 0o644 }).catch((error: unknown) => {
-    if (!(error instanceof Error && "code" in error && error.code === "EEXIST")) throw error;
+    if (errorCode(error) !== "EEXIST") throw error;
   });
   return (await readFile(path, "utf8")).trim();
 }

@@ -46,6 +46,8 @@ import {
   type InstanceStorage,
 } from "#agent/instances/storage/instance-storage.ts";
 import type { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";
+import { raceAbort } from "#agent/lib/timeouts.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { desiredInstanceOf } from "./desired-instance.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
@@ -137,26 +139,14 @@ export class InstanceReconciler implements AsyncDisposable {
    */
   async settled(signal: AbortSignal): Promise<InstanceReport["state"] | null> {
     signal.throwIfAborted();
-    const aborted = Promise.withResolvers<never>();
-    const stop = (): void => aborted.reject(signal.reason as Error);
-    signal.addEventListener("abort", stop, { once: true });
-    try {
-      // An iteration already in progress may be using older registry state than the caller has seen.
-      this.wake();
-      for (;;) {
-        const {
-          settled,
-          state,
-          why = "",
-          hasRun = false,
-        } = await Promise.race([this.#nextOutcome(), aborted.promise]);
-        if (!settled) continue;
-        if (state === "failed" ? hasRun : why === "") return state;
-        const name = this.#instance?.name ?? this.#uuid;
-        throw new AppError("change_refused", { what: `make ${name} as it is to be`, reason: why });
-      }
-    } finally {
-      signal.removeEventListener("abort", stop);
+    // An iteration already in progress may be using older registry state than the caller has seen.
+    this.wake();
+    for (;;) {
+      const { settled, state, why = "", hasRun = false } = await raceAbort(this.#nextOutcome(), signal);
+      if (!settled) continue;
+      if (state === "failed" ? hasRun : why === "") return state;
+      const name = this.#instance?.name ?? this.#uuid;
+      throw new AppError("change_refused", { what: `make ${name} as it is to be`, reason: why });
     }
   }
 
@@ -221,7 +211,7 @@ export class InstanceReconciler implements AsyncDisposable {
     this.#waiting.clear();
     const outcome = await this.#step(signal).catch((error: unknown): ReconcileOutcome => {
       if (error instanceof StaleRegistryError) return RECONCILE_AGAIN;
-      const why = error instanceof Error ? error.message : String(error);
+      const why = errorMessage(error);
       if (why !== this.#report?.why)
         this.#deps.log.warn({ err: error }, "failed to reconcile an instance; retrying");
       const lost = error instanceof DisksLostError ? error.disks : [];
@@ -424,7 +414,7 @@ export class InstanceReconciler implements AsyncDisposable {
       // If the instance has just exited, the next iteration reports that.
       if (error instanceof StaleRegistryError || (await driver.inspect(this.#uuid)).state !== "up")
         return RECONCILE_AGAIN;
-      return { ...outcome, why: error instanceof Error ? error.message : String(error) };
+      return { ...outcome, why: errorMessage(error) };
     }
   }
 

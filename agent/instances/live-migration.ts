@@ -18,6 +18,7 @@ import type { QemuDriver } from "./drivers/qemu/driver.ts";
 import { MigrationEndpoint, type MigrationOptions } from "./drivers/qemu/migration.ts";
 import { parseOrBadRequest, PlainUuid } from "./input-validation.ts";
 import type { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { desiredInstanceOf } from "./desired-instance.ts";
 
 const PREPARE_METHOD = "instances.await";
@@ -86,7 +87,7 @@ export class Migrations {
     if (migration === undefined) throw refused("it was broken off");
     const failure = await this.#send({ ...instance, migration }, mode === "live", { signal, appendLog }).then(
       () => null,
-      (error: unknown) => (error instanceof Error ? error.message : String(error)),
+      errorMessage,
     );
     // The migration may have succeeded with only its response lost, so the registry decides.
     if (failure !== null) await this.#commitCancellation(uuid, migration.index, signal);
@@ -192,7 +193,7 @@ export class Migrations {
       const instance = this.#requireIncoming(from, request);
       return this.#startTargetVm(instance, request).catch((error: unknown) => {
         const what = `await ${instance.name} on ${nameOf(registry.state, transport.self)}`;
-        throw new AppError("change_refused", { what, reason: (error as Error).message });
+        throw new AppError("change_refused", { what, reason: errorMessage(error) });
       });
     });
   }
@@ -202,7 +203,7 @@ export class Migrations {
     const { registry, driver } = this.#deps;
     const { uuid, name } = this.#requireIncoming(from, ref);
     await driver.waitForIncomingMigration(uuid).catch((error: unknown) => {
-      throw new AppError("change_refused", { what: `take ${name}`, reason: (error as Error).message });
+      throw new AppError("change_refused", { what: `take ${name}`, reason: errorMessage(error) });
     });
     const command = { type: "instance.migrated", uuid, migration: ref.index } as const;
     const { result } = await registry.submit(command, { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS });

@@ -3,6 +3,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 // Host tasks that jobs run for an instance's disk replica.
 
@@ -28,7 +29,7 @@ export async function untilCaughtUp(
   };
   await reconciler.primary.untilCaughtUp(signal, onProgress).catch((error: unknown) => {
     signal.throwIfAborted();
-    throw new AppError("change_refused", { what: "have a replica", reason: (error as Error).message });
+    throw new AppError("change_refused", { what: "have a replica", reason: errorMessage(error) });
   });
   return null;
 }

@@ -6,6 +6,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { effectivePolicies } from "#shared/elastic/effective-policies.ts";
 import { DELETION_HOOK_TASK, type DeletionHookParams } from "#shared/elastic/plans/deletion-hook.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
 import type { PendingNodeRemoval } from "#shared/registry/records/pending-node-removal.ts";
 import { postJson } from "./http-post.ts";
 
@@ -37,7 +38,7 @@ export function deletionHookHandler(
     { job, signal }: HostTask,
   ): Promise<true> => {
     const body = { lifecycle_action_token: id, node_id: node, lifecycle_transition_type: "termination" };
-    for (let waitMs = BACKOFF_INITIAL_MS; ; waitMs = Math.min(waitMs * 2, BACKOFF_MS_MAX)) {
+    for (let retry = 0; ; retry += 1) {
       if (registry.state.departures.get(id)?.waits !== true) return true;
       const call = AbortSignal.any([signal, AbortSignal.timeout(CALL_TIMEOUT_MS)]);
       try {
@@ -49,7 +50,7 @@ export function deletionHookHandler(
         if (error instanceof BlockedAddressError) throw error;
         log.warn({ job, code: (error as NodeJS.ErrnoException).code }, "webhook did not respond");
       }
-      await clock.sleep(waitMs, signal);
+      await clock.sleep(backoffMs(retry, BACKOFF_INITIAL_MS, BACKOFF_MS_MAX), signal);
     }
   };
 

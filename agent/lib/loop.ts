@@ -1,4 +1,5 @@
 import type { Clock } from "#agent/ports/clock.ts";
+import { raceTimeout } from "./timeouts.ts";
 
 /** Runs a function repeatedly, after the delay that it returns or when woken. Iterations never overlap. */
 export class Loop implements AsyncDisposable {
@@ -33,10 +34,7 @@ export class Loop implements AsyncDisposable {
     while (!signal.aborted) {
       this.#woken = Promise.withResolvers();
       const waitMs = await this.#iteration(signal);
-      const cancelSleep = new AbortController();
-      const delay = this.#clock.sleep(waitMs, cancelSleep.signal).catch(() => undefined);
-      await Promise.race([this.#woken.promise, delay]);
-      cancelSleep.abort();
+      await raceTimeout(this.#clock, waitMs, this.#woken.promise);
     }
   }
 }

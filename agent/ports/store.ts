@@ -3,6 +3,7 @@ import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts"
 import type { PastRecovery } from "#shared/cluster/bootstrap/split-brain.ts";
 import type { Entry, SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
 import type { HardState } from "#shared/cluster/consensus/raft-interface.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /**
@@ -143,7 +144,7 @@ export class WriteFailed extends Error {
   readonly full: boolean;
 
   constructor(cause: unknown, options: { readonly full: boolean }) {
-    super(cause instanceof Error ? cause.message : String(cause), { cause });
+    super(errorMessage(cause), { cause });
     this.full = options.full;
   }
 }

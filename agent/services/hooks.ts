@@ -2,6 +2,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { CommandRunner } from "#agent/services/commands/command-runner.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { findServiceCluster } from "#shared/registry/queries/service-clusters.ts";
 import type { ServiceSetting } from "#shared/services/service-config.ts";
@@ -50,7 +51,7 @@ export class ServiceHooks implements AsyncDisposable {
   async #reconcile(service: ServiceSetting): Promise<void> {
     const { localState, clock, log } = this.#deps;
     const { signal } = this.#stopped;
-    let waitMs = BACKOFF_INITIAL_MS;
+    let failures = 0;
     while (!signal.aborted) {
       const disabled = this.#shouldBeDisabled(service);
       if (disabled === null || disabled === localState.isDisabled(service.name)) break;
@@ -63,12 +64,13 @@ export class ServiceHooks implements AsyncDisposable {
         log.info({ service: service.name, disabled }, "service was enabled or disabled");
       } catch (error) {
         if (signal.aborted) break;
+        const waitMs = backoffMs(failures, BACKOFF_INITIAL_MS, BACKOFF_MS_MAX);
         log.warn(
           { service: service.name, disabled, err: error, again_ms: waitMs },
           "a service's hook failed",
         );
         await clock.sleep(waitMs, signal).catch(() => undefined);
-        waitMs = Math.min(2 * waitMs, BACKOFF_MS_MAX);
+        failures += 1;
       }
     }
   }

@@ -1,6 +1,7 @@
 import type { Check } from "#agent/services/checks/check.ts";
 import { fail } from "#agent/services/checks/check.ts";
 import type { Clock } from "#agent/ports/clock.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { ServiceReport } from "#shared/model/services.ts";
 import { applyVerdict, type Health, type Verdict } from "#shared/services/health.ts";
 import type { ServiceSetting } from "#shared/services/service-config.ts";
@@ -129,5 +130,5 @@ export class ServiceMonitor {
 /** Unwraps an `AggregateError` from trying several addresses, which has no message of its own. */
 function errorMessageOf(error: unknown): string {
   if (error instanceof AggregateError && error.errors.length > 0) return errorMessageOf(error.errors[0]);
-  return error instanceof Error ? error.message : String(error);
+  return errorMessage(error);
 }

@@ -16,6 +16,7 @@ import type { RecentLog, Log } from "#agent/ports/log.ts";
 import { openStores } from "#agent/cluster/store/open-stores.ts";
 import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 // Layout of the data directory, which only the agent's user may read:
@@ -106,6 +107,6 @@ async function ensureDirectory(path: string, mode: number): Promise<void> {
   try {
     await makeDirectory(path, mode);
   } catch (error) {
-    throw new AppError("path_error", { path, cause: error instanceof Error ? error.message : String(error) });
+    throw new AppError("path_error", { path, cause: errorMessage(error) });
   }
 }

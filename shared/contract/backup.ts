@@ -3,6 +3,7 @@ import { Type, type Static } from "typebox";
 import { validOrNull } from "#shared/contract/validate.ts";
 import { SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
 import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { decodeState } from "#shared/registry/snapshot.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -114,7 +115,7 @@ export function decodeBackupState({ head, body }: Extract<OpenedBackup, { proble
   try {
     state = decodeState(new TextDecoder().decode(body));
   } catch (error) {
-    throw new Error(`cannot be used: ${error instanceof Error ? error.message : String(error)}`, {
+    throw new Error(`cannot be used: ${errorMessage(error)}`, {
       cause: error,
     });
   }

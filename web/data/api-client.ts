@@ -68,10 +68,6 @@ export function toApiError(
   return new ApiError(status, text ?? `the agent answers with ${status}`, error_details?.field);
 }
 
-export function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
-}
-
 export async function detectAppStage(): Promise<void> {
   try {
     const { user } = await call<Session>("GET", `${NATIVE}/session`);

@@ -1,6 +1,7 @@
 import type { Job } from "#shared/contract/jobs.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
-import { call, messageOf, NATIVE, path, appStage } from "./api-client.ts";
+import { call, NATIVE, path, appStage } from "./api-client.ts";
 import { changedTopics } from "./live-state.ts";
 import { Store } from "./store.ts";
 
@@ -39,7 +40,7 @@ export async function notifyOutcome(response: unknown, label: string, done: stri
     if (status === "success") notify("good", done);
     else notify("bad", `${label} has failed: ${why}`);
   } catch (error) {
-    if (appStage.value === "inside") notify("bad", `Job ${job} may still run: ${messageOf(error)}`);
+    if (appStage.value === "inside") notify("bad", `Job ${job} may still run: ${errorMessage(error)}`);
   }
   dismiss(busy);
 }

@@ -1,6 +1,7 @@
 import { useEffect, useState } from "preact/hooks";
 
-import { call, messageOf, toApiError, ApiError, type ErrorBody } from "./api-client.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+import { call, toApiError, ApiError, type ErrorBody } from "./api-client.ts";
 import { changedTopics } from "./live-state.ts";
 import { onBroadcast, watchPath, whileVisible } from "./tab-coordination.ts";
 
@@ -62,7 +63,7 @@ export function useQuery<T>(url: string | null, topics: readonly string[]): Quer
           (value) => ({ value, error: null }),
           (error: unknown) => {
             state.hasFailed = error instanceof ApiError && (error.status === 0 || error.status >= 500);
-            return { error: messageOf(error) };
+            return { error: errorMessage(error) };
           },
         );
         if (!state.isOver)

@@ -1,7 +1,8 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 
 import type { BootstrapResponse, BootstrapStep, RecoveryOutline } from "#shared/contract/bootstrap.ts";
-import { call, detectAppStage, logIn, messageOf, ApiError } from "#web/data/api-client.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+import { call, detectAppStage, logIn, ApiError } from "#web/data/api-client.ts";
 import { capitalize, formatList } from "#web/data/formatting.ts";
 import { Field, readForm, type FormValues } from "#web/parts/form-fields.tsx";
 import { CopyableText } from "#web/parts/widgets.tsx";
@@ -208,7 +209,7 @@ function fieldIn(form: HTMLFormElement, name = ""): HTMLInputElement | null {
 }
 
 function failedValidation(error: unknown): Validation {
-  return { is: "bad", text: messageOf(error), field: error instanceof ApiError ? error.field : undefined };
+  return { is: "bad", text: errorMessage(error), field: error instanceof ApiError ? error.field : undefined };
 }
 
 function bodyOf(action: BootstrapAction, values: FormValues): object {

@@ -1,7 +1,8 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 
-import { logIn, messageOf, ApiError } from "#web/data/api-client.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+import { logIn, ApiError } from "#web/data/api-client.ts";
 import { capitalize } from "#web/data/formatting.ts";
 import logo from "#web/icon.svg";
 import { Field, readForm } from "#web/parts/form-fields.tsx";
@@ -38,7 +39,7 @@ export function Login() {
     setErrorText(null);
     await logIn(values("username"), values("password")).catch((error: unknown) => {
       const isWrong = error instanceof ApiError && error.status === 401;
-      setErrorText(isWrong ? "The name or the password is wrong." : capitalize(messageOf(error)));
+      setErrorText(isWrong ? "The name or the password is wrong." : capitalize(errorMessage(error)));
     });
     setBusy(false);
   };

@@ -1,7 +1,8 @@
 import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 
-import { call, messageOf } from "#web/data/api-client.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+import { call } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { capitalize } from "#web/data/formatting.ts";
 import { notifyOutcome, notify } from "#web/data/notifications.ts";
@@ -58,7 +59,7 @@ export function Action(props: Props) {
     setState("busy");
     await run(() => "").then(
       (response) => notifyOutcome(response, label, done),
-      (error: unknown) => notify("bad", capitalize(messageOf(error))),
+      (error: unknown) => notify("bad", capitalize(errorMessage(error))),
     );
     setState("idle");
   };
@@ -109,8 +110,8 @@ function ConfirmDialog({
       dialog.current?.close();
     } catch (error) {
       // The dialog may have been closed or unmounted during the request; show a notification in that case.
-      if (dialog.current?.open) setErrorText(capitalize(messageOf(error)));
-      else notify("bad", `${label} has failed: ${messageOf(error)}`);
+      if (dialog.current?.open) setErrorText(capitalize(errorMessage(error)));
+      else notify("bad", `${label} has failed: ${errorMessage(error)}`);
     }
     setBusy(false);
   };

@@ -1,7 +1,8 @@
 import { useEffect, useState } from "preact/hooks";
 
 import type { DRY_RUN_PATH, Losses } from "#shared/contract/dry-run.ts";
-import { call, messageOf } from "#web/data/api-client.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+import { call } from "#web/data/api-client.ts";
 
 /** Duplicates `DRY_RUN_PATH`, because the dashboard imports only types from the API contract. */
 const DRY_RUN: typeof DRY_RUN_PATH = "/muster/v1/dry-run";
@@ -26,7 +27,7 @@ export function useForecast(requests: readonly ApiRequest[] | null): Forecast {
     );
     if (pending !== undefined)
       void Promise.all(pending)
-        .then((responses) => responses.flatMap(({ losses }) => losses), messageOf)
+        .then((responses) => responses.flatMap(({ losses }) => losses), errorMessage)
         .then((forecast) => isCurrent && setKnown({ key, forecast }));
     return () => void (isCurrent = false);
   }, [key]);

@@ -1,7 +1,7 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useId, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 
-import { messageOf } from "#web/data/api-client.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { capitalize } from "#web/data/formatting.ts";
 import { notify } from "#web/data/notifications.ts";
 import { keySequenceFor } from "#web/terminal/key-sequences.ts";
@@ -48,7 +48,7 @@ function Terminal({ instance }: { readonly instance: string }) {
         setLines(screen.lines());
       }, abort.signal);
     };
-    read().then(setEnded, (error: unknown) => setEnded(messageOf(error)));
+    read().then(setEnded, (error: unknown) => setEnded(errorMessage(error)));
     return () => abort.abort();
   }, [instance]);
 
@@ -93,7 +93,7 @@ function Keyboard(props: {
   const type = (text: string): void =>
     void props.session
       ?.type(text)
-      .catch((error: unknown) => notify("bad", `Not all keys have arrived: ${messageOf(error)}`));
+      .catch((error: unknown) => notify("bad", `Not all keys have arrived: ${errorMessage(error)}`));
   const sendText = (from: HTMLTextAreaElement): void => {
     type(from.value.replaceAll("\n", "\r"));
     from.value = "";

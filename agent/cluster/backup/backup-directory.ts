@@ -20,6 +20,7 @@ import {
 } from "#shared/contract/backup.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { BACKUPS_RETAINED } from "#shared/lib/limits.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -103,7 +104,7 @@ export class BackupDirectory implements Backups, BackupHealth {
     try {
       return { ...unpackBackup(bytes), path: found };
     } catch (error) {
-      throw unusableBackupError(found, error instanceof Error ? error.message : String(error));
+      throw unusableBackupError(found, errorMessage(error));
     }
   }
 
@@ -279,7 +280,7 @@ function unusableBackupError(path: string, problem: string): AppError {
 }
 
 function pathError(path: string, error: unknown, advice: string): AppError {
-  const text = error instanceof Error ? error.message : String(error);
+  const text = errorMessage(error);
   // Strip the system call and path from `EACCES: permission denied, open '/x/y'`; the path is reported separately.
   const cause = text.replace(/, \w+ '.*$/s, "");
   const errno = errorCode(error);

@@ -1,5 +1,6 @@
 import { dirname } from "node:path";
 
+import { startTimer } from "#agent/lib/timeouts.ts";
 import type { BackupFile, Backups } from "#agent/ports/registry-backup.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -136,20 +137,10 @@ export class BackupScheduler implements Disposable {
 
   async #logIfHung<T>(work: Promise<T>): Promise<T> {
     const { clock, log } = this.#deps;
-    const done = new AbortController();
-    clock.sleep(HANG_THRESHOLD_MS, done.signal).then(
-      () =>
-        log.error(
-          { waited_ms: HANG_THRESHOLD_MS },
-          "backups are hung; the persistent storage is unresponsive",
-        ),
-      () => undefined, // The work finished before the timeout.
+    using _timer = startTimer(clock, HANG_THRESHOLD_MS, () =>
+      log.error({ waited_ms: HANG_THRESHOLD_MS }, "backups are hung; the persistent storage is unresponsive"),
     );
-    try {
-      return await work;
-    } finally {
-      done.abort();
-    }
+    return await work;
   }
 
   #scheduleNext(afterMs: number): void {

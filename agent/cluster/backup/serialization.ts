@@ -8,6 +8,7 @@ import {
   decodeBackupState,
   type BackupHeader,
 } from "#shared/contract/backup.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { runTimeSliced, hashInSteps, type SliceClock } from "#shared/lib/time-slicing.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { stateToBytes } from "#shared/registry/snapshot-async.ts";
@@ -70,7 +71,7 @@ export function validateBackup(bytes: Uint8Array): BackupValidation {
   try {
     return { head: unpackBackup(bytes).head };
   } catch (error) {
-    return { problem: error instanceof Error ? error.message : String(error) };
+    return { problem: errorMessage(error) };
   }
 }
 

@@ -1,6 +1,7 @@
 import { readFile } from "node:fs/promises";
 import { Worker } from "node:worker_threads";
 
+import { raceTimeout } from "#agent/lib/timeouts.ts";
 import { validateBackup, type BackupValidation } from "./serialization.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 
@@ -24,26 +25,14 @@ export async function verifyBackup(
 }
 
 function verifyInWorker(path: string, clock: Clock): Promise<BackupValidation> {
-  return new Promise((resolve, reject) => {
-    const worker = new Worker(WORKER_URL, { workerData: path });
-    worker.unref();
-    const done = new AbortController();
-    const end = (settle: () => void): void => {
-      done.abort();
-      void worker.terminate();
-      settle();
-    };
-    worker.once("message", (verdict: BackupValidation) => end(() => resolve(verdict)));
-    worker.once("error", (error) => end(() => reject(error)));
-    worker.once("exit", () =>
-      end(() => reject(new Error("reading the backup back ended without an answer"))),
-    );
-    clock.sleep(VERIFY_TIMEOUT_MS, done.signal).then(
-      () =>
-        end(() =>
-          reject(new Error(`reading the backup back took longer than ${VERIFY_TIMEOUT_MS / 1000} s`)),
-        ),
-      () => undefined, // The worker finished before the timeout.
-    );
+  const worker = new Worker(WORKER_URL, { workerData: path });
+  worker.unref();
+  const validation = new Promise<BackupValidation>((resolve, reject) => {
+    worker.once("message", resolve);
+    worker.once("error", reject);
+    worker.once("exit", () => reject(new Error("reading the backup back ended without an answer")));
   });
+  return raceTimeout(clock, VERIFY_TIMEOUT_MS, validation, () => {
+    throw new Error(`reading the backup back took longer than ${VERIFY_TIMEOUT_MS / 1000} s`);
+  }).finally(() => void worker.terminate());
 }

@@ -1,3 +1,4 @@
+import { backoffMs } from "#shared/lib/backoff.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
 const DELAY_MS_MIN = 50;
@@ -23,7 +24,10 @@ export class DialBackoff {
    * minimum before jitter.
    */
   next(busyMs = 0): number {
-    const full = Math.min(DELAY_MS_MAX, Math.max(busyMs, DELAY_MS_MIN * 2 ** Math.min(this.#failures, 16)));
+    const full = Math.max(
+      Math.min(busyMs, DELAY_MS_MAX),
+      backoffMs(this.#failures, DELAY_MS_MIN, DELAY_MS_MAX),
+    );
     this.#failures += 1;
     return this.#jitter(full);
   }

@@ -1,5 +1,6 @@
 import type { Connection, Stream } from "@libp2p/interface";
 import type { Multiaddr } from "@multiformats/multiaddr";
+import { raceTimeout, raceAbort } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -20,6 +21,7 @@ import { type WireHello, BULK_PROTOCOL, CONTROL_PROTOCOL, JOIN_PROTOCOL } from "
 import { randomInt, randomUUID } from "node:crypto";
 import { AppError } from "#shared/errors/app-error.ts";
 import { assert } from "#shared/lib/assert.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { HOST_ADDRESSES_MAX, MESH_HANDSHAKES_MAX } from "#shared/lib/limits.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { MESH_PROTOCOL_VERSION } from "#shared/lib/version.ts";
@@ -304,18 +306,8 @@ export class Mesh implements Transport, JoinTransport {
   ): Promise<Link | null> {
     const peer = this.#peers.get(to);
     if (peer === undefined || peer.isMissing) return null;
-    const { promise: givenUp, resolve, reject } = Promise.withResolvers<null>();
-    const done = new AbortController();
-    signal?.addEventListener("abort", () => reject(signal.reason), { signal: done.signal });
-    void this.#deps.clock.sleep(timeoutMs, done.signal).then(
-      () => resolve(null),
-      () => undefined,
-    );
-    try {
-      return await Promise.race([peer.connectIfNeeded(), givenUp]);
-    } finally {
-      done.abort();
-    }
+    const link = peer.connectIfNeeded();
+    return raceTimeout(this.#deps.clock, timeoutMs, signal ? raceAbort(link, signal) : link, () => null);
   }
 
   /** Dials the peer and returns a dedicated connection, never a shared one. */
@@ -462,6 +454,6 @@ export class Mesh implements Transport, JoinTransport {
 
 /** Extracts the OS error (`listen EADDRINUSE: address already in use 10.0.0.1:9444`) from libp2p's message. */
 function listenCause(error: unknown): string {
-  const text = error instanceof Error ? error.message : String(error);
+  const text = errorMessage(error);
   return /\blisten E[^\n]*/.exec(text)?.[0] ?? text;
 }

@@ -1,5 +1,6 @@
 import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
 const POLL_INTERVAL_MS = 500;
@@ -70,10 +71,10 @@ export class PeerDiscovery implements Disposable {
     const { signal } = this.#stop;
     // Jitter prevents hosts that power on together from announcing at the same time.
     await clock.sleep(prng.next() * POLL_INTERVAL_MS, signal).catch(() => undefined);
-    for (let waitMs = BACKOFF_MS_MIN; hasMissingPeers();) {
+    for (let round = 1; hasMissingPeers(); round += 1) {
       if (signal.aborted) return;
       for (const method of this.#methods) await this.#runMethod(method);
-      waitMs = Math.min(2 * waitMs, BACKOFF_MS_MAX);
+      const waitMs = backoffMs(round, BACKOFF_MS_MIN, BACKOFF_MS_MAX);
       await clock.sleep(waitMs / 2 + (prng.next() * waitMs) / 2, signal).catch(() => undefined);
     }
     for (const method of this.#methods) method.suspend();

@@ -1,6 +1,7 @@
 import { StoreDamaged, type StoredClusterState, type Stores } from "#agent/ports/store.ts";
 import type { Entry, SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
 import type { CoreStart, HardState } from "#shared/cluster/consensus/raft-interface.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { decodeState, encodeState, SnapshotTooNewError } from "#shared/registry/snapshot.ts";
@@ -104,10 +105,7 @@ function decode(body: Uint8Array, meta: SnapshotMeta): RegistryState {
     state = decodeState(Buffer.from(body.buffer, body.byteOffset, body.byteLength).toString("utf8"));
   } catch (error) {
     if (error instanceof SnapshotTooNewError) throw new StoreDamaged(error.message, "nothing is lost");
-    throw new StoreDamaged(
-      `the snapshot at ${meta.index} cannot be read (${(error as Error).message})`,
-      ADVICE,
-    );
+    throw new StoreDamaged(`the snapshot at ${meta.index} cannot be read (${errorMessage(error)})`, ADVICE);
   }
   if (state.index !== meta.index || state.term !== meta.term) {
     throw new StoreDamaged(`the snapshot at ${meta.index} holds the state at ${state.index}`, ADVICE);

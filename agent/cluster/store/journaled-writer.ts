@@ -10,6 +10,7 @@ import { REJOIN_ADVICE, decodeJsonRecord, encodeRecord } from "./checksummed-rec
 import { StoreDamaged, WriteFailed } from "#agent/ports/store.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 // Writes that must be durable before they are acknowledged go to the journal (agent/cluster/store/write-ahead-journal.ts) first and are
 // flushed to LevelDB later in groups. Opening the store replays the journal. Each flush is synced too: after LevelDB
@@ -312,7 +313,7 @@ async function openJournal(path: string, generation: JournalGeneration | null): 
     if (generation === null) return await Journal.create(path);
   } catch (error) {
     if (isDiskFullError(error)) throw error;
-    throw new AppError("path_error", { path, cause: (error as Error).message });
+    throw new AppError("path_error", { path, cause: errorMessage(error) });
   }
   throw new StoreDamaged(`the store's journal ${path} is missing`, REJOIN_ADVICE);
 }

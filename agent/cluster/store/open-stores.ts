@@ -17,6 +17,7 @@ import type { Log } from "#agent/ports/log.ts";
 import { StoreDamaged, WriteFailed, type StoreDisk, type Stores } from "#agent/ports/store.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 const READ_BYTES = 1024 * 1024;
 
@@ -115,7 +116,7 @@ async function makePrivate(dir: string): Promise<void> {
     await mkdir(dir, { recursive: true, mode: 0o700 });
     await chmod(dir, 0o700);
   } catch (error) {
-    throw new AppError("path_error", { path: dir, cause: (error as Error).message });
+    throw new AppError("path_error", { path: dir, cause: errorMessage(error) });
   }
 }
 

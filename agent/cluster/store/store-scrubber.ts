@@ -5,6 +5,7 @@ import { KEYS, numberedKey, prefixRange } from "./key-layout.ts";
 import { REJOIN_ADVICE, decodeRecord } from "./checksummed-record.ts";
 import type { LevelSnapshotStore } from "./snapshot-store.ts";
 import { StoreDamaged } from "#agent/ports/store.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 /** Log entries and bytes verified per call. A long log of 8,192 entries takes seven calls, after five for the files. */
 const ENTRIES = 1200;
@@ -79,7 +80,7 @@ export class Scrub {
     } catch (error) {
       if (error instanceof StoreDamaged) return error;
       if (this.#db.status !== "open") return null;
-      return new StoreDamaged(`the database cannot be read (${(error as Error).message})`, REJOIN_ADVICE);
+      return new StoreDamaged(`the database cannot be read (${errorMessage(error)})`, REJOIN_ADVICE);
     }
   }
 

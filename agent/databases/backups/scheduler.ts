@@ -6,6 +6,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { Loop } from "#agent/lib/loop.ts";
 import type { Engine, EngineDump } from "#agent/databases/engines/engine-interface.ts";
+import { raceTimeout } from "#agent/lib/timeouts.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
@@ -21,6 +22,7 @@ import {
   type BackupCandidate,
 } from "#shared/databases/backup-policy.ts";
 import { hasCaughtUp } from "#shared/databases/ha/in-sync-replicas.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { encrypt, readKeys } from "./encryption.ts";
 import { verifyDump } from "./verify-dump.ts";
 import { chooseStagingDirectory, stageDump, type StagingSource } from "./staging.ts";
@@ -113,10 +115,8 @@ export class BackupScheduler implements AsyncDisposable {
   /** Stops with a timeout: a hung backup store must not delay the handover of primaries at shutdown. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stop.abort();
-    const cancelTimeout = new AbortController();
-    const timeout = this.#deps.clock.sleep(STOP_MS_MAX, cancelTimeout.signal).catch(() => {});
-    await Promise.race([Promise.all([this.#loop[Symbol.asyncDispose](), this.#queue]), timeout]);
-    cancelTimeout.abort();
+    const stopped = Promise.all([this.#loop[Symbol.asyncDispose](), this.#queue]);
+    await raceTimeout(this.#deps.clock, STOP_MS_MAX, stopped);
   }
 
   /** Returns the backup status of a node's replica set, or undefined if the set needs no backups. */
@@ -172,7 +172,7 @@ export class BackupScheduler implements AsyncDisposable {
         if (await this.#isDue(source)) await this.take(source.uuid, null, this.#stop.signal);
       } catch (err) {
         if (this.#stop.signal.aborted) return;
-        const error = err instanceof Error ? err.message : String(err);
+        const error = errorMessage(err);
         log.warn({ err, node: source.name }, "failed to back up a replica set");
         this.#failedMs.set(source.uuid, clock.monotonicMs());
         const status = this.#statuses.get(source.uuid) ?? {

@@ -1,5 +1,3 @@
-import { once } from "node:events";
-
 import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -21,6 +19,8 @@ import { primaryRoleOf } from "#shared/databases/ha/assignment.ts";
 import { retainedDataToRemove } from "#shared/databases/plans/old-data-retention.ts";
 import { RetainedCopies, type CopyOnDisk } from "./retained-copies.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
+import { raceAbort } from "#agent/lib/timeouts.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { StagedBackup } from "./restore-staging.ts";
 
 const CLEANUP_INTERVAL_MS = 60_000;
@@ -105,7 +105,7 @@ export class Reinitializer implements AsyncDisposable {
     return this.#enqueue(async () => {
       this.isBusy = true;
       const obstacle = await this.#reinitialize(reason, primary, signal).catch((error: unknown) =>
-        error instanceof Error ? error.message : String(error),
+        errorMessage(error),
       );
       this.pendingRequest?.resolve(obstacle);
       this.pendingRequest = null;
@@ -138,7 +138,7 @@ export class Reinitializer implements AsyncDisposable {
         await this.#restore(job, generation, signal);
         return null;
       } catch (error) {
-        return error instanceof Error ? error.message : String(error);
+        return errorMessage(error);
       } finally {
         this.isBusy = false;
       }
@@ -267,7 +267,7 @@ export class Reinitializer implements AsyncDisposable {
     await localState.change({ follows: null, promoted: null, renewedBy: pendingRequest?.job ?? null });
     this.#isRunning = false;
     try {
-      await raceAbort(signal, supervisor.end(workDir, STOP_OPTIONS));
+      await raceAbort(supervisor.end(workDir, STOP_OPTIONS), signal);
       await engine.resetDataState();
       await clearUpstream();
       await this.#copies.setAside({ at: clock.now(), reason, engine: kind, uuid: localState.current.uuid });
@@ -352,16 +352,6 @@ export class Reinitializer implements AsyncDisposable {
     const result = this.#queue.then(work);
     this.#queue = result.catch(() => undefined);
     return result;
-  }
-}
-
-async function raceAbort(signal: AbortSignal, work: Promise<void>): Promise<void> {
-  const cleanup = new AbortController();
-  const stopped = once(signal, "abort", { signal: cleanup.signal }).then(() => signal.throwIfAborted());
-  try {
-    await Promise.race([work, stopped]);
-  } finally {
-    cleanup.abort();
   }
 }
 

@@ -16,6 +16,8 @@ import { predatesRestore } from "#shared/databases/ha/restore-generations.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
 import type { Reinitializer } from "#agent/databases/data/reinitializer.ts";
 import { Loop } from "#agent/lib/loop.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 // Only differences are applied, and rejected options leave the engine unchanged. A database outside a replica set is
 // left alone; one marked `off` neither replicates nor accepts writes. Applications log in as `user`, replicas as
@@ -135,7 +137,7 @@ export class Configurator implements AsyncDisposable {
       const { reinitializer } = this.#deps;
       const isRequested = error instanceof Diverged && reinitializer.pendingRequest !== null;
       // A requested reinitialization is not a database error.
-      if (!isRequested) this.error = error instanceof Error ? error.message : String(error);
+      if (!isRequested) this.error = errorMessage(error);
       if (error instanceof Diverged) {
         this.hasDiverged = !isRequested;
         const obstacle = await reinitializer.reinitialize(error.message, assignment.master, signal);
@@ -157,7 +159,7 @@ export class Configurator implements AsyncDisposable {
       const waitMs =
         error instanceof CfgRefused || error instanceof Diverged
           ? RECONCILE_INTERVAL_MS
-          : Math.min(BACKOFF_MS_MIN * 2 ** (this.#failures - 1), BACKOFF_MS_MAX);
+          : backoffMs(this.#failures - 1, BACKOFF_MS_MIN, BACKOFF_MS_MAX);
       log.warn({ err: error, version: assignment.version, waitMs }, "failed to configure a database");
       return waitMs;
     }

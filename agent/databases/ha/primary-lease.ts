@@ -3,6 +3,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import { ENGINE_LEASE_MS, ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
 import { failsafeGrantorsOf } from "#shared/databases/ha/failsafe-lease.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { FailsafeLeaseRpc } from "./failsafe-lease-rpc.ts";
 
 /** How long to wait for a quorum lease before also requesting a failsafe lease from the replicas. */
@@ -45,7 +46,7 @@ export class PrimaryLease {
     try {
       return await Promise.any([granted, failsafe]);
     } catch (error) {
-      const reasons = (error as AggregateError).errors.map((one: unknown) => (one as Error).message);
+      const reasons = (error as AggregateError).errors.map(errorMessage);
       throw new Error(reasons.join(", and "), { cause: error });
     } finally {
       cancellation.abort();

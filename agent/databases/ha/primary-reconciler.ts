@@ -17,6 +17,8 @@ import type { PrimaryLease } from "./primary-lease.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
 import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import { Loop } from "#agent/lib/loop.ts";
+import { raceTimeout } from "#agent/lib/timeouts.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 const RETRY_MS = 200;
 /** How long a stopping agent waits for its final lease. */
@@ -108,10 +110,8 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
    */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#loop[Symbol.asyncDispose]();
-    const cancellation = new AbortController();
-    const timeout = this.#deps.clock.sleep(LAST_LEASE_MS, cancellation.signal);
-    await Promise.race([this.#prepareShutdown(cancellation.signal), timeout]).catch(() => {});
-    cancellation.abort();
+    const prepare = (signal: AbortSignal) => this.#prepareShutdown(signal);
+    await raceTimeout(this.#deps.clock, LAST_LEASE_MS, prepare).catch(() => {});
   }
 
   async #prepareShutdown(cancellation: AbortSignal): Promise<void> {
@@ -165,7 +165,7 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
       if (this.#deps.localState.current.follows !== null) this.#deps.startWatchdog();
       return IDLE_MS;
     } catch (err) {
-      const failure = err instanceof Error ? err.message : String(err);
+      const failure = errorMessage(err);
       if (primaryRole.type === "holds") this.error = `it may not take writes: ${failure}`;
       if (!signal.aborted && failure !== this.#failure) {
         log.warn({ err, mastership: primaryRole.type }, "failed to reconcile the primary role");
@@ -254,7 +254,7 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
         return leaseManager.nextRenewalInMs(uptimeMs());
       } catch (error) {
         attempt.mayHaveSucceeded = !(error instanceof NotCaughtUp);
-        reason = error instanceof Error ? error.message : String(error);
+        reason = errorMessage(error);
       }
     }
     this.error = `it does not take writes yet: ${reason}`;

@@ -3,6 +3,7 @@ import type { PortLogin } from "#shared/databases/proxy/login-rewriter.ts";
 import type { Route, ConfirmationConfig } from "#shared/databases/proxy/control-messages.ts";
 import type { ConfirmationGate } from "#shared/databases/proxy/reply-buffer.ts";
 import { writeCommandClassifier } from "#shared/databases/proxy/redis-write-commands.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 import { readState, redisClient, type RedisClient } from "./redis-client.ts";
 import { ReplicaProbes } from "./replica-probes.ts";
@@ -163,7 +164,7 @@ export class WriteConfirmer {
   #end(error: unknown): void {
     if (this.#isClosed) return;
     this.close();
-    this.#callbacks.onLost(error instanceof Error ? error.message : String(error));
+    this.#callbacks.onLost(errorMessage(error));
   }
 }
 

@@ -8,6 +8,7 @@ import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts"
 import type { DecryptLogins } from "#shared/registry/queries/logins.ts";
 import { shardingOf, type Sharding } from "#shared/databases/plans/sharding.ts";
 import { Loop } from "#agent/lib/loop.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 /** Unchanged sharding is reapplied this often, because the database may have restarted or loaded vshard. */
 const REAPPLY_INTERVAL_MS = 10_000;
@@ -62,7 +63,7 @@ export class Sharder implements AsyncDisposable {
       return REAPPLY_INTERVAL_MS;
     } catch (error) {
       if (error instanceof EngineUnreachable) return RETRY_MS;
-      this.error = error instanceof Error ? error.message : String(error);
+      this.error = errorMessage(error);
       if (this.error !== before) log.warn({ err: error }, "failed to apply the sharding configuration");
       return REAPPLY_INTERVAL_MS;
     }

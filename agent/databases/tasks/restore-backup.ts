@@ -23,6 +23,7 @@ import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import type { Configurator } from "#agent/databases/ha/configure.ts";
 import { RESTORE_REASON, type Reinitializer } from "#agent/databases/data/reinitializer.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 const SUBMIT_MS = 10_000;
 const POLL_INTERVAL_MS = 500;
@@ -67,8 +68,7 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
       await reinitializer.staged.remove().catch(() => {});
       signal.throwIfAborted();
       if (error instanceof AppError) throw error;
-      const reason = error instanceof Error ? error.message : String(error);
-      throw new AppError("change_refused", { what, reason });
+      throw new AppError("change_refused", { what, reason: errorMessage(error) });
     });
     appendLog("The backup is whole and can be opened. It takes the place of the data now.");
     const { result } = await registry.submit(

@@ -8,6 +8,7 @@ import { handoverChoices } from "#shared/databases/ha/candidates.ts";
 import { appliedSetMembers } from "#shared/databases/ha/set-members.ts";
 import { SwitchoverParams } from "#shared/databases/plans/switchover.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import type { Primary } from "#shared/registry/records/primary.ts";
@@ -50,7 +51,7 @@ export async function switchOver(
   if (primary()?.node === node) {
     next = await findCandidate({ replicaset, node, to }, signal, parts).catch((error: unknown) => {
       signal.throwIfAborted();
-      throw refused(error instanceof Error ? error.message : String(error));
+      throw refused(errorMessage(error));
     });
   }
   // On a drained host, the leader may have released the primary meanwhile.

@@ -1,3 +1,4 @@
+import { raceTimeout } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 
@@ -58,17 +59,9 @@ export class Probe<T> {
   }
 
   async #start(deadlineMs: number): Promise<void> {
-    const done = new AbortController();
     const reading = this.#readOnce();
-    const deadline = this.#deps.clock.sleep(deadlineMs, done.signal);
-    const inTime = await Promise.race([
-      reading.then(() => true),
-      deadline.then(
-        () => false,
-        () => true,
-      ),
-    ]);
-    done.abort();
+    const finished = reading.then(() => true);
+    const inTime = await raceTimeout(this.#deps.clock, deadlineMs, finished, () => false);
     if (inTime) {
       this.#current = null;
       return;

@@ -2,6 +2,7 @@ import { fileURLToPath } from "node:url";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import { runTool } from "#agent/host/programs/run-tool.ts";
+import { startTimer } from "#agent/lib/timeouts.ts";
 
 /** Host facts read once in a child process, as reading takes tenths of a second and spawns processes. */
 export interface SlowFacts {
@@ -15,17 +16,11 @@ export interface SlowFacts {
 const CHILD = fileURLToPath(new URL("./slow-child.ts", import.meta.url));
 
 export async function readSlowFacts(clock: Clock, deadlineMs: number): Promise<SlowFacts> {
-  const done = new AbortController();
-  const deadline = clock.sleep(deadlineMs, done.signal).then(
-    () => done.abort(new Error(`the inventory's child took longer than ${deadlineMs} ms`)),
-    () => undefined, // The child finished before the deadline.
+  const timeout = new AbortController();
+  using _timer = startTimer(clock, deadlineMs, () =>
+    timeout.abort(new Error(`the inventory's child took longer than ${deadlineMs} ms`)),
   );
-  try {
-    return JSON.parse(await runChild(done.signal)) as SlowFacts;
-  } finally {
-    done.abort();
-    await deadline;
-  }
+  return JSON.parse(await runChild(timeout.signal)) as SlowFacts;
 }
 
 async function runChild(signal: AbortSignal): Promise<string> {

@@ -1,3 +1,5 @@
+import { backoffMs } from "#shared/lib/backoff.ts";
+
 const BACKOFF_INITIAL_MS = 500;
 const BACKOFF_MS_MAX = 60_000;
 /** A process that runs this long resets the restart backoff. */
@@ -8,5 +10,5 @@ export function consecutiveExits(before: number, ranMs: number): number {
 }
 
 export function restartDelayMs(consecutiveExits: number): number {
-  return Math.min(BACKOFF_MS_MAX, BACKOFF_INITIAL_MS * 2 ** (consecutiveExits - 1));
+  return backoffMs(consecutiveExits - 1, BACKOFF_INITIAL_MS, BACKOFF_MS_MAX);
 }

@@ -2,6 +2,7 @@ import { once } from "node:events";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { activityOf, isAlive, type Activity, type ProcessIdentity } from "./process-identity.ts";
 import { rotateOutput } from "./output-log.ts";
 import { readOwnPidFile, removePidFile } from "./pid-file.ts";
@@ -201,7 +202,7 @@ class SupervisedProcess implements AsyncDisposable {
       this.#watcher.started?.();
       return await Promise.race([running.ended, aborted(detached, over.signal)]);
     } catch (error) {
-      return error instanceof Error ? error.message : String(error);
+      return errorMessage(error);
     } finally {
       over.abort();
     }

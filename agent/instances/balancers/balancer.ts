@@ -10,6 +10,7 @@ import { isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { balancerSpecFor } from "#shared/elastic/balancer-backends.ts";
 import { haproxyConfig } from "#shared/elastic/haproxy-config.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
 import { Haproxy } from "./haproxy.ts";
 
 const RECONCILE_INTERVAL_MS = 10_000;
@@ -86,7 +87,7 @@ export class Balancer implements AsyncDisposable {
           "failed to configure the load balancer of an elastic cluster; retrying",
         );
       }
-      return Math.min(RETRY_MS * 2 ** this.#failures, RECONCILE_INTERVAL_MS);
+      return backoffMs(this.#failures, RETRY_MS, RECONCILE_INTERVAL_MS);
     }
   }
 

@@ -13,6 +13,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { paramsOf } from "#shared/elastic/node-template.ts";
 import { resolveNic } from "#shared/instances/nics.ts";
 import { osScriptVariables, parametersFor } from "#shared/instances/os-definitions.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { JOB_REPORT_LINES_MAX } from "#shared/registry/limits.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
@@ -99,7 +100,7 @@ export class OsInstaller {
       await runScripts(request, { ...this.#options, signal: combinedSignal, logLine });
       for (const { path } of disks) await WorkloadPath.entry(path).syncFiles();
     } catch (cause) {
-      const error = new Error(`${system}: ${(cause as Error).message}`, { cause });
+      const error = new Error(`${system}: ${errorMessage(cause)}`, { cause });
       const untilMs = attempt.canceled.signal.aborted ? Infinity : clock.monotonicMs() + RETRY_DELAY_MS;
       attempt.failed = { error, untilMs };
       throw error;
@@ -142,7 +143,7 @@ export class OsInstaller {
       });
       return null;
     } catch (error) {
-      throw new AppError("change_refused", { what: `install ${system}`, reason: (error as Error).message });
+      throw new AppError("change_refused", { what: `install ${system}`, reason: errorMessage(error) });
     } finally {
       for (const line of lines) appendLog(line);
     }

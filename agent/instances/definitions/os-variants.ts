@@ -5,6 +5,7 @@ import type { Log } from "#agent/ports/log.ts";
 import { readDefinition } from "#agent/privileged/os-definitions.ts";
 import { requireRunnableDefinition } from "#agent/host/programs/os-definition-checks.ts";
 import { systemsOfDefinition } from "#shared/instances/os-definitions.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instances.ts";
 import { INSTANCE_FIELDS } from "#shared/registry/records/instance.ts";
 
@@ -36,7 +37,7 @@ export async function expandOsVariants(
     const isRunnable = await requireRunnableDefinition(definition.directory, isService, setting.name).then(
       () => true,
       (error: unknown) => {
-        warn((error as Error).message);
+        warn(errorMessage(error));
         return false;
       },
     );

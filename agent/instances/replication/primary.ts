@@ -10,6 +10,8 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { BLOCK_BYTES } from "#shared/instances/block-ranges.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { DISK_TEMPLATES } from "#shared/model/instances.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { diskOwnerOf } from "#shared/registry/queries/instances.ts";
@@ -303,10 +305,10 @@ export class ReplicationPrimary implements AsyncDisposable {
   #recordFailure(error: unknown, signal: AbortSignal): void {
     const { clock, log } = this.#deps;
     if (signal.aborted && !this.#guest?.isBroken) return;
-    const last = signal.aborted ? "its replica has not taken a write" : (error as Error).message;
+    const last = signal.aborted ? "its replica has not taken a write" : errorMessage(error);
     if (last !== this.#failures.last) log.warn({ reason: last }, "failed to resync a disk replica; retrying");
     const { count } = this.#failures;
-    const waitMs = Math.min(RESYNC_BACKOFF_MS.most, RESYNC_BACKOFF_MS.first * 2 ** count);
+    const waitMs = backoffMs(count, RESYNC_BACKOFF_MS.first, RESYNC_BACKOFF_MS.most);
     this.#failures = { count: count + 1, last, untilMs: clock.monotonicMs() + waitMs };
     this.#wakeIn(waitMs + POLL_INTERVAL_MS);
   }

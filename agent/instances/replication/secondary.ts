@@ -12,6 +12,7 @@ import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { coarsenRanges, type BlockRange } from "#shared/instances/block-ranges.ts";
 import { unknownWriter, type DiskWriters } from "#shared/instances/disk-writers.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { DiskFile } from "./disk-file.ts";
@@ -179,7 +180,7 @@ export class ReplicationSecondary {
   /** Wraps errors in a refusal, so that the requesting host receives the reason. */
   #runExclusive<T>(uuid: string, work: () => Promise<T>): Promise<T> {
     return this.#deps.runExclusive(uuid, work).catch((error: unknown) => {
-      throw error instanceof AppError ? error : this.#refused((error as Error).message);
+      throw error instanceof AppError ? error : this.#refused(errorMessage(error));
     });
   }
 

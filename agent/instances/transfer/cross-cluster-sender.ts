@@ -15,6 +15,8 @@ import type { Command } from "#shared/registry/commands.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ArchiveStream } from "#agent/instances/storage/archives/pack.ts";
 import { parseOrBadRequest, PlainUuid } from "#agent/instances/input-validation.ts";
+import { startTimer } from "#agent/lib/timeouts.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { DISKS_HEADER, TRANSFER_IDLE_TIMEOUT_MS } from "./import-listener.ts";
 import { DomainSecret, type TransferEndpoint } from "./domain-secret.ts";
 import type { TlsIdentity } from "./tls-identity.ts";
@@ -191,17 +193,10 @@ export class RemoteSender {
 
   async #requestCommit(peer: Peer): Promise<PeerResponse> {
     const request = openRequest(peer, "POST", {});
-    const finished = new AbortController();
-    this.#deps.clock.sleep(REQUEST_TIMEOUT_MS, finished.signal).then(
-      () => request.destroy(new Error("no answer")),
-      () => undefined, // The response arrived in time.
-    );
-    try {
-      request.end();
-      return await readResponse(request);
-    } finally {
-      finished.abort();
-    }
+    const abort = (): void => void request.destroy(new Error("no answer"));
+    using _timer = startTimer(this.#deps.clock, REQUEST_TIMEOUT_MS, abort);
+    request.end();
+    return await readResponse(request);
   }
 
   async #resume(uuid: string): Promise<void> {
@@ -263,7 +258,7 @@ async function readResponse(request: ClientRequest): Promise<PeerResponse> {
 }
 
 function connectionError({ host, port }: TransferEndpoint, error: unknown): AppError {
-  const cause = error instanceof Error ? error.message : String(error);
+  const cause = errorMessage(error);
   return new AppError("change_refused", {
     what: "send the instance",
     reason: `the connection to ${host}:${port} has failed (${cause}); nothing has changed here`,

@@ -18,6 +18,7 @@ import { ARRIVAL_MARKER, pack, type ArchiveStream } from "#agent/instances/stora
 import { parseOrBadRequest, PlainName, PlainUuid } from "#agent/instances/input-validation.ts";
 import { ARRIVING_SUFFIX } from "#agent/instances/storage/instance-storage.ts";
 import { ArchiveExtractor } from "#agent/instances/storage/archives/extractor.ts";
+import { raceTimeout } from "#agent/lib/timeouts.ts";
 
 const METHOD = "instances.disks";
 /** Payload size of one response, before base64 encoding. */
@@ -211,9 +212,7 @@ export class DiskTransfers implements Disposable {
 
   /** Returns an empty chunk if the archive is slow to start, so that the receiver does not time out. */
   async #nextChunk(archive: Promise<Archive>): Promise<Chunk> {
-    const controller = new AbortController();
-    const timeout = this.#deps.clock.sleep(ARCHIVE_WAIT_MS, controller.signal).then(() => null);
-    const started = await Promise.race([archive, timeout]).finally(() => controller.abort());
+    const started = await raceTimeout(this.#deps.clock, ARCHIVE_WAIT_MS, archive, () => null);
     return started === null ? { data: "", last: false } : readChunk(started);
   }
 

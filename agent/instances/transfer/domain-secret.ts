@@ -7,6 +7,7 @@ import { Value } from "typebox/value";
 
 import { AppError } from "#shared/errors/app-error.ts";
 import { decodeTextFile } from "#shared/lib/decode-text.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { deriveTlsIdentity, type TlsIdentity } from "./tls-identity.ts";
 
 // Signed messages between clusters, in Ganeti's formats (design document "Moving instances between clusters"). A digest
@@ -64,7 +65,7 @@ export class DomainSecret {
       });
     const refuse = (cause: string): AppError => new AppError("path_error", { path, cause });
     const { mode, text } = await contentOf(path).catch((error: unknown) => {
-      throw refuse(error instanceof Error ? error.message : String(error));
+      throw refuse(errorMessage(error));
     });
     if ((mode & OTHERS_MODE_MASK) !== 0)
       throw refuse("every user of this host may read it; take that away (chmod o=)");

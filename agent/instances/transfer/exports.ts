@@ -20,6 +20,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { adoptDirectory, ARRIVING_SUFFIX, renameDisks } from "#agent/instances/storage/instance-storage.ts";
 import { parseOrBadRequest, PlainName, PlainUuid } from "#agent/instances/input-validation.ts";
 import type { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 const MANIFEST = "instance.json";
 const SUBMIT_TIMEOUT_MS = 10_000;
@@ -118,7 +119,7 @@ export class Exports {
       if (!isOwn || found?.name.toLowerCase() !== name.toLowerCase())
         throw new Error(`${directory} is not this cluster's export of that instance: move it away first`);
     } catch (error) {
-      throw new AppError("change_refused", { what: `export ${name}`, reason: (error as Error).message });
+      throw new AppError("change_refused", { what: `export ${name}`, reason: errorMessage(error) });
     }
   }
 

@@ -1,6 +1,8 @@
 import { chmod, mkdir, stat } from "node:fs/promises";
 import { dirname } from "node:path";
 
+import { errorCode } from "#shared/lib/error-code.ts";
+
 /**
  * Creates a directory and its missing ancestors with exactly this mode, regardless of the umask. Avoids mkdir's
  * `recursive` option, which loops forever below a directory that accepts no entries (`/proc/x`) and blocks a pool
@@ -18,7 +20,7 @@ async function tryMakeDirectory(path: string, mode: number): Promise<boolean> {
   try {
     await mkdir(path, { mode });
   } catch (error) {
-    const code = error instanceof Error && "code" in error ? error.code : null;
+    const code = errorCode(error);
     if (code === "ENOENT") return false;
     if (code === "EEXIST" && (await stat(path)).isDirectory()) return true;
     throw error;

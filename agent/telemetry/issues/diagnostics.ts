@@ -9,6 +9,7 @@ import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
 import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
+import { raceTimeout } from "#agent/lib/timeouts.ts";
 import { validOrNull } from "#shared/contract/validate.ts";
 import type { Finding } from "#shared/contract/issues.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
@@ -158,7 +159,7 @@ export class MeshDiagnostics implements Diagnostics {
   async #syncTime(): Promise<number | string> {
     const { clock } = this.#deps;
     this.#sync ??= measureSyncLatency(this.#options.dataDir, clock).finally(() => (this.#sync = null));
-    return this.#withTimeout(this.#sync, "it hangs");
+    return raceTimeout(clock, SYNC_MS_MAX, this.#sync, () => "it hangs");
   }
 
   async #backupDirectory(): Promise<DoctorMeasurements["backups"]> {
@@ -168,15 +169,8 @@ export class MeshDiagnostics implements Diagnostics {
     this.#backupProbe ??= new BackupDirectory({ path, dataDir })
       .checkWritable()
       .finally(() => (this.#backupProbe = null));
-    return { path, fault: await this.#withTimeout(this.#backupProbe, `${path} does not respond`) };
-  }
-
-  async #withTimeout<T>(probe: Promise<T>, timedOut: T): Promise<T> {
-    const over = new AbortController();
-    const deadline = this.#deps.clock.sleep(SYNC_MS_MAX, over.signal).catch(() => undefined);
-    const found = await Promise.race([probe, deadline.then(() => timedOut)]);
-    over.abort();
-    return found;
+    const late = (): string => `${path} does not respond`;
+    return { path, fault: await raceTimeout(this.#deps.clock, SYNC_MS_MAX, this.#backupProbe, late) };
   }
 
   async #output(query: WorkloadLogQuery): Promise<OutputChunk> {

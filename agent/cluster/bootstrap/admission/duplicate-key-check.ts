@@ -1,3 +1,4 @@
+import { raceTimeout } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
@@ -42,14 +43,5 @@ async function isKeyInUseElsewhere(
   });
   if (await transport.isResponsive(peer)) return true;
   if (status === "active" || joiner.mesh_addrs.some((address) => mesh_addrs.includes(address))) return false;
-  const done = new AbortController();
-  const timeout = clock.sleep(CONNECT_MS_MAX, done.signal).then(
-    () => false,
-    () => false,
-  );
-  try {
-    return await Promise.race([connected.promise, timeout]);
-  } finally {
-    done.abort();
-  }
+  return await raceTimeout(clock, CONNECT_MS_MAX, connected.promise, () => false);
 }

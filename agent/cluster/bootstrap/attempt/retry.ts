@@ -3,6 +3,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import { isTransientFailure } from "#shared/cluster/bootstrap/error-codes.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
 
 /** Delay before the first retry. Doubles each time, up to the request's `retry_time`. */
 const FIRST_WAIT_MS = 1000;
@@ -28,6 +29,6 @@ export async function withRetries<T>(
       const { code, details } = failure;
       log.warn({ code, details, tries: tries + 1 }, "bootstrap failed; retrying");
     }
-    await clock.sleep(Math.min(retryTimeS * 1000, FIRST_WAIT_MS * 2 ** tries), signal);
+    await clock.sleep(backoffMs(tries, FIRST_WAIT_MS, retryTimeS * 1000), signal);
   }
 }

@@ -1,46 +1,17 @@
+import { raceTimeout } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 
-/**
- * Stops waiting for work that cannot be cancelled, such as a file call on a hung mount. Rejects with the error that `late` makes after
- * `ms` milliseconds, or with the signal's reason. The work itself continues in the background and its outcome is ignored.
- */
-export async function raceTimeout<T>(
-  work: Promise<T>,
-  options: {
-    readonly clock: Clock;
-    readonly ms: number;
-    readonly signal: AbortSignal;
-    readonly late: () => Error;
-  },
-): Promise<T> {
-  const { clock, ms, signal, late } = options;
-  const controller = new AbortController();
-  const timer = clock.sleep(ms, AbortSignal.any([signal, controller.signal])).then(() => {
-    throw late();
-  });
-  timer.catch(() => undefined);
-  work.catch(() => undefined);
-  try {
-    return await Promise.race([work, timer]);
-  } finally {
-    controller.abort();
-  }
-}
-
 /** Waits at most `ms` milliseconds for another agent, then rejects and aborts the signal that the work was given. */
-export async function withResponseTimeout<T>(
+export function withResponseTimeout<T>(
   clock: Clock,
   ms: number,
   signal: AbortSignal,
   work: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  const controller = new AbortController();
-  const late = (): Error => new Error(`it did not answer within ${ms / 1000} s`);
-  try {
-    return await raceTimeout(work(AbortSignal.any([signal, controller.signal])), { clock, ms, signal, late });
-  } finally {
-    controller.abort();
-  }
+  const late = (): never => {
+    throw new Error(`it did not answer within ${ms / 1000} s`);
+  };
+  return raceTimeout(clock, ms, work, late, signal);
 }
 
 export interface TimeLimit extends AsyncDisposable {

@@ -1,6 +1,7 @@
 import { isIP } from "node:net";
 import { lookup } from "node:dns/promises";
 
+import { raceAbort } from "#agent/lib/timeouts.ts";
 import { parseNodeAddress } from "./node-address.ts";
 
 const ADDRESSES_PER_NAME_MAX = 16;
@@ -20,15 +21,8 @@ export interface AgentEndpoint {
 
 export const lookUp: LookUp = async (host, signal) => {
   const combinedSignal = AbortSignal.any([signal, AbortSignal.timeout(DNS_TIMEOUT_MS)]);
-  const { promise, reject } = Promise.withResolvers<never>();
-  const stop = (): void => reject(combinedSignal.reason);
-  combinedSignal.addEventListener("abort", stop, { once: true });
-  try {
-    const found = await Promise.race([lookup(host, { all: true }), promise]);
-    return [...new Set(found.map(({ address }) => address))];
-  } finally {
-    combinedSignal.removeEventListener("abort", stop);
-  }
+  const found = await raceAbort(lookup(host, { all: true }), combinedSignal);
+  return [...new Set(found.map(({ address }) => address))];
 };
 
 /**

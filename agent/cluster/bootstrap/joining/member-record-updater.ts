@@ -7,6 +7,7 @@ import {
   type OwnMemberFacts,
 } from "#shared/cluster/bootstrap/member-record-updates.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 
 const COMMIT_TIMEOUT_MS = 15_000;
@@ -71,18 +72,19 @@ export class MemberRecordUpdater implements AsyncDisposable {
   async #run(): Promise<void> {
     const { clock, log } = this.#deps;
     const { signal } = this.#stop;
-    let waitMs = BACKOFF_MS_MIN;
+    let failures = 0;
     while (this.#dirty && !signal.aborted) {
       this.#dirty = false;
       try {
         await this.#update(signal);
-        waitMs = BACKOFF_MS_MIN;
+        failures = 0;
       } catch (error) {
         if (signal.aborted) return;
         this.#dirty = true;
+        const waitMs = backoffMs(failures, BACKOFF_MS_MIN, BACKOFF_MS_MAX);
         log.warn({ err: error, waitMs }, "failed to update this host's member record; retrying");
         await clock.sleep(waitMs, signal).catch(() => undefined);
-        waitMs = Math.min(2 * waitMs, BACKOFF_MS_MAX);
+        failures += 1;
       }
     }
   }

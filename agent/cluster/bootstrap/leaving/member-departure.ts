@@ -1,3 +1,4 @@
+import { raceTimeout } from "#agent/lib/timeouts.ts";
 import { ClusterYield } from "./split-brain-resolution.ts";
 import { PostRecoveryFence } from "./post-recovery-fence.ts";
 import { stopAndBackUp, type Participation } from "./stop-and-back-up.ts";
@@ -218,11 +219,6 @@ export class Departure implements DeparturePort, AsyncDisposable {
     using _watch = bootstrap.onChange(({ name }) => {
       if (name === "idle") idle.resolve();
     });
-    if (bootstrap.state.name === "idle") return;
-    const done = new AbortController();
-    const timeout = clock.sleep(IDLE_MS_MAX, done.signal);
-    timeout.catch(() => undefined);
-    await Promise.race([idle.promise, timeout]);
-    done.abort();
+    if (bootstrap.state.name !== "idle") await raceTimeout(clock, IDLE_MS_MAX, idle.promise);
   }
 }

@@ -10,6 +10,7 @@ import {
   findNewerIncarnation,
   type MembershipResponse,
 } from "#shared/cluster/bootstrap/removal-confirmation.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
@@ -57,7 +58,7 @@ export class RemovalDetector implements AsyncDisposable {
   #rotation = 0;
   /** When contact with the cluster was lost. Monotonic. */
   #lostSinceMs: number | null = null;
-  #pauseMs = POLL_INTERVAL_MS;
+  #rounds = 0;
   /** Earliest monotonic time for the next membership queries. */
   #nextMs = 0;
 
@@ -71,14 +72,14 @@ export class RemovalDetector implements AsyncDisposable {
       const nowMs = clock.monotonicMs();
       if (!this.#isLost()) {
         this.#lostSinceMs = null;
-        this.#pauseMs = POLL_INTERVAL_MS;
+        this.#rounds = 0;
         this.#nextMs = nowMs;
         return;
       }
       this.#lostSinceMs ??= nowMs;
       if (this.#round !== null || nowMs < this.#nextMs) return;
-      this.#nextMs = nowMs + this.#pauseMs;
-      this.#pauseMs = Math.min(2 * this.#pauseMs, PAUSE_MS_MAX);
+      this.#nextMs = nowMs + backoffMs(this.#rounds, POLL_INTERVAL_MS, PAUSE_MS_MAX);
+      this.#rounds += 1;
       this.#round = this.#queryMembers()
         .catch((error: unknown) => {
           if (!this.#stop.signal.aborted)

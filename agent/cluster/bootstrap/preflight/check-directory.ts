@@ -6,6 +6,7 @@ import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import type { CheckDirectory } from "#agent/cluster/bootstrap/attempt/deps.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { errorCode } from "#shared/lib/error-code.ts";
 
 /** Minimum free disk space; the registry log alone needs this much. */
 const FREE_BYTES_MIN = 16 * 1024 * 1024;
@@ -47,7 +48,7 @@ async function nearestDirectory(path: string): Promise<string> {
     if (found.isDirectory()) return path;
     throw new PathProblem("ENOTDIR", `${path} is no folder`);
   } catch (error) {
-    if (errnoOf(error) !== "ENOENT" || dirname(path) === path) throw error;
+    if (errorCode(error) !== "ENOENT" || dirname(path) === path) throw error;
     const dangling = await lstat(path).catch(() => null);
     if (dangling !== null) throw new PathProblem("ENOENT", `${path} is a link that leads nowhere`);
     return nearestDirectory(dirname(path));
@@ -79,15 +80,11 @@ async function withPathError<T>(path: string, work: () => Promise<T>): Promise<T
   try {
     return await work();
   } catch (error) {
-    const errno = errnoOf(error);
+    const errno = errorCode(error);
     const advice = ADVICE_BY_ERRNO[errno ?? ""] ?? "choose another path";
     const facts = { path, cause: causeOf(error), ...(errno === null ? {} : { errno }) };
     throw new AppError("path_error", facts, `${path}: ${facts.cause}; ${advice}`);
   }
-}
-
-function errnoOf(error: unknown): string | null {
-  return error instanceof Error && "code" in error && typeof error.code === "string" ? error.code : null;
 }
 
 function causeOf(error: unknown): string {

@@ -2,8 +2,8 @@ import { dirname, join, resolve } from "node:path";
 
 import { isSubpath } from "./is-subpath.ts";
 import { probeDirectory } from "./check-directory.ts";
-import { raceTimeout } from "#agent/cluster/bootstrap/attempt/timeouts.ts";
 import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import { raceTimeout } from "#agent/lib/timeouts.ts";
 import type { StoragePaths } from "#agent/ports/inventory.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -60,15 +60,12 @@ export async function checkStoragePaths(
     if (path === null) continue;
     // A path that was neither configured nor requested cannot be a forgotten mount, so it may be created.
     const mayCreate = deps.dataDir === undefined || named[kind] === null || isSubpath(deps.dataDir, path);
-    const { totalBytes } = await raceTimeout((deps.checkDirectory ?? probeDirectory)(path, { mayCreate }), {
-      clock: deps.clock,
-      ms: DIRECTORY_CHECK_TIMEOUT_MS,
-      signal,
-      late: () => {
-        const cause = `gave no answer within ${DIRECTORY_CHECK_TIMEOUT_MS / 1000} s; look at its mount`;
-        return new AppError("path_error", { path, cause, errno: "ETIMEDOUT" });
-      },
-    });
+    const late = (): never => {
+      const cause = `gave no answer within ${DIRECTORY_CHECK_TIMEOUT_MS / 1000} s; look at its mount`;
+      throw new AppError("path_error", { path, cause, errno: "ETIMEDOUT" });
+    };
+    const probe = (deps.checkDirectory ?? probeDirectory)(path, { mayCreate });
+    const { totalBytes } = await raceTimeout(deps.clock, DIRECTORY_CHECK_TIMEOUT_MS, probe, late, signal);
     sizes.set(kind, totalBytes);
   }
   return sizes.get("bigstore") ?? null;

@@ -14,6 +14,7 @@ import type { PeerAddresses, NonMemberChannel, JoinTransport } from "#agent/port
 import type { CopyInfo } from "#shared/cluster/bootstrap/recovery-planning.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import type { Clock } from "#agent/ports/clock.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -54,7 +55,7 @@ export async function fetchCopy(
   try {
     state = await unpackCopy(chunks.packed(), deps.compression ?? ZSTD, deps.clock);
   } catch (error) {
-    throw badResponseError(holder.peer, `a damaged copy: ${(error as Error).message}`);
+    throw badResponseError(holder.peer, `a damaged copy: ${errorMessage(error)}`);
   }
   const { term, index, cluster } = state;
   if (term !== info.term || index !== info.index || cluster?.id !== info.clusterId) {

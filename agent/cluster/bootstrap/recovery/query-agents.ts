@@ -7,7 +7,8 @@ import type { Credentials, Scram } from "#agent/ports/credentials.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { PeerAddresses, JoinTransport } from "#agent/ports/mesh-transport.ts";
 import type { UnavailableCopy } from "#shared/cluster/bootstrap/recovery-planning.ts";
-import { AppError, isKind } from "#shared/errors/app-error.ts";
+import { isKind } from "#shared/errors/app-error.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 const CONCURRENCY_MAX = 8;
@@ -152,6 +153,5 @@ async function runQuery(
 function causeOf(error: unknown): string {
   if (isKind(error, "peer_unreachable")) return "it cannot be reached";
   if (isKind(error, "peer_timeout")) return "it did not answer in time";
-  if (error instanceof AppError || error instanceof Error) return error.message;
-  return String(error);
+  return errorMessage(error);
 }

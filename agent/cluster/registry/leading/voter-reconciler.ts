@@ -2,6 +2,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { ClusterView } from "#agent/ports/controllers.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
+import { raceTimeout } from "#agent/lib/timeouts.ts";
 import type { VoterConfig } from "#shared/cluster/consensus/raft-messages.ts";
 import type { CoreStatus } from "#shared/cluster/consensus/raft-interface.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -100,16 +101,12 @@ export class VoterReconciler {
     const { promise, resolve } = Promise.withResolvers<"done" | "not_leader">();
     const waiting: DemotionWaiter = { peer, settle: resolve };
     this.#waiting = [...this.#waiting, waiting];
-    const done = new AbortController();
-    const timeout = this.#deps.clock.sleep(timeoutMs, done.signal).then(() => "late" as const);
-    timeout.catch(() => undefined);
     try {
-      const outcome = await Promise.race([promise, timeout]);
+      const outcome = await raceTimeout(this.#deps.clock, timeoutMs, promise, () => "late" as const);
       if (outcome !== "late") return outcome;
       this.#leavingUntil.delete(peer);
       throw new AppError("change_refused", { what, reason: `it was not done after ${timeoutMs} ms` });
     } finally {
-      done.abort();
       this.#waiting = this.#waiting.filter((other) => other !== waiting);
     }
   }

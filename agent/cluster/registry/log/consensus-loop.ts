@@ -18,6 +18,7 @@ import type {
   ReadState,
 } from "#shared/cluster/consensus/raft-interface.ts";
 import { chooseTransferee } from "#shared/cluster/consensus/leadership-transfer-target.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { CONSENSUS_INBOX_MAX } from "#shared/lib/limits.ts";
 import { changesUsers } from "#shared/registry/permissions.ts";
@@ -292,7 +293,7 @@ export class ConsensusLoop {
 }
 
 function reasonOf(error: unknown): string {
-  const cause = error instanceof Error ? error.message : String(error);
+  const cause = errorMessage(error);
   if (error instanceof WriteFailed) {
     return `consensus on this agent waits for its disk (${cause}); it goes on by itself once the disk takes writes again`;
   }

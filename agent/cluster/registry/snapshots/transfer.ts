@@ -14,6 +14,7 @@ import {
 } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import type { SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { SNAPSHOT_CHUNK_BYTES } from "#shared/lib/limits.ts";
 import { runTimeSliced, hashInSteps } from "#shared/lib/time-slicing.ts";
@@ -167,7 +168,7 @@ async function unpack(
     state = await stateFromBytes(body, clock);
   } catch (error) {
     if (error instanceof SnapshotTooNewError) throw error;
-    throw invalidPeerDataError(from, `a damaged snapshot: ${(error as Error).message}`);
+    throw invalidPeerDataError(from, `a damaged snapshot: ${errorMessage(error)}`);
   }
   const { meta } = head;
   if (state.index !== meta.index || state.term !== meta.term)

@@ -2,7 +2,9 @@ import { createClient, ErrorReply } from "redis";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
+import { raceTimeout } from "#agent/lib/timeouts.ts";
 import { DEFAULT_USER } from "#shared/databases/port-users.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { Access } from "./connection-credentials.ts";
 import { joinAddress } from "./address.ts";
 import { parseInfo, type Info } from "./parse-info.ts";
@@ -85,20 +87,15 @@ export class RedisConnection implements AsyncDisposable {
   }
 
   async #runWithDeadline<T>(deadlineMs: number, work: (send: Send) => Promise<T>): Promise<T> {
-    const done = new AbortController();
-    const expiry = this.#clock.sleep(deadlineMs, done.signal).then(() => {
-      throw this.#unreachable("no answer in time");
-    });
-    expiry.catch(() => {});
+    const run = (signal: AbortSignal): Promise<T> =>
+      this.#open(signal).then((opened) => work((command) => this.#send(opened, command)));
     try {
-      const opening = this.#open(done.signal);
-      const working = opening.then((opened) => work((command) => this.#send(opened, command)));
-      return await Promise.race([working, expiry]);
+      return await raceTimeout(this.#clock, deadlineMs, run, () => {
+        throw this.#unreachable("no answer in time");
+      });
     } catch (error) {
       if (error instanceof EngineUnreachable) this.#drop();
       throw error;
-    } finally {
-      done.abort();
     }
   }
 
@@ -136,7 +133,7 @@ export class RedisConnection implements AsyncDisposable {
     } catch (error) {
       this.#drop();
       if (error instanceof EngineUnreachable) throw error;
-      const message = messageOf(error);
+      const message = errorMessage(error);
       const hint = connectErrorHint(message, access);
       throw this.#unreachable(hint === null ? message : `${hint} (${message})`, hint !== null);
     }
@@ -186,7 +183,7 @@ export class RedisConnection implements AsyncDisposable {
       return await send(opened, command);
     } catch (error) {
       if (error instanceof ErrorReply && !UNAVAILABLE_REPLY.test(error.message)) throw error;
-      throw this.#unreachable(messageOf(error));
+      throw this.#unreachable(errorMessage(error));
     }
   }
 
@@ -204,8 +201,4 @@ export class RedisConnection implements AsyncDisposable {
 
 function send({ client, access }: OpenConnection, [name = "", ...args]: readonly string[]): Promise<unknown> {
   return client.sendCommand([access.renamed.get(name) ?? name, ...args]);
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

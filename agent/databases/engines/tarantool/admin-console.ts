@@ -4,6 +4,7 @@ import type { Socket } from "node:net";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
 import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import { ENGINE_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 
 const GREETING_LINES = 2;
@@ -66,7 +67,7 @@ async function connectTo(path: WorkloadPath): Promise<Socket> {
     return socket;
   } catch (error) {
     throw new EngineUnreachable(
-      (error as Error).message.replace(/\/proc\/self\/fd\/\d+$/, "at its admin console"),
+      errorMessage(error).replace(/\/proc\/self\/fd\/\d+$/, "at its admin console"),
     );
   }
 }

@@ -1,5 +1,4 @@
 import { createHash } from "node:crypto";
-import { addAbortListener } from "node:events";
 import { createReadStream } from "node:fs";
 import { open, readdir, rename, rm, stat } from "node:fs/promises";
 import { basename, join } from "node:path";
@@ -8,6 +7,7 @@ import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { readDiskSpace, type DiskSpace } from "#agent/lib/files/disk-space.ts";
 import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
 import { download } from "#agent/lib/outbound/download.ts";
+import { raceAbort } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Image } from "#agent/ports/instances.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
@@ -81,10 +81,8 @@ export class ImageCache implements Disposable {
       void retryDelay.then(() => this.#downloads.delete(key));
     }
     // Aborting cancels only this caller's wait. The download continues for other callers.
-    const aborted = Promise.withResolvers<never>();
     signal.throwIfAborted();
-    using _listening = addAbortListener(signal, () => aborted.reject(signal.reason as Error));
-    return await Promise.race([pending, aborted.promise]);
+    return raceAbort(pending, signal);
   }
 
   async #fetch(image: Image, path: string): Promise<string> {

@@ -5,6 +5,7 @@ import type { Log } from "#agent/ports/log.ts";
 import { VOLUME_DEVICE_ROOT } from "#agent/privileged/lvm-volumes.ts";
 import { createVolumeRequester, type VolumeRequester } from "#agent/host/programs/lvm-requests.ts";
 import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 import type { HostInstances } from "#shared/model/instances.ts";
 import type { Disk, DiskStore, DiskOwner, EnsureDiskOptions } from "./disk-store.ts";
 
@@ -52,7 +53,7 @@ export class LvmVolumes implements DiskStore {
     this.#dueMs = clock.monotonicMs() + MEASURE_EVERY_MS;
     const capacity = await sendRequest({ do: "volume", to: "room", group: this.#group })
       .then(parseCount)
-      .catch((error: unknown) => (error as Error).message);
+      .catch(errorMessage);
     if (capacity === this.#capacity) return false;
     this.#capacity = capacity;
     if (typeof capacity === "string")
