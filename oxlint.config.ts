@@ -101,7 +101,7 @@ export const WALLS: Walls = {
   "agent/host/systemd": PART,
   // The root helper has minimal imports, so that it can be audited in full.
   "agent/privileged": [OWN, "#agent/ports/privileged.ts", ...NODE],
-  "agent/credentials": PART,
+  "agent/credentials": [...PART, ...TYPEBOX],
   "agent/cluster/backup": PART,
   "agent/lib/clock": PART,
   "agent/lib/outbound": PART,

@@ -1,9 +1,12 @@
+import { Type } from "typebox";
+
+import { defineRpc, peerRefused } from "#agent/lib/rpc.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { LoginKeys, ReencryptedLogins } from "#agent/ports/database-logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -12,7 +15,18 @@ import type { LoginKeyFiles } from "./login-key-files.ts";
 import { LoginKey } from "./login-key.ts";
 import { requiredKeyIds, reencryptLogins } from "./node-logins.ts";
 
-const METHOD = { get: "login-keys.get", keep: "login-keys.keep" } as const;
+const refuseKey = peerRefused("it sent a key for logins that is none, or another one");
+const GET_KEY = defineRpc("login-keys.get", "control", {
+  request: Type.Object({ id: Type.String() }),
+  response: Type.Object({ key: Type.Union([Type.String(), Type.Null()]) }),
+  onBadRequest: () => ({ key: null }),
+  onBadResponse: refuseKey,
+});
+const STORE_KEY = defineRpc("login-keys.keep", "control", {
+  request: Type.Object({ key: Type.String() }),
+  onBadRequest: refuseKey,
+});
+
 /** Timeout for key requests; allows for the member writing a file. */
 const REQUEST_TIMEOUT_MS = 5000;
 const FETCH_CONCURRENCY = 4;
@@ -59,15 +73,13 @@ export class LoginKeyExchange implements LoginKeys, AsyncDisposable {
   start(registry: KnownRegistry): void {
     const { transport } = this.#deps;
     this.#registry = registry;
-    transport.onRequest(METHOD.get, async (from, body) => {
+    GET_KEY.handle(transport, ({ id }, from) => {
       this.#requireMember(from);
-      const id = fieldOf(body, "id");
-      const key = typeof id === "string" ? this.#deps.files.keys.get(id) : undefined;
-      return { key: key?.secret.toString("base64url") ?? null };
+      return { key: this.#deps.files.keys.get(id)?.secret.toString("base64url") ?? null };
     });
-    transport.onRequest(METHOD.keep, async (from, body) => {
+    STORE_KEY.handle(transport, async ({ key }, from) => {
       this.#requireMember(from);
-      await this.#add(parseKey(body, from));
+      await this.#add(parseKey(key, from));
       return {};
     });
     this.#loop = this.#run(registry, this.#stop.signal);
@@ -91,7 +103,7 @@ export class LoginKeyExchange implements LoginKeys, AsyncDisposable {
     const sendKey = async (peer: MemberId): Promise<void> => {
       try {
         const body = { key: secret.toString("base64url") };
-        await transport.request(peer, "control", METHOD.keep, body, { timeoutMs: REQUEST_TIMEOUT_MS });
+        await STORE_KEY.call(transport, peer, body, { timeoutMs: REQUEST_TIMEOUT_MS });
         holders.add(peer);
       } catch (error) {
         log.warn({ peer, err: error }, "failed to send the login key to a member");
@@ -183,16 +195,10 @@ export class LoginKeyExchange implements LoginKeys, AsyncDisposable {
   async #fetchOrConfirmAbsent(peer: MemberId, id: string): Promise<boolean> {
     const { transport, log } = this.#deps;
     try {
-      const response = await transport.request(
-        peer,
-        "control",
-        METHOD.get,
-        { id },
-        { timeoutMs: REQUEST_TIMEOUT_MS },
-      );
-      if (fieldOf(response, "key") === null) return true;
-      const key = parseKey(response, peer);
-      if (key.id !== id) throw invalidKeyError(peer);
+      const response = await GET_KEY.call(transport, peer, { id }, { timeoutMs: REQUEST_TIMEOUT_MS });
+      if (response.key === null) return true;
+      const key = parseKey(response.key, peer);
+      if (key.id !== id) refuseKey(peer);
       await this.#add(key);
     } catch (error) {
       log.warn({ peer, keyId: id, err: error }, "failed to fetch a login key");
@@ -217,25 +223,10 @@ export class LoginKeyExchange implements LoginKeys, AsyncDisposable {
   }
 }
 
-function fieldOf(body: Wire, name: string): Wire | undefined {
-  return typeof body === "object" && body !== null && !Array.isArray(body)
-    ? (body as { readonly [key: string]: Wire | undefined })[name]
-    : undefined;
-}
-
-function parseKey(body: Wire, from: MemberId): LoginKey {
-  const text = fieldOf(body, "key");
+function parseKey(text: string, from: MemberId): LoginKey {
   try {
-    if (typeof text === "string") return new LoginKey(Buffer.from(text, "base64url"));
+    return new LoginKey(Buffer.from(text, "base64url"));
   } catch {
-    // Fall through to the invalid key error.
+    return refuseKey(from);
   }
-  throw invalidKeyError(from);
-}
-
-function invalidKeyError(peer: MemberId): AppError {
-  return new AppError("peer_refused", {
-    peer,
-    reason: "it sent a key for logins that is none, or another one",
-  });
 }

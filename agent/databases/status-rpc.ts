@@ -1,39 +1,33 @@
 import { Type } from "typebox";
 
+import { defineRpc, badRequest, peerRefused } from "#agent/lib/rpc.ts";
 import type {
   EngineCfg,
   EngineOptionsError,
   EngineOptionsValidator,
   EngineReports,
 } from "#agent/ports/database-engines.ts";
-import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
-import { AppError } from "#shared/errors/app-error.ts";
-import { lazyValidator } from "#shared/lib/lazy-validator.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { EngineStatus } from "#shared/model/engine-status.ts";
 import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 
-const REPORT_METHOD = "engines.report";
-const VALIDATE_METHOD = "engines.judge";
 /** Request timeout. Longer than a host's own timeout for querying its databases. */
 const RESPONSE_MS_MAX = 4000;
 
-const ReportResponse = Type.Object({ engines: Type.Array(EngineStatus, { maxItems: ENGINES_PER_HOST_MAX }) });
-const reportResponseChecker = lazyValidator(ReportResponse);
-const validateRequestChecker = lazyValidator(
-  Type.Object({
-    cfgs: Type.Array(Type.Object({ uuid: Type.String(), cfg: Type.Record(Type.String(), Type.Unknown()) }), {
-      maxItems: ENGINES_PER_HOST_MAX,
-    }),
-  }),
-);
-const validateResponseChecker = lazyValidator(
-  Type.Object({
-    faults: Type.Array(Type.Object({ uuid: Type.String(), reason: Type.String() }), {
-      maxItems: ENGINES_PER_HOST_MAX,
-    }),
-  }),
-);
+const PER_HOST = { maxItems: ENGINES_PER_HOST_MAX };
+const REPORT = defineRpc("engines.report", "bulk", {
+  response: Type.Object({ engines: Type.Array(EngineStatus, PER_HOST) }),
+  onBadResponse: peerRefused("it describes its databases in an unknown form"),
+});
+const Cfg = Type.Object({ uuid: Type.String(), cfg: Type.Record(Type.String(), Type.Unknown()) });
+const Fault = Type.Object({ uuid: Type.String(), reason: Type.String() });
+const VALIDATE = defineRpc("engines.judge", "bulk", {
+  request: Type.Object({ cfgs: Type.Array(Cfg, PER_HOST) }),
+  response: Type.Object({ faults: Type.Array(Fault, PER_HOST) }),
+  onBadRequest: badRequest("cfgs", "has an unknown form"),
+  onBadResponse: () => ({ faults: [] }),
+});
 
 interface LocalHandlers {
   readonly reports: () => Promise<readonly EngineStatus[]>;
@@ -48,11 +42,9 @@ export class MeshEngineReports implements EngineReports, EngineOptionsValidator 
 
   constructor({ transport }: { readonly transport: Pick<Transport, "self" | "request" | "onRequest"> }) {
     this.#transport = transport;
-    transport.onRequest(REPORT_METHOD, async () => ({ engines: await this.#local.reports() }));
-    transport.onRequest(VALIDATE_METHOD, async (_from, body) => {
-      if (!validateRequestChecker.Check(body))
-        throw new AppError("bad_request", { field: "cfgs", rule: "has an unknown form" });
-      const faults = await this.#local.validate(body.cfgs);
+    REPORT.handle(transport, async () => ({ engines: await this.#local.reports() }));
+    VALIDATE.handle(transport, async ({ cfgs }) => {
+      const faults = await this.#local.validate(cfgs);
       return { faults: faults.map(({ uuid, reason }) => ({ uuid, reason })) };
     });
   }
@@ -64,29 +56,12 @@ export class MeshEngineReports implements EngineReports, EngineOptionsValidator 
 
   async validate(peer: MemberId, cfgs: readonly EngineCfg[]): Promise<readonly EngineOptionsError[]> {
     if (peer === this.#transport.self) return this.#local.validate(cfgs);
-    const response: unknown = await this.#transport.request(
-      peer,
-      "bulk",
-      VALIDATE_METHOD,
-      { cfgs: cfgs.map(({ uuid, cfg }) => ({ uuid, cfg: cfg as Wire })) },
-      { timeoutMs: RESPONSE_MS_MAX },
-    );
-    return validateResponseChecker.Check(response) ? response.faults : [];
+    const request = { cfgs: cfgs.map(({ uuid, cfg }) => ({ uuid, cfg })) };
+    return (await VALIDATE.call(this.#transport, peer, request, { timeoutMs: RESPONSE_MS_MAX })).faults;
   }
 
   async of(peer: MemberId): Promise<readonly EngineStatus[]> {
     if (peer === this.#transport.self) return this.#local.reports();
-    const response: unknown = await this.#transport.request(
-      peer,
-      "bulk",
-      REPORT_METHOD,
-      {},
-      { timeoutMs: RESPONSE_MS_MAX },
-    );
-    if (reportResponseChecker.Check(response)) return response.engines;
-    throw new AppError("peer_refused", {
-      peer,
-      reason: "it describes its databases in an unknown form",
-    });
+    return (await REPORT.call(this.#transport, peer, {}, { timeoutMs: RESPONSE_MS_MAX })).engines;
   }
 }

@@ -4,6 +4,7 @@ import type { Duplex } from "node:stream";
 
 import { Type, type Static } from "typebox";
 
+import { defineRpc } from "#agent/lib/rpc.ts";
 import { raceTimeout, startTimer } from "#agent/lib/timeouts.ts";
 import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import type { ConsoleKind, ConsoleOutput, Consoles } from "#agent/ports/instances.ts";
@@ -13,7 +14,6 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { parseOrBadRequest, PlainUuid } from "./input-validation.ts";
 
-const METHOD = "instances.console";
 const LONG_POLL_MS = 15_000;
 const REQUEST_TIMEOUT_MS = LONG_POLL_MS + 10_000;
 /** A console session that receives no request for this long is closed. */
@@ -33,6 +33,8 @@ const ConsoleRequest = Type.Union([
   Type.Object({ do: Type.Literal("close"), ...Session }),
 ]);
 type ConsoleRequest = Static<typeof ConsoleRequest>;
+/** The response depends on `do`, so each caller validates its own. */
+const CONSOLE = defineRpc("instances.console", "bulk", { request: ConsoleRequest });
 
 class ConsoleConnection {
   /** Identifies the console by instance UUID and console kind. */
@@ -109,9 +111,7 @@ export class MeshConsoles implements Consoles, Disposable {
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    deps.transport.onRequest(METHOD, async (_from, body) =>
-      this.#handleRequest(parseOrBadRequest(ConsoleRequest, body)),
-    );
+    CONSOLE.handle(deps.transport, (request) => this.#handleRequest(request));
   }
 
   async open(host: MemberId, uuid: string, kind: ConsoleKind): Promise<string> {
@@ -139,7 +139,7 @@ export class MeshConsoles implements Consoles, Disposable {
   #sendRequest(host: MemberId, request: ConsoleRequest): Promise<unknown> {
     const { transport } = this.#deps;
     if (host === transport.self) return this.#handleRequest(request);
-    return transport.request(host, "bulk", METHOD, request, { timeoutMs: REQUEST_TIMEOUT_MS });
+    return CONSOLE.call(transport, host, request, { timeoutMs: REQUEST_TIMEOUT_MS });
   }
 
   async #handleRequest(

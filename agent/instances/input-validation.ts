@@ -1,6 +1,7 @@
 import { Type, type Static, type TSchema } from "typebox";
 import { Value } from "typebox/value";
 
+import { malformedError } from "#agent/lib/rpc.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { INSTANCE_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 import { PLAIN_UUID } from "#shared/registry/records/fields.ts";
@@ -19,9 +20,7 @@ export function isPlainUuid(text: string): boolean {
 
 export function parseOrBadRequest<S extends TSchema>(schema: S, input: unknown): Static<S> {
   if (Value.Check(schema, input)) return input;
-  const [firstError] = Value.Errors(schema, input);
-  const field = firstError?.instancePath.slice(1).replaceAll("/", ".") ?? "";
-  throw new AppError("bad_request", { field: field === "" ? "body" : field, rule: "is malformed" });
+  throw malformedError(schema, input);
 }
 
 export function requirePlainUuid(uuid: string): string {

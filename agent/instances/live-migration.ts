@@ -5,7 +5,7 @@ import { Type, type Static } from "typebox";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { VmHardware } from "#shared/instances/qemu-config.ts";
 import { parametersOf } from "#shared/model/hypervisor-parameters.ts";
@@ -18,11 +18,10 @@ import type { QemuDriver } from "./drivers/qemu/driver.ts";
 import { MigrationEndpoint, type MigrationOptions } from "./drivers/qemu/migration.ts";
 import { parseOrBadRequest, PlainUuid } from "./input-validation.ts";
 import type { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
+import { defineRpc } from "#agent/lib/rpc.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { desiredInstanceOf } from "./desired-instance.ts";
 
-const PREPARE_METHOD = "instances.await";
-const COMMIT_METHOD = "instances.sent";
 /** Limit on outgoing migrations per host. More would share the same link and each take longer. */
 const CONCURRENT_MIGRATIONS_MAX = 2;
 const PREPARE_TIMEOUT_MS = 60_000;
@@ -40,6 +39,12 @@ const PrepareRequest = Type.Object({
   machine: VmHardware,
   key: Type.String({ pattern: "^[0-9a-f]{64}$" }),
 });
+
+const PREPARE = defineRpc("instances.await", "bulk", {
+  request: PrepareRequest,
+  response: MigrationEndpoint,
+});
+const COMMIT = defineRpc("instances.sent", "control", { request: MigrationRef });
 
 type Migrating = Instance & Required<Pick<Instance, "migration">>;
 
@@ -65,12 +70,8 @@ export class Migrations {
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    deps.transport.onRequest(PREPARE_METHOD, async (from, body) =>
-      this.#handlePrepare(from, parseOrBadRequest(PrepareRequest, body)),
-    );
-    deps.transport.onRequest(COMMIT_METHOD, async (from, body) =>
-      this.#handleCommit(from, parseOrBadRequest(MigrationRef, body)),
-    );
+    PREPARE.handle(deps.transport, (request, from) => this.#handlePrepare(from, request));
+    COMMIT.handle(deps.transport, (request, from) => this.#handleCommit(from, request));
   }
 
   /** Runs a job's migration task on the source host. */
@@ -119,9 +120,9 @@ export class Migrations {
         disks,
       );
       const key = randomBytes(32).toString("hex");
-      const request = { uuid, index, machine, key } as Wire;
+      const request = { uuid, index, machine, key };
       const timeoutMs = PREPARE_TIMEOUT_MS + volumeGroupUsageOf(instance) * ZEROING_MS_PER_MIB;
-      const response = await transport.request(to, "bulk", PREPARE_METHOD, request, { timeoutMs, signal });
+      const endpoint = await PREPARE.call(transport, to, request, { timeoutMs, signal });
       // From now on, the target VM receives the writes to the disk replica.
       if (instance.replica !== undefined)
         await reconcilerOf(uuid).primary.untilCaughtUp(signal, (done) => onProgress("disks", done));
@@ -134,19 +135,8 @@ export class Migrations {
         sharesDisks: !isPinned(instance),
       } as const;
       const options = { isLive, downtimeMs: Number(downtime), bandwidth: Number(bandwidth), onProgress };
-      const pausedMs = await driver.send(
-        uuid,
-        parseOrBadRequest(MigrationEndpoint, response),
-        session,
-        options,
-      );
-      await transport.request(
-        to,
-        "control",
-        COMMIT_METHOD,
-        { uuid, index },
-        { timeoutMs: 2 * QUORUM_TIMEOUT_MS },
-      );
+      const pausedMs = await driver.send(uuid, endpoint, session, options);
+      await COMMIT.call(transport, to, { uuid, index }, { timeoutMs: 2 * QUORUM_TIMEOUT_MS });
       appendLog(
         `all is on ${nameOf(registry.state, to)}${isLive ? `; the last of it took ${pausedMs} ms` : ""}`,
       );

@@ -1,16 +1,14 @@
 import { Type, type Static } from "typebox";
 
+import { defineRpc } from "#agent/lib/rpc.ts";
 import type { HostUsage, Usages } from "#agent/ports/instances.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
-import { validOrNull } from "#shared/contract/validate.ts";
 import { Usage } from "#shared/contract/instances.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCES_PER_HOST_MAX } from "#shared/model/instances.ts";
-import { parseOrBadRequest } from "./input-validation.ts";
 import type { NamedUsage } from "./usage-sampling.ts";
 
-const METHOD = "instances.usage";
 /** Limits how long an instance listing waits for the slowest host. */
 const REQUEST_TIMEOUT_MS = 3000;
 
@@ -19,6 +17,8 @@ const UsageRequest = Type.Object({ uuid: Type.Union([Type.String(), Type.Null()]
 const UsageResponse = Type.Array(Type.Object({ uuid: Type.String(), usage: Usage }), {
   maxItems: INSTANCES_PER_HOST_MAX,
 });
+
+const USAGE = defineRpc("instances.usage", "bulk", { request: UsageRequest, response: UsageResponse });
 
 interface Deps {
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
@@ -32,20 +32,17 @@ export class MeshUsage implements Usages {
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    deps.transport.onRequest(METHOD, async (_from, body) =>
-      this.#localUsage(parseOrBadRequest(UsageRequest, body).uuid),
-    );
+    USAGE.handle(deps.transport, ({ uuid }) => this.#localUsage(uuid));
   }
 
   async on(host: MemberId, uuid: string | null): Promise<HostUsage> {
     const { transport } = this.#deps;
     try {
-      const response =
+      const all =
         host === transport.self
-          ? this.#localUsage(uuid)
-          : await transport.request(host, "bulk", METHOD, { uuid }, { timeoutMs: REQUEST_TIMEOUT_MS });
-      const all = validOrNull(UsageResponse, response);
-      return all === null ? "silent" : new Map(all.map((one) => [one.uuid, one.usage]));
+          ? USAGE.parseResponse(this.#localUsage(uuid), host)
+          : await USAGE.call(transport, host, { uuid }, { timeoutMs: REQUEST_TIMEOUT_MS });
+      return new Map(all.map((one) => [one.uuid, one.usage]));
     } catch (error) {
       return isKind(error, "peer_refused") ? "older" : "silent";
     }

@@ -4,7 +4,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 import { isNewer } from "./host-facts-versions.ts";
-import type { Version } from "./message-schemas.ts";
+import { type Version, PULL_FACTS } from "./message-schemas.ts";
 
 const PULL_TIMEOUT_MS = 5000;
 
@@ -58,7 +58,7 @@ export class FactsFetcher {
     const { transport, log, store } = this.#deps;
     try {
       const options = { timeoutMs: PULL_TIMEOUT_MS };
-      const response = await transport.request(from, "bulk", "facts.pull", { peers: missing }, options);
+      const response = await PULL_FACTS.send(transport, from, { peers: missing }, options);
       const got = store.accept(from, response);
       return missing.filter((host) => got.has(host)).length;
     } catch (error) {

@@ -1,7 +1,6 @@
 import type { Log } from "#agent/ports/log.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { HOST_FACTS_BYTES_MAX } from "#shared/lib/limits.ts";
 import { BucketHashes, bucketOf } from "#shared/cluster/membership/table-bucket-hashes.ts";
@@ -12,15 +11,14 @@ import { FactHolders } from "./host-facts-holders.ts";
 import { FactsFetcher } from "./host-facts-fetcher.ts";
 import { isNewer, nextVersion } from "./host-facts-versions.ts";
 import {
-  factsBatch,
   factsCompare,
   factsDigest,
-  factsPull,
   factsRecord,
   parseFactsRecord,
   type FactsDigest,
   type FactsRecord,
   type Version,
+  PULL_FACTS,
 } from "./message-schemas.ts";
 
 /**
@@ -90,7 +88,7 @@ export class FactsExchange {
     const { transport } = this.#deps;
     transport.onMessage("facts.compare", (from, body) => this.#onCompare(from, body));
     transport.onMessage("facts.digest", (from, body) => this.#onDigest(from, body));
-    transport.onRequest("facts.pull", (_from, body) => Promise.resolve(this.#handlePull(body)));
+    PULL_FACTS.handle(transport, ({ peers }) => this.#handlePull(peers));
   }
 
   stop(): void {
@@ -261,9 +259,10 @@ export class FactsExchange {
     return held === null || isNewer(version, held);
   }
 
-  #accept(from: MemberId, response: Wire): ReadonlySet<MemberId> {
+  #accept(from: MemberId, body: Wire): ReadonlySet<MemberId> {
     const got = new Set<MemberId>();
-    if (!factsBatch.Check(response)) {
+    const response = PULL_FACTS.parseResponse(body, from);
+    if (response === null) {
       this.#deps.log.warn({ from }, "dropped a malformed batch of host facts");
       return got;
     }
@@ -285,12 +284,10 @@ export class FactsExchange {
     return got;
   }
 
-  #handlePull(body: Wire): Wire {
-    if (!factsPull.Check(body))
-      throw new AppError("bad_request", { field: "peers", rule: "must be a list of peer ids" });
+  #handlePull(peers: readonly MemberId[]): { records: Wire[] } {
     const records: Wire[] = [];
     let bytes = 0;
-    for (const peer of body.peers) {
+    for (const peer of peers) {
       const stored = this.#reports.get(peer);
       if (stored === undefined) continue;
       if (records.length > 0 && bytes + stored.bytes > BATCH_BYTES_MAX) break;

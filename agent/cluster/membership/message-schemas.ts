@@ -1,6 +1,7 @@
 import { Type, type Static, type TSchema } from "typebox";
 import { Value } from "typebox/value";
 
+import { defineRpc, badRequest } from "#agent/lib/rpc.ts";
 import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 import {
   CLOSED_PORTS_MAX,
@@ -55,10 +56,6 @@ const FactsDigest = Type.Object({
 export type FactsDigest = Static<typeof FactsDigest>;
 export const factsDigest = lazyValidator(FactsDigest);
 
-/** Body of a `facts.pull` request: the hosts whose reports to return. */
-const FactsPull = Type.Object({ peers: Type.Array(Peer, { maxItems: MEMBERS_MAX }) });
-export const factsPull = lazyValidator(FactsPull);
-
 const Urls = Type.Array(Type.String({ maxLength: 512 }), { maxItems: HOST_ADDRESSES_MAX });
 
 const FactsRecord = Type.Object({
@@ -108,6 +105,13 @@ function dropUnknownItems(schema: TSchema, value: unknown): unknown {
   return Object.fromEntries(parts) as unknown;
 }
 
-/** Response to `facts.pull`: as many of the requested records as fit in one batch. */
-const FactsBatch = Type.Object({ records: Type.Array(Type.Unknown(), { maxItems: MEMBERS_MAX }) });
-export const factsBatch = lazyValidator(FactsBatch);
+/** Returns as many of the requested hosts' records as fit in one batch. Null stands for a malformed batch. */
+export const PULL_FACTS = defineRpc("facts.pull", "bulk", {
+  request: Type.Object({ peers: Type.Array(Peer, { maxItems: MEMBERS_MAX }) }),
+  response: Type.Union([
+    Type.Object({ records: Type.Array(Type.Unknown(), { maxItems: MEMBERS_MAX }) }),
+    Type.Null(),
+  ]),
+  onBadRequest: badRequest("peers", "must be a list of peer ids"),
+  onBadResponse: () => null,
+});

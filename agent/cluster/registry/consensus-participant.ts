@@ -15,6 +15,7 @@ import { SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { checkRulesLevel } from "#shared/registry/level-requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import type { ForwardedCommand, PullRequest, StatePoint } from "./protocol/rpc-schemas.ts";
 
 /** Maximum interval between deadline checks while no request is pending. */
 const IDLE_CHECK_INTERVAL_MS = 1000;
@@ -173,28 +174,28 @@ export class Participant {
     loop.step(message);
   }
 
-  propose(from: MemberId, body: Wire): Promise<Wire> {
+  propose(from: MemberId, items: readonly ForwardedCommand[]) {
     if (this.#components.machine.halted !== null) return Promise.reject(this.#haltedError());
-    return this.#components.submitter.propose(from, body);
+    return this.#components.submitter.propose(from, items);
   }
 
-  pull(from: MemberId, body: Wire, signal: AbortSignal): Promise<Wire> {
+  pull(from: MemberId, request: PullRequest, signal: AbortSignal) {
     this.#timer?.resume();
-    return this.#components.pulls.serve(from, body, signal);
+    return this.#components.pulls.serve(from, request, signal);
   }
 
-  readIndex(from: MemberId, body: Wire): Promise<Wire> {
+  readIndex(from: MemberId, timeoutMs: number) {
     this.#timer?.resume();
     this.#components.controllers.recordReadIndexRequest(from);
-    return this.#components.barriers.serve(body);
+    return this.#components.barriers.serve(timeoutMs);
   }
 
-  snapshot(body: Wire): Promise<Wire> {
-    return this.#components.snapshots.serve(body);
+  snapshot(index: number, offset: number) {
+    return this.#components.snapshots.serve(index, offset);
   }
 
-  stateHash(body: Wire): Wire {
-    return this.#components.consistency.serve(body);
+  stateHash(points: readonly StatePoint[]) {
+    return this.#components.consistency.serve(points);
   }
 
   // ---- Timer and loop callbacks

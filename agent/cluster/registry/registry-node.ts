@@ -17,7 +17,7 @@ import { StoreDamaged, WriteFailed, type ClusterIdentity, type StoreDisk } from 
 import { DiskMonitor } from "#agent/cluster/registry/health/disk-monitor.ts";
 import { DiskSpace } from "#agent/cluster/registry/health/disk-space.ts";
 import { MalformedMessages } from "#agent/cluster/registry/protocol/malformed-message-log.ts";
-import { CONSENSUS, METHOD } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
+import { CONSENSUS, RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import { SessionNumber } from "#agent/cluster/registry/state/command-session-number.ts";
 import { ChangeListeners } from "#agent/cluster/registry/state/change-listeners.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -332,22 +332,15 @@ export class RegistryNode implements Registry, Voting {
     this.#handlesRequests = true;
     const { transport } = this.#deps;
     transport.onMessage(CONSENSUS, (from, body) => this.#participant?.onMessage(from, body));
-    transport.onRequest(METHOD.propose, async (from, body) => this.#requireParticipant().propose(from, body));
-    transport.onRequest(METHOD.pull, async (from, body, signal) =>
-      this.#requireParticipant().pull(from, body, signal),
-    );
-    transport.onRequest(METHOD.readIndex, async (from, body) =>
-      this.#requireParticipant().readIndex(from, body),
-    );
-    transport.onRequest(METHOD.stateHash, async (_from, body) => this.#requireParticipant().stateHash(body));
-    transport.onRequest(METHOD.lead, async (_from, body) =>
-      this.#requireParticipant().requests.serveLead(body),
-    );
-    transport.onRequest(METHOD.voteOut, async (_from, body) =>
-      this.#requireParticipant().requests.serveVoteOut(body),
-    );
-    transport.onRequest(METHOD.room, async () => ({ room: await this.#hasDiskSpace() }));
-    transport.onRequest(METHOD.snapshot, async (_from, body) => this.#requireParticipant().snapshot(body));
+    const participant = (): Participant => this.#requireParticipant();
+    RPC.propose.handle(transport, ({ items }, from) => participant().propose(from, items));
+    RPC.pull.handle(transport, (request, from, signal) => participant().pull(from, request, signal));
+    RPC.readIndex.handle(transport, ({ timeoutMs }, from) => participant().readIndex(from, timeoutMs));
+    RPC.stateHash.handle(transport, ({ points }) => ({ point: participant().stateHash(points) }));
+    RPC.lead.handle(transport, ({ to }) => participant().requests.serveLead(to));
+    RPC.voteOut.handle(transport, ({ peer }) => participant().requests.serveVoteOut(peer));
+    RPC.diskSpace.handle(transport, async () => ({ room: await this.#hasDiskSpace() }));
+    RPC.snapshot.handle(transport, ({ index, offset }) => participant().snapshot(index, offset));
   }
 
   async #hasDiskSpace(): Promise<boolean> {

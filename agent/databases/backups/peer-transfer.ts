@@ -1,31 +1,33 @@
 import { Type } from "typebox";
 
+import { defineRpc, badRequest } from "#agent/lib/rpc.ts";
 import type { DatabaseBackups, FoundBackup, SetBackupStatus } from "#agent/ports/database-backups.ts";
-import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
-import { lazyValidator } from "#shared/lib/lazy-validator.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { BackupSource } from "./store-interface.ts";
 
-const LIST_METHOD = "databases.backups";
-const CHUNK_METHOD = "databases.backups.piece";
 const CHUNK_MS_MAX = 60_000;
 const RESPONSE_MS_MAX = 4000;
 /** Only this many of the newest backups are listed, so that they fit into one response. */
 const BACKUPS_MAX = 2000;
 
 const BackupSummary = Type.Omit(DatabaseBackup, ["files"]);
-const listResponseChecker = lazyValidator(
-  Type.Object({ backups: Type.Array(BackupSummary, { maxItems: BACKUPS_MAX }) }),
-);
+const LIST = defineRpc("databases.backups", "bulk", {
+  response: Type.Object({ backups: Type.Array(BackupSummary, { maxItems: BACKUPS_MAX }) }),
+});
 
 const { id: BackupId, files: Files } = DatabaseBackup.properties;
-const chunkRequestChecker = lazyValidator(
-  Type.Object({ id: BackupId, file: Files.items.properties.name, at: Type.Integer({ minimum: 0 }) }),
-);
-/** The chunk is Base64-encoded. */
-const chunkResponseChecker = lazyValidator(Type.Object({ piece: Type.String() }));
+const READ_CHUNK = defineRpc("databases.backups.piece", "bulk", {
+  request: Type.Object({ id: BackupId, file: Files.items.properties.name, at: Type.Integer({ minimum: 0 }) }),
+  /** The chunk is Base64-encoded. */
+  response: Type.Object({ piece: Type.String() }),
+  onBadRequest: badRequest("id", "must name a piece of a backup"),
+  onBadResponse: () => {
+    throw new TypeError("a host sends a backup in an unknown form");
+  },
+});
 
 interface BackupProvider {
   readonly list: () => Promise<readonly DatabaseBackup[]>;
@@ -42,14 +44,11 @@ export class MeshDatabaseBackups implements DatabaseBackups {
 
   constructor({ transport }: { readonly transport: Pick<Transport, "self" | "request" | "onRequest"> }) {
     this.#transport = transport;
-    transport.onRequest(LIST_METHOD, async () => {
-      const backups = this.#provider?.listsForPeers() === true ? await this.#localSummaries() : [];
-      return { backups: backups as unknown as Wire };
-    });
-    transport.onRequest(CHUNK_METHOD, async (_from, request, signal) => {
-      if (!chunkRequestChecker.Check(request))
-        throw new AppError("bad_request", { field: "id", rule: "must name a piece of a backup" });
-      const piece = await this.#source().readChunk(request.id, request.file, request.at, signal);
+    LIST.handle(transport, async () => ({
+      backups: this.#provider?.listsForPeers() === true ? await this.#localSummaries() : [],
+    }));
+    READ_CHUNK.handle(transport, async ({ id, file, at }, _from, signal) => {
+      const piece = await this.#source().readChunk(id, file, at, signal);
       return { piece: Buffer.from(piece).toString("base64") };
     });
   }
@@ -68,15 +67,7 @@ export class MeshDatabaseBackups implements DatabaseBackups {
     return {
       readChunk: async (id, file, at, signal) => {
         const options = { timeoutMs: CHUNK_MS_MAX, signal };
-        const response: unknown = await this.#transport.request(
-          peer,
-          "bulk",
-          CHUNK_METHOD,
-          { id, file, at },
-          options,
-        );
-        if (!chunkResponseChecker.Check(response))
-          throw new TypeError("a host sends a backup in an unknown form");
+        const response = await READ_CHUNK.call(this.#transport, peer, { id, file, at }, options);
         return Buffer.from(response.piece, "base64");
       },
     };
@@ -112,10 +103,8 @@ export class MeshDatabaseBackups implements DatabaseBackups {
   /** Lists a host's backups. Returns null if the request fails. */
   async #listAt(peer: MemberId): Promise<readonly Omit<DatabaseBackup, "files">[] | null> {
     if (peer === this.#transport.self) return this.#localSummaries().catch(() => null);
-    const response: unknown = await this.#transport
-      .request(peer, "bulk", LIST_METHOD, {}, { timeoutMs: RESPONSE_MS_MAX })
-      .catch(() => null);
-    return listResponseChecker.Check(response) ? response.backups : null;
+    const listing = LIST.call(this.#transport, peer, {}, { timeoutMs: RESPONSE_MS_MAX });
+    return listing.then(({ backups }) => backups).catch(() => null);
   }
 
   async #localSummaries(): Promise<readonly Omit<DatabaseBackup, "files">[]> {

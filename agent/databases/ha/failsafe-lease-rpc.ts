@@ -1,10 +1,9 @@
 import { Type } from "typebox";
 
+import { defineRpc } from "#agent/lib/rpc.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
-import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-const METHOD = "engines.consent";
 /** Timeout for a host's approval. A later one would come too late to extend the lease. */
 const RESPONSE_MS_MAX = 1000;
 
@@ -15,8 +14,11 @@ export const FailsafeLeaseRequest = Type.Object({
   term: Type.Integer(),
 });
 export type FailsafeLeaseRequest = Type.Static<typeof FailsafeLeaseRequest>;
-const requestChecker = lazyValidator(FailsafeLeaseRequest);
-const responseChecker = lazyValidator(Type.Object({ agrees: Type.Boolean() }));
+const GRANT = defineRpc("engines.consent", "control", {
+  request: FailsafeLeaseRequest,
+  response: Type.Object({ agrees: Type.Boolean() }),
+  onBadRequest: () => ({ agrees: false }),
+});
 
 /**
  * Mesh client and server for failsafe leases, which keep a primary writable without a quorum. See
@@ -28,9 +30,7 @@ export class FailsafeLeaseRpc {
 
   constructor({ transport }: { readonly transport: Pick<Transport, "request" | "onRequest"> }) {
     this.#transport = transport;
-    transport.onRequest(METHOD, async (_from, body) => ({
-      agrees: requestChecker.Check(body) && (await this.#handler(body)),
-    }));
+    GRANT.handle(transport, async (request) => ({ agrees: await this.#handler(request) }));
   }
 
   serve(handler: (request: FailsafeLeaseRequest) => Promise<boolean>): Disposable {
@@ -41,9 +41,7 @@ export class FailsafeLeaseRpc {
   /** Returns whether `peer` grants the failsafe lease. Never rejects. */
   async request(peer: MemberId, request: FailsafeLeaseRequest): Promise<boolean> {
     const options = { timeoutMs: RESPONSE_MS_MAX };
-    const response = await this.#transport
-      .request(peer, "control", METHOD, request, options)
-      .catch(() => null);
-    return responseChecker.Check(response) && response.agrees;
+    const response = await GRANT.call(this.#transport, peer, request, options).catch(() => null);
+    return response?.agrees === true;
   }
 }

@@ -2,12 +2,11 @@ import { randomBytes } from "node:crypto";
 
 import type { QemuDriver } from "#agent/instances/drivers/qemu/driver.ts";
 import type { Attachment, DiskMirror } from "#agent/instances/drivers/qemu/disk-mirror.ts";
-import { parseOrBadRequest } from "#agent/instances/input-validation.ts";
 import type { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { BLOCK_BYTES } from "#shared/instances/block-ranges.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
@@ -20,7 +19,7 @@ import { catchUp, type Progress } from "./resync.ts";
 import { DiskFile } from "./disk-file.ts";
 import { claimDisks, readHistory } from "./writer-history.ts";
 import { probeNbdServer } from "./nbd-probe.ts";
-import { OPEN, OpenResponse } from "./protocol.ts";
+import { OPEN } from "./protocol.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
 const REQUEST_TIMEOUT_MS = 120_000;
@@ -268,21 +267,19 @@ export class ReplicationPrimary implements AsyncDisposable {
       guest === null
         ? ((await readHistory(directory, uuid))?.writers ?? [])
         : await claimDisks(directory, instance, registry.state);
-    const request = (method: string, body: Wire): Promise<Wire> =>
-      transport.request(host, "bulk", method, body, { timeoutMs: REQUEST_TIMEOUT_MS, signal });
+    const options = { timeoutMs: REQUEST_TIMEOUT_MS, signal };
     const key = guest === null ? null : randomBytes(32).toString("hex");
-    const opened = parseOrBadRequest(OpenResponse, await request(OPEN, { uuid, epoch, writers, key }));
+    const opened = await OPEN.call(transport, host, { uuid, epoch, writers, key }, options);
     if (guest !== null && key !== null) {
       guest.attached = { epoch, port: opened.port, disks: diskSetKey(instance.disks) };
       await guest.mirror.attach({ ...guest.attached, host: this.#address, key });
     }
-    const sessionRequest = (method: string, body: object): Promise<Wire> =>
-      request(method, { ...body, uuid, session: opened.session });
     await catchUp({
       disks: storage.pathsOf(instance).disks,
       opened,
       mirror,
-      request: sessionRequest,
+      request: (rpc, body) =>
+        rpc.call(transport, host, { ...body, uuid, session: opened.session } as never, options),
       progress,
     });
     signal.throwIfAborted();

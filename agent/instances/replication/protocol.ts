@@ -1,15 +1,11 @@
 import { Type } from "typebox";
 
 import { PlainUuid } from "#agent/instances/input-validation.ts";
+import { defineRpc } from "#agent/lib/rpc.ts";
 import { BlockRange, BLOCK_RANGES_MAX } from "#shared/instances/block-ranges.ts";
 import { DiskWriters } from "#shared/instances/disk-writers.ts";
 
 // Requests that an instance's host sends to the host of its disk replica, in this order.
-
-export const OPEN = "instances.replica.open";
-export const COMPARE = "instances.replica.compare";
-export const WRITE = "instances.replica.write";
-export const FINISH = "instances.replica.finish";
 
 export const COMPARE_BLOCKS_MAX = 64;
 export const WRITE_BLOCKS_MAX = 4;
@@ -35,16 +31,28 @@ export const OpenResponse = Type.Object({
 });
 
 export const Session = Type.Object({ uuid: PlainUuid, session: Type.String() });
+export type Session = Type.Static<typeof Session>;
 const Blocks = (max: number) => ({
   ...Session.properties,
   disk: PlainUuid,
   blocks: Type.Array(Index, { maxItems: max }),
 });
 /** The response lists the blocks whose hashes differ on the replica. */
-export const CompareRequest = Type.Object({
+const CompareRequest = Type.Object({
   ...Blocks(COMPARE_BLOCKS_MAX),
   hashes: Type.Array(Type.String()),
 });
-export const CompareResponse = Type.Array(Index, { maxItems: COMPARE_BLOCKS_MAX });
+const CompareResponse = Type.Array(Index, { maxItems: COMPARE_BLOCKS_MAX });
 /** Block data is in base64. The response is sent once the blocks are on disk. */
-export const WriteRequest = Type.Object({ ...Blocks(WRITE_BLOCKS_MAX), data: Type.Array(Type.String()) });
+const WriteRequest = Type.Object({ ...Blocks(WRITE_BLOCKS_MAX), data: Type.Array(Type.String()) });
+
+export const OPEN = defineRpc("instances.replica.open", "bulk", {
+  request: OpenRequest,
+  response: OpenResponse,
+});
+export const COMPARE = defineRpc("instances.replica.compare", "bulk", {
+  request: CompareRequest,
+  response: CompareResponse,
+});
+export const WRITE = defineRpc("instances.replica.write", "bulk", { request: WriteRequest });
+export const FINISH = defineRpc("instances.replica.finish", "bulk", { request: Session });

@@ -2,18 +2,17 @@ import type { Static } from "typebox";
 
 import type { InstancePaths } from "#agent/instances/drivers/driver.ts";
 import type { DiskMirror } from "#agent/instances/drivers/qemu/disk-mirror.ts";
-import { parseOrBadRequest } from "#agent/instances/input-validation.ts";
-import type { Wire } from "#agent/ports/mesh-transport.ts";
+import type { Rpc } from "#agent/lib/rpc.ts";
 import { blockBatches, countBlocks, mergeRanges, type BlockRange } from "#shared/instances/block-ranges.ts";
 import { DiskFile } from "./disk-file.ts";
 import {
   COMPARE,
   COMPARE_BLOCKS_MAX,
-  CompareResponse,
   FINISH,
   WRITE,
   WRITE_BLOCKS_MAX,
   type OpenResponse,
+  type Session,
 } from "./protocol.ts";
 
 // Resyncs a disk replica. A running guest already writes to both copies, so a block that matched once stays equal. A
@@ -38,7 +37,11 @@ interface ResyncContext {
   readonly opened: Static<typeof OpenResponse>;
   /** The running guest's disk mirror, or null if the guest is stopped. */
   readonly mirror: Guest | null;
-  readonly request: (method: string, body: Readonly<Record<string, Wire>>) => Promise<Wire>;
+  /** Sends a request within the opened session. */
+  readonly request: <Request extends Session, Response>(
+    rpc: Rpc<Request, Response>,
+    body: NoInfer<Omit<Request, keyof Session>>,
+  ) => Promise<Response>;
   readonly progress: Progress;
 }
 
@@ -93,9 +96,7 @@ async function copyDiffering(
     const sent: BlockRange[] = [];
     for (const blocks of blockBatches(ranges, COMPARE_BLOCKS_MAX)) {
       const response = await request(COMPARE, { disk, blocks, hashes: await file.hashes(blocks) });
-      const differing = mergeRanges(
-        parseOrBadRequest(CompareResponse, response).map((block) => [block, block + 1]),
-      );
+      const differing = mergeRanges(response.map((block) => [block, block + 1]));
       for (const batch of blockBatches(differing, WRITE_BLOCKS_MAX)) {
         const data: string[] = [];
         for (const block of batch) data.push((await file.read(block)).toString("base64"));

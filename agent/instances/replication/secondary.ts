@@ -1,14 +1,14 @@
 import { randomUUID } from "node:crypto";
 
-import type { Static, TSchema } from "typebox";
+import type { Static } from "typebox";
 
 import type { InstancePaths } from "#agent/instances/drivers/driver.ts";
 import type { QemuDriver } from "#agent/instances/drivers/qemu/driver.ts";
-import { parseOrBadRequest } from "#agent/instances/input-validation.ts";
 import { DisksLostError, type InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { desiredInstanceOf } from "#agent/instances/desired-instance.ts";
+import type { Rpc } from "#agent/lib/rpc.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { coarsenRanges, type BlockRange } from "#shared/instances/block-ranges.ts";
 import { unknownWriter, type DiskWriters } from "#shared/instances/disk-writers.ts";
@@ -19,13 +19,11 @@ import { DiskFile } from "./disk-file.ts";
 import { nullIfDamaged, readHistory, writeHistory } from "./writer-history.ts";
 import {
   COMPARE,
-  CompareRequest,
   FINISH,
   OPEN,
-  OpenRequest,
-  Session,
+  type OpenRequest,
+  type Session,
   WRITE,
-  WriteRequest,
   type OpenResponse,
 } from "./protocol.ts";
 
@@ -58,20 +56,20 @@ export class ReplicationSecondary {
 
   serve(): void {
     const { transport, storage } = this.#deps;
-    transport.onRequest(OPEN, async (from, body) => this.#open(from, parseOrBadRequest(OpenRequest, body)));
-    this.#serve(COMPARE, CompareRequest, async ({ paths }, { disk, blocks, hashes }) => {
+    OPEN.handle(transport, (request, from) => this.#open(from, request));
+    this.#serve(COMPARE, async ({ paths }, { disk, blocks, hashes }) => {
       await using file = await DiskFile.open(diskIn(paths, disk), "read");
       const own = await file.hashes(blocks);
       return blocks.filter((_block, i) => own[i] !== hashes[i]);
     });
-    this.#serve(WRITE, WriteRequest, async ({ paths }, { disk, blocks, data }) => {
+    this.#serve(WRITE, async ({ paths }, { disk, blocks, data }) => {
       await using file = await DiskFile.open(diskIn(paths, disk), "write");
       for (const [i, block] of blocks.entries())
         await file.write(block, Buffer.from(data[i] ?? "", "base64"));
       await file.sync();
       return null;
     });
-    this.#serve(FINISH, Session, async ({ paths, writers }, { uuid }, instance) => {
+    this.#serve(FINISH, async ({ paths, writers }, { uuid }, instance) => {
       this.#sessions.delete(uuid);
       // Writes of a guest that last ran on this host may still be only in the page cache.
       for (const disk of paths.disks) {
@@ -83,13 +81,12 @@ export class ReplicationSecondary {
     });
   }
 
-  #serve<S extends TSchema>(
-    method: string,
-    schema: S,
-    work: (known: ResyncSession, request: Static<S>, instance: Instance) => Promise<Wire>,
+  #serve<Request extends Session, Response>(
+    rpc: Rpc<Request, Response>,
+    work: (known: ResyncSession, request: Request, instance: Instance) => Promise<Response>,
   ): void {
-    this.#deps.transport.onRequest(method, async (from, body) => {
-      const { uuid, session } = parseOrBadRequest(Session, body);
+    rpc.handle(this.#deps.transport, (request, from) => {
+      const { uuid, session } = request;
       const requireSession = (): ResyncSession => {
         const known = this.#sessions.get(uuid);
         if (known?.session !== session) throw this.#refused("it has to begin anew");
@@ -98,7 +95,7 @@ export class ReplicationSecondary {
       requireSession();
       return this.#runExclusive(uuid, () => {
         const known = requireSession();
-        return work(known, parseOrBadRequest(schema, body), this.#requireBehind(from, uuid, known.epoch));
+        return work(known, request, this.#requireBehind(from, uuid, known.epoch));
       });
     });
   }

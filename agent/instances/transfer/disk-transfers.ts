@@ -11,16 +11,15 @@ import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { SystemUser } from "#agent/host/supervision/system-users.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { EXPORT_TASK, IMPORT_TASK } from "#shared/instances/operation-plans.ts";
-import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { ARRIVAL_MARKER, pack, type ArchiveStream } from "#agent/instances/storage/archives/pack.ts";
 import { parseOrBadRequest, PlainName, PlainUuid } from "#agent/instances/input-validation.ts";
 import { ARRIVING_SUFFIX } from "#agent/instances/storage/instance-storage.ts";
 import { ArchiveExtractor } from "#agent/instances/storage/archives/extractor.ts";
+import { defineRpc, badRequest, peerRefused } from "#agent/lib/rpc.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
 
-const METHOD = "instances.disks";
 /** Payload size of one response, before base64 encoding. */
 const CHUNK_BYTES = 512 * 1024;
 const REQUEST_TIMEOUT_MS = 30_000;
@@ -47,9 +46,13 @@ const ChunkRequest = Type.Intersect([
     piece: Type.Integer({ minimum: 0 }),
   }),
 ]);
-const requestChecker = lazyValidator(ChunkRequest);
 const ChunkResponse = Type.Object({ data: Type.String(), last: Type.Boolean() });
-const responseChecker = lazyValidator(ChunkResponse);
+const READ_CHUNK = defineRpc("instances.disks", "bulk", {
+  request: ChunkRequest,
+  response: ChunkResponse,
+  onBadRequest: badRequest("body", "is malformed"),
+  onBadResponse: peerRefused("it sends disks in an unknown form"),
+});
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "readBarrier">;
@@ -103,7 +106,7 @@ export class DiskTransfers implements Disposable {
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    deps.transport.onRequest(METHOD, (from, body) => this.#serve(from, body));
+    READ_CHUNK.handle(deps.transport, (body, from) => this.#serve(from, body));
   }
 
   /** Fetches a moved instance's disks from its source host. Rejects if the instance is reassigned meanwhile. */
@@ -168,12 +171,7 @@ export class DiskTransfers implements Disposable {
     if (source === transport.self) return this.#serve(source, body);
     for (let tries = 1; ; tries += 1) {
       try {
-        const reply: unknown = await transport.request(source, "bulk", METHOD, body, {
-          timeoutMs: REQUEST_TIMEOUT_MS,
-          signal,
-        });
-        if (responseChecker.Check(reply)) return reply;
-        throw new AppError("peer_refused", { peer: source, reason: "it sends disks in an unknown form" });
+        return await READ_CHUNK.call(transport, source, body, { timeoutMs: REQUEST_TIMEOUT_MS, signal });
       } catch (error) {
         const isLost = error instanceof AppError && /^peer_(?:unreachable|timeout)$/.test(error.kind);
         if (!isLost || tries === TRIES) throw error;
@@ -182,9 +180,7 @@ export class DiskTransfers implements Disposable {
     }
   }
 
-  async #serve(from: string, body: unknown): Promise<Chunk> {
-    if (!requestChecker.Check(body))
-      throw new AppError("bad_request", { field: "body", rule: "is malformed" });
+  async #serve(from: string, body: Static<typeof ChunkRequest>): Promise<Chunk> {
     const { kind, of, transfer, piece } = body;
     // Only the authorized host gets the disks. Its registry may be ahead, so catch up before refusing.
     if (!this.#isAuthorized(from, body)) await this.#catchUp();

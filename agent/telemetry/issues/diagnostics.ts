@@ -1,5 +1,3 @@
-import { Type, type Static, type TSchema } from "typebox";
-
 import { BackupDirectory } from "#agent/lib/files/backup-directory.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
@@ -7,33 +5,25 @@ import type { Inventory } from "#agent/ports/inventory.ts";
 import type { Diagnostics, WorkloadLogQuery } from "#agent/ports/issues.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
-import { validOrNull } from "#shared/contract/validate.ts";
 import type { Finding } from "#shared/contract/issues.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import { findingsOf, PortProbe, type DoctorMeasurements } from "#shared/issues/doctor-checks.ts";
+import { findingsOf, type DoctorMeasurements } from "#shared/issues/doctor-checks.ts";
 import { clocksOff } from "#shared/issues/hosts.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { HOSTS_QUERIED_MAX, LOG_LINES_MAX } from "#shared/lib/limits.ts";
+import { HOSTS_QUERIED_MAX } from "#shared/lib/limits.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
+import { RPC } from "./host-rpcs.ts";
 
 import { probeMemberPorts, measureSyncLatency } from "./port-and-disk-probes.ts";
 import { readOutput, type OutputChunk } from "./workload-output.ts";
 
-const TIMEOUTS_MS = { "host.applied": 1000, "host.knock": 4000, "host.output": 10_000 } as const;
+const APPLIED_TIMEOUT_MS = 1000;
+const PROBE_TIMEOUT_MS = 4000;
+const OUTPUT_TIMEOUT_MS = 10_000;
 const SYNC_MS_MAX = 10_000;
-
-const Applied = Type.Object({ applied: Type.Integer() });
-const ProbeResponse = Type.Object({ knocks: Type.Array(PortProbe, { maxItems: 16 }) });
-const Output = Type.Object({ text: Type.String(), cursor: Type.String({ maxLength: 500 }) });
-const OutputRequest = Type.Object({
-  kind: Type.Enum(["database", "instance"]),
-  uuid: Type.String({ maxLength: 128 }),
-  lines: Type.Integer({ minimum: 1, maximum: LOG_LINES_MAX }),
-  cursor: Type.String({ maxLength: 500 }),
-});
 
 interface Deps {
   readonly transport: Pick<Transport, "self" | "request" | "onRequest" | "connected">;
@@ -70,17 +60,13 @@ export class MeshDiagnostics implements Diagnostics {
 
   start(): void {
     const { transport, registry } = this.#deps;
-    transport.onRequest("host.applied", async () => ({ applied: registry.state.index }));
+    RPC.applied.handle(transport, () => ({ applied: registry.state.index }));
     // Probe only the caller's own addresses.
-    transport.onRequest("host.knock", async (from) => {
+    RPC.probePorts.handle(transport, async (_request, from) => {
       const member = registry.state.members.get(from);
       return { knocks: member === undefined ? [] : await probeMemberPorts(member) };
     });
-    transport.onRequest("host.output", async (_from, body) => {
-      const query = validOrNull(OutputRequest, body);
-      if (query === null) throw new AppError("bad_request", { field: "body", rule: "has an unknown form" });
-      return this.#output(query);
-    });
+    RPC.readOutput.handle(transport, (query) => this.#output(query));
   }
 
   lags(): Promise<ReadonlyMap<MemberId, number>> {
@@ -92,7 +78,8 @@ export class MeshDiagnostics implements Diagnostics {
     const { transport, registry } = this.#deps;
     if (host === transport.self) return this.#output(query);
     const peer = nameOf(registry.state, host);
-    return this.#request(host, "host.output", Output, query).catch((error: unknown) => {
+    const options = { timeoutMs: OUTPUT_TIMEOUT_MS };
+    return RPC.readOutput.call(transport, host, query, options).catch((error: unknown) => {
       if (isKind(error, "peer_refused"))
         throw new AppError("peer_refused", { peer, reason: "its agent is too old to send logs" });
       const isUnreachable = isKind(error, "peer_unreachable") || isKind(error, "peer_timeout");
@@ -109,7 +96,7 @@ export class MeshDiagnostics implements Diagnostics {
       (peer) => state.members.get(peer) ?? [],
     );
     const others = members.map(async (member) => {
-      const back = this.#request(member.peer, "host.knock", ProbeResponse).then(
+      const back = RPC.probePorts.call(transport, member.peer, {}, { timeoutMs: PROBE_TIMEOUT_MS }).then(
         ({ knocks: probes }) => probes,
         () => null,
       );
@@ -148,7 +135,7 @@ export class MeshDiagnostics implements Diagnostics {
     const targets = this.#selectPeers(transport.connected()).filter((peer) => membership.isAlive(peer));
     await Promise.allSettled(
       targets.map(async (peer) => {
-        const { applied } = await this.#request(peer, "host.applied", Applied);
+        const { applied } = await RPC.applied.call(transport, peer, {}, { timeoutMs: APPLIED_TIMEOUT_MS });
         lags.set(peer, Math.max(0, index - applied));
         newest = Math.max(newest, applied);
       }),
@@ -180,19 +167,5 @@ export class MeshDiagnostics implements Diagnostics {
         what: `a program that the agent of ${this.#options.name} runs for that ${query.kind}`,
       });
     return readOutput(program, query, await findPrivileged());
-  }
-
-  async #request<S extends TSchema>(
-    peer: MemberId,
-    method: keyof typeof TIMEOUTS_MS,
-    schema: S,
-    body: Wire = {},
-  ): Promise<Static<S>> {
-    const response = await this.#deps.transport.request(peer, "bulk", method, body, {
-      timeoutMs: TIMEOUTS_MS[method],
-    });
-    const known = validOrNull(schema, response);
-    if (known === null) throw new AppError("peer_refused", { peer, reason: "it answers in an unknown form" });
-    return known;
   }
 }

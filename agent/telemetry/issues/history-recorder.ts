@@ -1,14 +1,12 @@
-import { Type, type Static, type TSchema } from "typebox";
-
+import type { Rpc } from "#agent/lib/rpc.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
 import type { RecentHistory } from "#agent/ports/issues.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
-import { validOrNull } from "#shared/contract/validate.ts";
-import { Curves, type HostChanges, type RoundTrips, type Sizes } from "#shared/contract/dashboard.ts";
-import { AppError, isKind } from "#shared/errors/app-error.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { Curves, HostChanges, RoundTrips, Sizes } from "#shared/contract/dashboard.ts";
+import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import {
   TIME_SERIES_POINTS_MAX,
@@ -18,6 +16,7 @@ import {
 } from "#shared/lib/limits.ts";
 import type { StaticFacts } from "#shared/model/hardware.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
+import { queryHost, RPC } from "./host-rpcs.ts";
 
 const MINUTE_MS = 60_000;
 const DAY_MS = TIME_SERIES_POINTS_MAX * MINUTE_MS;
@@ -29,9 +28,6 @@ const RESPONSE_MS_MAX = 2000;
 const DRIFT_MS_MAX = 1000;
 /** Each point holds monotonic time, load, memory use and disk use. NaN means unknown. */
 const VALUES_PER_POINT = 4;
-
-const Peers = Type.Object({ peers: Type.Array(Type.String(), { maxItems: ROUND_TRIP_HOSTS_MAX }) });
-const Trips = Type.Object({ rtt_ms: Type.Array(Type.Union([Type.Number(), Type.Null()])) });
 
 /** Host facts that are checked for changes every minute. */
 const WATCHED: Readonly<Record<string, (facts: StaticFacts) => string>> = {
@@ -72,10 +68,8 @@ export class HistoryRecorder implements RecentHistory, Disposable {
 
   start(): void {
     const { transport, clock } = this.#deps;
-    transport.onRequest("host.curves", async () => this.#ownCurves());
-    transport.onRequest("host.round_trips", async (_from, body) => ({
-      rtt_ms: this.#tripsTo(validOrNull(Peers, body)?.peers ?? []),
-    }));
+    RPC.curves.handle(transport, () => this.#ownCurves());
+    RPC.roundTrips.handle(transport, ({ peers }) => ({ rtt_ms: this.#tripsTo(peers) }));
     const sample = (): void => {
       this.#points.set(this.#pointNow(), (this.#sampleCount % TIME_SERIES_POINTS_MAX) * VALUES_PER_POINT);
       this.#sampleCount += 1;
@@ -91,9 +85,7 @@ export class HistoryRecorder implements RecentHistory, Disposable {
   }
 
   async curves(host: MemberId): Promise<Curves> {
-    return host === this.#deps.transport.self
-      ? this.#ownCurves()
-      : this.#request(host, "host.curves", Curves, {});
+    return host === this.#deps.transport.self ? this.#ownCurves() : this.#request(host, RPC.curves, {});
   }
 
   changes(host: MemberId): HostChanges {
@@ -125,7 +117,7 @@ export class HistoryRecorder implements RecentHistory, Disposable {
     const peers = [...near].slice(0, ROUND_TRIP_HOSTS_MAX).toSorted((a, b) => uidOf(a) - uidOf(b));
     const rows = peers.map(async (peer) => {
       if (peer === transport.self) return this.#tripsTo(peers);
-      const reported = await this.#request(peer, "host.round_trips", Trips, { peers }).catch(() => null);
+      const reported = await this.#request(peer, RPC.roundTrips, { peers }).catch(() => null);
       return peers.map((_to, at) => reported?.rtt_ms[at] ?? null);
     });
     return { hosts: peers.map((peer) => nameOf(state, peer)), rtt_ms: await Promise.all(rows) };
@@ -199,23 +191,10 @@ export class HistoryRecorder implements RecentHistory, Disposable {
     return Math.round(monotonicMs + this.#clockOffsetMs);
   }
 
-  async #request<S extends TSchema>(
-    host: MemberId,
-    method: string,
-    schema: S,
-    body: Wire,
-  ): Promise<Static<S>> {
-    const { transport, registry, membership } = this.#deps;
-    const peer = nameOf(registry.state, host);
-    if (!membership.isAlive(host)) throw new AppError("peer_unreachable", { peer });
-    const response = await transport
-      .request(host, "bulk", method, body, { timeoutMs: RESPONSE_MS_MAX })
-      .catch((error: unknown) => {
-        if (!isKind(error, "peer_refused")) throw new AppError("peer_unreachable", { peer });
-        throw new AppError("peer_refused", { peer, reason: "its agent is too old to keep curves" });
-      });
-    const known = validOrNull(schema, response);
-    if (known === null) throw new AppError("peer_refused", { peer, reason: "it answers in an unknown form" });
-    return known;
+  async #request<Request, Response>(host: MemberId, rpc: Rpc<Request, Response>, request: Request) {
+    const { registry, membership } = this.#deps;
+    if (!membership.isAlive(host))
+      throw new AppError("peer_unreachable", { peer: nameOf(registry.state, host) });
+    return queryHost(this.#deps, host, rpc, request, { timeoutMs: RESPONSE_MS_MAX, tooOldTo: "keep curves" });
   }
 }

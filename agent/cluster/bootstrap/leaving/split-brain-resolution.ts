@@ -1,9 +1,10 @@
-import { Value } from "typebox/value";
+import { Type } from "typebox";
 
 import { queryMembership } from "./membership-client.ts";
 import { yieldToIncarnation, type YieldDeps, type HostYieldResult } from "./stop-and-back-up.ts";
 import { toSplitMessage, type SplitBrainTracker } from "./split-brain-tracker.ts";
 import { YieldResponse, SplitMessage } from "#agent/cluster/bootstrap/protocol/split-brain-messages.ts";
+import { defineRpc, badRequest } from "#agent/lib/rpc.ts";
 import type { Bootstrap, YieldResult } from "#agent/ports/bootstrap.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -13,7 +14,13 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 
-const METHOD = "split.yield";
+const YIELD = defineRpc("split.yield", "control", {
+  request: SplitMessage,
+  response: Type.Union([YieldResponse, Type.Null()]),
+  onBadRequest: badRequest("", "is no request to give way"),
+  onBadResponse: () => null,
+});
+
 /** Time allowed for a host to write its backup before leaving the cluster. */
 const YIELD_TIMEOUT_MS = 15_000;
 /**
@@ -43,15 +50,10 @@ export class ClusterYield implements AsyncDisposable {
 
   /** Registers the handler for `split.yield` requests from other members. Call once. */
   start(): void {
-    this.#deps.transport.onRequest(METHOD, async (_from, body) => {
-      if (!Value.Check(SplitMessage, body)) {
-        throw new AppError("bad_request", { field: "", rule: "is no request to give way" });
-      }
-      const { incarnation, peer, parted_at: partedAt } = body;
+    YIELD.handle(this.#deps.transport, async ({ incarnation, peer, parted_at: partedAt }) => {
       const result = await this.#yieldLocally({ incarnation, peer, partedAt });
       this.#leave(result);
-      const { backup, onlyHere } = result;
-      return { backup, only_here: onlyHere === null ? null : { ...onlyHere } } satisfies YieldResponse;
+      return { backup: result.backup, only_here: result.onlyHere };
     });
   }
 
@@ -114,14 +116,7 @@ export class ClusterYield implements AsyncDisposable {
     const { transport, log } = this.#deps;
     try {
       const options = { timeoutMs: YIELD_TIMEOUT_MS, signal: this.#stop.signal };
-      const response: unknown = await transport.request(
-        peer,
-        "control",
-        METHOD,
-        toSplitMessage(other),
-        options,
-      );
-      if (Value.Check(YieldResponse, response)) return response;
+      return await YIELD.call(transport, peer, toSplitMessage(other), options);
     } catch (error) {
       log.warn({ peer, err: error }, "failed to request that a member yield");
     }

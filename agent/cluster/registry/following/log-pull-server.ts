@@ -1,14 +1,7 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Wire } from "#agent/ports/mesh-transport.ts";
 import type { Leadership } from "#agent/cluster/registry/log/leader-info.ts";
 import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
-import {
-  METHOD,
-  requireSchema,
-  check,
-  toWire,
-  type PullResponse,
-} from "#agent/cluster/registry/protocol/rpc-schemas.ts";
+import type { PullResponse, PullRequest } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import type { Consensus } from "#shared/cluster/consensus/raft-interface.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -17,7 +10,7 @@ import { APPEND_BYTES_MAX, PULLS_WAITING_MAX } from "#shared/lib/limits.ts";
 interface PendingPull {
   readonly from: number;
   readonly deadlineMs: number;
-  readonly resolve: (response: Wire) => void;
+  readonly resolve: (response: PullResponse) => void;
   readonly reject: (error: AppError) => void;
 }
 
@@ -41,12 +34,11 @@ export class PullServer {
   }
 
   /** Serves a long poll: responds when new entries are committed or the client's wait time expires. */
-  serve(puller: MemberId, body: Wire, signal: AbortSignal): Promise<Wire> {
-    const { from, waitMs } = requireSchema(check.pullRequest, body, METHOD.pull);
+  serve(puller: MemberId, { from, waitMs }: PullRequest, signal: AbortSignal): Promise<PullResponse> {
     const { role, lastIndex } = this.#deps.loop.status;
     if (role === "leader" && from > lastIndex + 1) this.#deps.onAhead(puller);
     if (waitMs === 0 || from <= this.#deps.loop.status.commit) {
-      return Promise.resolve(toWire(this.#buildResponse(from)));
+      return Promise.resolve(this.#buildResponse(from));
     }
     if (this.#waiting.size >= PULLS_WAITING_MAX) {
       return Promise.reject(new AppError("overloaded", { what: "serving the log" }));
@@ -75,7 +67,7 @@ export class PullServer {
     for (const waiting of this.#waiting) {
       if (waiting.from > commit && waiting.deadlineMs > now) continue;
       this.#waiting.delete(waiting);
-      waiting.resolve(toWire(this.#buildResponse(waiting.from)));
+      waiting.resolve(this.#buildResponse(waiting.from));
     }
   }
 

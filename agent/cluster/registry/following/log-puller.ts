@@ -3,12 +3,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { Leadership } from "#agent/cluster/registry/log/leader-info.ts";
 import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
-import {
-  METHOD,
-  requireSchema,
-  check,
-  type PullResponse,
-} from "#agent/cluster/registry/protocol/rpc-schemas.ts";
+import { type PullResponse, RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import type { SendTimeEstimator } from "#agent/cluster/registry/state/send-time-estimator.ts";
 import type { Freshness } from "#agent/cluster/registry/state/staleness-tracker.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -113,15 +108,10 @@ export class LogPuller {
     // first entry ends any long poll.
     const waitMs = this.leadership.leader === null && peer !== this.#lastPeer ? 0 : this.#waitMs;
     this.#lastPeer = peer;
-    const body = await transport.request(
-      peer,
-      "bulk",
-      METHOD.pull,
-      { from, waitMs },
-      { timeoutMs: waitMs + RESPONSE_MARGIN_MS, signal },
-    );
+    const options = { timeoutMs: waitMs + RESPONSE_MARGIN_MS, signal };
+    const body = await RPC.pull.send(transport, peer, { from, waitMs }, options);
     const sentMs = arrivals.sentMs(clock.monotonicMs());
-    const response = requireSchema(check.pullResponse, body, METHOD.pull);
+    const response = RPC.pull.parseResponse(body, peer);
     this.#noteLeader(response, sentMs);
     if (response.snapshot) await this.#deps.fetchSnapshot(peer);
     else if (response.entries.length > 0) await this.#feed(response);

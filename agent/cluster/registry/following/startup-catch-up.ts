@@ -3,12 +3,7 @@ import type { Log } from "#agent/ports/log.ts";
 import { StoreDamaged } from "#agent/ports/store.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
-import {
-  METHOD,
-  requireSchema,
-  check,
-  type PullResponse,
-} from "#agent/cluster/registry/protocol/rpc-schemas.ts";
+import { type PullResponse, RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
 import { isVoter } from "#shared/cluster/consensus/quorum.ts";
 import type { Consensus } from "#shared/cluster/consensus/raft-interface.ts";
@@ -133,11 +128,9 @@ export class StartupCatchUp {
     }
   }
 
-  async #pull(peer: MemberId, from: number): Promise<PullResponse> {
+  #pull(peer: MemberId, from: number): Promise<PullResponse> {
     const options = { timeoutMs: PULL_TIMEOUT_MS, signal: this.#stopped.signal };
-    const request = { from: Math.max(1, from), waitMs: 0 };
-    const body = await this.#deps.transport.request(peer, "bulk", METHOD.pull, request, options);
-    return requireSchema(check.pullResponse, body, METHOD.pull);
+    return RPC.pull.call(this.#deps.transport, peer, { from: Math.max(1, from), waitMs: 0 }, options);
   }
 
   #runInLoop<T>(task: (core: Consensus) => T): Promise<T> {

@@ -1,14 +1,8 @@
 import type { StateRepair } from "./state-repair.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
-import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
-import {
-  METHOD,
-  requireSchema,
-  check,
-  toWire,
-  type StatePoint,
-} from "#agent/cluster/registry/protocol/rpc-schemas.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
+import { type StatePoint, RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { scrubRecords } from "#shared/registry/state-hash.ts";
@@ -89,17 +83,16 @@ export class ConsistencyChecker {
   }
 
   /** Responds to a peer's comparison with the local state hash at the newest offered index still available. */
-  serve(body: Wire): Wire {
-    const { points } = requireSchema(check.stateHashRequest, body, METHOD.stateHash);
+  serve(points: readonly StatePoint[]): StatePoint | null {
     const { machine } = this.#deps;
-    if (machine.halted !== null) return toWire({ point: null });
+    if (machine.halted !== null) return null;
     for (const { index, hash } of points.toSorted((a, b) => b.index - a.index)) {
       const own = machine.hashAt(index);
       if (own === null) continue;
       if (own !== hash) this.#compareAtMs = Math.min(this.#compareAtMs, this.#deps.clock.monotonicMs());
-      return toWire({ point: { index, hash: own } });
+      return { index, hash: own };
     }
-    return toWire({ point: null });
+    return null;
   }
 
   async stop(reason: Error): Promise<void> {
@@ -196,14 +189,7 @@ export class ConsistencyChecker {
   async #queryHash(peer: MemberId, points: readonly StatePoint[]): Promise<StatePoint | null> {
     const options = { timeoutMs: QUERY_TIMEOUT_MS, signal: this.#stopped.signal };
     try {
-      const body = await this.#deps.transport.request(
-        peer,
-        "control",
-        METHOD.stateHash,
-        toWire({ points }),
-        options,
-      );
-      return requireSchema(check.stateHashResponse, body, METHOD.stateHash).point;
+      return (await RPC.stateHash.call(this.#deps.transport, peer, { points }, options)).point;
     } catch (error) {
       this.#deps.log.debug({ peer, err: error }, "failed to query a member's state hash");
       return null;

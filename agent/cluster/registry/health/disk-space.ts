@@ -1,7 +1,7 @@
 import type { Log } from "#agent/ports/log.ts";
 import type { StoreDisk } from "#agent/ports/store.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
-import { METHOD, requireSchema, check, toWire } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
+import { RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
@@ -96,10 +96,7 @@ export class DiskSpace {
   /** Returns whether the voter has disk space. One that lacks the method or does not respond counts as full. */
   async #hasSpace(peer: MemberId): Promise<boolean> {
     try {
-      const body = await this.#deps.transport.request(peer, "control", METHOD.room, toWire({}), {
-        timeoutMs: QUERY_TIMEOUT_MS,
-      });
-      return requireSchema(check.diskSpaceResponse, body, METHOD.room).room;
+      return (await RPC.diskSpace.call(this.#deps.transport, peer, {}, { timeoutMs: QUERY_TIMEOUT_MS })).room;
     } catch (error) {
       this.#deps.log.debug({ peer, err: error }, "failed to query a voter's disk space");
       return false;

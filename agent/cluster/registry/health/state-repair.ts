@@ -3,7 +3,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Stores } from "#agent/ports/store.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
-import { METHOD, requireSchema, check, toWire } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
+import { RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import type { Snapshotter } from "#agent/cluster/registry/snapshots/snapshotter.ts";
 import {
   fetchSnapshot,
@@ -75,14 +75,8 @@ export class StateRepair {
     let state = emptyState();
     let config: VoterConfig = { voters: [], outgoing: [], learners: [] };
     while (clock.monotonicMs() < endMs) {
-      const body = await transport.request(
-        peer,
-        "bulk",
-        METHOD.pull,
-        toWire({ from: state.index + 1, waitMs: 0 }),
-        { timeoutMs: PULL_TIMEOUT_MS, signal },
-      );
-      const response = requireSchema(check.pullResponse, body, METHOD.pull);
+      const request = { from: state.index + 1, waitMs: 0 };
+      const response = await RPC.pull.call(transport, peer, request, { timeoutMs: PULL_TIMEOUT_MS, signal });
       if (response.snapshot) {
         const fetched = await fetchSnapshot({ transport, clock }, peer, signal, compression);
         if (fetched.meta.index <= state.index) throw invalidPeerDataError(peer, "an old snapshot");

@@ -3,9 +3,10 @@ import type { LeadershipTransfer } from "./leadership-transfer.ts";
 import type { VoterReconciler } from "./voter-reconciler.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Voting } from "#agent/ports/registry.ts";
-import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { Leadership } from "#agent/cluster/registry/log/leader-info.ts";
-import { METHOD, requireSchema, check } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
+import { RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
+import type { Rpc } from "#agent/lib/rpc.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
@@ -43,43 +44,33 @@ export class AdminRequests implements Voting {
   }
 
   async lead(to: MemberId | null): Promise<MemberId> {
-    const { leader } = await this.#request(METHOD.lead, { to }, TRANSFER_TIMEOUT_MS, () => this.#lead(to));
+    const { leader } = await this.#request(RPC.lead, { to }, TRANSFER_TIMEOUT_MS, () => this.serveLead(to));
     // Wait until this agent sees the new leader, or its next responses could still name the old one.
     await this.#pollLeader((known) => known === leader);
     return leader;
   }
 
   async revokeVote(peer: MemberId): Promise<void> {
-    await this.#request(METHOD.voteOut, { peer }, VOTE_OUT_MS_MAX, () => this.#voteOut(peer));
+    await this.#request(RPC.voteOut, { peer }, VOTE_OUT_MS_MAX, () => this.serveVoteOut(peer));
   }
 
   /** Serves a forwarded leadership transfer. Any member may send one; the forwarding agent has authorized the user. */
-  async serveLead(body: Wire): Promise<Wire> {
-    const { to } = requireSchema(check.leadRequest, body, METHOD.lead);
-    return this.#lead(to);
-  }
-
-  async serveVoteOut(body: Wire): Promise<Wire> {
-    const { peer } = requireSchema(check.voteOutRequest, body, METHOD.voteOut);
-    return this.#voteOut(peer);
-  }
-
-  async #lead(to: MemberId | null): Promise<Outcome> {
+  async serveLead(to: MemberId | null): Promise<Outcome> {
     const { transfer, leadership, transport } = this.#deps;
     if (leadership().leader !== transport.self) return null;
     const leader = await transfer.to(to, TRANSFER_TIMEOUT_MS);
     return leader === null ? null : { leader };
   }
 
-  async #voteOut(peer: MemberId): Promise<Outcome> {
+  async serveVoteOut(peer: MemberId): Promise<Outcome> {
     const { voterReconciler, controllers, transport } = this.#deps;
     const outcome = await voterReconciler.voteOut(peer, controllers.view(), VOTE_OUT_MS_MAX);
     return outcome === "done" ? { leader: transport.self } : null;
   }
 
-  async #request(
-    method: string,
-    body: Wire,
+  async #request<Request>(
+    rpc: Rpc<Request, Outcome>,
+    body: Request,
     timeoutMs: number,
     runLocally: () => Promise<Outcome>,
   ): Promise<{ readonly leader: MemberId }> {
@@ -89,7 +80,7 @@ export class AdminRequests implements Voting {
       const leader = await this.#waitForLeader();
       if (leader === null) break;
       const done =
-        leader === transport.self ? await runLocally() : await this.#forward(leader, method, body, timeoutMs);
+        leader === transport.self ? await runLocally() : await this.#forward(leader, rpc, body, timeoutMs);
       if (done !== null) return done;
       await clock.sleep(RETRY_MS);
     }
@@ -99,13 +90,16 @@ export class AdminRequests implements Voting {
     });
   }
 
-  async #forward(leader: MemberId, method: string, body: Wire, timeoutMs: number): Promise<Outcome> {
-    const { transport } = this.#deps;
+  async #forward<Request>(
+    leader: MemberId,
+    rpc: Rpc<Request, Outcome>,
+    body: Request,
+    timeoutMs: number,
+  ): Promise<Outcome> {
     try {
-      const response = await transport.request(leader, "control", method, body, {
+      return await rpc.call(this.#deps.transport, leader, body, {
         timeoutMs: timeoutMs + RESPONSE_MARGIN_MS,
       });
-      return requireSchema(check.votingResponse, response, method);
     } catch (error) {
       if (isKind(error, "peer_unreachable") || isKind(error, "not_in_cluster")) return null;
       throw error;

@@ -1,7 +1,8 @@
-import { CONSENSUS_ENTRY_KINDS, check } from "./rpc-schemas.ts";
+import { CONSENSUS_ENTRY_KINDS } from "./rpc-schemas.ts";
 import type { Wire } from "#agent/ports/mesh-transport.ts";
-import type { Entry, Message } from "#shared/cluster/consensus/raft-messages.ts";
+import { type Entry, Message } from "#shared/cluster/consensus/raft-messages.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 
 // Wire encoding of Raft messages. Sender and recipient are omitted because the link authenticates them. Frequent
 // messages are arrays tagged with a letter; the rest are objects. Heartbeat size determines an idle cluster's traffic.
@@ -59,6 +60,7 @@ const COMPACT_CODECS: { readonly [K in Kind]?: CompactCodec<K> } = {
   },
 };
 
+const messageValidator = lazyValidator(Message);
 const KIND_OF = new Map(Object.entries(COMPACT_CODECS).map(([kind, { letter }]) => [letter, kind as Kind]));
 
 export function encodeMessage(message: Message): Wire {
@@ -74,7 +76,7 @@ export function decodeMessage(from: MemberId, to: MemberId, body: Wire): Message
   const fields = Array.isArray(body) ? readList(body) : body;
   if (fields === null || typeof fields !== "object" || "from" in fields || "to" in fields) return null;
   const message: unknown = { ...fields, from, to };
-  return check.message.Check(message) ? message : null;
+  return messageValidator.Check(message) ? message : null;
 }
 
 function readList([letter, ...fields]: readonly Wire[]): object | null {

@@ -1,9 +1,8 @@
-import { Type, type Static } from "typebox";
+import { Type, type Static, type TSchema } from "typebox";
 
-import type { Wire } from "#agent/ports/mesh-transport.ts";
-import { Entry, Message, SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
-import { AppError } from "#shared/errors/app-error.ts";
-import { lazyValidator } from "#shared/lib/lazy-validator.ts";
+import { defineRpc, badRequest } from "#agent/lib/rpc.ts";
+import type { StreamClass } from "#agent/ports/mesh-transport.ts";
+import { Entry, SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
 import { FORWARDED_COMMANDS_MAX, PULL_WAIT_MS_MAX, SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
 import { Envelope } from "#shared/registry/envelope.ts";
 
@@ -14,17 +13,6 @@ export const CONSENSUS = "raft";
 
 /** An entry's kind is sent as its index in this list, so the list is append-only. */
 export const CONSENSUS_ENTRY_KINDS: readonly Entry["kind"][] = ["noop", "command", "config"];
-
-export const METHOD = {
-  propose: "registry.propose",
-  pull: "registry.pull",
-  readIndex: "registry.read_index",
-  snapshot: "registry.snapshot",
-  stateHash: "registry.state_hash",
-  room: "registry.room",
-  lead: "registry.lead",
-  voteOut: "registry.vote_out",
-} as const;
 
 const Index = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const MaybeMember = Type.Union([Type.String({ maxLength: 128 }), Type.Null()]);
@@ -47,6 +35,7 @@ const PullRequest = Type.Object({
   from: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
   waitMs: Type.Integer({ minimum: 0, maximum: PULL_WAIT_MS_MAX }),
 });
+export type PullRequest = Static<typeof PullRequest>;
 const PullResponse = Type.Object({
   /** Entries from the requested index. Empty if there are none, or if they were compacted (see `snapshot`). */
   entries: Type.Array(Entry, { maxItems: 8192 }),
@@ -91,34 +80,23 @@ const VotingResponse = Type.Union([Type.Object({ leader: Type.String({ maxLength
 /** Whether the agent has enough disk space to become leader. */
 const DiskSpaceResponse = Type.Object({ room: Type.Boolean() });
 
-export const check = {
-  message: lazyValidator(Message),
-  proposeRequest: lazyValidator(ProposeRequest),
-  proposeResponse: lazyValidator(ProposeResponse),
-  pullRequest: lazyValidator(PullRequest),
-  pullResponse: lazyValidator(PullResponse),
-  readIndexRequest: lazyValidator(ReadIndexRequest),
-  readIndexResponse: lazyValidator(ReadIndexResponse),
-  snapshotRequest: lazyValidator(SnapshotRequest),
-  snapshotChunk: lazyValidator(SnapshotChunk),
-  stateHashRequest: lazyValidator(StateHashRequest),
-  stateHashResponse: lazyValidator(StateHashResponse),
-  diskSpaceResponse: lazyValidator(DiskSpaceResponse),
-  leadRequest: lazyValidator(LeadRequest),
-  voteOutRequest: lazyValidator(VoteOutRequest),
-  votingResponse: lazyValidator(VotingResponse),
+export const RPC = {
+  propose: registryRpc("registry.propose", "control", ProposeRequest, ProposeResponse),
+  pull: registryRpc("registry.pull", "bulk", PullRequest, PullResponse),
+  readIndex: registryRpc("registry.read_index", "control", ReadIndexRequest, ReadIndexResponse),
+  snapshot: registryRpc("registry.snapshot", "bulk", SnapshotRequest, SnapshotChunk),
+  stateHash: registryRpc("registry.state_hash", "control", StateHashRequest, StateHashResponse),
+  diskSpace: registryRpc("registry.room", "control", Type.Unknown(), DiskSpaceResponse),
+  lead: registryRpc("registry.lead", "control", LeadRequest, VotingResponse),
+  voteOut: registryRpc("registry.vote_out", "control", VoteOutRequest, VotingResponse),
 };
 
-interface Checker<T> {
-  Check(value: unknown): value is T;
-}
-
-export function requireSchema<T>(checker: Checker<T>, value: Wire, what: string): T {
-  if (checker.Check(value)) return value;
-  throw new AppError("bad_request", { field: what, rule: "has an unknown shape" });
-}
-
-/** Casts to `Wire`. These records are JSON by construction, but TypeScript cannot infer that for interfaces. */
-export function toWire(value: object): Wire {
-  return value as Wire;
+function registryRpc<Request extends TSchema, Response extends TSchema>(
+  method: string,
+  stream: StreamClass,
+  request: Request,
+  response: Response,
+) {
+  const refuse = badRequest(method, "has an unknown shape");
+  return defineRpc(method, stream, { request, response, onBadRequest: refuse, onBadResponse: refuse });
 }

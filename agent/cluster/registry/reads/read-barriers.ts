@@ -1,8 +1,8 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { Leadership } from "#agent/cluster/registry/log/leader-info.ts";
 import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
-import { METHOD, requireSchema, check } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
+import { RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import type { Consensus, ReadState } from "#shared/cluster/consensus/raft-interface.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -116,8 +116,7 @@ export class ReadBarriers {
   }
 
   /** Serves another agent's read index request. Rejects with `quorum_lost` if this agent is not the leader. */
-  async serve(body: Wire): Promise<Wire> {
-    const { timeoutMs } = requireSchema(check.readIndexRequest, body, METHOD.readIndex);
+  async serve(timeoutMs: number): Promise<{ index: number }> {
     const { leader } = this.#deps.leadership();
     if (leader !== this.#deps.transport.self) throw new AppError("quorum_lost", { leader, missing: [] });
     return { index: await this.index({ timeoutMs }, { isRemote: true }) };
@@ -156,14 +155,9 @@ export class ReadBarriers {
 
   async #requestFromLeader(leader: MemberId, readers: readonly Reader[]): Promise<void> {
     try {
-      const response = await this.#deps.transport.request(
-        leader,
-        "control",
-        METHOD.readIndex,
-        { timeoutMs: REQUEST_TIMEOUT_MS },
-        { timeoutMs: REQUEST_TIMEOUT_MS },
-      );
-      this.#resolve(readers, requireSchema(check.readIndexResponse, response, METHOD.readIndex).index);
+      const timeout = { timeoutMs: REQUEST_TIMEOUT_MS };
+      const response = await RPC.readIndex.send(this.#deps.transport, leader, timeout, timeout);
+      this.#resolve(readers, RPC.readIndex.parseResponse(response, leader).index);
     } catch {
       // A read index request is safe to retry after any error.
       this.#requeue(readers);

@@ -4,14 +4,8 @@ import { zstdCompress, zstdDecompress } from "node:zlib";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import type { SnapshotStore } from "#agent/ports/store.ts";
-import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
-import {
-  METHOD,
-  requireSchema,
-  check,
-  toWire,
-  type SnapshotChunk,
-} from "#agent/cluster/registry/protocol/rpc-schemas.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
+import { type SnapshotChunk, RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import type { SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -68,8 +62,7 @@ export class SnapshotServer {
   }
 
   /** Returns a snapshot chunk. Rejects with `not_found` if the snapshot is unavailable; the client then starts over. */
-  async serve(body: Wire): Promise<Wire> {
-    const { index, offset } = requireSchema(check.snapshotRequest, body, METHOD.snapshot);
+  async serve(index: number, offset: number): Promise<SnapshotChunk> {
     const packed =
       index === 0 ? await this.#newest() : this.#packed.find(({ head }) => head.meta.index === index);
     if (packed === null || packed === undefined || offset >= packed.bytes.length) {
@@ -77,7 +70,7 @@ export class SnapshotServer {
     }
     packed.usedAtMs = this.#deps.clock.monotonicMs();
     const chunk = packed.bytes.subarray(offset, offset + SNAPSHOT_CHUNK_BYTES);
-    return toWire({ ...packed.head, data: Buffer.from(chunk).toString("base64") } satisfies SnapshotChunk);
+    return { ...packed.head, data: Buffer.from(chunk).toString("base64") };
   }
 
   /** Evicts cached snapshots that are no longer requested. */
@@ -126,11 +119,8 @@ export async function fetchSnapshot(
   signal: AbortSignal,
   compression: SnapshotCompression = ZSTD,
 ): Promise<FetchedSnapshot> {
-  const requestChunk = async (index: number, offset: number): Promise<SnapshotChunk> => {
-    const options = { timeoutMs: CHUNK_TIMEOUT_MS, signal };
-    const body = await transport.request(from, "bulk", METHOD.snapshot, { index, offset }, options);
-    return requireSchema(check.snapshotChunk, body, METHOD.snapshot);
-  };
+  const requestChunk = (index: number, offset: number): Promise<SnapshotChunk> =>
+    RPC.snapshot.call(transport, from, { index, offset }, { timeoutMs: CHUNK_TIMEOUT_MS, signal });
   const first = await requestChunk(0, 0);
   const head = Buffer.from(first.data, "base64");
   if (head.length === 0) throw invalidPeerDataError(from, "an empty piece of a snapshot");

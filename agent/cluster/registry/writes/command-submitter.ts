@@ -1,17 +1,14 @@
 import { PendingCommands, type Submission } from "./pending-commands.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { SubmitOptions } from "#agent/ports/registry.ts";
-import type { StreamClass, Transport, Wire } from "#agent/ports/mesh-transport.ts";
+import type { StreamClass, Transport } from "#agent/ports/mesh-transport.ts";
 import type { Leadership } from "#agent/cluster/registry/log/leader-info.ts";
 import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
 import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
 import {
-  METHOD,
-  requireSchema,
-  check,
-  toWire,
   type ForwardedCommand,
   type ProposeResponse,
+  RPC,
 } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import type { Consensus } from "#shared/cluster/consensus/raft-interface.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
@@ -129,8 +126,7 @@ export class Submitter {
   }
 
   /** Proposes commands that another agent forwarded to this leader. */
-  propose(from: MemberId, body: Wire): Promise<Wire> {
-    const { items } = requireSchema(check.proposeRequest, body, METHOD.propose);
+  propose(from: MemberId, items: readonly ForwardedCommand[]): Promise<ProposeResponse> {
     for (const item of items) {
       if (item.origin !== from) {
         throw new AppError("forbidden", { needs: "submit commands of another agent" });
@@ -189,14 +185,9 @@ export class Submitter {
     for (const submission of batch) submission.phase = "sending";
     let response: ProposeResponse;
     try {
-      const body = await this.#deps.transport.request(
-        leader,
-        streamFor(batch),
-        METHOD.propose,
-        toWire({ items }),
-        { timeoutMs: FORWARD_TIMEOUT_MS },
-      );
-      response = requireSchema(check.proposeResponse, body, METHOD.propose);
+      const options = { stream: streamFor(batch), timeoutMs: FORWARD_TIMEOUT_MS };
+      const body = await RPC.propose.send(this.#deps.transport, leader, { items }, options);
+      response = RPC.propose.parseResponse(body, leader);
     } catch (error) {
       if (isKind(error, "disk_full")) {
         this.#declined(batch, error);

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
-import { METHOD } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
+import { RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import type { Message } from "#shared/cluster/consensus/raft-messages.ts";
 import type { Consensus } from "#shared/cluster/consensus/raft-interface.ts";
 import {
@@ -81,7 +81,13 @@ test("limits the number of waiting log pulls", async () => {
   const puller = replicas.mesh.join("peer-2");
   const pull = (waitMs: number): Promise<unknown> => {
     const from = firstHost.replica.status().commit + 1;
-    return puller.request(firstHost.peer, "control", METHOD.pull, { from, waitMs }, { timeoutMs: 60_000 });
+    return puller.request(
+      firstHost.peer,
+      "control",
+      RPC.pull.method,
+      { from, waitMs },
+      { timeoutMs: 60_000 },
+    );
   };
   const waiting = Promise.all(Array.from({ length: PULLS_WAITING_MAX }, () => pull(PULL_WAIT_MS_MAX)));
   await expect(replicas.wait(pull(PULL_WAIT_MS_MAX))).rejects.toMatchObject({ kind: "overloaded" });

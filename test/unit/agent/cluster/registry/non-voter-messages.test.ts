@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { CONSENSUS, METHOD } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
+import { CONSENSUS, RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import { RegistryCluster } from "#test/unit/agent/cluster/registry/registry-cluster-fixture.ts";
 
 test("a voter ignores a snapshot message from a non-voter", async () => {
@@ -9,7 +9,7 @@ test("a voter ignores a snapshot message from a non-voter", async () => {
   const { replica, peer } = host!;
   const other = replicas.mesh.join("peer-x");
   let fetches = 0;
-  other.onRequest(METHOD.snapshot, async () => {
+  other.onRequest(RPC.snapshot.method, async () => {
     fetches += 1;
     return null;
   });

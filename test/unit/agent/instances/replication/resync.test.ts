@@ -60,7 +60,7 @@ async function createFixture() {
     storage,
     runExclusive: (_uuid, work) => work(),
   }).serve();
-  const request = async (method: string, body: object, from = A) =>
+  const request = async ({ method }: { method: string }, body: object, from = A) =>
     (await handlers.get(method)?.(from, { uuid, ...body }, new AbortController().signal)) ?? null;
   const openSession = async (writers = WRITERS, from = A) =>
     (await request(OPEN, { epoch: epoch(), writers, key: null }, from)) as Static<typeof OpenResponse>;
@@ -78,9 +78,9 @@ async function createFixture() {
       disks: [{ ...disk, path: own }],
       opened,
       mirror: before ? { changesOf: async () => null, drain: async () => undefined, whilePaused } : null,
-      request: async (method, body) => {
-        if (!guest.isStill) await before?.(method);
-        return request(method, { ...body, session: opened.session });
+      request: async (rpc, body) => {
+        if (!guest.isStill) await before?.(rpc.method);
+        return rpc.parseResponse(await request(rpc, { ...body, session: opened.session }), B);
       },
       progress: { all: 0, compared: 0, sent: 0 },
     });
@@ -106,7 +106,7 @@ async function createFixture() {
 test("disks converge even if every copied block overwrites a newer guest write", async () => {
   const { copy, areTwins: areDisksEqual, own, replica } = await createFixture();
   await copy(async (method) => {
-    if (method !== WRITE) return;
+    if (method !== WRITE.method) return;
     const data = randomBytes(512);
     for (const path of [own, replica]) {
       await using file = await open(path, "r+");

@@ -1,0 +1,58 @@
+import { Type } from "typebox";
+
+import { badRequest, defineRpc, peerRefused, type CallOptions, type Rpc } from "#agent/lib/rpc.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { Curves } from "#shared/contract/dashboard.ts";
+import { AppError, isKind } from "#shared/errors/app-error.ts";
+import { PortProbe } from "#shared/issues/doctor-checks.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { LOG_LINES_MAX, ROUND_TRIP_HOSTS_MAX } from "#shared/lib/limits.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+
+const Cursor = Type.String({ maxLength: 500 });
+const LogRange = Type.Object({ lines: Type.Integer({ minimum: 1, maximum: LOG_LINES_MAX }), cursor: Cursor });
+const LogText = Type.Object({ text: Type.String(), cursor: Cursor });
+const OutputRequest = Type.Object({
+  kind: Type.Enum(["database", "instance"]),
+  uuid: Type.String({ maxLength: 128 }),
+  ...LogRange.properties,
+});
+const Applied = Type.Object({ applied: Type.Integer() });
+const PortProbes = Type.Object({ knocks: Type.Array(PortProbe, { maxItems: 16 }) });
+
+const ERRORS = {
+  onBadRequest: badRequest("body", "has an unknown form"),
+  onBadResponse: peerRefused("it answers in an unknown form"),
+};
+
+/** Requests for a host's diagnostic data, which is not gossiped. */
+export const RPC = {
+  readLog: defineRpc("host.log", "bulk", { request: LogRange, response: LogText, ...ERRORS }),
+  waitForLog: defineRpc("host.logged", "bulk", { request: Type.Object({ cursor: Cursor }), ...ERRORS }),
+  readOutput: defineRpc("host.output", "bulk", { request: OutputRequest, response: LogText, ...ERRORS }),
+  applied: defineRpc("host.applied", "bulk", { response: Applied, ...ERRORS }),
+  probePorts: defineRpc("host.knock", "bulk", { response: PortProbes, ...ERRORS }),
+  curves: defineRpc("host.curves", "bulk", { response: Curves, ...ERRORS }),
+  roundTrips: defineRpc("host.round_trips", "bulk", {
+    request: Type.Object({ peers: Type.Array(Type.String(), { maxItems: ROUND_TRIP_HOSTS_MAX }) }),
+    response: Type.Object({ rtt_ms: Type.Array(Type.Union([Type.Number(), Type.Null()])) }),
+    onBadRequest: () => ({ rtt_ms: [] }),
+  }),
+};
+
+/** Calls a host for a user: errors name the host, and `tooOldTo` describes what an older agent cannot do. */
+export async function queryHost<Request, Response>(
+  deps: { readonly transport: Pick<Transport, "request">; readonly registry: Pick<Registry, "state"> },
+  host: MemberId,
+  rpc: Rpc<Request, Response>,
+  request: Request,
+  { tooOldTo, ...options }: CallOptions & { readonly tooOldTo: string },
+): Promise<Response> {
+  const peer = nameOf(deps.registry.state, host);
+  const body = await rpc.send(deps.transport, host, request, options).catch((error: unknown) => {
+    if (!isKind(error, "peer_refused")) throw new AppError("peer_unreachable", { peer });
+    throw new AppError("peer_refused", { peer, reason: `its agent is too old to ${tooOldTo}` });
+  });
+  return rpc.parseResponse(body, peer);
+}
