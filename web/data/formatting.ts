@@ -1,4 +1,5 @@
 import type { LiveHost, LiveSnapshot } from "#shared/contract/dashboard.ts";
+import { formatBytes, formatDuration } from "#shared/lib/format.ts";
 
 /** A semantic UI colour. `lead` marks the cluster leader or a database primary. */
 export type Tone = "good" | "warn" | "bad" | "lead" | "quiet" | "busy";
@@ -16,21 +17,16 @@ export function capitalize(text: string): string {
 }
 
 export function bytes(n: number | null | undefined): string {
-  if (n === null || n === undefined) return UNKNOWN;
-  const power = Math.min(5, Math.floor(Math.log2(Math.max(1, n)) / 10));
-  const size = n / 1024 ** power;
-  return `${Number(size.toFixed(size < 100 ? 1 : 0))} ${["B", "KiB", "MiB", "GiB", "TiB", "PiB"][power]}`;
+  return n === null || n === undefined ? UNKNOWN : formatBytes(n);
 }
 
 export function percent(share: number | null): string {
   return share === null ? UNKNOWN : `${Math.round(share * 100)}%`;
 }
 
+/** Like `formatDuration`, but shows round trips and other times below a second in milliseconds. */
 export function duration(ms: number): string {
-  if (ms < 1000) return `${Number(ms.toFixed(ms < 10 ? 1 : 0))} ms`;
-  if (ms < 60_000) return `${Number((ms / 1000).toFixed(ms < 10_000 ? 1 : 0))} s`;
-  if (ms < 3_600_000) return `${Math.floor(ms / 60_000)} min`;
-  return ms < 172_800_000 ? `${Math.floor(ms / 3_600_000)} h` : `${Math.floor(ms / 86_400_000)} days`;
+  return ms < 1000 ? `${Number(ms.toFixed(ms < 10 ? 1 : 0))} ms` : formatDuration(ms);
 }
 
 export function formatList(names: readonly string[]): string {
