@@ -66,6 +66,7 @@ export const WALLS: Walls = {
   "shared/errors": [OWN, "#shared/lib/**"],
   "shared/lib": [],
   "shared/lib/lazy-validator.ts": TYPEBOX,
+  "shared/lib/lenient-json.ts": ["jsonc-parser"],
   "shared/cluster/consensus": [OWN, "#shared/cluster/membership/**", "#shared/lib/**", ...TYPEBOX],
   "shared/cluster/membership": [OWN, "#shared/cluster/consensus/**", "#shared/lib/**", ...TYPEBOX],
 

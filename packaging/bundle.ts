@@ -175,6 +175,8 @@ export async function bundle(
     cwd: ROOT,
     input: ENTRIES,
     platform: "node",
+    // The default UMD build hides its imports from the bundler.
+    resolve: { alias: { "jsonc-parser": "jsonc-parser/lib/esm/main.js" } },
     plugins: [
       flattenEntryUrls,
       localAddon,

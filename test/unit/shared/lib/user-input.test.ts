@@ -87,3 +87,12 @@ test("recognizes the vendor's version numbers", () => {
   expect(isRedisEnterpriseVersion("0.2.0")).toBe(false);
   expect(isVersion("7")).toBe(false);
 });
+
+test.each([
+  ["[010]", 2],
+  ["[5s]", 2],
+  ["[true;]", 6],
+  ["[1 true;]", 4],
+])("locates the error in %s at column %i", (text, column) => {
+  expect(findJsonError(text)?.location).toBe(`line 1, column ${column}`);
+});
