@@ -7,13 +7,14 @@ import { TextEncodingError, decodeTextFile } from "#shared/lib/decode-text.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { closestMatch } from "#shared/lib/closest-match.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import type { Config, EffectiveSettings } from "./config.ts";
 
-import { resolveConfig, type Config, type EffectiveSettings } from "./resolve-config.ts";
+import { resolveConfig } from "./resolve-config.ts";
 import { helpText } from "./help.ts";
 import type { RawSetting } from "./raw-settings.ts";
 import { flagOf, SETTING_KEYS, SETTINGS, variableOf, type SettingKey } from "./schema.ts";
 
-export type { Config } from "./resolve-config.ts";
+export type { Config } from "./config.ts";
 
 const DEFAULT_CONFIG_FILE = "/etc/muster/muster.json";
 const CONFIG_FILE_BYTES_MAX = 1024 * 1024;

@@ -1,6 +1,6 @@
 import { dirname, relative } from "node:path";
 
-import type { Config } from "./resolve-config.ts";
+import type { Config } from "./config.ts";
 
 /**
  * Returns the directory of the agent's unix socket. It must be the same on all hosts so that local tools work on each

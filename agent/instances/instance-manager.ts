@@ -1,6 +1,6 @@
 import { randomUUID } from "node:crypto";
 // oxlint-disable-next-line no-restricted-imports -- uses no instance's directory
-import { mkdir, readdir, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 
 import { Type } from "typebox";
@@ -35,7 +35,6 @@ import {
   type InstanceExport,
   type InstanceKind,
 } from "#shared/model/instances.ts";
-import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import { GatedInstanceKind } from "#shared/registry/records/instance.ts";
 import { levelGatedValues } from "#shared/registry/reducers/level-gated-values.ts";
 import { MeshConsoles } from "./consoles.ts";
@@ -45,7 +44,7 @@ import { DiskSpaceMonitor, onePathPerDevice } from "#agent/instances/storage/dis
 import { openDrivers, type HostDrivers } from "./host-drivers.ts";
 import { Exports } from "#agent/instances/transfer/exports.ts";
 import { InstanceReconciler } from "./instance-reconciler.ts";
-import { FENCE_DIRECTORY, InstanceLeases } from "./leases.ts";
+import { InstanceLeases } from "./leases.ts";
 import { MeshUsage } from "./usage-queries.ts";
 import { Migrations } from "./live-migration.ts";
 import { parseOrBadRequest, isPlainUuid, PlainUuid } from "./input-validation.ts";
@@ -59,6 +58,7 @@ import { StartSlots } from "./start-slots.ts";
 import { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
+import { LeftoverCleaner } from "./leftover-cleaner.ts";
 import { usageOnHost, type NamedUsage } from "./usage-sampling.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
@@ -76,7 +76,6 @@ const CAPACITY_CHANGE_MIN = 0.01;
 const NOTIFY_INTERVAL_MS = 100;
 /** Delay before the first change after a quiet period is reported, so that related changes are included. */
 const NOTIFY_DELAY_MS = 20;
-const READ_BARRIER_TIMEOUT_MS = 2500;
 
 interface Deps {
   readonly registry: Registry;
@@ -135,9 +134,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   #diskCapacity: number | null = null;
   #exported: readonly InstanceExport[] = [];
   readonly #changes: Debouncer;
-  /** UUIDs of instances whose disks were being received when the previous agent run ended. */
-  #leftovers: readonly string[] = [];
-  #hasRemovedOrphanedOutput = false;
+  readonly #cleaner: LeftoverCleaner;
 
   private constructor(
     deps: Deps,
@@ -160,6 +157,8 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const stored = (uuid: string) =>
       registry.state.instances.get(uuid) ?? ({ uuid, diskTemplate: "file" } as const);
     this.#outputDirectory = directory;
+    const hasReconciler = (uuid: string): boolean => this.#reconcilers.has(uuid);
+    this.#cleaner = new LeftoverCleaner({ ...deps, storage: this.#storage, hasReconciler }, directory);
     const disks = {
       directoryOf: (uuid: string): string => this.#storage.directoryOf(stored(uuid)),
       pack: (uuid: string, signal: AbortSignal) => this.#storage.pack(stored(uuid), signal),
@@ -246,7 +245,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     );
     if (this.#capabilities.systems.length > 0)
       this.#stack.use(registry.watch(["cluster"], () => this.#changes.schedule()));
-    this.#leftovers = await this.#storage.listArriving();
+    await this.#cleaner.scan();
     const known = await Promise.all(
       [...Object.values(this.#drivers), this.#storage].map((one) => one.list()),
     );
@@ -428,48 +427,12 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     for (const driver of Object.values(this.#drivers)) await driver.requestStop(uuid).catch(() => undefined);
   }
 
-  /** Removes partially received disks whose instance has moved elsewhere or whose job has ended. */
-  async #removeAbandonedTransfers(): Promise<void> {
-    const { registry } = this.#deps;
-    if (this.#leftovers.length === 0) return;
-    await registry.readBarrier({ timeoutMs: READ_BARRIER_TIMEOUT_MS });
-    const { state } = registry;
-    const awaited = JSON.stringify(liveJobs(state).map(awaitedStep));
-    const isExpected = (uuid: string): boolean =>
-      awaited.includes(uuid) || (state.instances.get(uuid)?.source ?? null) !== null;
-    for (const uuid of this.#leftovers) if (!isExpected(uuid)) await this.#storage.discardArriving(uuid);
-    this.#leftovers = this.#leftovers.filter(isExpected);
-  }
-
-  /** Removes the output of instances that were deleted or moved while this agent could not clean up. */
-  async #removeOrphanedOutput(): Promise<void> {
-    const { registry } = this.#deps;
-    if (this.#hasRemovedOrphanedOutput || registry.state.cluster === null) return;
-    const entries = await readdir(this.#outputDirectory, { withFileTypes: true });
-    const directories = entries.filter((entry) => entry.isDirectory() && entry.name !== FENCE_DIRECTORY);
-    const storedUuids = new Set(await this.#storage.list());
-    await registry.readBarrier({ timeoutMs: READ_BARRIER_TIMEOUT_MS });
-    const { self } = this.#deps.transport;
-    for (const { name: uuid } of directories) {
-      const { host = null, former = null, source = null } = registry.state.instances.get(uuid) ?? {};
-      const isHere =
-        [host, former, source].includes(self) || this.#reconcilers.has(uuid) || storedUuids.has(uuid);
-      if (!isHere) await rm(join(this.#outputDirectory, uuid), { recursive: true, force: true });
-    }
-    this.#hasRemovedOrphanedOutput = true;
-  }
-
   /** Cleans up, then refreshes usage, disk capacity and the list of exports. Never rejects. */
   async #measure(): Promise<void> {
     if (this.#reconcilers.size === 0) this.#measureTimer?.pause(IDLE_MEASURE_MS);
     // Not awaited, because LVM may hang on a failing disk.
     void this.#volumes?.measure().then((isUpdated) => isUpdated && this.#changes.schedule());
-    for (const clean of [
-      () => this.#removeAbandonedTransfers(),
-      () => this.#removeOrphanedOutput(),
-      () => this.#storage.prune(),
-    ])
-      await clean().catch(() => undefined); // Without quorum, cleanup is retried later.
+    await this.#cleaner.clean();
     try {
       const exported = await this.#exports.list();
       const diskCapacity = this.#capabilities.systems.length > 0 ? await this.#storage.capacityMib() : null;

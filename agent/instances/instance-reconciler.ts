@@ -1,74 +1,15 @@
-import { isDeepStrictEqual } from "node:util";
-
-import type { Clock } from "#agent/ports/clock.ts";
-import type { Log } from "#agent/ports/log.ts";
-import type { Registry } from "#agent/ports/registry.ts";
-import { consecutiveExits, restartDelayMs } from "#agent/host/supervision/restart-delay.ts";
 import { Loop } from "#agent/lib/loop.ts";
-import { AppError, isKind } from "#shared/errors/app-error.ts";
-import type { MemberId } from "#shared/lib/ids.ts";
-import {
-  DISK_TEMPLATES,
-  INSTANCE_KINDS,
-  INSTANCE_WHY_CHARS_MAX,
-  type InstanceExit,
-  type InstanceReport,
-} from "#shared/model/instances.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import { migrationOutcomeOf, isMigrationRequested } from "#shared/instances/migration-outcome.ts";
-import { isReplaced } from "#shared/registry/queries/elastic.ts";
-import { hasLocalDisks, isPinned } from "#shared/registry/queries/instances.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { INSTANCE_WHY_CHARS_MAX, type InstanceReport } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { OsInstaller } from "./definitions/os-installer.ts";
-import type { Driver, Drivers, ExitedStatus, InstancePaths, RunningStatus } from "./drivers/driver.ts";
-import type { InstanceLeases } from "./leases.ts";
-import {
-  RECONCILE_AGAIN,
-  AWAITING_MIGRATION,
-  GONE,
-  IDLE_MS,
-  trimOutputTail,
-  reasonOf,
-  RETRY_MS,
-  runningOutcome,
-  SERVING_REPLICA,
-  STANDING_BY,
-  STOPPING,
-  type ReconcileOutcome,
-} from "./reconcile-outcome.ts";
-import { claimDisks, readHistory } from "./replication/writer-history.ts";
-import type { ReplicationPrimary } from "./replication/primary.ts";
-import type { StartSlots } from "./start-slots.ts";
-import { StartTimings } from "./start-timings.ts";
-import {
-  DisksLostError,
-  type Install,
-  type InstanceStorage,
-} from "#agent/instances/storage/instance-storage.ts";
-import type { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";
+import { RECONCILE_AGAIN, reasonOf, RETRY_MS, type ReconcileOutcome } from "./reconcile-outcome.ts";
+import type { StartTimings } from "./start-timings.ts";
+import { DisksLostError } from "#agent/instances/storage/instance-storage.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { desiredInstanceOf } from "./desired-instance.ts";
+import { ReconcileSteps, StaleRegistryError, type StepDeps } from "./reconcile-steps.ts";
 
-const QUORUM_TIMEOUT_MS = 2500;
-
-interface Deps {
-  readonly registry: Pick<Registry, "state" | "submit" | "readBarrier">;
-  readonly clock: Clock;
-  readonly log: Log;
-  readonly self: MemberId;
-  readonly drivers: Drivers;
-  readonly leases: Pick<InstanceLeases, "acquire" | "release" | "has">;
-  readonly storage: Pick<
-    InstanceStorage,
-    "ensure" | "ensureWhileRunning" | "retire" | "removeRetired" | "remove" | "directoryOf"
-  >;
-  readonly primary: Pick<ReplicationPrimary, keyof ReplicationPrimary>;
-  readonly transfers: Pick<DiskTransfers, "fetch">;
-  /** Omitted if this host has no OS definitions. */
-  readonly definitions?: Pick<OsInstaller, "install">;
-  /** Limits concurrent instance starts. Unlimited if omitted. */
-  readonly startSlots?: StartSlots;
+interface Deps extends StepDeps {
   /** Called when the instance's report changes. */
   readonly onChange: () => void;
   /** Called when nothing of the instance remains on this host. */
@@ -79,27 +20,14 @@ interface Deps {
 const EARLY_EXIT_WINDOW_MS = 500;
 const EARLY_EXIT_POLL_MS = 50;
 
-/** Thrown when the local registry turns out to be stale. Restarts the reconcile iteration. */
-class StaleRegistryError extends Error {}
-
-/** Reconciles one instance on this host with the registry. Each iteration resumes any partly finished work. */
+/** Runs one instance's reconcile loop, keeps its report, and lets jobs wait for it or hold it. */
 export class InstanceReconciler implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #uuid: string;
   readonly #loop: Loop;
+  readonly #steps: ReconcileSteps;
   readonly #waiting = new Set<(outcome: ReconcileOutcome) => void>();
   #report: InstanceReport | null = null;
-  /** Monotonic time of the pending stop request, or null if there is none. */
-  #stoppingSinceMs: number | null = null;
-  /** Number of consecutive unexpected exits, used for the restart backoff. */
-  #crashCount = 0;
-  #startedMs = 0;
-  #startTimings: StartTimings | null = null;
-  #retryMs: number | null = null;
-  /** The instance's most recent exit that was not requested. */
-  #lastExit: InstanceExit | null = null;
-  /** Aborts an installation in progress, since an image download may take hours. */
-  #installing: AbortController | null = null;
   /** Tail of the queue that serializes reconcile iterations and exclusive operations. */
   #queueTail: Promise<unknown> = Promise.resolve();
   /** Active `hold` handles. The instance stays stopped while there are any. */
@@ -108,12 +36,17 @@ export class InstanceReconciler implements AsyncDisposable {
   constructor(deps: Deps, uuid: string) {
     this.#deps = { ...deps, log: deps.log.child({ instance: uuid }) };
     this.#uuid = uuid;
+    this.#steps = new ReconcileSteps(this.#deps, uuid, {
+      isHeld: () => this.#holders.size > 0,
+      reportedState: () => this.#report?.state,
+      reportMaking: () => this.#updateReport({ state: "making", settled: false, waitMs: 0 }),
+    });
     this.#loop = new Loop(deps, (signal) => this.#enqueue(() => this.#reconcile(signal)));
   }
 
   /** Timings of the instance's last start on this host. Each start creates a new object. */
   get startTimes(): StartTimings | null {
-    return this.#startTimings;
+    return this.#steps.startTimings;
   }
 
   get primary(): Deps["primary"] {
@@ -129,7 +62,7 @@ export class InstanceReconciler implements AsyncDisposable {
   }
 
   wake(): void {
-    if (this.#instance?.deleting) this.#installing?.abort(new Error("it is being deleted"));
+    if (this.#instance?.deleting) this.#steps.abortInstall(new Error("it is being deleted"));
     this.#loop.wake();
   }
 
@@ -153,7 +86,7 @@ export class InstanceReconciler implements AsyncDisposable {
   /** Returns why the instance exited right after its start, or null if it keeps running. */
   async earlyExitReason(signal: AbortSignal): Promise<string | null> {
     const { clock } = this.#deps;
-    const deadlineMs = this.#startedMs + EARLY_EXIT_WINDOW_MS;
+    const deadlineMs = this.#steps.startedMs + EARLY_EXIT_WINDOW_MS;
     while (this.#report?.state === "up" && clock.monotonicMs() < deadlineMs)
       await clock.sleep(EARLY_EXIT_POLL_MS, signal);
     const { state, end } = this.#report ?? {};
@@ -209,7 +142,7 @@ export class InstanceReconciler implements AsyncDisposable {
   async #reconcile(signal: AbortSignal): Promise<number> {
     const waiting = [...this.#waiting];
     this.#waiting.clear();
-    const outcome = await this.#step(signal).catch((error: unknown): ReconcileOutcome => {
+    const outcome = await this.#steps.next(signal).catch((error: unknown): ReconcileOutcome => {
       if (error instanceof StaleRegistryError) return RECONCILE_AGAIN;
       const why = errorMessage(error);
       if (why !== this.#report?.why)
@@ -231,345 +164,10 @@ export class InstanceReconciler implements AsyncDisposable {
     const text = why.slice(0, INSTANCE_WHY_CHARS_MAX).toWellFormed();
     const more = {
       ...(port === undefined ? {} : { port }),
-      ...(this.#lastExit === null ? {} : { end: this.#lastExit }),
+      ...(this.#steps.lastExit === null ? {} : { end: this.#steps.lastExit }),
       ...(lost.length === 0 ? {} : { lost: [...lost] }),
     };
     this.#report = state === null ? null : { uuid: this.#uuid, state, memory, vcpus, why: text, ...more };
     if (JSON.stringify(this.#report) !== before) this.#deps.onChange();
-  }
-
-  async #step(signal: AbortSignal): Promise<ReconcileOutcome> {
-    const early = (await this.#reconcileReplica()) ?? (await this.#reconcileMigration());
-    if (early !== null) return early;
-    const instance = this.#instance;
-    if (instance === undefined) return this.#killOrphan();
-    if (instance.host !== this.#deps.self) return this.#release(instance);
-    if (instance.deleting) return this.#delete(instance);
-    if (instance.source !== null) return this.#fetchDisks(instance, signal);
-    if (this.#holders.size > 0) return this.#stopForHold(instance);
-    return instance.wanted === "up"
-      ? this.#ensureRunning(instance, signal)
-      : this.#ensureStopped(instance, signal);
-  }
-
-  /** Reconciles this host's side of disk replication. Returns null if the iteration should continue. */
-  async #reconcileReplica(): Promise<ReconcileOutcome | null> {
-    const { registry, self, drivers } = this.#deps;
-    const known = this.#instance;
-    if (known === undefined || !DISK_TEMPLATES[known.diskTemplate].isMirrored) return null;
-    await this.#tryProtectReplica(known);
-    const status = await drivers.vm.inspect(this.#uuid);
-    if (status.state !== "up" || status.replicaEpoch === undefined) return null;
-    const { host, epoch, state } = this.#instance?.replica ?? {};
-    const isNeeded = host === self && epoch === status.replicaEpoch && state !== "equal";
-    if (isNeeded && state === "mirrored") await drivers.vm.drainReplica?.(this.#uuid);
-    // After a restart, the local registry may be older than the running replica's epoch.
-    if (isNeeded || registry.state.index < status.replicaEpoch) return SERVING_REPLICA;
-    await drivers.vm.kill(this.#uuid);
-    await drivers.vm.clearState(this.#uuid);
-    return null;
-  }
-
-  /** Ignores replication errors so they cannot block a stop. `#reconcileRunning` reports them otherwise. */
-  async #tryProtectReplica(instance: Instance): Promise<void> {
-    await this.primary.detachIfNeeded(instance).catch(() => undefined);
-  }
-
-  /** Reconciles this host's part in a current or past migration. Returns null if the iteration should continue. */
-  async #reconcileMigration(): Promise<ReconcileOutcome | null> {
-    const { registry, self, leases } = this.#deps;
-    const known = this.#instance;
-    if (known === undefined || !INSTANCE_KINDS[known.kind].isVm) return null;
-    const driver = this.#driverOf(known);
-    const status = await driver.inspect(this.#uuid);
-    const instance = this.#instance ?? known;
-    const { migration, host } = instance;
-    if (migration !== undefined && host === self) {
-      // Cancel the migration before any restart: the target may hold the complete state of the VM that exited here.
-      if (status.state === "up" && isMigrationRequested(registry.state, this.#uuid))
-        return this.#reconcileRunning(instance, driver, status);
-      await this.#submit({ type: "instance.stays", uuid: this.#uuid, migration: migration.index });
-      return RECONCILE_AGAIN;
-    }
-    if (status.state === "up" && status.migration !== undefined) {
-      const outcome = migrationOutcomeOf(status.migration, this.#instance, {
-        self,
-        applied: registry.state.index,
-      });
-      if (outcome === "open") return AWAITING_MIGRATION;
-      if (outcome === "runs" && !isPinned(instance) && !leases.has(this.#uuid))
-        await leases.acquire(this.#uuid);
-      await (outcome === "runs" ? driver.finishMigration?.(this.#uuid) : driver.kill(this.#uuid));
-    }
-    return this.#instance?.migration?.to === self ? AWAITING_MIGRATION : null;
-  }
-
-  async #fetchDisks(instance: Instance, signal: AbortSignal): Promise<ReconcileOutcome> {
-    this.#updateReport({ state: "making", settled: false, waitMs: 0 });
-    await this.#deps.transfers.fetch(instance, signal);
-    await this.#submit({ type: "instance.arrived", uuid: this.#uuid, term: instance.term });
-    return { state: "making", settled: false, waitMs: 0 };
-  }
-
-  async #ensureRunning(instance: Instance, signal: AbortSignal): Promise<ReconcileOutcome> {
-    const driver = this.#driverOf(instance);
-    const status = await driver.inspect(this.#uuid);
-    const requestedRun = Math.max(instance.started, instance.restarted);
-    if (status.state === "up") {
-      if (status.run >= instance.restarted) return this.#reconcileRunning(instance, driver, status);
-      if (!(await this.#tryStop(instance, driver))) return STOPPING;
-    }
-    if (status.state === "ended" && status.run >= requestedRun) {
-      await driver.kill(this.#uuid); // Kill any leftover processes.
-      const nowMs = this.#deps.clock.monotonicMs();
-      if (this.#retryMs === null) this.#lastExit = this.#toExitReport(status);
-      if (status.well) {
-        this.#retryMs ??= nowMs;
-        await this.#tryProtectReplica(instance);
-        if (instance.replica?.state === "behind") await this.#ensureDisksAndReplica(instance, signal);
-        return this.#settle("ended");
-      }
-      if (this.#retryMs === null) {
-        this.#crashCount = consecutiveExits(this.#crashCount, nowMs - this.#startedMs);
-        this.#retryMs = nowMs + restartDelayMs(this.#crashCount);
-        this.#deps.log.warn({ reason: status.why }, "instance exited and will be restarted");
-      }
-      const waitMs = this.#retryMs - nowMs;
-      const why = reasonOf(this.#lastExit ?? this.#toExitReport(status));
-      if (waitMs > 0) return { state: "failed", why, hasRun: true, settled: true, waitMs };
-    }
-    return this.#start(instance, driver, signal);
-  }
-
-  async #start(instance: Instance, driver: Driver, signal: AbortSignal): Promise<ReconcileOutcome> {
-    const { registry, clock, log, leases, storage, self } = this.#deps;
-    const timings = new StartTimings(clock);
-    await driver.kill(this.#uuid);
-    await this.primary.release();
-    const paths = await this.#ensureDisks(instance, signal);
-    timings.endPhase("disks");
-    using _slot = await this.#deps.startSlots?.acquire(signal);
-    let untilMs: number | null = null;
-    if (isPinned(instance)) await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
-    else untilMs = await leases.acquire(this.#uuid);
-    timings.endPhase("lease");
-    const current = this.#instance;
-    if (
-      current?.host !== this.#deps.self ||
-      current.wanted !== "up" ||
-      current.installed !== instance.installed ||
-      current.migration !== undefined
-    )
-      return RECONCILE_AGAIN;
-    const { name, system, kind, diskTemplate } = current;
-    if (INSTANCE_KINDS[kind].isGuest && DISK_TEMPLATES[diskTemplate].isShared)
-      await claimDisks(storage.directoryOf(current), current, registry.state);
-    const run = Math.max(instance.started, instance.restarted);
-    const up = await driver.start({
-      ...desiredInstanceOf(registry.state, self, current),
-      run,
-      ...paths,
-      untilMs,
-    });
-    timings.endPhase("program");
-    this.#startTimings = timings;
-    this.#startedMs = clock.monotonicMs();
-    this.#retryMs = null;
-    // An earlier stop request applied to the previous process, not to the new one.
-    this.#stoppingSinceMs = null;
-    log.info({ name, system, ms: timings.phasesMs }, "started an instance");
-    return DISK_TEMPLATES[diskTemplate].isMirrored
-      ? this.#reconcileRunning(current, driver, up)
-      : runningOutcome(up);
-  }
-
-  async #reconcileRunning(
-    instance: Instance,
-    driver: Driver,
-    status: RunningStatus,
-  ): Promise<ReconcileOutcome> {
-    const { registry, leases, storage, self } = this.#deps;
-    this.#stoppingSinceMs = null;
-    // Take a lease for an instance adopted from a previous agent run.
-    if (!isPinned(instance) && !leases.has(this.#uuid)) await leases.acquire(this.#uuid);
-    const limits = { memory: instance.memory.max, vcpus: instance.vcpus };
-    const isSame = status.memory === limits.memory && status.vcpus === limits.vcpus;
-    const outcome =
-      isSame || (await driver.setLimits(this.#uuid, limits))
-        ? runningOutcome(status)
-        : { ...runningOutcome(status), limits: status };
-    try {
-      await this.primary.detachIfNeeded(instance);
-      try {
-        if (instance.migration !== undefined) return outcome;
-        const desired = desiredInstanceOf(registry.state, self, instance);
-        const confirm = (): Promise<void> => this.#requireCurrentDevices(instance);
-        const ensureDisks = (): Promise<InstancePaths> => storage.ensureWhileRunning(instance, confirm);
-        await driver.hotPlug?.(desired, instance.disks, { ensureDisks, confirm });
-      } finally {
-        this.primary.resyncIfBehind(instance);
-      }
-      return outcome;
-    } catch (error) {
-      // If the instance has just exited, the next iteration reports that.
-      if (error instanceof StaleRegistryError || (await driver.inspect(this.#uuid)).state !== "up")
-        return RECONCILE_AGAIN;
-      return { ...outcome, why: errorMessage(error) };
-    }
-  }
-
-  async #ensureDisksAndReplica(instance: Instance, signal: AbortSignal): Promise<void> {
-    await this.#ensureDisks(instance, signal);
-    this.primary.resyncIfBehind(instance);
-  }
-
-  async #ensureDisks(instance: Instance, signal: AbortSignal): Promise<InstancePaths> {
-    const { storage } = this.#deps;
-    const { uuid, diskTemplate } = instance;
-    const driver = this.#driverOf(instance);
-    const directory = DISK_TEMPLATES[diskTemplate].isMirrored ? storage.directoryOf(instance) : null;
-    // A disk replica that never finished its initial sync is useless.
-    if (directory !== null && (await readHistory(directory, uuid))?.unfinished !== undefined)
-      await storage.remove(uuid, diskTemplate);
-    const install: Install = async (paths, exposeDataDisks) => {
-      if (driver.install === undefined) return;
-      // Keep reporting the previous attempt's failure while retrying.
-      if (this.#report?.state !== "failed")
-        this.#updateReport({ state: "making", settled: false, waitMs: 0 });
-      this.#installing = new AbortController();
-      const combinedSignal = AbortSignal.any([signal, this.#installing.signal]);
-      await driver.install(instance, paths, combinedSignal);
-      await this.#deps.definitions?.install(instance, { ...paths, exposeDataDisks }, combinedSignal);
-    };
-    return storage.ensure(instance, install, () => this.#requireCurrentDevices(instance));
-  }
-
-  /**
-   * Throws if the instance's host, disks or NICs were stale. After a restart or during a partition, this host may have
-   * missed a new device.
-   */
-  async #requireCurrentDevices({ host, disks, nics }: Instance): Promise<void> {
-    await this.#deps.registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
-    const current = this.#instance;
-    if (!isDeepStrictEqual([current?.host, current?.disks, current?.nics], [host, disks, nics]))
-      throw new StaleRegistryError();
-  }
-
-  /** Keeps the instance stopped while still reconciling its disks. */
-  async #ensureStopped(instance: Instance, signal: AbortSignal): Promise<ReconcileOutcome> {
-    const driver = this.#driverOf(instance);
-    if (!(await this.#tryStop(instance, driver))) return STOPPING;
-    await driver.clearState(this.#uuid);
-    await this.#ensureDisksAndReplica(instance, signal);
-    this.#crashCount = 0;
-    this.#retryMs = null;
-    this.#lastExit = null;
-    return this.#settle("down");
-  }
-
-  /** Keeps the instance stopped while a holder reads or writes its disks. */
-  async #stopForHold(instance: Instance): Promise<ReconcileOutcome> {
-    const driver = this.#driverOf(instance);
-    const isEnding = this.#stoppingSinceMs !== null || (await driver.inspect(this.#uuid)).state === "up";
-    if (!(await this.#tryStop(instance, driver))) return STOPPING;
-    await this.primary.release();
-    // An instance stopped for the hold restarts afterwards. One that had exited on its own stays down.
-    if (isEnding) await driver.clearState(this.#uuid);
-    return { state: "down", settled: true, waitMs: IDLE_MS };
-  }
-
-  /** Stops and releases an instance no longer assigned to this host. Its next host waits for the release. */
-  async #release(instance: Instance): Promise<ReconcileOutcome> {
-    const { registry, self, storage } = this.#deps;
-    const driver = this.#driverOf(instance);
-    // A stale registry may not show yet that the instance moved here, and the local disks would be the only copy.
-    if (instance.host !== null && hasLocalDisks(instance)) {
-      await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
-      if (this.#instance !== instance) return RECONCILE_AGAIN;
-    }
-    if (!(await this.#tryStop(instance, driver))) return STOPPING;
-    await driver.clearState(this.#uuid);
-    this.#deps.leases.release(this.#uuid);
-    const { host, former, released, source, term, diskTemplate } = instance;
-    await this.primary.release();
-    if (host === null && former === self && !released) {
-      await this.#submit({ type: "instance.released", uuid: this.#uuid, term });
-      return { state: "stopping", settled: false, waitMs: 0 };
-    }
-    if (instance.replica?.host === self) return STANDING_BY;
-    // The instance's disks, if any, have arrived on its new host.
-    if (host !== null && source !== self) {
-      if (!DISK_TEMPLATES[diskTemplate].isShared) await storage.remove(this.#uuid, diskTemplate);
-      await driver.remove(this.#uuid);
-    }
-    return GONE;
-  }
-
-  async #delete(instance: Instance): Promise<ReconcileOutcome> {
-    const driver = this.#driverOf(instance);
-    if (!(await this.#tryStop(instance, driver))) return STOPPING;
-    await this.primary.release();
-    await driver.remove(this.#uuid);
-    this.#deps.leases.release(this.#uuid);
-    if (isReplaced(this.#deps.registry.state, instance)) await this.#deps.storage.retire(instance);
-    else await this.#deps.storage.removeRetired(instance);
-    await this.#deps.storage.remove(this.#uuid, instance.diskTemplate);
-    await this.#submit({ type: "instance.deleted", uuid: this.#uuid, term: instance.term });
-    return { state: "stopping", settled: false, waitMs: 0 };
-  }
-
-  /** Kills an instance that is not in the registry. Its disks are kept, since no deletion was requested. */
-  async #killOrphan(): Promise<ReconcileOutcome> {
-    const { registry, drivers, leases, log } = this.#deps;
-    for (const driver of Object.values(drivers)) {
-      if ((await driver.inspect(this.#uuid)).state === "absent") continue;
-      await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS }).catch((error: unknown) => {
-        // A host that has left its cluster has no quorum to check with, and must stop the cluster's instances.
-        if (!isKind(error, "not_in_cluster") || registry.state.cluster !== null) throw error;
-      });
-      if (this.#instance !== undefined) return { state: null, settled: false, waitMs: 0 };
-      log.warn({}, "killing an instance that is not in the registry; its disks are kept");
-      await driver.kill(this.#uuid);
-      await driver.clearState(this.#uuid);
-    }
-    leases.release(this.#uuid);
-    return GONE;
-  }
-
-  /** Requests a stop and kills the instance after its grace period. Returns whether it has stopped. */
-  async #tryStop(instance: Instance, driver: Driver): Promise<boolean> {
-    const { clock } = this.#deps;
-    const { graceS } = instance;
-    if ((await driver.inspect(this.#uuid)).state === "up") {
-      const nowMs = clock.monotonicMs();
-      if (this.#stoppingSinceMs === null) {
-        this.#stoppingSinceMs = nowMs;
-        if (graceS > 0) await driver.requestStop(this.#uuid);
-      }
-      if (nowMs - this.#stoppingSinceMs < graceS * 1000) return false;
-    }
-    // Also kills any leftover processes.
-    await driver.kill(this.#uuid);
-    await this.#tryProtectReplica(instance);
-    this.#stoppingSinceMs = null;
-    return true;
-  }
-
-  #toExitReport({ why, code, at = this.#deps.clock.now(), outputTail = "" }: ExitedStatus): InstanceExit {
-    return { why, at, said: trimOutputTail(outputTail), ...(code === undefined ? {} : { code }) };
-  }
-
-  #settle(state: "down" | "ended"): ReconcileOutcome {
-    this.#deps.leases.release(this.#uuid);
-    return { state, settled: true, waitMs: IDLE_MS };
-  }
-
-  /** Submits a command and ignores a refusal: the instance has changed, and the next iteration handles that. */
-  async #submit(command: Command): Promise<void> {
-    await this.#deps.registry.submit(command, { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS });
-  }
-
-  #driverOf({ kind }: Instance): Driver {
-    return this.#deps.drivers[kind];
   }
 }

@@ -6,7 +6,7 @@ import { BackupScheduler } from "#agent/cluster/backup/scheduler.ts";
 import type { BootstrapDriver } from "#agent/cluster/bootstrap/bootstrap-driver.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
-import type { Config } from "#agent/config/resolve-config.ts";
+import type { Config } from "#agent/config/config.ts";
 import { InstanceManager } from "#agent/instances/instance-manager.ts";
 import { addressOfMultiaddr } from "#agent/cluster/bootstrap/preflight/host-addresses.ts";
 import { registryCheckHandler } from "#agent/jobs/registry-check.ts";

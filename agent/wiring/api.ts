@@ -10,7 +10,7 @@ import { RefusedLogins } from "#agent/telemetry/audit/refused-logins.ts";
 import { BackupDirectory } from "#agent/cluster/backup/backup-directory.ts";
 import type { BootstrapDriver } from "#agent/cluster/bootstrap/bootstrap-driver.ts";
 import type { Departure } from "#agent/cluster/bootstrap/leaving/member-departure.ts";
-import type { Config } from "#agent/config/resolve-config.ts";
+import type { Config } from "#agent/config/config.ts";
 import { socketDirectory } from "#agent/config/socket-directory.ts";
 import { createCredentials, type Credentials } from "#agent/credentials/wiring.ts";
 import type { ClusterComponents } from "#agent/wiring/cluster.ts";

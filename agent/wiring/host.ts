@@ -5,7 +5,7 @@ import { join } from "node:path";
 
 import { isSubpath } from "#agent/cluster/bootstrap/preflight/is-subpath.ts";
 import type { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import type { Config } from "#agent/config/resolve-config.ts";
+import type { Config } from "#agent/config/config.ts";
 import { deleteLoginKeys } from "#agent/credentials/login-key-files.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { findOwnershipProblem } from "#agent/lib/files/ownership.ts";

@@ -1,5 +1,4 @@
 import type { Connection, Stream } from "@libp2p/interface";
-import type { Multiaddr } from "@multiformats/multiaddr";
 import { raceTimeout, raceAbort } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
@@ -25,7 +24,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { HOST_ADDRESSES_MAX, MESH_HANDSHAKES_MAX } from "#shared/lib/limits.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { MESH_PROTOCOL_VERSION } from "#shared/lib/version.ts";
-import { dialMultiaddr, listenMultiaddr, notListening, reachableAddrs } from "./multiaddrs.ts";
+import { listenMultiaddr, notListening, reachableAddrs } from "./multiaddrs.ts";
 import { DialQueue } from "./dial-queue.ts";
 import { PeerDiscovery } from "./peer-discovery.ts";
 import { MeshHandlers } from "./message-handlers.ts";
@@ -34,12 +33,7 @@ import { InboundLimiter } from "./inbound-connection-limiter.ts";
 import { createLibp2pNode, type MeshNode } from "./libp2p-node.ts";
 import { createDiscoveryMethods, type DiscoveryOptions } from "./discovery-methods.ts";
 import { peerUnreachableError } from "./dial-errors.ts";
-
-/** Addresses of one peer that a single dial tries. */
-const DIAL_ADDRESSES_MAX = 16;
-const CONNECT_TIMEOUT_MS = 3000;
-/** Total timeout for dialing all of a peer's addresses, including time in libp2p's queue. */
-const DIAL_MS_MAX = 30_000;
+import { Dialer } from "./dialer.ts";
 
 const PROTOCOLS = { control: CONTROL_PROTOCOL, bulk: BULK_PROTOCOL } as const satisfies Record<
   StreamClass,
@@ -75,8 +69,7 @@ export class Mesh implements Transport, JoinTransport {
   readonly #peers = new Map<MemberId, Peer>();
   readonly #listeners = new Set<(event: PeerEvent) => void>();
   readonly #boot = randomUUID();
-  /** Outbound connections already claimed by a dial. */
-  readonly #dialled = new WeakSet<Connection>();
+  readonly #dialer = new Dialer(() => this.#node);
   #bound: readonly string[] = [];
   #node: MeshNode | null = null;
   #discovery: PeerDiscovery | null = null;
@@ -98,7 +91,7 @@ export class Mesh implements Transport, JoinTransport {
       handlers: this.#handlers,
       dialQueue: new DialQueue(deps),
       hello: () => this.#hello(),
-      dial: (peer, addresses, signal, onConnected) => this.#dial(peer, addresses, signal, onConnected),
+      dial: (...args) => this.#dialer.dial(...args),
       openStream: (connection, kind) => connection.newStream(PROTOCOLS[kind]),
       emit: (event) => this.#emit(event),
     };
@@ -117,22 +110,10 @@ export class Mesh implements Transport, JoinTransport {
     });
     node.addEventListener("connection:open", ({ detail }) => this.#connectionOpened(detail));
     node.addEventListener("connection:close", ({ detail }) => this.#connectionClosed(detail));
-    await node.handle(
-      CONTROL_PROTOCOL,
-      (stream, connection) => this.#memberStream("control", stream, connection),
-      {
-        maxInboundStreams: 1,
-        maxOutboundStreams: 1,
-      },
-    );
-    await node.handle(BULK_PROTOCOL, (stream, connection) => this.#memberStream("bulk", stream, connection), {
-      maxInboundStreams: 1,
-      maxOutboundStreams: 1,
-    });
-    await node.handle(JOIN_PROTOCOL, (stream, connection) => this.#joinStream(stream, connection), {
-      maxInboundStreams: 1,
-      maxOutboundStreams: 1,
-    });
+    const limits = { maxInboundStreams: 1, maxOutboundStreams: 1 };
+    for (const kind of ["control", "bulk"] as const)
+      await node.handle(PROTOCOLS[kind], (...args) => this.#memberStream(kind, ...args), limits);
+    await node.handle(JOIN_PROTOCOL, (...args) => this.#joinStream(...args), limits);
     try {
       await node.start();
     } catch (error) {
@@ -256,7 +237,7 @@ export class Mesh implements Transport, JoinTransport {
 
   async openJoin(target: PeerAddresses, signal: AbortSignal): Promise<NonMemberChannel> {
     try {
-      const connection = await this.#dial(target.peer, target.meshAddrs, signal);
+      const connection = await this.#dialer.dial(target.peer, target.meshAddrs, signal);
       try {
         const stream = await connection.newStream(JOIN_PROTOCOL, { signal });
         return new JoinChannel({ connection, stream });
@@ -308,66 +289,6 @@ export class Mesh implements Transport, JoinTransport {
     if (peer === undefined || peer.isMissing) return null;
     const link = peer.connectIfNeeded();
     return raceTimeout(this.#deps.clock, timeoutMs, signal ? raceAbort(link, signal) : link, () => null);
-  }
-
-  /** Dials the peer and returns a dedicated connection, never a shared one. */
-  async #dial(
-    peer: MemberId,
-    addresses: readonly string[],
-    signal: AbortSignal,
-    onConnected?: () => void,
-  ): Promise<Connection> {
-    const node = this.#node;
-    const targets = addresses
-      .map((address) => dialMultiaddr(address, peer))
-      .filter((target) => target !== null)
-      .slice(0, DIAL_ADDRESSES_MAX);
-    if (node === null || targets.length === 0) throw new AppError("peer_unreachable", { peer });
-    const deadline = AbortSignal.any([signal, AbortSignal.timeout(DIAL_MS_MAX)]);
-    let failure: unknown;
-    for (const target of targets) {
-      try {
-        return await this.#dialOne(node, target, deadline, onConnected);
-      } catch (error) {
-        failure = error;
-        if (deadline.aborted) break;
-      }
-    }
-    throw failure;
-  }
-
-  /** Dials one address with a short connect timeout, so that a dead address does not delay the next. */
-  async #dialOne(
-    node: MeshNode,
-    target: Multiaddr,
-    deadline: AbortSignal,
-    onConnected?: () => void,
-  ): Promise<Connection> {
-    for (;;) {
-      const timeout = new AbortController();
-      const timer = setTimeout(
-        () => timeout.abort(new Error("no machine answers there")),
-        CONNECT_TIMEOUT_MS,
-      );
-      timer.unref();
-      try {
-        const connection = await node.dial(target, {
-          force: true,
-          signal: AbortSignal.any([deadline, timeout.signal]),
-          onProgress: ({ type }) => {
-            if (type !== "upgrader:encrypt-outbound-connection") return;
-            clearTimeout(timer);
-            onConnected?.();
-          },
-        });
-        // libp2p shares a connection among concurrent dials, and the first to finish would close it for all.
-        if (this.#dialled.has(connection)) continue;
-        this.#dialled.add(connection);
-        return connection;
-      } finally {
-        clearTimeout(timer);
-      }
-    }
   }
 
   #startDiscovery(): PeerDiscovery {

@@ -4,7 +4,7 @@ import { basename, dirname, join } from "node:path";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
-import { syncDirectory, writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
+import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
 import { DISK_TEMPLATES, diskFormOf, type DiskForm, type DiskTemplate } from "#shared/model/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { pack, type ArchiveStream } from "#agent/instances/storage/archives/pack.ts";
@@ -14,11 +14,10 @@ import { pruneRetired, retire, RETIRED_DIRECTORY, retiredEntries } from "./disks
 import { SCRATCH_PREFIX, type DiskStore, type DiskOwner } from "./disks/disk-store.ts";
 import type { InstancePaths } from "#agent/instances/drivers/driver.ts";
 import { requirePlainUuid } from "#agent/instances/input-validation.ts";
+import { INSTALL_MARKER, readMarker, writeMarker, type InstallMarker } from "./install-marker.ts";
 
 const MIB = 1024 * 1024;
 const HOME = "home";
-/** Marker file with the disks' installation number (see `Instance`), then one line per created disk. */
-const INSTALL_MARKER = "installed";
 
 /** Suffix of a directory whose disks are still being received. */
 export const ARRIVING_SUFFIX = ".arriving";
@@ -47,11 +46,6 @@ export type Install = (
   paths: InstancePaths,
   exposeDataDisks: (signal: AbortSignal) => Promise<void>,
 ) => Promise<void>;
-
-interface InstallMarker {
-  readonly installed: number;
-  readonly disks: ReadonlySet<string>;
-}
 
 export class DisksLostError extends Error {
   /** UUIDs of the missing disks. */
@@ -380,63 +374,9 @@ async function importRawFiles(
   return imported;
 }
 
-/** Renames received disk files to the instance's disk UUIDs. `before` lists the original UUIDs in the same order. */
-export async function renameDisks(
-  directory: string,
-  disks: Instance["disks"],
-  before: readonly string[],
-): Promise<void> {
-  for (const [i, { uuid, size }] of disks.entries()) {
-    const oldUuid = before[i];
-    if (oldUuid === undefined) continue;
-    const bytes = (await lstat(rawFileOf(directory, oldUuid))).size;
-    if (bytes > size * MIB)
-      throw new Error(`disk ${i} has ${Math.ceil(bytes / MIB)} MiB, and needs as much room`);
-    await rename(rawFileOf(directory, oldUuid), rawFileOf(directory, uuid));
-  }
-}
-
-/** Replaces an instance's directory with a received one. */
-export async function adoptDirectory(
-  arrived: string,
-  directory: string,
-  { disks, installed }: Pick<Instance, "disks" | "installed">,
-): Promise<void> {
-  await WorkloadPath.entry(join(arrived, INSTALL_MARKER)).remove();
-  await writeMarker(arrived, { disks, installed }, null);
-  await WorkloadPath.entry(directory).remove();
-  await rename(arrived, directory);
-  await syncDirectory(dirname(directory));
-}
-
 async function makeHome(directory: string): Promise<void> {
   await makeDirectory(directory, 0o711); // The instance's user must be able to traverse the directory.
   const home = join(directory, HOME);
   await mkdir(home, { recursive: true, mode: 0o700 });
   if (!(await lstat(home)).isDirectory()) throw new Error(`${home} is a link, and has to be a folder`);
-}
-
-async function readMarker(directory: string): Promise<InstallMarker | null> {
-  const text = await new WorkloadPath(directory)
-    .below(INSTALL_MARKER)
-    .readText()
-    .catch(() => null);
-  if (text === null) return null;
-  const [installed, ...disks] = text.trimEnd().split("\n");
-  return { installed: Number(installed), disks: new Set(disks) };
-}
-
-async function writeMarker(
-  directory: string,
-  { disks, installed }: Pick<Instance, "disks" | "installed">,
-  before: InstallMarker | null,
-): Promise<void> {
-  const newest = Math.max(before?.installed ?? 0, installed);
-  const isSame =
-    before?.installed === newest &&
-    before.disks.size === disks.length &&
-    disks.every(({ uuid }) => before.disks.has(uuid));
-  if (isSame) return;
-  const lines = [newest, ...disks.map(({ uuid }) => uuid)];
-  await writeFileAtomic(join(directory, INSTALL_MARKER), lines.map((line) => `${line}\n`).join(""), 0o600);
 }

@@ -16,13 +16,9 @@ import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { Count } from "#shared/registry/records/fields.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { parseOrBadRequest, isPlainUuid, PlainUuid } from "#agent/instances/input-validation.ts";
-import {
-  adoptDirectory,
-  ARRIVING_SUFFIX,
-  renameDisks,
-  type InstanceStorage,
-} from "#agent/instances/storage/instance-storage.ts";
+import { ARRIVING_SUFFIX, type InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { ArchiveExtractor } from "#agent/instances/storage/archives/extractor.ts";
+import { adoptDirectory, renameDisks } from "#agent/instances/storage/received-disks.ts";
 import { ImportListener } from "./import-listener.ts";
 import { DomainSecret } from "./domain-secret.ts";
 

@@ -17,8 +17,9 @@ import { errorCode } from "#shared/lib/error-code.ts";
 import { EXPORTS_PER_HOST_MAX, INSTANCE_KINDS, InstanceExport } from "#shared/model/instances.ts";
 import { Peer } from "#shared/registry/records/fields.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { adoptDirectory, ARRIVING_SUFFIX, renameDisks } from "#agent/instances/storage/instance-storage.ts";
+import { ARRIVING_SUFFIX } from "#agent/instances/storage/instance-storage.ts";
 import { parseOrBadRequest, PlainName, PlainUuid } from "#agent/instances/input-validation.ts";
+import { adoptDirectory, renameDisks } from "#agent/instances/storage/received-disks.ts";
 import type { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 

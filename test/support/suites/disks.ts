@@ -6,13 +6,9 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import type { DiskStore } from "#agent/instances/storage/disks/disk-store.ts";
 import type { InstancePaths } from "#agent/instances/drivers/driver.ts";
-import {
-  adoptDirectory,
-  DisksLostError,
-  renameDisks,
-  InstanceStorage,
-} from "#agent/instances/storage/instance-storage.ts";
+import { DisksLostError, InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { ArchiveExtractor } from "#agent/instances/storage/archives/extractor.ts";
+import { adoptDirectory, renameDisks } from "#agent/instances/storage/received-disks.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 const MIB = 1024 * 1024;

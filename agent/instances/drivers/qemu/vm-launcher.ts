@@ -1,0 +1,168 @@
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+
+import type {
+  LaunchSpec,
+  InstancePaths,
+  Runner,
+  RunningStatus,
+  DesiredInstance,
+} from "#agent/instances/drivers/driver.ts";
+import type { TapDevices } from "#agent/instances/drivers/guest/tap-devices.ts";
+import type { SystemSetting } from "#agent/ports/instances.ts";
+import { QEMU } from "#agent/host/programs/qemu-detection.ts";
+import { seedFiles } from "#shared/instances/cloud-init.ts";
+import {
+  qemuArguments,
+  newVmHardware,
+  processLimitsOf,
+  replicaQemuArguments,
+  type NicConnection,
+  type Devices,
+  type Hypervisor,
+  type VmNic,
+  type VmDisk,
+} from "#shared/instances/qemu-config.ts";
+import { parametersOf } from "#shared/model/hypervisor-parameters.ts";
+import { QemuWorkDir } from "./working-directory.ts";
+import { diskPathOf } from "./hot-plug.ts";
+import { statusOf } from "./migration.ts";
+import { seedDisk } from "./cloud-init-disk.ts";
+import { runningStatusOf, type VmState, type VmStore } from "./vm-store.ts";
+
+const MACHINE_FILE = fileURLToPath(new URL("./machine.sh", import.meta.url));
+const START_TIMEOUT_MS = 30_000;
+const START_POLL_MS = 20;
+
+interface Deps {
+  readonly runner: Runner;
+  readonly taps: TapDevices;
+}
+
+export interface QemuOptions {
+  /** Contains one subdirectory per instance. */
+  readonly directory: string;
+  readonly systems: readonly SystemSetting[];
+  /** The hypervisor, or the reason why this host cannot run VMs. */
+  readonly hypervisor: Hypervisor | string;
+  /** File name suffix that distinguishes this host's files from other hosts' in a shared directory. */
+  readonly tag: string;
+}
+
+/** Starts QEMU processes, with their seed disks and network devices. */
+export class VmLauncher {
+  readonly #deps: Deps;
+  readonly #vms: VmStore;
+  readonly #options: QemuOptions;
+
+  constructor(deps: Deps, vms: VmStore, options: QemuOptions) {
+    this.#deps = deps;
+    this.#vms = vms;
+    this.#options = options;
+  }
+
+  get hypervisor(): Hypervisor {
+    const { hypervisor } = this.#options;
+    if (typeof hypervisor === "string") throw new Error(hypervisor);
+    return hypervisor;
+  }
+
+  systemOf(name: string): Pick<SystemSetting, "user"> & NonNullable<SystemSetting["boot"]> {
+    const { boot, user = null } =
+      this.#options.systems.find((one) => one.name === name && one.kind === "vm") ?? {};
+    if (boot === undefined) throw new Error(`this host does not offer ${name}`);
+    return { ...boot, user };
+  }
+
+  async runReplica(launch: LaunchSpec, replicaEpoch: number): Promise<void> {
+    const { uuid, name, home } = launch;
+    const empty = { memory: 1, vcpus: 1, disks: sizesOf(launch.disks), cards: [] };
+    const machine = newVmHardware(empty, parametersOf({ kvm_flag: "disabled" }), this.hypervisor);
+    await this.#vms.put(uuid, { machine, home, replicaEpoch });
+    const environment = { name, files: this.#vms.files, fileOf: (disk: VmDisk) => diskPathOf(launch, disk) };
+    const command = () => [QEMU, ...replicaQemuArguments(machine.disks, environment)] as const;
+    const program = { command, user: this.systemOf(launch.system).user };
+    // `run` is 0 because a replica process does not satisfy any start request.
+    await this.#deps.runner.start({ ...launch, ...processLimitsOf(machine), run: 0, params: {}, program });
+    await this.#waitForMonitor(uuid);
+  }
+
+  async run(launch: LaunchSpec, vmState: VmState): Promise<RunningStatus> {
+    const { uuid, name, system, params, isMirrored } = launch;
+    const { machine } = vmState;
+    const { user, ...boot } = this.systemOf(system);
+    await this.#vms.put(uuid, { ...vmState, ...(isMirrored && { isMirrored }) });
+    const home = new QemuWorkDir(launch.home);
+    for (const file of Object.values(this.#vms.files)) await home.remove(file);
+    await home.write(
+      this.#vms.files.seed,
+      await seedDisk(seedFiles(launch), join(this.#options.directory, uuid, "seed")),
+    );
+    for (const nic of machine.cards) await this.connect(launch, nic);
+    const { root_path: root, kernel_args: extraArgs } = parametersOf(launch.hvparams);
+    const append = ["console=ttyS0", boot.kernel?.args, root && `root=${root}`, extraArgs]
+      .filter(Boolean)
+      .join(" ");
+    const guestPort = Number(params["guest_port"]);
+    const forwards = Number.isInteger(guestPort) && guestPort > 0 && guestPort <= 65_535;
+    const forwarded = forwards ? machine.cards.find(({ link }) => link === "") : undefined;
+    const command = (port: number): readonly [string, ...string[]] => [
+      "bash",
+      MACHINE_FILE,
+      QEMU,
+      ...qemuArguments(machine, {
+        name,
+        uuid,
+        files: this.#vms.files,
+        fileOf: (disk) => diskPathOf(launch, disk),
+        form: launch.form,
+        connectionOf: (nic) => this.connectionOf(nic, nic === forwarded ? [port, guestPort] : null),
+        kernel: boot.kernel && { ...boot.kernel, append },
+        isMigrationTarget: vmState.migration !== undefined,
+        isMirrored: isMirrored === true,
+        exitsOnPanic: this.hypervisor.exitsOnPanic,
+      }),
+    ];
+    const program = { command, user, isMachine: true } as const;
+    // The guest's parameters are not passed to the QEMU process.
+    const { port } = params;
+    const own = { ...processLimitsOf(machine), params: port === undefined ? {} : { port } };
+    const up = await this.#deps.runner.start({ ...launch, ...own, program });
+    await this.#waitForMonitor(uuid);
+    return runningStatusOf(up, vmState);
+  }
+
+  async connect(launch: DesiredInstance & Pick<InstancePaths, "home">, { uuid, link }: VmNic): Promise<void> {
+    const nic = launch.cards.find((one) => one.uuid === uuid);
+    if (link === "" || nic === undefined) return;
+    await this.#deps.taps.create(
+      nic,
+      await this.#deps.runner.ownerOf(launch, this.systemOf(launch.system).user),
+    );
+  }
+
+  connectionOf(nic: VmNic, forward: readonly [number, number] | null): NicConnection {
+    return nic.link === "" ? { forward } : { tap: this.#deps.taps.nameOf(nic) };
+  }
+
+  async #waitForMonitor(uuid: string): Promise<void> {
+    const deadlineMs = performance.now() + START_TIMEOUT_MS;
+    for (;;) {
+      const error = await this.#vms.withMonitor(uuid, statusOf).then(
+        () => null,
+        (reason: unknown) => reason as Error,
+      );
+      if (error === null) return;
+      const observed = await this.#deps.runner.inspect(uuid);
+      if (observed.state === "ended")
+        throw new Error(observed.outputTail?.trim().split("\n").at(-1) || observed.why);
+      if (performance.now() > deadlineMs) throw error;
+      await sleep(START_POLL_MS);
+    }
+  }
+}
+
+export function sizesOf(disks: Devices["disks"]): Devices["disks"] {
+  return disks.map(({ uuid, size }) => ({ uuid, size }));
+}
