@@ -5,6 +5,7 @@ import { BootstrapErrorBody } from "#shared/contract/bootstrap.ts";
 import { validOrNull } from "#shared/contract/validate.ts";
 import { NativeError } from "#shared/contract/native.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
+import { tryParseJson } from "#shared/lib/json.ts";
 import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 
 /** An agent's REST API endpoint: `https://HOST:PORT`, `http://HOST:PORT` or `unix:PATH`. */
@@ -213,18 +214,10 @@ async function read(response: IncomingMessage): Promise<ApiResponse> {
   return {
     status: statusCode,
     text,
-    json: parse(text),
+    json: tryParseJson(text) ?? null,
     etag: headers.etag ?? null,
     ...(headers.location && { location: headers.location }),
   };
-}
-
-function parse(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return null;
-  }
 }
 
 function basic({ username, password }: Credentials): string {

@@ -5,7 +5,7 @@ import { validOrNull } from "#shared/contract/validate.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
 import { callAndParse } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { table } from "./format-table.ts";
 import { parsePastTime } from "./revoke-user.ts";
 
@@ -16,7 +16,7 @@ interface Options extends ConnectionOptions {
 }
 
 export function auditCommand(program: Command): void {
-  withConnection(program.command("audit").description("show who changed what, through which agent and API"))
+  clientCommand(program, "audit", "show who changed what, through which agent and API")
     .argument("[text]", "only changes with this text in their request, action or objects")
     .option("--by <user>", "only those of this user")
     .option("--since <time>", "only those since a day, or so long ago: 2026-12-20, 36h", parsePastTime)

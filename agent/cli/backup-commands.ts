@@ -3,16 +3,14 @@ import type { Command } from "commander";
 import { inspectBackup, formatBackupSummary } from "./backup-inspect.ts";
 import { saveBackup } from "./backup-save.ts";
 import { CliError } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 
 export function backupCommands(program: Command): void {
   const backup = program
     .command("backup")
     .description("save the cluster's registry to a file, or look into one");
 
-  withConnection(
-    backup.command("save").description("save the asked agent's copy of the registry to a new file"),
-  )
+  clientCommand(backup, "save", "save the asked agent's copy of the registry to a new file")
     .argument("<file>", "a file that does not exist yet; it is as secret as the users' passwords")
     .option("--newest", "everything that was committed before; needs a majority")
     .action(async (file: string, options: ConnectionOptions & { newest?: true }) => {

@@ -12,6 +12,7 @@ import {
 } from "#shared/contract/backup.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
+import { keyValueTable } from "./format-table.ts";
 
 /** A backup's contents, excluding secrets. */
 interface BackupSummary {
@@ -112,10 +113,6 @@ function contentRows(content: Content): (readonly [string, string])[] {
     ["registered nodes", String(counts.nodes)],
     ["join tokens", String(counts.tokens)],
   ];
-}
-
-function keyValueTable(rows: readonly (readonly [string, string])[]): string {
-  return table(["", ""], rows).split("\n").slice(1).join("\n");
 }
 
 /** Copies the fields to display one by one, so that no secret can leak into the summary. */

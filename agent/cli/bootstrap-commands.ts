@@ -15,7 +15,6 @@ import {
 } from "./bootstrap-client.ts";
 import { CliError, type Target } from "./api-client.ts";
 import {
-  withConnection,
   readCredentials,
   print,
   readSecret,
@@ -23,6 +22,7 @@ import {
   targetOf,
   wholeNumber,
   type ConnectionOptions,
+  clientCommand,
 } from "./connection-options.ts";
 import { printLine } from "./terminal-output.ts";
 
@@ -43,7 +43,7 @@ interface IdentityOptions {
 const UID_MAX = 2 ** 31 - 1;
 
 export function bootstrapCommands(program: Command): void {
-  withAdminOptions(withConnection(program.command("create").description("make a new cluster of this host")))
+  withAdminOptions(clientCommand(program, "create", "make a new cluster of this host"))
     .argument("<name>", "the cluster's name, such as my.cluster")
     .option("--rack-id <rack>", "the rack or zone that this host is in")
     .option("--rack-aware", "every host of the cluster has to name its rack")
@@ -62,7 +62,7 @@ export function bootstrapCommands(program: Command): void {
       },
     );
 
-  withAdminOptions(withConnection(program.command("join").description("bring this host into a cluster")))
+  withAdminOptions(clientCommand(program, "join", "bring this host into a cluster"))
     .argument("[token or node...]", "a join token, or members to ask: HOST or HOST:PORT")
     .option("--token-file <file>", "file with a join token; - reads it from the input")
     .option("--uid <n>", "take the place of the failed host with this uid", wholeNumber(1, UID_MAX))
@@ -87,11 +87,7 @@ export function bootstrapCommands(program: Command): void {
       },
     );
 
-  withAdminOptions(
-    withConnection(
-      program.command("recover").description("restart a lost cluster from a copy of its registry"),
-    ),
-  )
+  withAdminOptions(clientCommand(program, "recover", "restart a lost cluster from a copy of its registry"))
     .argument("[node...]", "agents that may hold a newer copy: HOST or HOST:PORT")
     .option(
       "--file <file>",
@@ -115,7 +111,7 @@ export function bootstrapCommands(program: Command): void {
       },
     );
 
-  withConnection(program.command("bootstrap").description("tell how far this host's bootstrap is")).action(
+  clientCommand(program, "bootstrap", "tell how far this host's bootstrap is").action(
     async (options: ConnectionOptions) => {
       const status = await readBootstrap(await targetOf(options));
       print(options, status, () => formatBootstrapProgress(status));

@@ -6,7 +6,13 @@ import { Authority } from "#shared/contract/certificate-authority.ts";
 import { validOrNull } from "#shared/contract/validate.ts";
 
 import { callAndParse, CliError, type Method, type Target } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import {
+  print,
+  targetOf,
+  type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
+} from "./connection-options.ts";
 import { readText } from "./read-text-file.ts";
 
 const FILE_BYTES_MAX = 64 * 1024;
@@ -25,18 +31,18 @@ export function authorityCommands(program: Command): void {
   ): Promise<void> =>
     print(options, await requestAuthority(await targetOf(options), method, body), () => message);
 
-  withConnection(
-    authority.command("show", { isDefault: true }).description("print its certificate, for clients to trust"),
-  ).action(async (options: ConnectionOptions) => {
-    const found = await waitForAuthority(await targetOf(options));
-    print(options, found, () => (found.certificate ?? "").trimEnd());
-  });
+  defaultCommand(authority, "show", "print its certificate, for clients to trust").action(
+    async (options: ConnectionOptions) => {
+      const found = await waitForAuthority(await targetOf(options));
+      print(options, found, () => (found.certificate ?? "").trimEnd());
+    },
+  );
 
-  withConnection(
-    authority.command("renew").description("replace it by a new one, which no client trusts yet"),
-  ).action((options: ConnectionOptions) => change(options, "PUT", {}, REPLACED_MESSAGE));
+  clientCommand(authority, "renew", "replace it by a new one, which no client trusts yet").action(
+    (options: ConnectionOptions) => change(options, "PUT", {}, REPLACED_MESSAGE),
+  );
 
-  withConnection(authority.command("set").description("replace it by one of your own"))
+  clientCommand(authority, "set", "replace it by one of your own")
     .argument("<certificate>", "file in PEM, with its chain")
     .argument("<key>", "file in PEM; - reads it from the input")
     .action(async (certificateFile: string, keyFile: string, options: ConnectionOptions) => {
@@ -49,10 +55,10 @@ export function authorityCommands(program: Command): void {
       );
     });
 
-  withConnection(
-    authority
-      .command("extend")
-      .description("have it replace the certificates that agents before 0.3.0 have made"),
+  clientCommand(
+    authority,
+    "extend",
+    "have it replace the certificates that agents before 0.3.0 have made",
   ).action((options: ConnectionOptions) =>
     change(
       options,

@@ -14,13 +14,7 @@ import {
 } from "./bootstrap-commands.ts";
 import { failureOf, readBootstrap } from "./bootstrap-client.ts";
 import { CliError, type Credentials, type Target } from "./api-client.ts";
-import {
-  withConnection,
-  print,
-  targetOf,
-  wholeNumber,
-  type ConnectionOptions,
-} from "./connection-options.ts";
+import { print, targetOf, wholeNumber, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { readStatus } from "./agent-status.ts";
 import { createToken } from "./join-tokens.ts";
 
@@ -30,12 +24,10 @@ const HOSTS_MAX = 20;
 /** Registers `muster up`, which creates a cluster on this host and prints join commands for other hosts. */
 export function upCommand(program: Command): void {
   withAdminOptions(
-    withConnection(
-      program
-        .command("up")
-        .description(
-          "make a cluster of this host, and tell how others join; in a cluster: tell how others join",
-        ),
+    clientCommand(
+      program,
+      "up",
+      "make a cluster of this host, and tell how others join; in a cluster: tell how others join",
     ),
   )
     .argument("[name]", "the cluster's name, such as my.cluster; the host's name when left out")

@@ -12,12 +12,13 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { CliError, type Target } from "./api-client.ts";
 import {
-  withConnection,
   listOption,
   print,
   targetOf,
   wholeNumber,
   type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
 } from "./connection-options.ts";
 import { listNodes } from "./database-nodes.ts";
 import { configVersionTable } from "./format-config-version.ts";
@@ -39,18 +40,16 @@ export function versionCommands(program: Command): void {
     .command("version")
     .description("compare, show, apply and roll back the configuration of the database nodes");
 
-  withConnection(
-    version
-      .command("diff", { isDefault: true })
-      .description("show which version is applied, and what the next one would change"),
-  ).action(async (options: ConnectionOptions) => {
-    const target = await targetOf(options);
-    const diff = await readDiff(target);
-    const names = options.json === true ? new Map<string, string>() : await fetchDisplayNames(target);
-    print(options, diff, () => diffTable(diff, names));
-  });
+  defaultCommand(version, "diff", "show which version is applied, and what the next one would change").action(
+    async (options: ConnectionOptions) => {
+      const target = await targetOf(options);
+      const diff = await readDiff(target);
+      const names = options.json === true ? new Map<string, string>() : await fetchDisplayNames(target);
+      print(options, diff, () => diffTable(diff, names));
+    },
+  );
 
-  withConnection(version.command("show").description("show a whole version; the newest 16 are kept"))
+  clientCommand(version, "show", "show a whole version; the newest 16 are kept")
     .argument("[version]", "its number; the applied one when left out", wholeNumber(1, VERSIONS_MAX))
     .action(async (number: number | undefined, options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -61,14 +60,14 @@ export function versionCommands(program: Command): void {
       print(options, found, () => configVersionTable(found));
     });
 
-  withConnection(version.command("apply").description("make the staged changes the next version"))
+  clientCommand(version, "apply", "make the staged changes the next version")
     .option("--force", "also when that removes a managed database, or evicts data")
     .action(async (options: ConnectionOptions & Scope) => {
       const created = await post(await targetOf(options), options, "version");
       print(options, created, () => `version ${created.version} is applied`);
     });
 
-  withConnection(version.command("rollback").description("bring an older version back, as a new one"))
+  clientCommand(version, "rollback", "bring an older version back, as a new one")
     .argument("<version>", "its number", wholeNumber(1, VERSIONS_MAX))
     .addOption(databaseOption())
     .option("--force", "also when staged changes or data are lost")
@@ -90,9 +89,7 @@ export function versionCommands(program: Command): void {
       );
     });
 
-  withConnection(
-    version.command("clean").description("stage a configuration without replica sets, routers and sharding"),
-  )
+  clientCommand(version, "clean", "stage a configuration without replica sets, routers and sharding")
     .option("--nodes", "without the registered nodes, too")
     .addOption(databaseOption())
     .action(async (options: ConnectionOptions & Scope & { nodes?: true }) => {

@@ -59,6 +59,16 @@ export function withConnection(command: Command): Command {
   return command;
 }
 
+/** Adds a subcommand that calls an agent, and so has the connection flags. */
+export function clientCommand(parent: Command, name: string, description: string): Command {
+  return withConnection(parent.command(name).description(description));
+}
+
+/** Like `clientCommand`, for the subcommand that runs when none is named. */
+export function defaultCommand(parent: Command, name: string, description: string): Command {
+  return withConnection(parent.command(name, { isDefault: true }).description(description));
+}
+
 export function addWaitFlags(command: Command): void {
   command.option("--wait", "until it is done, as without this flag");
   command.option("--no-wait", "end as soon as it is ordered");

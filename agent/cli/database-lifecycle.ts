@@ -9,7 +9,7 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { readSetting } from "./engine-options.ts";
 import { callAndParse, CliError, type Target } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { formatDatabase } from "./format-database.ts";
 import { runJob } from "./jobs.ts";
 import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
@@ -47,9 +47,7 @@ interface DeleteOptions {
 
 /** Registers the `muster databases` subcommands that act on a whole replica set, addressed by database name. */
 export function databaseLifecycleCommands(databases: Command): void {
-  withConnection(
-    databases.command("create").description("make a replicated database, and tell how to connect to it"),
-  )
+  clientCommand(databases, "create", "make a replicated database, and tell how to connect to it")
     .argument("<name>", "what applications call it")
     .option("--engine <engine>", "redis, which it is when left out, valkey or tarantool")
     .option("--copies <number>", "on as many hosts; 3, or as many as there are")
@@ -78,16 +76,14 @@ export function databaseLifecycleCommands(databases: Command): void {
       print(options, { ...access, ...(notes.length > 0 && { notes }) }, () => withNotes(notes, access));
     });
 
-  withConnection(
-    databases.command("show").description("tell who takes the writes of a database, and how to connect"),
-  )
+  clientCommand(databases, "show", "tell who takes the writes of a database, and how to connect")
     .argument("<name>", "what applications call it, or the uuid of its replica set")
     .action(async (name: string, options: ConnectionOptions) => {
       const access = await fetchDatabaseAccess(await targetOf(options), name);
       print(options, access, () => formatDatabase(access, Date.now()));
     });
 
-  withConnection(databases.command("scale").description("give a replicated database more copies, or fewer"))
+  clientCommand(databases, "scale", "give a replicated database more copies, or fewer")
     .argument("<name>", "what applications call it, or the uuid of its replica set")
     .argument("<copies>", "on as many hosts")
     .option("--force", "also when a staged memory limit evicts data")
@@ -108,11 +104,7 @@ export function databaseLifecycleCommands(databases: Command): void {
       },
     );
 
-  withConnection(
-    databases
-      .command("switch")
-      .description("let another copy of a database take the writes, without losing any"),
-  )
+  clientCommand(databases, "switch", "let another copy of a database take the writes, without losing any")
     .argument("<name>", "what applications call it, or the uuid of its replica set")
     .option("--to <host>", "the host that has that copy; whichever is best when left out")
     .option("--force", "where nobody takes the writes: go on with what that copy has, and lose what it lacks")
@@ -126,10 +118,10 @@ export function databaseLifecycleCommands(databases: Command): void {
       print(options, access, () => formatDatabase(access, Date.now()));
     });
 
-  withConnection(
-    databases
-      .command("upgrade")
-      .description("restart the copies of a database one by one with the program that is installed now"),
+  clientCommand(
+    databases,
+    "upgrade",
+    "restart the copies of a database one by one with the program that is installed now",
   )
     .argument("<name>", "what applications call it, or the uuid of its replica set")
     .option("--restart", "also those that run the newest one already")
@@ -149,10 +141,10 @@ export function databaseLifecycleCommands(databases: Command): void {
       },
     );
 
-  withConnection(
-    databases
-      .command("change")
-      .description("change a database on all its hosts while it serves, or give one its name"),
+  clientCommand(
+    databases,
+    "change",
+    "change a database on all its hosts while it serves, or give one its name",
   )
     .argument("<name>", "what applications call it, or the uuid of its replica set")
     .argument("[settings...]", "more of what --option takes")
@@ -192,10 +184,10 @@ export function databaseLifecycleCommands(databases: Command): void {
       );
     });
 
-  withConnection(
-    databases
-      .command("delete")
-      .description("back up the data of a database for the last time, and end it on all its hosts"),
+  clientCommand(
+    databases,
+    "delete",
+    "back up the data of a database for the last time, and end it on all its hosts",
   )
     .argument("<name>", "what applications call it, or the uuid of its replica set")
     .option("--no-backup", "its data goes for good")

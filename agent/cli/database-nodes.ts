@@ -6,7 +6,14 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { cfgRows, parseCfgChange, withCfgOptions, type CfgFlags } from "./engine-options.ts";
 import { CliError, type Target } from "./api-client.ts";
-import { withConnection, print, readSecret, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import {
+  print,
+  readSecret,
+  targetOf,
+  type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
+} from "./connection-options.ts";
 import { readModifyWrite, callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator-client.ts";
 import { table } from "./format-table.ts";
 import { findZone, listZones } from "./zones.ts";
@@ -37,14 +44,14 @@ export const NODE_HELP = "its name, HOSTNAME:NAME or uuid";
 export function nodeCommands(program: Command): void {
   const nodes = program.command("nodes").description("list, register and change the database nodes");
 
-  withConnection(
-    nodes.command("list", { isDefault: true }).description("list the detected and the registered nodes"),
-  ).action(async (options: ConnectionOptions) => {
-    const found = await listNodes(await targetOf(options));
-    print(options, found, () => nodesTable(found));
-  });
+  defaultCommand(nodes, "list", "list the detected and the registered nodes").action(
+    async (options: ConnectionOptions) => {
+      const found = await listNodes(await targetOf(options));
+      print(options, found, () => nodesTable(found));
+    },
+  );
 
-  withConnection(nodes.command("register").description("register a detected node, so that it can be used"))
+  clientCommand(nodes, "register", "register a detected node, so that it can be used")
     .argument("<node>", NODE_HELP)
     .requiredOption("--zone <zone>", "the zone that it is in, by id or name")
     .requiredOption("--uri <host:port>", "where its database engine listens")
@@ -62,7 +69,7 @@ export function nodeCommands(program: Command): void {
       );
     });
 
-  withConnection(nodes.command("change").description("change what a node was registered with"))
+  clientCommand(nodes, "change", "change what a node was registered with")
     .argument("<node>", NODE_HELP)
     .option("--zone <zone>", "the zone that it is in, by id or name")
     .option("--uri <host:port>", "where its database engine listens")
@@ -78,7 +85,7 @@ export function nodeCommands(program: Command): void {
       print(options, { changed: uuid }, () => `${escapeControls(name)} is changed; ${APPLY_HINT}`);
     });
 
-  withConnection(nodes.command("unregister").description("forget a node that is in no replica set"))
+  clientCommand(nodes, "unregister", "forget a node that is in no replica set")
     .argument("<node>", NODE_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -88,9 +95,10 @@ export function nodeCommands(program: Command): void {
     });
 
   withCfgOptions(
-    withConnection(
-      nodes.command("cfg").description("show or change the options of a node's database engine"),
-    ).argument("<node>", NODE_HELP),
+    clientCommand(nodes, "cfg", "show or change the options of a node's database engine").argument(
+      "<node>",
+      NODE_HELP,
+    ),
   ).action(async (text: string, settings: readonly string[], options: ConnectionOptions & CfgFlags) => {
     const target = await targetOf(options);
     const { uuid, name } = findRegistered(await listNodes(target), text);

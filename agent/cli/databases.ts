@@ -7,7 +7,13 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/format.ts";
 
 import { callAndParse, CliError, type Target } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import {
+  print,
+  targetOf,
+  type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
+} from "./connection-options.ts";
 import { fetchDatabaseAccess, databaseLifecycleCommands } from "./database-lifecycle.ts";
 import { runJob } from "./jobs.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
@@ -22,26 +28,22 @@ export function databaseCommands(program: Command): void {
     .command("databases")
     .description("list the databases of all hosts, and care for their data");
 
-  withConnection(
-    databases
-      .command("list", { isDefault: true })
-      .description("list the databases, and what their operator should know"),
-  ).action(async (options: ConnectionOptions) => {
-    const found = await listDatabases(await targetOf(options));
-    print(options, found, () => databasesTable(found));
-  });
+  defaultCommand(databases, "list", "list the databases, and what their operator should know").action(
+    async (options: ConnectionOptions) => {
+      const found = await listDatabases(await targetOf(options));
+      print(options, found, () => databasesTable(found));
+    },
+  );
 
-  withConnection(
-    databases.command("backups").description("list the backups of the data, and where there is none in time"),
-  ).action(async (options: ConnectionOptions) => {
-    const target = await targetOf(options);
-    const found = await listBackups(target);
-    print(options, found, () => backupsTable(found));
-  });
+  clientCommand(databases, "backups", "list the backups of the data, and where there is none in time").action(
+    async (options: ConnectionOptions) => {
+      const target = await targetOf(options);
+      const found = await listBackups(target);
+      print(options, found, () => backupsTable(found));
+    },
+  );
 
-  withConnection(
-    databases.command("backup").description("back up the data of a database, at a replica if there is one"),
-  )
+  clientCommand(databases, "backup", "back up the data of a database, at a replica if there is one")
     .argument("<name>", DATABASE_OR_NODE_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -56,12 +58,10 @@ export function databaseCommands(program: Command): void {
       );
     });
 
-  withConnection(
-    databases
-      .command("restore")
-      .description(
-        "give the data of a backup to a database and its whole set, each of which keeps what it has",
-      ),
+  clientCommand(
+    databases,
+    "restore",
+    "give the data of a backup to a database and its whole set, each of which keeps what it has",
   )
     .argument(
       "<name>",
@@ -115,10 +115,10 @@ export function databaseCommands(program: Command): void {
       },
     );
 
-  withConnection(
-    databases
-      .command("renew")
-      .description("make a database anew with the data of its master, and keep a copy of what it has"),
+  clientCommand(
+    databases,
+    "renew",
+    "make a database anew with the data of its master, and keep a copy of what it has",
   )
     .argument("<node>", NODE_HELP)
     .option("--discard", "keep no copy")

@@ -9,10 +9,11 @@ import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+import { tryParseJson } from "#shared/lib/json.ts";
 
 import { call, CliError, responseError, CommandTimeoutError, type Target } from "./api-client.ts";
 import { loadEffectiveSettings } from "./config-check.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 
 /**
  * The only endpoints in a debug bundle. Logins, users, tokens, job and instance parameters, and program output are
@@ -41,11 +42,7 @@ const JOURNAL_MS_MAX = 20_000;
 /** Registers `muster debug bundle`, which writes diagnostics into one file for support. */
 export function debugCommands(program: Command): void {
   const debug = program.command("debug").description("collect what somebody needs who is to help");
-  withConnection(
-    debug
-      .command("bundle")
-      .description("write how the cluster and this host are into one file, without secrets"),
-  )
+  clientCommand(debug, "bundle", "write how the cluster and this host are into one file, without secrets")
     .argument("[file]", "muster-debug-TIME.json when left out")
     .option("--config <file>", "the agent's settings; /etc/muster/muster.json when left out")
     .action(async (given: string | undefined, options: ConnectionOptions & { readonly config?: string }) => {
@@ -105,13 +102,7 @@ async function readJournal(): Promise<readonly unknown[]> {
   const { stdout } = await promisify(execFile)("journalctl", args, limits).catch(() => {
     throw new CliError("the journal cannot be read");
   });
-  return stdout.split("\n").flatMap((line): unknown[] => {
-    try {
-      return line.startsWith("{") ? [JSON.parse(line)] : [];
-    } catch {
-      return [];
-    }
-  });
+  return stdout.split("\n").flatMap((line) => (line.startsWith("{") ? (tryParseJson(line) ?? []) : []));
 }
 
 /** A `JSON.stringify` replacer that removes values which may contain secrets. */

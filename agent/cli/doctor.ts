@@ -6,17 +6,17 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { callAndParse, CliError, CommandTimeoutError, type Target } from "./api-client.ts";
 import { checkSettings } from "./config-check.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { EXIT } from "./exit-codes.ts";
 
 const INDENT = 20;
 
 /** Registers `muster doctor`, which actively tests the host for problems that `muster status` cannot detect. */
 export function doctorCommand(program: Command): void {
-  withConnection(
-    program
-      .command("doctor")
-      .description("examine this host: ports both ways, names, mesh, disk, clock, certificate, settings"),
+  clientCommand(
+    program,
+    "doctor",
+    "examine this host: ports both ways, names, mesh, disk, clock, certificate, settings",
   )
     .option("--config <file>", "the agent's settings; /etc/muster/muster.json when left out")
     .action(async (options: ConnectionOptions & { readonly config?: string }) => {

@@ -9,11 +9,12 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { call, CliError, responseError, type ApiResponse, type Method, type Target } from "./api-client.ts";
 import {
-  withConnection,
   print,
   targetOf,
   wholeNumber,
   type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
 } from "./connection-options.ts";
 import { NoWaitExit } from "./jobs.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
@@ -39,9 +40,7 @@ interface CreateOptions {
 export function elasticCommands(program: Command): void {
   const elastic = program.command("elastic").description("run as many equal instances as are wanted");
 
-  withConnection(
-    elastic.command("list", { isDefault: true }).description("list the elastic clusters"),
-  ).action(async (options: ConnectionOptions) => {
+  defaultCommand(elastic, "list", "list the elastic clusters").action(async (options: ConnectionOptions) => {
     const { clusters } = await read(await targetOf(options), "/clusters", (body) =>
       validOrNull(Senlin.ElasticClusters, body),
     );
@@ -59,17 +58,13 @@ export function elasticCommands(program: Command): void {
     );
   });
 
-  withConnection(elastic.command("show").description("show an elastic cluster with its nodes"))
+  clientCommand(elastic, "show", "show an elastic cluster with its nodes")
     .argument("<cluster>", CLUSTER_HELP)
     .action(async (cluster: string, options: ConnectionOptions) =>
       show(await targetOf(options), cluster, options),
     );
 
-  withConnection(
-    elastic
-      .command("create")
-      .description("make an elastic cluster, and a profile of the same name for its nodes"),
-  )
+  clientCommand(elastic, "create", "make an elastic cluster, and a profile of the same name for its nodes")
     .argument("<name>")
     .requiredOption("--system <name>", "what its nodes run: a name out of the hosts' setting `systems`")
     .option("--size <n>", "how many nodes", size, 1)
@@ -82,26 +77,20 @@ export function elasticCommands(program: Command): void {
       await show(target, await create(target, name, options), options);
     });
 
-  withConnection(elastic.command("resize").description("give an elastic cluster more nodes, or fewer"))
+  clientCommand(elastic, "resize", "give an elastic cluster more nodes, or fewer")
     .argument("<cluster>", CLUSTER_HELP)
     .argument("<size>", "how many it is to have", size)
     .action((cluster: string, number: number, options: ConnectionOptions) =>
       runAction(cluster, { resize: { adjustment_type: "EXACT_CAPACITY", number } }, options),
     );
 
-  withConnection(
-    elastic
-      .command("recover")
-      .description("replace the nodes that have failed, and make those that are missing"),
-  )
+  clientCommand(elastic, "recover", "replace the nodes that have failed, and make those that are missing")
     .argument("<cluster>", CLUSTER_HELP)
     .action((cluster: string, options: ConnectionOptions) =>
       runAction(cluster, { recover: { check_capacity: true } }, options),
     );
 
-  withConnection(
-    elastic.command("delete").description("delete an elastic cluster with all its nodes and their disks"),
-  )
+  clientCommand(elastic, "delete", "delete an elastic cluster with all its nodes and their disks")
     .argument("<cluster>", CLUSTER_HELP)
     .option("--force", "do it: without this, it is only told what would be done")
     .action(async (text: string, options: ConnectionOptions & { readonly force?: true }) => {

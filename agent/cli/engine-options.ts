@@ -1,5 +1,6 @@
 import type { Command } from "commander";
 
+import { tryParseJson } from "#shared/lib/json.ts";
 import { parseLenientJson } from "#shared/lib/lenient-json.ts";
 
 import { CliError } from "./api-client.ts";
@@ -62,12 +63,4 @@ async function readCfg(file: string): Promise<Cfg> {
   const cfg = saved.value;
   if (typeof cfg === "object" && cfg !== null && !Array.isArray(cfg)) return cfg as Cfg;
   throw new CliError(`${source} holds no JSON object such as {"readahead": 32640}`);
-}
-
-function tryParseJson(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }

@@ -5,7 +5,15 @@ import { Group, GroupList } from "#shared/contract/native.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { callAndParse, callOrThrow, type Target } from "./api-client.ts";
-import { withConnection, listOption, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import {
+  withConnection,
+  listOption,
+  print,
+  targetOf,
+  type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
+} from "./connection-options.ts";
 import { table } from "./format-table.ts";
 
 const PATH = "/muster/v1/groups";
@@ -18,14 +26,12 @@ interface GroupOptions {
 export function groupCommands(program: Command): void {
   const groups = program.command("groups").description("list and change groups of hosts");
 
-  withConnection(groups.command("list", { isDefault: true }).description("list the groups")).action(
-    async (options: ConnectionOptions) => {
-      const { groups: found } = await callAndParse(await targetOf(options), "GET", PATH, (body) =>
-        validOrNull(GroupList, body),
-      );
-      print(options, found, () => groupsTable(found));
-    },
-  );
+  defaultCommand(groups, "list", "list the groups").action(async (options: ConnectionOptions) => {
+    const { groups: found } = await callAndParse(await targetOf(options), "GET", PATH, (body) =>
+      validOrNull(GroupList, body),
+    );
+    print(options, found, () => groupsTable(found));
+  });
 
   withGroupOptions(groups.command("create").description("make a group"))
     .argument("<name>")
@@ -47,14 +53,14 @@ export function groupCommands(program: Command): void {
       print(options, changed, () => `the group ${escapeControls(changed.name)} is changed`);
     });
 
-  withConnection(groups.command("delete").description("delete a group that no host is in"))
+  clientCommand(groups, "delete", "delete a group that no host is in")
     .argument("<group>", "by name or uuid")
     .action(async (group: string, options: ConnectionOptions) => {
       await callOrThrow(await targetOf(options), "DELETE", pathOf(group));
       print(options, { deleted: group }, () => `the group ${escapeControls(group)} is deleted`);
     });
 
-  withConnection(groups.command("add").description("put hosts into a group; each is in one at most"))
+  clientCommand(groups, "add", "put hosts into a group; each is in one at most")
     .argument("<group>", "by name or uuid")
     .argument("<hosts...>", "by name, peer id, uuid or uid")
     .action(async (group: string, hosts: readonly string[], options: ConnectionOptions) => {
@@ -66,7 +72,7 @@ export function groupCommands(program: Command): void {
       );
     });
 
-  withConnection(groups.command("remove").description("take hosts out of their groups"))
+  clientCommand(groups, "remove", "take hosts out of their groups")
     .argument("<hosts...>", "by name, peer id, uuid or uid")
     .action(async (hosts: readonly string[], options: ConnectionOptions) => {
       await assignHosts(await targetOf(options), hosts, null);

@@ -9,7 +9,7 @@ import { formatDuration, formatNameList, cliNameOrId } from "#shared/lib/format.
 
 import { callAndParse, CliError, CommandTimeoutError, type Target } from "./api-client.ts";
 import { transferLeadership } from "./cluster.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { runGanetiJob } from "./ganeti-client.ts";
 import { formatClockOffset, issuesText, formatHostState } from "./format-issues.ts";
 import { waitForJobSuccess, runJob } from "./jobs.ts";
@@ -22,9 +22,7 @@ const HOST_HELP = "its name, peer id, uuid or uid";
 const ROLES = { candidate: "master-candidate", regular: "regular", offline: "offline" } as const;
 
 export function hostCommands(program: Command): void {
-  withConnection(
-    program.command("host").description("show a host: what it is, what it runs, and what is wrong with it"),
-  )
+  clientCommand(program, "host", "show a host: what it is, what it runs, and what is wrong with it")
     .argument("<host>", HOST_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const { host, row, overview } = await inspectHost(await targetOf(options), text);
@@ -33,10 +31,10 @@ export function hostCommands(program: Command): void {
       print(options, { ...host, ...row, issues }, () => `${hostText(host, row)}\n\n${issueReport}`);
     });
 
-  withConnection(
-    program
-      .command("drain")
-      .description("empty a host before work on it: of leadership, writes of databases, and instances"),
+  clientCommand(
+    program,
+    "drain",
+    "empty a host before work on it: of leadership, writes of databases, and instances",
   )
     .argument("<host>", HOST_HELP)
     .option("--keep-instances", "they stay where they are; the host only gets no new ones")
@@ -61,11 +59,7 @@ export function hostCommands(program: Command): void {
       if (left.length > 0) throw new CliError(`${host.name} is not empty: ${left.join("; ")}`);
     });
 
-  withConnection(
-    program
-      .command("undrain")
-      .description("take a drained or offline host back into service; nothing moves back"),
-  )
+  clientCommand(program, "undrain", "take a drained or offline host back into service; nothing moves back")
     .argument("<host>", HOST_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -75,9 +69,7 @@ export function hostCommands(program: Command): void {
       print(options, { in_service: host.name }, () => `${escapeControls(host.name)} is in service`);
     });
 
-  withConnection(
-    program.command("role").description("say whether a host may vote, or that it is switched off on purpose"),
-  )
+  clientCommand(program, "role", "say whether a host may vote, or that it is switched off on purpose")
     .argument("<host>", HOST_HELP)
     .addArgument(
       new Argument(

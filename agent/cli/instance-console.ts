@@ -9,17 +9,17 @@ import { CONSOLE_INPUT_BYTES_MAX, ConsolePiece, OpenedConsole } from "#shared/co
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { callAndParse, CliError, callOrThrow, type Target } from "./api-client.ts";
-import { withConnection, targetOf, wholeNumber, type ConnectionOptions } from "./connection-options.ts";
+import { targetOf, wholeNumber, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { printError } from "./terminal-output.ts";
 
 /** Ctrl-] detaches from the console, as in telnet and virsh. */
 const ESCAPE_BYTE = 0x1d;
 
 export function consoleCommand(instances: Command): void {
-  withConnection(
-    instances
-      .command("console")
-      .description("type at the serial port of a virtual machine, or see what another instance prints"),
+  clientCommand(
+    instances,
+    "console",
+    "type at the serial port of a virtual machine, or see what another instance prints",
   )
     .argument("<instance>", "its name, the first part of it, or its uuid")
     .option(

@@ -5,7 +5,7 @@ import { DISK_TEMPLATE_NAMES, GanetiInfo } from "#shared/contract/instances.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { CliError, type Target } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import {
   callGaneti,
   asInstance,
@@ -22,7 +22,7 @@ interface ReplaceOptions {
 }
 
 export function diskCommands(instances: Command): void {
-  withConnection(instances.command("allow").description("let new instances have a disk template"))
+  clientCommand(instances, "allow", "let new instances have a disk template")
     .addArgument(new Argument("<template>").choices(DISK_TEMPLATE_NAMES))
     .action(async (template: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -35,11 +35,7 @@ export function diskCommands(instances: Command): void {
       );
     });
 
-  withConnection(
-    instances
-      .command("replica")
-      .description("wait until the replica of an instance is up to date, or replace it"),
-  )
+  clientCommand(instances, "replica", "wait until the replica of an instance is up to date, or replace it")
     .argument("<instance>", INSTANCE_HELP)
     .addOption(new Option("--to <host>", "make it on that host instead").conflicts(["elsewhere", "anew"]))
     .addOption(new Option("--elsewhere", "make it on the host with most room instead").conflicts("anew"))

@@ -8,6 +8,7 @@ import {
   targetOf,
   wholeNumber,
   type ConnectionOptions,
+  clientCommand,
 } from "./connection-options.ts";
 import { runGanetiJob, runRiskyGanetiJob, INSTANCE_HELP, instancePath } from "./ganeti-client.ts";
 
@@ -27,7 +28,7 @@ export function instanceMaintenanceCommands(instances: Command): void {
       print(options, job, () => lines.map(escapeControls).join("\n"));
     });
 
-  withConnection(instances.command("grow").description("make a disk of an instance larger"))
+  clientCommand(instances, "grow", "make a disk of an instance larger")
     .argument("<instance>", INSTANCE_HELP)
     .argument("<size>", "what it is to have then, such as 20G")
     .option("--disk <n>", "which one, from 0", wholeNumber(0, 63), 0)
@@ -42,11 +43,7 @@ export function instanceMaintenanceCommands(instances: Command): void {
       },
     );
 
-  withConnection(
-    instances
-      .command("export")
-      .description("keep a copy of an instance and its disks; it is stopped meanwhile"),
-  )
+  clientCommand(instances, "export", "keep a copy of an instance and its disks; it is stopped meanwhile")
     .argument("<instance>", INSTANCE_HELP)
     .requiredOption("--to <host>", "in whose exports_path")
     .action(async (instance: string, options: ConnectionOptions & { readonly to: string }) => {

@@ -13,12 +13,13 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { CliError, type Target } from "./api-client.ts";
 import {
-  withConnection,
   listOption,
   print,
   targetOf,
   wholeNumber,
   type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
 } from "./connection-options.ts";
 import { consoleCommand } from "./instance-console.ts";
 import { readPublicKeys, readUserData } from "./cloud-init-files.ts";
@@ -63,17 +64,15 @@ export function instanceCommands(program: Command): void {
     .command("instances")
     .description("run programs and virtual machines on whichever host has room");
 
-  withConnection(instances.command("list", { isDefault: true }).description("list the instances")).action(
-    async (options: ConnectionOptions) => {
-      const target = await targetOf(options);
-      const all = await callGaneti(target, "GET", `${INSTANCES_PATH}?bulk=1`, asInstances);
-      const used = await fetchAllUsage(target);
-      const found = all.map((one) => ({ ...one, usage: used.get(one.uuid) ?? null }));
-      print(options, found, () => instancesTable(found));
-    },
-  );
+  defaultCommand(instances, "list", "list the instances").action(async (options: ConnectionOptions) => {
+    const target = await targetOf(options);
+    const all = await callGaneti(target, "GET", `${INSTANCES_PATH}?bulk=1`, asInstances);
+    const used = await fetchAllUsage(target);
+    const found = all.map((one) => ({ ...one, usage: used.get(one.uuid) ?? null }));
+    print(options, found, () => instancesTable(found));
+  });
 
-  withConnection(instances.command("show").description("show an instance"))
+  clientCommand(instances, "show", "show an instance")
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -84,7 +83,7 @@ export function instanceCommands(program: Command): void {
       );
     });
 
-  withConnection(instances.command("create").description("make an instance, and start it"))
+  clientCommand(instances, "create", "make an instance, and start it")
     .argument("<name>")
     .requiredOption("--system <name>", "what it runs: a name out of the hosts' setting `systems`")
     .option("--memory <size>", "what it may use, such as 512M")
@@ -121,7 +120,7 @@ export function instanceCommands(program: Command): void {
       );
     });
 
-  withConnection(instances.command("start").description("start an instance"))
+  clientCommand(instances, "start", "start an instance")
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -130,7 +129,7 @@ export function instanceCommands(program: Command): void {
       print(options, job, () => `the instance ${escapeControls(instance)} is started${exitNote}`);
     });
 
-  withConnection(instances.command("stop").description("stop an instance; it stays down"))
+  clientCommand(instances, "stop", "stop an instance; it stays down")
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
       const job = await runRiskyGanetiJob(
@@ -142,7 +141,7 @@ export function instanceCommands(program: Command): void {
       print(options, job, () => `the instance ${escapeControls(instance)} is stopped`);
     });
 
-  withConnection(instances.command("delete").description("stop an instance, and remove it with its disks"))
+  clientCommand(instances, "delete", "stop an instance, and remove it with its disks")
     .argument("<instance>", INSTANCE_HELP)
     .option("--force", "also when its host does not answer; what that has of it stays there")
     .action(async (instance: string, options: ConnectionOptions & { readonly force?: true }) => {
@@ -159,10 +158,10 @@ export function instanceCommands(program: Command): void {
       print(options, job, () => `the instance ${escapeControls(instance)} is deleted`);
     });
 
-  withConnection(
-    instances
-      .command("remake")
-      .description("make disks that are lost anew, empty; on another host, if theirs does not answer"),
+  clientCommand(
+    instances,
+    "remake",
+    "make disks that are lost anew, empty; on another host, if theirs does not answer",
   )
     .argument("<instance>", INSTANCE_HELP)
     .option("--to <host>", "which one; the one with most room when left out")
@@ -188,7 +187,7 @@ export function instanceCommands(program: Command): void {
     });
 
   for (const [name, path, description] of MOVES) {
-    const command = withConnection(instances.command(name).description(description))
+    const command = clientCommand(instances, name, description)
       .argument("<instance>", INSTANCE_HELP)
       .option("--to <host>", "which one; the one with most room when left out")
       .action(async (instance: string, options: ConnectionOptions & MoveOptions) => {

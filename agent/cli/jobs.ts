@@ -9,11 +9,12 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { callAndParse, CliError, type Target } from "./api-client.ts";
 import {
-  withConnection,
   print,
   targetOf,
   wholeNumber,
   type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
 } from "./connection-options.ts";
 import { table } from "./format-table.ts";
 
@@ -49,18 +50,16 @@ export function jobCommands(program: Command): void {
     .command("jobs")
     .description("list, follow and cancel work that was answered with a number");
 
-  withConnection(
-    jobs
-      .command("list", { isDefault: true })
-      .description("list the jobs under way and the newest that have ended"),
-  ).action(async (options: ConnectionOptions) => {
-    const found = (
-      await callAndParse(await targetOf(options), "GET", PATH, (body) => validOrNull(JobList, body))
-    ).jobs;
-    print(options, found, () => jobsTable(found));
-  });
+  defaultCommand(jobs, "list", "list the jobs under way and the newest that have ended").action(
+    async (options: ConnectionOptions) => {
+      const found = (
+        await callAndParse(await targetOf(options), "GET", PATH, (body) => validOrNull(JobList, body))
+      ).jobs;
+      print(options, found, () => jobsTable(found));
+    },
+  );
 
-  withConnection(jobs.command("show").description("show a job, with what became of it and its log"))
+  clientCommand(jobs, "show", "show a job, with what became of it and its log")
     .addHelpText("after", STEPS_HELP)
     .argument("<id>", ID_HELP, jobId)
     .action(async (id: number, options: ConnectionOptions) => {
@@ -68,9 +67,7 @@ export function jobCommands(program: Command): void {
       print(options, job, () => jobTable(job));
     });
 
-  withConnection(
-    jobs.command("wait").description("wait until a job has ended; the exit code says whether it succeeded"),
-  )
+  clientCommand(jobs, "wait", "wait until a job has ended; the exit code says whether it succeeded")
     .argument("<id>", ID_HELP, jobId)
     .action(async (id: number, options: ConnectionOptions) => {
       const job = await waitForJobEnd(await targetOf(options), id);
@@ -78,9 +75,7 @@ export function jobCommands(program: Command): void {
       if (job.status !== "success") process.exitCode = 1;
     });
 
-  withConnection(
-    jobs.command("cancel").description("cancel a job; hosts that are at work on it are told to stop"),
-  )
+  clientCommand(jobs, "cancel", "cancel a job; hosts that are at work on it are told to stop")
     .argument("<id>", ID_HELP, jobId)
     .action(async (id: number, options: ConnectionOptions) => {
       const job = await callAndParse(await targetOf(options), "DELETE", `${PATH}/${id}`, (body) =>

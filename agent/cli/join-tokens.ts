@@ -1,7 +1,7 @@
 import { InvalidArgumentError, type Command } from "commander";
 
 import { callAndParse, callOrThrow, type Target } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { table } from "./format-table.ts";
 import { validOrNull } from "#shared/contract/validate.ts";
 import { JoinTokenList, NewJoinToken, TOKEN_TTL_S_MAX, type JoinToken } from "#shared/contract/native.ts";
@@ -13,9 +13,7 @@ const PATH = "/muster/v1/tokens";
 export function tokenCommands(program: Command): void {
   const token = program.command("token").description("make, list and revoke the tokens that let hosts join");
 
-  withConnection(
-    token.command("create").description("make a token that lets one host join; it is shown this once"),
-  )
+  clientCommand(token, "create", "make a token that lets one host join; it is shown this once")
     .option("--ttl <time>", "how long it is valid: 90s, 30m, 12h, 7d", parseTtlSeconds)
     .option("--note <text>", "what it is for, shown in the list")
     .action(async (options: ConnectionOptions & { ttl?: number; note?: string }) => {
@@ -24,14 +22,14 @@ export function tokenCommands(program: Command): void {
       print(options, created, () => created.token);
     });
 
-  withConnection(token.command("list").description("list the tokens and what became of them")).action(
+  clientCommand(token, "list", "list the tokens and what became of them").action(
     async (options: ConnectionOptions) => {
       const tokens = await listTokens(await targetOf(options));
       print(options, tokens, () => tokensTable(tokens));
     },
   );
 
-  withConnection(token.command("revoke").description("take a token back: nobody can join with it any more"))
+  clientCommand(token, "revoke", "take a token back: nobody can join with it any more")
     .argument("<id>", "its id, as the list shows it")
     .action(async (id: string, options: ConnectionOptions) => {
       await callOrThrow(await targetOf(options), "DELETE", `${PATH}/${encodeURIComponent(id)}`);

@@ -6,7 +6,13 @@ import { durationMs } from "#shared/lib/duration.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
 import { callAndParse, callOrThrow } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import {
+  print,
+  targetOf,
+  type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
+} from "./connection-options.ts";
 import { table } from "./format-table.ts";
 
 const PATH = "/muster/v1/login-tokens";
@@ -16,18 +22,16 @@ export function loginTokenCommands(users: Command): void {
     .command("tokens")
     .description("make, list and revoke the tokens with which scripts log in");
 
-  withConnection(
-    tokens.command("list", { isDefault: true }).description("list the tokens that are valid"),
-  ).action(async (options: ConnectionOptions) => {
-    const found = await callAndParse(await targetOf(options), "GET", PATH, (body) =>
-      validOrNull(LoginTokenList, body),
-    );
-    print(options, found.tokens, () => tokensTable(found));
-  });
+  defaultCommand(tokens, "list", "list the tokens that are valid").action(
+    async (options: ConnectionOptions) => {
+      const found = await callAndParse(await targetOf(options), "GET", PATH, (body) =>
+        validOrNull(LoginTokenList, body),
+      );
+      print(options, found.tokens, () => tokensTable(found));
+    },
+  );
 
-  withConnection(
-    tokens.command("create").description("make a token that stands for a user; it is shown this once"),
-  )
+  clientCommand(tokens, "create", "make a token that stands for a user; it is shown this once")
     .argument("<user>", "whose it is: your own name, unless you ask on a member's host")
     .requiredOption("--note <text>", "what it is for, shown in the list")
     .option("--ttl <time>", "how long it is valid: 12h, 30d (default: 90d)", parseTtlSeconds)
@@ -46,7 +50,7 @@ export function loginTokenCommands(users: Command): void {
       },
     );
 
-  withConnection(tokens.command("revoke").description("end a token at once"))
+  clientCommand(tokens, "revoke", "end a token at once")
     .argument("<id>", "its id, as the list shows it")
     .action(async (id: string, options: ConnectionOptions) => {
       await callOrThrow(await targetOf(options), "DELETE", `${PATH}/${encodeURIComponent(id)}`);

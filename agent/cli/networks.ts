@@ -5,11 +5,12 @@ import { GanetiNetworks } from "#shared/contract/ganeti-senlin.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import {
-  withConnection,
   print,
   targetOf,
   wholeNumber,
   type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
 } from "./connection-options.ts";
 import { callGaneti, runGanetiJob } from "./ganeti-client.ts";
 import { table } from "./format-table.ts";
@@ -28,28 +29,26 @@ export function networkCommands(program: Command): void {
     .command("networks")
     .description("list and change the networks of which instances get addresses");
 
-  withConnection(networks.command("list", { isDefault: true }).description("list the networks")).action(
-    async (options: ConnectionOptions) => {
-      const found = await callGaneti(await targetOf(options), "GET", `${PATH}?bulk=1`, (body) =>
-        validOrNull(GanetiNetworks, body),
-      );
-      const rows = found.map((one) => [
-        one.name,
-        one.network,
-        one.gateway ?? "-",
-        String(one.free_count),
-        one.group_list.map(([group, , link]) => `${group} (${link})`).join(", ") || "-",
-        String(one.inst_list.length),
-      ]);
-      print(options, found, () =>
-        rows.length === 0
-          ? "there is no network yet; muster networks create NAME SUBNET makes one"
-          : table(["NETWORK", "SUBNET", "GATEWAY", "FREE", "GROUPS", "INSTANCES"], rows),
-      );
-    },
-  );
+  defaultCommand(networks, "list", "list the networks").action(async (options: ConnectionOptions) => {
+    const found = await callGaneti(await targetOf(options), "GET", `${PATH}?bulk=1`, (body) =>
+      validOrNull(GanetiNetworks, body),
+    );
+    const rows = found.map((one) => [
+      one.name,
+      one.network,
+      one.gateway ?? "-",
+      String(one.free_count),
+      one.group_list.map(([group, , link]) => `${group} (${link})`).join(", ") || "-",
+      String(one.inst_list.length),
+    ]);
+    print(options, found, () =>
+      rows.length === 0
+        ? "there is no network yet; muster networks create NAME SUBNET makes one"
+        : table(["NETWORK", "SUBNET", "GATEWAY", "FREE", "GROUPS", "INSTANCES"], rows),
+    );
+  });
 
-  withConnection(networks.command("create").description("make a network"))
+  clientCommand(networks, "create", "make a network")
     .argument("<name>")
     .argument("<subnet>", "such as 10.1.0.0/24")
     .option("--gateway <address>", "its router")
@@ -65,9 +64,7 @@ export function networkCommands(program: Command): void {
       },
     );
 
-  withConnection(
-    networks.command("connect").description("tell at which bridge a group of hosts has a network"),
-  )
+  clientCommand(networks, "connect", "tell at which bridge a group of hosts has a network")
     .argument("<name>")
     .requiredOption("--bridge <name>", "as these hosts call it")
     .option("--group <group>", "of hosts", "default")
@@ -84,7 +81,7 @@ export function networkCommands(program: Command): void {
       print(options, job, () => escapeControls(`the group ${group} has ${name} at ${bridge}`));
     });
 
-  withConnection(networks.command("disconnect").description("take a network from a group of hosts"))
+  clientCommand(networks, "disconnect", "take a network from a group of hosts")
     .argument("<name>")
     .option("--group <group>", "of hosts", "default")
     .action(async (name: string, options: ConnectionOptions & Pick<Link, "group">) => {
@@ -93,7 +90,7 @@ export function networkCommands(program: Command): void {
       print(options, job, () => escapeControls(`the group ${options.group} has ${name} no more`));
     });
 
-  withConnection(networks.command("delete").description("delete a network that no group has"))
+  clientCommand(networks, "delete", "delete a network that no group has")
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions) => {
       const job = await runGanetiJob(await targetOf(options), "DELETE", pathOf(name));

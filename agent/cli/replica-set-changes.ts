@@ -6,7 +6,7 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { cfgRows, parseCfgChange, withCfgOptions, type CfgFlags } from "./engine-options.ts";
 import { CliError, type Target } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { changeCfg, findNode, findRegistered, listNodes, type Node } from "./database-nodes.ts";
 import { readModifyWrite, callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator-client.ts";
 import { table } from "./format-table.ts";
@@ -26,7 +26,7 @@ const SET_HELP = "its uuid, or one of its nodes";
 
 /** Registers the `muster replicasets` subcommands that stage changes. */
 export function replicaSetChangeCommands(sets: Command): void {
-  withConnection(sets.command("create").description("create a replica set; muster version apply applies it"))
+  clientCommand(sets, "create", "create a replica set; muster version apply applies it")
     .argument("<nodes...>", "registered nodes, by name, HOSTNAME:NAME or uuid")
     .option("--master <node>", "the one that takes writes; the first when left out")
     .option(
@@ -42,7 +42,7 @@ export function replicaSetChangeCommands(sets: Command): void {
       );
     });
 
-  withConnection(sets.command("master").description("make a node the master of its replica set"))
+  clientCommand(sets, "master", "make a node the master of its replica set")
     .argument("<node>", NODE_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const { node, set, target } = await memberOf(options, text);
@@ -50,7 +50,7 @@ export function replicaSetChangeCommands(sets: Command): void {
       printStaged(options, set, `${node.name} is the master of ${set}`);
     });
 
-  withConnection(sets.command("add").description("add registered nodes to a replica set"))
+  clientCommand(sets, "add", "add registered nodes to a replica set")
     .argument("<set>", SET_HELP)
     .argument("<nodes...>", "by name, HOSTNAME:NAME or uuid")
     .action(async (text: string, texts: readonly string[], options: ConnectionOptions) => {
@@ -62,9 +62,7 @@ export function replicaSetChangeCommands(sets: Command): void {
       printStaged(options, set, `${namesOf(added)} belongs to ${set}`);
     });
 
-  withConnection(
-    sets.command("remove").description("take a node out of its replica set; it stays registered"),
-  )
+  clientCommand(sets, "remove", "take a node out of its replica set; it stays registered")
     .argument("<node>", NODE_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const { node, set, target } = await memberOf(options, text);
@@ -79,7 +77,7 @@ export function replicaSetChangeCommands(sets: Command): void {
     ["off", true, "let a node neither replicate nor serve; it still belongs to its set"],
     ["on", false, "let a node that is off replicate again"],
   ] as const) {
-    withConnection(sets.command(word).description(what))
+    clientCommand(sets, word, what)
       .argument("<node>", NODE_HELP)
       .action(async (text: string, options: ConnectionOptions) => {
         const { node, set, target } = await memberOf(options, text);
@@ -88,10 +86,10 @@ export function replicaSetChangeCommands(sets: Command): void {
       });
   }
 
-  withConnection(
-    sets
-      .command("promise")
-      .description("safe: answer a write once others have it, so that a failover loses none; fast: at once"),
+  clientCommand(
+    sets,
+    "promise",
+    "safe: answer a write once others have it, so that a failover loses none; fast: at once",
   )
     .argument("<set>", SET_HELP)
     .addArgument(new Argument("<promise>").choices(["fast", "safe"]))
@@ -105,9 +103,7 @@ export function replicaSetChangeCommands(sets: Command): void {
       printStaged(options, set, `the writes of ${set} are ${promise}`);
     });
 
-  withConnection(
-    sets.command("name").description("name a set, for applications that look for its master by that name"),
-  )
+  clientCommand(sets, "name", "name a set, for applications that look for its master by that name")
     .argument("<set>", SET_HELP)
     .argument("<name>", "letters, digits, dots, dashes and underscores")
     .action(async (text: string, name: string, options: ConnectionOptions) => {
@@ -120,7 +116,7 @@ export function replicaSetChangeCommands(sets: Command): void {
       printStaged(options, set, `${set} is called ${name}`);
     });
 
-  withConnection(sets.command("delete").description("delete a replica set; its nodes stay registered"))
+  clientCommand(sets, "delete", "delete a replica set; its nodes stay registered")
     .argument("<set>", SET_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const found = await loadTopology(options);
@@ -130,9 +126,10 @@ export function replicaSetChangeCommands(sets: Command): void {
     });
 
   withCfgOptions(
-    withConnection(
-      sets.command("cfg").description("show or change the options of all databases of a set"),
-    ).argument("<set>", SET_HELP),
+    clientCommand(sets, "cfg", "show or change the options of all databases of a set").argument(
+      "<set>",
+      SET_HELP,
+    ),
   ).action(async (text: string, settings: readonly string[], options: ConnectionOptions & CfgFlags) => {
     const found = await loadTopology(options);
     const members = Object.keys(found.sets[findSet(found, text)] ?? {});

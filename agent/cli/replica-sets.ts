@@ -12,7 +12,7 @@ import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import type { Target } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { print, targetOf, type ConnectionOptions, defaultCommand } from "./connection-options.ts";
 import { formatOverdueBackup } from "./databases.ts";
 import { callOrchestrator } from "./orchestrator-client.ts";
 import { bytes, table } from "./format-table.ts";
@@ -52,12 +52,12 @@ export function replicaSetCommands(program: Command): void {
       "\nChanges are staged: muster version diff shows them, muster version apply applies them.",
     );
 
-  withConnection(
-    sets.command("list", { isDefault: true }).description("list the replica sets and how their nodes are"),
-  ).action(async (options: ConnectionOptions) => {
-    const found = await listReplicas(await targetOf(options));
-    print(options, found, () => replicasTable(found));
-  });
+  defaultCommand(sets, "list", "list the replica sets and how their nodes are").action(
+    async (options: ConnectionOptions) => {
+      const found = await listReplicas(await targetOf(options));
+      print(options, found, () => replicasTable(found));
+    },
+  );
 
   replicaSetChangeCommands(sets);
 }

@@ -7,7 +7,7 @@ import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { callAndParse } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import {
   readOrGeneratePassword,
   generatedPasswordNote,
@@ -28,10 +28,10 @@ const KINDS: Readonly<Record<UserArtifact["kind"], string>> = {
 /** Registers `muster users revoke`, which removes what was created with a stolen password. */
 export function revokeCommand(users: Command): void {
   withNewPasswordOption(
-    withConnection(
-      users
-        .command("revoke")
-        .description("after a theft: show what was made with a user's login since then, and take it back"),
+    clientCommand(
+      users,
+      "revoke",
+      "after a theft: show what was made with a user's login since then, and take it back",
     ),
   )
     .argument("<name>", "whose password was stolen; they may have been deleted since")

@@ -20,13 +20,13 @@ import { completionCommand } from "./shell-completion.ts";
 import { configCommands } from "./config-check.ts";
 import { versionCommands } from "./config-versions.ts";
 import {
-  withConnection,
   allowLeadingConnectionFlags,
   print,
   targetOf,
   addWaitFlags,
   wholeNumber,
   type ConnectionOptions,
+  clientCommand,
 } from "./connection-options.ts";
 import { databaseCommands } from "./databases.ts";
 import { debugCommands } from "./debug-bundle.ts";
@@ -100,16 +100,14 @@ export function musterCommand(): Command {
   doctorCommand(program);
   hostCommands(program);
 
-  withConnection(program.command("members").description("list the members of the cluster")).action(
+  clientCommand(program, "members", "list the members of the cluster").action(
     async (options: ConnectionOptions) => {
       const members = await listMembers(await targetOf(options));
       print(options, members, () => membersTable(members));
     },
   );
 
-  withConnection(
-    program.command("remove").description("take a host that is gone out of the cluster for good"),
-  )
+  clientCommand(program, "remove", "take a host that is gone out of the cluster for good")
     .argument("<host>", "its name, peer id, uuid or uid")
     .option("--force", "also a host that is alive, or alone has disks of instances")
     .action(async (host: string, options: ConnectionOptions & { force?: true }) => {
@@ -122,7 +120,7 @@ export function musterCommand(): Command {
       print(options, { removed: host }, () => `${host} is out of the cluster`);
     });
 
-  withConnection(program.command("leave").description("take this host out of its cluster"))
+  clientCommand(program, "leave", "take this host out of its cluster")
     .option(
       "--force",
       "also when it alone has disks of instances, or is the last member, which ends the cluster; a backup stays",
@@ -134,7 +132,7 @@ export function musterCommand(): Command {
       print(options, left, () => `this host has left ${left.cluster}`);
     });
 
-  withConnection(program.command("leader").description("hand leadership over to another host"))
+  clientCommand(program, "leader", "hand leadership over to another host")
     .option("--to <host>", "who is to lead; the best suited when left out")
     .action(async (options: ConnectionOptions & { to?: string }) => {
       const leader = await transferLeadership(await targetOf(options), options.to);
@@ -143,14 +141,14 @@ export function musterCommand(): Command {
 
   const cluster = program.command("cluster").description("show or change what holds for the whole cluster");
 
-  withConnection(cluster.command("get").description("show the cluster and its settings")).action(
+  clientCommand(cluster, "get", "show the cluster and its settings").action(
     async (options: ConnectionOptions) => {
       const found = await readCluster(await targetOf(options));
       print(options, found, () => clusterTable(found));
     },
   );
 
-  withConnection(cluster.command("set").description("change settings of the cluster"))
+  clientCommand(cluster, "set", "change settings of the cluster")
     .option("--candidate-pool-size <n>", "how many members vote or stand by at most", wholeNumber(1, 1024))
     .option("--failed-after-ms <ms>", "how long a dead member is waited for", wholeNumber(1000, 86_400_000))
     .addOption(
@@ -182,10 +180,10 @@ export function musterCommand(): Command {
       print(options, changed, () => clusterTable(changed));
     });
 
-  withConnection(
-    cluster
-      .command("yield")
-      .description("end a split: all hosts on this side give way to the other incarnation of the cluster"),
+  clientCommand(
+    cluster,
+    "yield",
+    "end a split: all hosts on this side give way to the other incarnation of the cluster",
   ).action(async (options: ConnectionOptions) => {
     const target = await targetOf(options);
     await reviewLosses(target, options, { method: "POST", path: "/muster/v1/cluster/yield" });

@@ -5,7 +5,13 @@ import { ReplicaSetStatus } from "#shared/contract/orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import type { Target } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import {
+  print,
+  targetOf,
+  type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
+} from "./connection-options.ts";
 import { findRegistered, listNodes, type Node } from "./database-nodes.ts";
 import { callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator-client.ts";
 import { table } from "./format-table.ts";
@@ -15,14 +21,12 @@ type Router = Node & { readonly status: string | null; readonly total_rps: numbe
 export function routerCommands(program: Command): void {
   const routers = program.command("routers").description("list, add or remove the nodes that route");
 
-  withConnection(routers.command("list", { isDefault: true }).description("list the routers")).action(
-    async (options: ConnectionOptions) => {
-      const found = await listRouters(await targetOf(options));
-      print(options, found, () => routersTable(found));
-    },
-  );
+  defaultCommand(routers, "list", "list the routers").action(async (options: ConnectionOptions) => {
+    const found = await listRouters(await targetOf(options));
+    print(options, found, () => routersTable(found));
+  });
 
-  withConnection(routers.command("add").description("make registered nodes routers"))
+  clientCommand(routers, "add", "make registered nodes routers")
     .argument("<nodes...>", "by name, HOSTNAME:NAME or uuid")
     .action((texts: readonly string[], options: ConnectionOptions) =>
       change(options, texts, {
@@ -31,7 +35,7 @@ export function routerCommands(program: Command): void {
       }),
     );
 
-  withConnection(routers.command("remove").description("let nodes route no more; they stay registered"))
+  clientCommand(routers, "remove", "let nodes route no more; they stay registered")
     .argument("<nodes...>", "by name, HOSTNAME:NAME or uuid")
     .action((texts: readonly string[], options: ConnectionOptions) =>
       change(options, texts, {

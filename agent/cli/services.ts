@@ -6,7 +6,13 @@ import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { callAndParse, CliError, type Target } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import {
+  print,
+  targetOf,
+  type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
+} from "./connection-options.ts";
 import { table } from "./format-table.ts";
 
 const CLUSTERS = "/muster/v1/service-clusters";
@@ -20,14 +26,12 @@ export function serviceCommands(program: Command): void {
     .command("services")
     .description("list the services of all hosts, or take some out of use");
 
-  withConnection(services.command("list", { isDefault: true }).description("list the services")).action(
-    async (options: ConnectionOptions) => {
-      const found = await listServices(await targetOf(options));
-      print(options, found, () => servicesTable(found));
-    },
-  );
+  defaultCommand(services, "list", "list the services").action(async (options: ConnectionOptions) => {
+    const found = await listServices(await targetOf(options));
+    print(options, found, () => servicesTable(found));
+  });
 
-  withConnection(services.command("clusters").description("list the clusters of services")).action(
+  clientCommand(services, "clusters", "list the clusters of services").action(
     async (options: ConnectionOptions) => {
       const found = await listClusters(await targetOf(options));
       print(options, found, () => clustersTable(found));
@@ -47,7 +51,7 @@ export function serviceCommands(program: Command): void {
 }
 
 function addClusterCommand(services: Command, name: string, about: string): Command {
-  return withConnection(services.command(name).description(about))
+  return clientCommand(services, name, about)
     .argument("<cluster>")
     .option("--binary <binary>", "which one, where several clusters have that name");
 }

@@ -5,11 +5,12 @@ import { ShardingConfig, type Zone } from "#shared/contract/orchestrator.ts";
 
 import { CliError, type Target } from "./api-client.ts";
 import {
-  withConnection,
   print,
   targetOf,
   wholeNumber,
   type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
 } from "./connection-options.ts";
 import { findRegistered, listNodes } from "./database-nodes.ts";
 import { callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator-client.ts";
@@ -28,11 +29,7 @@ export function shardingCommands(program: Command): void {
     .command("sharding")
     .description("show or set how data is spread over the replica sets");
 
-  withConnection(
-    sharding
-      .command("show", { isDefault: true })
-      .description("show over what data is spread, or the configuration that vshard takes"),
-  )
+  defaultCommand(sharding, "show", "show over what data is spread, or the configuration that vshard takes")
     .addOption(
       new Option("--role <role>", "print the configuration for this role, with logins").choices([
         "storage",
@@ -54,7 +51,7 @@ export function shardingCommands(program: Command): void {
       print(form, config, () => shardingTable(config, zones));
     });
 
-  withConnection(sharding.command("set").description("spread data over all replica sets"))
+  clientCommand(sharding, "set", "spread data over all replica sets")
     .option("--buckets <n>", "in how many buckets; 3000 when never said", wholeNumber(1, BUCKETS_MAX))
     .option("--force", "another number than that of the data, which is deleted on all storages")
     .action(async (options: ConnectionOptions & { buckets?: number; force?: true }) => {

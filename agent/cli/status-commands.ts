@@ -9,7 +9,7 @@ import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { call, CliError, responseError, type Target } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { EXIT } from "./exit-codes.ts";
 import { hostsText, issuesText, formatHostState } from "./format-issues.ts";
 import { agentTable, readStatus, readStatusWithOverdueBackups, statusTable } from "./agent-status.ts";
@@ -20,9 +20,7 @@ const WATCH_INTERVAL_MS = 2000;
 const CLEAR = "\u001b[H\u001b[2J";
 
 export function statusCommands(program: Command): void {
-  withConnection(
-    program.command("status").description("tell whether the cluster is well, and if not, what to do"),
-  )
+  clientCommand(program, "status", "tell whether the cluster is well, and if not, what to do")
     .option("--all", "every host and every issue, however many there are")
     .option("--check", `exit code ${EXIT.unhealthy} when anything is wrong`)
     .action(async (options: ConnectionOptions & { readonly all?: true; readonly check?: true }) => {
@@ -42,9 +40,9 @@ export function statusCommands(program: Command): void {
         process.exitCode = EXIT.unhealthy;
     });
 
-  withConnection(
-    program.command("watch").description("show the status, and keep it up to date until Ctrl-C"),
-  ).action(async (options: ConnectionOptions) => watch(await targetOf(options), options.json === true));
+  clientCommand(program, "watch", "show the status, and keep it up to date until Ctrl-C").action(
+    async (options: ConnectionOptions) => watch(await targetOf(options), options.json === true),
+  );
 }
 
 /** Returns the cluster overview, or null if the agent is too old to provide one. */

@@ -5,7 +5,13 @@ import { User, UserList } from "#shared/contract/users.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { callAndParse, callOrThrow } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import {
+  print,
+  targetOf,
+  type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
+} from "./connection-options.ts";
 import { loginTokenCommands } from "./login-tokens.ts";
 import {
   readOrGeneratePassword,
@@ -22,16 +28,14 @@ const ROLES = ["admin", "operator", "viewer"] as const;
 export function userCommands(program: Command): void {
   const users = program.command("users").description("list and change who may log in");
 
-  withConnection(users.command("list", { isDefault: true }).description("list the users")).action(
-    async (options: ConnectionOptions) => {
-      const found = await callAndParse(await targetOf(options), "GET", PATH, (body) =>
-        validOrNull(UserList, body),
-      );
-      print(options, found, () => usersTable(found));
-    },
-  );
+  defaultCommand(users, "list", "list the users").action(async (options: ConnectionOptions) => {
+    const found = await callAndParse(await targetOf(options), "GET", PATH, (body) =>
+      validOrNull(UserList, body),
+    );
+    print(options, found, () => usersTable(found));
+  });
 
-  withNewPasswordOption(withConnection(users.command("create").description("let somebody log in")))
+  withNewPasswordOption(clientCommand(users, "create", "let somebody log in"))
     .argument("<name>", "what they log in with, such as ann@example.com")
     .addOption(
       new Option("--role <role>", "admin may do everything, operator run and repair what exists, viewer look")
@@ -49,7 +53,7 @@ export function userCommands(program: Command): void {
       );
     });
 
-  withNewPasswordOption(withConnection(users.command("password").description("give a user another password")))
+  withNewPasswordOption(clientCommand(users, "password", "give a user another password"))
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions & NewPassword) => {
       const { password, shown } = await readOrGeneratePassword(options);
@@ -61,7 +65,7 @@ export function userCommands(program: Command): void {
       );
     });
 
-  withConnection(users.command("role").description("give a user another role"))
+  clientCommand(users, "role", "give a user another role")
     .argument("<name>")
     .argument("<role>", ROLES.join(", "))
     .action(async (name: string, role: string, options: ConnectionOptions) => {
@@ -69,7 +73,7 @@ export function userCommands(program: Command): void {
       print(options, changed, () => `${escapeControls(changed.email)} is ${changed.role}`);
     });
 
-  withConnection(users.command("delete").description("let a user log in no more"))
+  clientCommand(users, "delete", "let a user log in no more")
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions) => {
       await callOrThrow(await targetOf(options), "DELETE", pathOf(name));

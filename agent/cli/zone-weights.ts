@@ -4,7 +4,13 @@ import { validOrNull } from "#shared/contract/validate.ts";
 import { WarningsResponse, ZoneWeights, type Zone } from "#shared/contract/orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import {
+  print,
+  targetOf,
+  type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
+} from "./connection-options.ts";
 import { readModifyWrite, callOrchestrator, APPLY_HINT } from "./orchestrator-client.ts";
 import { table } from "./format-table.ts";
 import { readText } from "./read-text-file.ts";
@@ -17,16 +23,14 @@ const FILE_BYTES_MAX = 1024 * 1024;
 export function weightCommands(zones: Command): void {
   const weights = zones.command("weights").description("show or set how far zones are from each other");
 
-  withConnection(weights.command("show", { isDefault: true }).description("show the weights")).action(
-    async (options: ConnectionOptions) => {
-      const target = await targetOf(options);
-      const found = await callOrchestrator(target, "GET", PATH, (data) => validOrNull(ZoneWeights, data));
-      const known = options.json === true ? [] : await listZones(target);
-      print(options, found, () => weightsTable(found, known));
-    },
-  );
+  defaultCommand(weights, "show", "show the weights").action(async (options: ConnectionOptions) => {
+    const target = await targetOf(options);
+    const found = await callOrchestrator(target, "GET", PATH, (data) => validOrNull(ZoneWeights, data));
+    const known = options.json === true ? [] : await listZones(target);
+    print(options, found, () => weightsTable(found, known));
+  });
 
-  withConnection(weights.command("set").description("set how far two zones are from each other"))
+  clientCommand(weights, "set", "set how far two zones are from each other")
     .argument("<zone>", "by id or name")
     .argument("<other>", "by id or name")
     .argument("<weight>", "0 or more; the smaller, the rather a router reads there", parseWeight)
@@ -56,7 +60,7 @@ export function weightCommands(zones: Command): void {
       },
     );
 
-  withConnection(weights.command("load").description("replace all weights by those in a file"))
+  clientCommand(weights, "load", "replace all weights by those in a file")
     .argument(
       "<file>",
       "JSON as the API has it, or a table as muster zones weights shows it or a spreadsheet saves it; - reads the input",

@@ -5,21 +5,25 @@ import { NewZone, ZoneList, type Zone } from "#shared/contract/orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { CliError, type Target } from "./api-client.ts";
-import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import {
+  print,
+  targetOf,
+  type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
+} from "./connection-options.ts";
 import { callOrchestrator, writeOrchestrator } from "./orchestrator-client.ts";
 import { table } from "./format-table.ts";
 
 export function zoneCommands(program: Command): Command {
   const zones = program.command("zones").description("list and change the zones that database nodes are in");
 
-  withConnection(zones.command("list", { isDefault: true }).description("list the zones")).action(
-    async (options: ConnectionOptions) => {
-      const found = await listZones(await targetOf(options));
-      print(options, found, () => zonesTable(found));
-    },
-  );
+  defaultCommand(zones, "list", "list the zones").action(async (options: ConnectionOptions) => {
+    const found = await listZones(await targetOf(options));
+    print(options, found, () => zonesTable(found));
+  });
 
-  withConnection(zones.command("create").description("create a zone"))
+  clientCommand(zones, "create", "create a zone")
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -29,7 +33,7 @@ export function zoneCommands(program: Command): Command {
       print(options, created, () => `${escapeControls(created.name)} is zone ${created.id}`);
     });
 
-  withConnection(zones.command("rename").description("give a zone another name"))
+  clientCommand(zones, "rename", "give a zone another name")
     .argument("<zone>", "by id or name")
     .argument("<name>")
     .action(async (text: string, name: string, options: ConnectionOptions) => {
@@ -39,7 +43,7 @@ export function zoneCommands(program: Command): Command {
       print(options, { id, name }, () => `zone ${id} is called ${escapeControls(name)}`);
     });
 
-  withConnection(zones.command("delete").description("delete a zone that no node is in"))
+  clientCommand(zones, "delete", "delete a zone that no node is in")
     .argument("<zone>", "by id or name")
     .action(async (text: string, options: ConnectionOptions) => {
       const target = await targetOf(options);

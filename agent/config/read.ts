@@ -6,6 +6,7 @@ import { parseLenientJson } from "#shared/lib/lenient-json.ts";
 import { TextEncodingError, decodeTextFile } from "#shared/lib/decode-text.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { closestMatch } from "#shared/lib/closest-match.ts";
+import { isRecord } from "#shared/lib/json.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import type { Config, EffectiveSettings } from "./config.ts";
 
@@ -228,10 +229,6 @@ function unflatten(effective: EffectiveSettings): string {
 
 function isList(key: SettingKey): boolean {
   return SETTINGS[key].kind === "list";
-}
-
-function isRecord(value: unknown): value is Record<string, unknown> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
 function isSetting(key: string): key is SettingKey {

@@ -67,9 +67,9 @@ export function defineRpc<Request extends TSchema, Response extends TSchema>(
     call: async (transport, to, body, options) => parseResponse(await send(transport, to, body, options), to),
     handle: (transport, handler) =>
       transport.onRequest(method, async (from, body, signal) => {
-        if (requests.Check(body)) return handler(body as Static<Request>, from, signal) as Promise<Wire>;
+        if (requests.Check(body)) return handler(body as Static<Request>, from, signal);
         if (onBadRequest === undefined) throw malformedError(request, body);
-        return onBadRequest(from) as Wire;
+        return onBadRequest(from);
       }),
   };
 }

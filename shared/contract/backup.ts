@@ -4,6 +4,7 @@ import { validOrNull } from "#shared/contract/validate.ts";
 import { SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
 import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
+import { tryParseJson } from "#shared/lib/json.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { decodeState } from "#shared/registry/snapshot.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -99,14 +100,6 @@ export function parseBackupHeader(
   if (head === null || canonicalJson(value) !== line)
     return { problem: "is damaged: its first line was changed" };
   return { head };
-}
-
-function tryParseJson(text: string): unknown {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return null;
-  }
 }
 
 /** Decodes the registry state in a backup. Messages of thrown errors are meant to follow the file name. */

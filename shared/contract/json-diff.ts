@@ -1,3 +1,5 @@
+import { isRecord } from "#shared/lib/json.ts";
+
 // JSON diff format of the live stream. The browser also loads this file, so it must not import anything.
 
 /** Patches by key or index. Stored as pairs because a key may be `__proto__`. */
@@ -25,7 +27,7 @@ export function patchOf(before: unknown, after: unknown): Patch | null {
   if (before === after) return null;
   if (typeof before === "string" && typeof after === "string") return diffStrings(before, after);
   if (Array.isArray(before) && Array.isArray(after)) return diffArrays(before, after);
-  if (!isObject(before) || !isObject(after)) return { is: after };
+  if (!isRecord(before) || !isRecord(after)) return { is: after };
   const [oldKeys, newKeys] = [Object.keys(before), Object.keys(after)];
   if (oldKeys.length !== newKeys.length || oldKeys.some((key, at) => key !== newKeys[at]))
     return { is: after };
@@ -84,8 +86,4 @@ function changesAt<K extends string | number>(
     const change = changeOf(key);
     return change === null ? [] : [[key, change] as const];
   });
-}
-
-function isObject(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }

@@ -1,3 +1,4 @@
+import { tryParseJson } from "#shared/lib/json.ts";
 import type { Position } from "./engine-status.ts";
 
 /** Compares one engine's replication positions. An unparsable position counts as no data. */
@@ -39,12 +40,7 @@ export const OFFSET_COMPARATOR: PositionComparator = {
 };
 
 function changesByMember(position: Position): [member: string, changes: number][] {
-  let clock: unknown;
-  try {
-    clock = JSON.parse(position);
-  } catch {
-    return [];
-  }
+  const clock = tryParseJson(position);
   if (typeof clock !== "object" || clock === null) return [];
   return Object.entries(clock).flatMap(([member, changes]: [string, unknown]) =>
     member !== "0" && typeof changes === "number" ? [[member, changes]] : [],

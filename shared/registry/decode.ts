@@ -3,6 +3,7 @@ import type { TSchema } from "typebox";
 import type { BadField } from "#shared/errors/kinds.ts";
 import { lazyValidator, type LazyValidator } from "#shared/lib/lazy-validator.ts";
 import { nestsDeeperThan } from "#shared/lib/json-depth.ts";
+import { tryParseJson } from "#shared/lib/json.ts";
 import { RULES, ruleOf, type Command } from "#shared/registry/commands.ts";
 import { Envelope } from "#shared/registry/envelope.ts";
 import { commandsIn, mayBeInJob } from "#shared/registry/nested-commands.ts";
@@ -133,12 +134,8 @@ function dropUnsupportedFields(type: string, command: Command, level: number): C
 }
 
 function parse(data: string): Record<string, unknown> | null {
-  try {
-    const value: unknown = JSON.parse(data);
-    return typeof value === "object" && value !== null ? (value as Record<string, unknown>) : null;
-  } catch {
-    return null;
-  }
+  const value = tryParseJson(data);
+  return typeof value === "object" && value !== null ? (value as Record<string, unknown>) : null;
 }
 
 function typeOf(command: unknown): string | null {

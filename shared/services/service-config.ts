@@ -1,5 +1,6 @@
 import { Type } from "typebox";
 
+import { isRecord } from "#shared/lib/json.ts";
 import { fieldErrors, normalizeFields, type Fields } from "#shared/model/field-validation.ts";
 
 /** A program and its arguments, run without a shell. */
@@ -213,7 +214,7 @@ export function parseService(given: Item): ServiceSetting | readonly string[] {
 }
 
 function* checkErrors(given: unknown): Generator<string> {
-  if (!isObject(given)) return; // The caller has already reported this error.
+  if (!isRecord(given)) return; // The caller has already reported this error.
   const check = normalizeFields(given, CHECK_FIELDS);
   for (const rule of fieldErrors(check, CHECK_FIELDS, [])) yield `\`check\`: ${rule}`;
   const kinds = KIND_NAMES.filter((kind) => Object.hasOwn(check, kind));
@@ -265,8 +266,4 @@ function isWebAddress(text: string): boolean {
   if (!URL.canParse(text)) return false;
   const { protocol, username, password } = new URL(text);
   return /^https?:$/.test(protocol) && username === "" && password === "";
-}
-
-function isObject(value: unknown): value is Item {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
 }

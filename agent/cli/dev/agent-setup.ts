@@ -4,6 +4,7 @@ import { createServer } from "node:net";
 import { join, resolve } from "node:path";
 
 import type { Credentials } from "#agent/cli/api-client.ts";
+import { tryParseJson } from "#shared/lib/json.ts";
 import { UNIX_PATH_BYTES_MAX } from "#shared/lib/limits.ts";
 
 /** One agent of the development cluster, with its own address, directory and ports. */
@@ -103,9 +104,5 @@ export async function loadCredentials(dir: string): Promise<Credentials> {
 }
 
 function parse(text: string): Record<string, unknown> | null {
-  try {
-    return JSON.parse(text) as Record<string, unknown> | null;
-  } catch {
-    return null;
-  }
+  return (tryParseJson(text) ?? null) as Record<string, unknown> | null;
 }

@@ -1,6 +1,7 @@
 import type { Log } from "#agent/ports/log.ts";
 import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import { tryParseJson } from "#shared/lib/json.ts";
 import type { DiscoveryMethod } from "./peer-discovery.ts";
 import { createSocket, type RemoteInfo, type Socket } from "node:dgram";
 import { once } from "node:events";
@@ -115,12 +116,7 @@ export class MulticastDiscovery implements DiscoveryMethod {
 
   #onDatagram(bytes: Buffer, from: RemoteInfo): void {
     if (bytes.length > BYTES_MAX) return;
-    let announcement: unknown;
-    try {
-      announcement = JSON.parse(bytes.toString("utf8"));
-    } catch {
-      return;
-    }
+    const announcement = tryParseJson(bytes.toString("utf8"));
     if (!announcementChecker.Check(announcement) || announcement.peer === this.#deps.self) return;
     this.#deps.onAnnouncement(announcement.peer, `/ip4/${from.address}/tcp/${announcement.port}`);
   }

@@ -5,6 +5,7 @@ import { stripVTControlCharacters } from "node:util";
 import type { InstallOsRequest, PrivilegedResponse } from "#agent/ports/privileged.ts";
 import { installationOf } from "#agent/privileged/os-definitions.ts";
 import { sendPrivileged } from "#agent/host/supervision/root-helper-client.ts";
+import { tryParseJson } from "#shared/lib/json.ts";
 
 const LINE_CHARS_MAX = 400;
 const CLEANUP_TIMEOUT_MS = 60_000;
@@ -82,11 +83,7 @@ function runDirectly(request: InstallOsRequest): ScriptStreams {
 }
 
 function parseResponse(line: string): PrivilegedResponse {
-  try {
-    return JSON.parse(line) as PrivilegedResponse;
-  } catch {
-    return {};
-  }
+  return tryParseJson(line) ?? {};
 }
 
 async function* linesOf(output: Readable): AsyncGenerator<string> {

@@ -6,6 +6,7 @@ import { Value } from "typebox/value";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { laterWriter, withWriter, DiskWriters } from "#shared/instances/disk-writers.ts";
+import { tryParseJson } from "#shared/lib/json.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -49,11 +50,7 @@ export function nullIfDamaged(error: unknown): null {
 }
 
 function fieldsOf(text: string): Readonly<Record<string, unknown>> {
-  try {
-    return { ...(JSON.parse(text) as object) };
-  } catch {
-    return {};
-  }
+  return { ...(tryParseJson(text) as object) };
 }
 
 export function writeHistory(directory: string, history: WriterHistory): Promise<void> {

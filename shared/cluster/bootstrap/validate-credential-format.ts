@@ -82,7 +82,7 @@ function rulesOfCertificates({
   ];
 }
 
-function isGiven(text: string | undefined): boolean {
+export function isGiven(text: string | undefined): text is string {
   return text !== undefined && text !== "";
 }
 

@@ -26,6 +26,6 @@ export function isFromParticipant({ config, committed, term, leader }: LocalView
   return isVoterOrLearner(config, from) || isVoterOrLearner(committed, from);
 }
 
-function isVoterOrLearner(config: VoterConfig, member: MemberId): boolean {
+export function isVoterOrLearner(config: VoterConfig, member: MemberId): boolean {
   return isVoter(config, member) || config.learners.includes(member);
 }

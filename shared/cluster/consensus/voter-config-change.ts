@@ -3,6 +3,7 @@ import { Value } from "typebox/value";
 import { assert } from "#shared/lib/assert.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/canonical-order.ts";
+import { tryParseJson } from "#shared/lib/json.ts";
 
 import { type Entry, VoterConfig } from "./raft-messages.ts";
 import { isJoint } from "./quorum.ts";
@@ -16,12 +17,8 @@ export function encodeConfig(config: VoterConfig): string {
 
 /** Parses a `config` entry. Returns null if invalid, so that a peer cannot inject a broken configuration. */
 export function decodeConfig(data: string): VoterConfig | null {
-  try {
-    const value: unknown = JSON.parse(data);
-    return Value.Check(VoterConfig, value) && value.voters.length > 0 ? value : null;
-  } catch {
-    return null;
-  }
+  const value = tryParseJson(data);
+  return Value.Check(VoterConfig, value) && value.voters.length > 0 ? value : null;
 }
 
 export interface ConfigTarget {

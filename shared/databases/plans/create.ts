@@ -15,6 +15,7 @@ import { EncryptedLogin, type RegisteredNode } from "#shared/registry/records/no
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { parseMemorySize } from "#shared/databases/backup-policy.ts";
+import { compareRanks } from "#shared/databases/ha/replica-set-view.ts";
 import type { NodeLocation } from "#shared/databases/ha/set-members.ts";
 
 // Plans the creation, scaling and deletion of a named replica set: chooses hosts and builds their tasks.
@@ -342,16 +343,11 @@ function spread(
     const left = hosts.filter((host) => !chosen.includes(host));
     const [best] = left
       .map((host) => ({ host, score: scoreOf(host) }))
-      .sort((a, b) => compare(a.score, b.score));
+      .sort((a, b) => compareRanks(a.score, b.score));
     if (best === undefined) break;
     chosen.push(best.host);
   }
   return chosen;
-}
-
-function compare(a: readonly number[], b: readonly number[]): number {
-  const at = a.findIndex((value, i) => value !== b[i]);
-  return at === -1 ? 0 : (a[at] ?? 0) - (b[at] ?? 0);
 }
 
 export function usedPorts(registry: Readonly<RegistryState>): ReadonlySet<number> {

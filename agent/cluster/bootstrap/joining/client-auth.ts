@@ -7,6 +7,7 @@ import {
 import { decodeToken, type TokenContent } from "#agent/cluster/bootstrap/protocol/join-token-encoding.ts";
 import type { JoinProofs, Scram, ScramBinding } from "#agent/ports/credentials.ts";
 import type { JoinCredentials } from "#shared/cluster/bootstrap/request-types.ts";
+import { isGiven } from "#shared/cluster/bootstrap/validate-credential-format.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
@@ -46,10 +47,6 @@ export function createJoinProver(
 
 export function mayContact({ token }: JoinProver, peer: MemberId): boolean {
   return token === null || token.peers.some((one) => one.peer === peer);
-}
-
-function isGiven(text: string | undefined): text is string {
-  return text !== undefined && text !== "";
 }
 
 function byPassword({ scram }: { readonly scram: Scram }, credentials: JoinCredentials): Handshake {

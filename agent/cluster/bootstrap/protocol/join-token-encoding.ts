@@ -4,6 +4,7 @@ import type { PeerAddresses } from "#agent/ports/mesh-transport.ts";
 import { JOIN_TOKEN_PREFIX } from "#shared/contract/bootstrap.ts";
 import { validOrNull } from "#shared/contract/validate.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { tryParseJson } from "#shared/lib/json.ts";
 import { TOKEN_CHARS_MAX, TOKEN_PEERS_MAX } from "#shared/lib/limits.ts";
 
 const ADDRESSES_PER_PEER_MAX = 8;
@@ -66,9 +67,7 @@ export function decodeToken(text: string): TokenContent {
 
 function parsePayload(text: string): unknown {
   if (!text.startsWith(JOIN_TOKEN_PREFIX) || text.length > TOKEN_CHARS_MAX) return null;
-  try {
-    return JSON.parse(Buffer.from(text.slice(JOIN_TOKEN_PREFIX.length), "base64url").toString("utf8"));
-  } catch {
-    return null;
-  }
+  return (
+    tryParseJson(Buffer.from(text.slice(JOIN_TOKEN_PREFIX.length), "base64url").toString("utf8")) ?? null
+  );
 }

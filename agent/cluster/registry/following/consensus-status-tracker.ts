@@ -8,6 +8,7 @@ import type { StateMachine } from "#agent/cluster/registry/state/state-machine.t
 import type { Freshness } from "#agent/cluster/registry/state/staleness-tracker.ts";
 import type { Message, VoterConfig } from "#shared/cluster/consensus/raft-messages.ts";
 import { canElect, isVoter, quorumReached } from "#shared/cluster/consensus/quorum.ts";
+import { isVoterOrLearner } from "#shared/cluster/consensus/sender-filter.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /**
@@ -150,8 +151,4 @@ export class StatusTracker {
     const { self } = this.#deps.transport;
     return quorumReached(config, (peer) => (peer === self ? Infinity : (atMs.get(peer) ?? -Infinity)));
   }
-}
-
-function isVoterOrLearner(config: VoterConfig, self: MemberId): boolean {
-  return isVoter(config, self) || config.learners.includes(self);
 }

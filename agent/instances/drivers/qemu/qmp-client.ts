@@ -3,6 +3,7 @@ import type { Socket } from "node:net";
 import { Type, type Static, type TSchema } from "typebox";
 import { Value } from "typebox/value";
 
+import { tryParseJson } from "#shared/lib/json.ts";
 import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 
 /** Commands need a timeout because QEMU stops responding while its network connections hang. */
@@ -141,13 +142,5 @@ export class QmpClient implements Disposable {
       if (message.error === undefined) pending?.resolve(message.return);
       else pending?.reject(new QmpCommandError(message.error.desc));
     }
-  }
-}
-
-function tryParseJson(line: string): unknown {
-  try {
-    return JSON.parse(line);
-  } catch {
-    return null;
   }
 }
