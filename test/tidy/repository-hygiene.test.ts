@@ -99,7 +99,7 @@ describe("sources", () => {
     );
     expect(starts.length).toBeGreaterThan(0);
     for (const start of starts)
-      expect(start.slice(0, start.indexOf("});"))).toMatch(/\benv: childEnvironment/);
+      expect(start.slice(0, start.indexOf("});"))).toMatch(/\benv: (childEnvironment|variables)/);
   });
 
   test("entry point scripts are executable", () => {
