@@ -137,13 +137,15 @@ describe("the APIs", () => {
 
   test("create a zone and reject a stale conditional update", async () => {
     const own = { "admin:PASSWORD": `${ADMIN.username}:${ADMIN.password}`, "127.0.0.1:9443": at(one) };
-    const output = await runScript(printed("api/COMMON", "m()", own));
+    // Creating a database also creates a zone, so the example's zone need not be the first.
+    const id = Number((await one.post("/api/v1/zone", { name: "previous" })).json.data.id) + 1;
+    const output = await runScript(printed("api/COMMON", "m()", { ...own, "zone/1": `zone/${id}` }));
     expect(output.match(/(?<="message":")\w+/g)).toEqual(["ok", "ok", "precondition_failed"]);
-    expect((await one.get("/api/v1/zone/1")).text).toContain("hall 1");
+    expect((await one.get(`/api/v1/zone/${id}`)).text).toContain("hall 1");
 
     const script = printed("api/orchestrator", "curl", adminAtOne());
     const [create] = commandsOf(script, 1);
-    expect(script).toContain(`# ${(await asAdmin(create)).replace('"id":2', '"id":1')}`);
+    expect(script).toContain(`# ${(await asAdmin(create)).replace(`"id":${id + 1}`, '"id":1')}`);
   });
 
   test("create a database through a job that can be watched", async () => {

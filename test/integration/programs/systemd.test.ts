@@ -48,7 +48,7 @@ test("the unit starts the agent, accepts notifications from children and allows 
   expect(unit).toMatch(/^ExecStart=\/usr\/bin\/muster agent$/m);
   expect(unit).toMatch(/^Type=notify$/m);
   expect(unit).toMatch(/^NotifyAccess=all$/m);
-  const stopMs = Number(/STOP_MS_MAX = (\d+)/.exec(read("agent/main.ts"))?.[1]);
+  const stopMs = Number(/SHUTDOWN_TIMEOUT_MS = (\d+)/.exec(read("agent/main.ts"))?.[1]);
   expect(Number(/^TimeoutStopSec=(\d+)$/m.exec(unit)?.[1]) * 1000).toBeGreaterThan(stopMs);
 });
 

@@ -131,7 +131,8 @@ test.each([
     if (isKnown) applyMissedUpdates = () => log.must({ type: "instance.change", uuid: UUID, disks });
     reconciler = createReconciler(storage);
     reconciler.start();
-    await clock.until(() => reconciler.report?.state === desired);
+    // Disk I/O takes real time, so a limit in virtual time would expire early on a busy machine.
+    await clock.until(() => reconciler.report?.state === desired, Infinity);
     const prefix = await readFile(file, "utf8").then(
       (text) => text.slice(0, 4),
       () => null,
