@@ -30,7 +30,9 @@ const INSTANCES = [
 const TRANSLATOR = [
   "#shared/**",
   "#agent/api/ports.ts",
-  "#agent/api/http/route-helpers.ts",
+  "#agent/api/http/caller-context.ts",
+  "#agent/api/http/error-responses.ts",
+  "#agent/api/http/trim-body-fields.ts",
   "#agent/api/http/access-control.ts",
   "#agent/api/http/declare-route.ts",
   "#agent/api/http/dry-run.ts",

@@ -9,6 +9,7 @@ import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts"
 import { AppError } from "#shared/errors/app-error.ts";
 import { BOOTSTRAP_WAIT_MS_MAX, BOOTSTRAP_WAITERS_MAX } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
+import { raceTimeout } from "#agent/lib/timeouts.ts";
 
 declare module "fastify" {
   interface FastifyContextConfig {
@@ -82,18 +83,15 @@ export class BootstrapWaiters implements Disposable {
       throw new AppError("overloaded", { what: "the number of callers that wait for the bootstrap" });
     }
     const { promise: released, resolve: release } = Promise.withResolvers<void>();
-    const finished = new AbortController();
     using _ = bootstrap.onChange((state) => {
       if (stateNameOf(state) !== known) release();
     });
     this.#releases.add(release);
     try {
-      const timeout = this.#deps.clock.sleep(timeoutMs, AbortSignal.any([signal, finished.signal]));
-      await Promise.race([released, timeout]);
+      await raceTimeout(this.#deps.clock, timeoutMs, released, undefined, signal);
     } finally {
       this.#releases.delete(release);
       releaseSlot();
-      finished.abort();
     }
   }
 

@@ -7,6 +7,7 @@ import type {
 } from "#agent/ports/database-engines.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
+import { raceTimeout } from "#agent/lib/timeouts.ts";
 
 /** Slightly longer than a host's own timeout for a hung database. */
 const QUERY_TIMEOUT_MS = 2500;
@@ -49,10 +50,7 @@ export class EngineStatusCollector {
 
   async #settleWithTimeout(pending: readonly Promise<unknown>[]): Promise<void> {
     if (pending.length === 0) return;
-    const done = new AbortController();
-    const timeout = this.#deps.clock.sleep(QUERY_TIMEOUT_MS, done.signal).catch(() => undefined);
-    await Promise.race([Promise.allSettled(pending), timeout]);
-    done.abort();
+    await raceTimeout(this.#deps.clock, QUERY_TIMEOUT_MS, Promise.allSettled(pending));
   }
 
   #query(peer: MemberId): Promise<readonly EngineStatus[]> {

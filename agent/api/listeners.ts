@@ -22,6 +22,7 @@ import type { Log } from "#agent/ports/log.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { HTTP_CONNECTIONS_MAX, HTTP_HEADER_BYTES_MAX } from "#shared/lib/limits.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
 
 interface Deps {
   readonly app: Pick<RestApi, "ready" | "routing" | "close">;
@@ -96,7 +97,7 @@ export class Listeners {
         await this.#openOne(listen);
       } catch (error) {
         await this.close(0);
-        throw new Error(`cannot listen on ${describe(listen)}: ${messageOf(error)}`, { cause: error });
+        throw new Error(`cannot listen on ${describe(listen)}: ${errorMessage(error)}`, { cause: error });
       }
     }
     this.#deps.log.info({ urls: this.urls, sockets: this.sockets }, "api listening");
@@ -326,8 +327,4 @@ function describe(listen: ApiListener): string {
   return listen.type === "unix"
     ? `unix:${listen.path}`
     : `${listen.scheme}://${hostInUrl(listen.address)}:${listen.port}`;
-}
-
-function messageOf(error: unknown): string {
-  return error instanceof Error ? error.message : String(error);
 }

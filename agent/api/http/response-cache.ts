@@ -1,6 +1,6 @@
-import type { FastifyRequest } from "fastify";
+import { hash } from "node:crypto";
 
-import { contentEtag } from "#agent/api/http/route-helpers.ts";
+import type { FastifyRequest } from "fastify";
 
 export interface CacheSource {
   /** Returns a string that changes whenever the data does. */
@@ -98,4 +98,9 @@ export class ResponseCache {
     this.#bytes -= this.#entries.get(name)?.text.length ?? 0;
     this.#entries.delete(name);
   }
+}
+
+/** Returns a content hash ETag, for responses with data that the registry does not version. */
+export function contentEtag(text: Buffer): string {
+  return `"${hash("sha256", text, "base64url").slice(0, 22)}"`;
 }

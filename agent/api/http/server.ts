@@ -19,7 +19,7 @@ import { collectRoutes, type RouteTable } from "#agent/api/http/route-table.ts";
 import { routedUrl } from "#agent/api/http/openstack-routing.ts";
 import { registerValidation } from "#agent/api/http/validation.ts";
 import { isPageNavigation } from "#agent/api/http/browser-requests.ts";
-import { ErrorFormats, sendError, type ErrorFormatter } from "#agent/api/http/route-helpers.ts";
+import { ErrorFormats, sendError, type ErrorFormatter } from "#agent/api/http/error-responses.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX, HTTP_URL_BYTES_MAX } from "#shared/lib/limits.ts";
 

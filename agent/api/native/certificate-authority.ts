@@ -1,4 +1,4 @@
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { Authority, AuthorityPatch, NewAuthority } from "#shared/contract/certificate-authority.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 

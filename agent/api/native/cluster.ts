@@ -1,6 +1,6 @@
 import { DryRunEnded, isDryRun } from "#agent/api/http/dry-run.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { yieldLosses } from "#shared/cluster/bootstrap/split-brain-losses.ts";
 import { Cluster, ClusterPatch, YieldedCluster } from "#shared/contract/native.ts";
 import { AppError } from "#shared/errors/app-error.ts";

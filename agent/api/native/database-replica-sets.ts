@@ -3,7 +3,7 @@ import { Type } from "typebox";
 
 import { described, Flag } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import {
   DatabaseAccess,
   DatabaseChange,

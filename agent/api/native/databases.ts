@@ -7,7 +7,7 @@ import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { formatNameList } from "#shared/lib/format.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import {
   BackupList,
   DatabaseList,

@@ -1,4 +1,4 @@
-import { HTTP_STATUS, type WireError } from "#agent/api/http/route-helpers.ts";
+import { HTTP_STATUS, type WireError } from "#agent/api/http/error-responses.ts";
 import type { NativeError } from "#shared/contract/native.ts";
 import type { AppError } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";

@@ -6,7 +6,7 @@ import { Type } from "typebox";
 import type { IndexStamps } from "#agent/api/index-stamps.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/http/conditional-requests.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { Group, GroupList, GroupPatch, NewGroup } from "#shared/contract/native.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { byText } from "#shared/lib/canonical-order.ts";

@@ -2,7 +2,8 @@ import type { FastifyPluginAsync } from "fastify";
 
 import { dashboardRoutes } from "#agent/api/dashboard/routes.ts";
 import type { ApiDeps, Jobs } from "#agent/api/ports.ts";
-import { registerErrorFormat, trimBodies } from "#agent/api/http/route-helpers.ts";
+import { registerErrorFormat } from "#agent/api/http/error-responses.ts";
+import { trimBodies } from "#agent/api/http/trim-body-fields.ts";
 import type { Authorities } from "#agent/ports/credentials.ts";
 import type { Consoles, Usages } from "#agent/ports/instances.ts";
 import type { AgentLogs, Diagnostics, Issues, RecentHistory } from "#agent/ports/issues.ts";

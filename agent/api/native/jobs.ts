@@ -2,7 +2,7 @@ import type { FastifyContextConfig } from "fastify";
 import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { Job, type JobHead, JobList } from "#shared/contract/jobs.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";

@@ -2,7 +2,7 @@ import type { FastifyContextConfig } from "fastify";
 import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { JoinTokenList, NewJoinToken, TokenRequest, type JoinToken } from "#shared/contract/native.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { TOKEN_TTL_MS_DEFAULT } from "#shared/lib/limits.ts";

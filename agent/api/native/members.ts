@@ -4,7 +4,7 @@ import type { IndexStamps } from "#agent/api/index-stamps.ts";
 import { described, Flag, NO_CONTENT } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/http/conditional-requests.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { Member, MemberList, MemberPatch } from "#shared/contract/native.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";

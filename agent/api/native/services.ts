@@ -4,7 +4,7 @@ import type { IndexStamps } from "#agent/api/index-stamps.ts";
 import { AnyObject, described, partial, Text } from "#agent/api/openapi/operation.ts";
 import type { Commands, Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/http/conditional-requests.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
 import {

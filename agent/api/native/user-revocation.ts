@@ -2,7 +2,7 @@ import type { FastifyContextConfig } from "fastify";
 import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { passwordRule } from "#shared/cluster/bootstrap/validate-credential-format.ts";
 import {
   Deeds,

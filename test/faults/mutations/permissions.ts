@@ -17,7 +17,7 @@ export const PERMISSIONS: MutationGroup = {
     {
       name: "operators see secret options and parameters",
       edits: [
-        { file: "agent/api/http/route-helpers.ts", find: '?.role === "admin"', put: '?.role !== "viewer"' },
+        { file: "agent/api/http/caller-context.ts", find: '?.role === "admin"', put: '?.role !== "viewer"' },
       ],
     },
     {

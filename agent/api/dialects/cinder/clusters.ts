@@ -4,7 +4,8 @@ import { Type } from "typebox";
 import { object, returns } from "#agent/api/openapi/operation.ts";
 import { isAtLeast } from "#agent/api/openstack/microversions.ts";
 import { STATUS_MESSAGES } from "#agent/api/openstack/status-messages.ts";
-import { sendError, writeContext } from "#agent/api/http/route-helpers.ts";
+import { sendError } from "#agent/api/http/error-responses.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { type ServiceClusterView, serviceClusters } from "#shared/services/cluster-views.ts";
 

@@ -1,6 +1,6 @@
 import type { FastifyRequest } from "fastify";
 
-import { NOT_JSON } from "#agent/api/http/route-helpers.ts";
+import { NOT_JSON } from "#agent/api/http/error-responses.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HTTP_BODY_BYTES_MAX } from "#shared/lib/limits.ts";
 

@@ -3,7 +3,7 @@ import { Type } from "typebox";
 
 import { described, each, object, returns, Text, Texts } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { canSeeSecrets } from "#agent/api/http/route-helpers.ts";
+import { canSeeSecrets } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { planOnLeader, type InstanceOrder } from "#shared/instances/placement-orders.ts";
 import { instanceView } from "#shared/instances/status-views.ts";

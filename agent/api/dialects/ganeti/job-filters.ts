@@ -3,7 +3,7 @@ import { Type, type Static } from "typebox";
 import { Value } from "typebox/value";
 
 import { each, Integer, object, partial, returns, Text } from "#agent/api/openapi/operation.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { isMalformed } from "#shared/lib/record-filter.ts";
 import { epochMs } from "#shared/lib/time.ts";

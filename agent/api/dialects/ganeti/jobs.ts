@@ -3,7 +3,7 @@ import { Type } from "typebox";
 
 import { Flag, Integer, object, orNull, returns, Text, Texts } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { jobOf, listedJobs } from "#shared/jobs/job-list.ts";
 import { canonicalJson } from "#shared/lib/canonical-order.ts";

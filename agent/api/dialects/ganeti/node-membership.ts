@@ -1,7 +1,7 @@
 import { Type } from "typebox";
 
 import { each, Integer, object, returns, Text } from "#agent/api/openapi/operation.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { TOKEN_TTL_MS_DEFAULT } from "#shared/lib/limits.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";

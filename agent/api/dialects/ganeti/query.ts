@@ -13,7 +13,7 @@ import {
   Texts,
 } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { canSeeSecrets } from "#agent/api/http/route-helpers.ts";
+import { canSeeSecrets } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { QUERY_COMPARISONS_MAX } from "#shared/lib/limits.ts";
 import { byText } from "#shared/lib/canonical-order.ts";

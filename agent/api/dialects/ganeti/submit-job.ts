@@ -1,7 +1,8 @@
 import type { FastifyRequest } from "fastify";
 
 import type { Jobs, WriteContext } from "#agent/api/ports.ts";
-import { contentEtag, writeContext } from "#agent/api/http/route-helpers.ts";
+import { contentEtag } from "#agent/api/http/response-cache.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { Command } from "#shared/registry/commands.ts";

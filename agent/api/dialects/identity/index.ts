@@ -1,7 +1,7 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import type { ApiDeps } from "#agent/api/ports.ts";
-import { registerErrorFormat } from "#agent/api/http/route-helpers.ts";
+import { registerErrorFormat } from "#agent/api/http/error-responses.ts";
 
 import { toIdentityError } from "./errors.ts";
 import { projectRoutes } from "./projects.ts";

@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import type { Queries, Target } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { ForceQuery } from "#shared/contract/dry-run.ts";
 import {
   RollbackResponse,

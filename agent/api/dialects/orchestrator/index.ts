@@ -1,7 +1,8 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import type { Commands, Queries } from "#agent/api/ports.ts";
-import { registerErrorFormat, trimBodies } from "#agent/api/http/route-helpers.ts";
+import { registerErrorFormat } from "#agent/api/http/error-responses.ts";
+import { trimBodies } from "#agent/api/http/trim-body-fields.ts";
 
 import { toOrchestratorError } from "./errors.ts";
 import { registerStringCoercion } from "./coerce-strings.ts";

@@ -1,5 +1,5 @@
 import type { Target } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { DetectedNodes } from "#shared/contract/orchestrator.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { restoreMaskedSecrets } from "#shared/lib/mask-secrets.ts";

@@ -2,7 +2,7 @@ import { type Static, Type } from "typebox";
 
 import { object } from "#agent/api/openapi/operation.ts";
 import type { Target } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { NewReplicaSet } from "#shared/contract/orchestrator.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { replicaSetsByUuid } from "#shared/registry/queries/replica-sets.ts";

@@ -1,6 +1,6 @@
 import { Texts } from "#agent/api/openapi/operation.ts";
 import type { Target } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { routersByUuid } from "#shared/registry/queries/replica-sets.ts";
 
 import { READ_ROUTERS, WRITE, defineRoutes } from "./route-access.ts";

@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import { each, Flag, Integer, object, partial, Text } from "#agent/api/openapi/operation.ts";
 import type { Target } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { ZoneWeights } from "#shared/contract/orchestrator.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { AppError } from "#shared/errors/app-error.ts";

@@ -13,7 +13,7 @@ import {
   Texts,
 } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { canSeeSecrets } from "#agent/api/http/route-helpers.ts";
+import { canSeeSecrets } from "#agent/api/http/caller-context.ts";
 import { ZoneList, ZoneWeights } from "#shared/contract/orchestrator.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { MASK, withoutSecrets } from "#shared/lib/mask-secrets.ts";

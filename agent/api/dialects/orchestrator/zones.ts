@@ -1,6 +1,6 @@
 import { object } from "#agent/api/openapi/operation.ts";
 import type { Target } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { NewZone, WarningsResponse, ZoneList, ZoneWeights } from "#shared/contract/orchestrator.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { zonesById } from "#shared/registry/queries/zones.ts";

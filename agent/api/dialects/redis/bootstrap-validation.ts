@@ -1,5 +1,5 @@
 import { disconnectSignal } from "#agent/api/http/client-disconnect.ts";
-import { sendError, type WireError } from "#agent/api/http/route-helpers.ts";
+import { sendError, type WireError } from "#agent/api/http/error-responses.ts";
 import { type OperationDetails, returns } from "#agent/api/openapi/operation.ts";
 import { isBootstrapError, toFailure } from "#shared/cluster/bootstrap/error-codes.ts";
 import { BOOTSTRAP_ACTIONS, type BootstrapFailure } from "#shared/cluster/bootstrap/state-machine.ts";

@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import type { Queries, Target } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { ClusterPolicy, POLICY_DEFAULT } from "#shared/registry/records/cluster.ts";
 
 import { clusterOf } from "./cluster.ts";

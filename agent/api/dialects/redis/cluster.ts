@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { CERTIFICATE_CHARS_MAX, DNS_SUFFIXES_MAX, PASSWORD_MIN_LENGTH_MAX } from "#shared/registry/limits.ts";
 import { isoSeconds } from "#shared/lib/time.ts";

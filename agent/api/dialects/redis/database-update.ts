@@ -1,7 +1,7 @@
 import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { SetChange } from "#shared/databases/plans/change.ts";
 import { HOST_TASK } from "#shared/databases/plans/create.ts";
 import {

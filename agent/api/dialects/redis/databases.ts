@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { described, type OperationDetails, Text } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { databaseSteps, databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
 import type { SetSpec } from "#shared/databases/plans/create.ts";
 import { backupJobSpec, lockOf } from "#shared/databases/plans/data-copy-jobs.ts";

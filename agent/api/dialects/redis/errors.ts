@@ -1,4 +1,4 @@
-import { HTTP_STATUS, type WireError } from "#agent/api/http/route-helpers.ts";
+import { HTTP_STATUS, type WireError } from "#agent/api/http/error-responses.ts";
 import { AnyObject, described, object, Text } from "#agent/api/openapi/operation.ts";
 import { isBootstrapError } from "#shared/cluster/bootstrap/error-codes.ts";
 import { AppError } from "#shared/errors/app-error.ts";

@@ -1,6 +1,7 @@
 import type { FastifyPluginAsync } from "fastify";
 
-import { registerErrorFormat, trimBodies } from "#agent/api/http/route-helpers.ts";
+import { registerErrorFormat } from "#agent/api/http/error-responses.ts";
+import { trimBodies } from "#agent/api/http/trim-body-fields.ts";
 
 import { bdbActionRoutes } from "./database-action-routes.ts";
 import { bdbChangeRoutes } from "./database-update.ts";

@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { licenseViolation } from "#shared/cluster/bootstrap/license-format.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { LICENSE_CHARS_MAX } from "#shared/registry/limits.ts";

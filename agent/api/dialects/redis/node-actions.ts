@@ -1,7 +1,7 @@
 import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";

@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { rackRule } from "#shared/cluster/bootstrap/validate-request.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";

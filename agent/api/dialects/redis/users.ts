@@ -3,7 +3,7 @@ import { Type, type Static } from "typebox";
 
 import type { OperationDetails } from "#agent/api/openapi/operation.ts";
 import type { Queries, Target, WriteContext } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { passwordRule, userNameRule } from "#shared/cluster/bootstrap/validate-credential-format.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";

@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { canSeeSecrets, writeContext } from "#agent/api/http/route-helpers.ts";
+import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
 import { object, Text } from "#agent/api/openapi/operation.ts";
 import { clusterSubject, orderJobSpec } from "#shared/elastic/action-orders.ts";
 import { commands } from "#shared/elastic/plans/action-steps.ts";

@@ -1,6 +1,6 @@
 import { MicroversionError, versionText } from "#agent/api/openstack/microversions.ts";
 import { STATUS_MESSAGES } from "#agent/api/openstack/status-messages.ts";
-import { HTTP_STATUS, type WireError } from "#agent/api/http/route-helpers.ts";
+import { HTTP_STATUS, type WireError } from "#agent/api/http/error-responses.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { classOf } from "#shared/errors/classes.ts";
 

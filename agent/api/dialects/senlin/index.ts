@@ -1,7 +1,8 @@
 import type { FastifyPluginAsync } from "fastify";
 
 import { addOpenStackHeaders, negotiateVersions } from "#agent/api/openstack/microversions.ts";
-import { registerErrorFormat, trimBodies } from "#agent/api/http/route-helpers.ts";
+import { registerErrorFormat } from "#agent/api/http/error-responses.ts";
+import { trimBodies } from "#agent/api/http/trim-body-fields.ts";
 
 import { serviceInfoRoutes } from "./service-info.ts";
 import { actionRoutes } from "./actions.ts";

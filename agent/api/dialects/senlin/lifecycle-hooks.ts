@@ -1,6 +1,6 @@
 import type { FastifyRequest } from "fastify";
 
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 
 import { actionsOf } from "./action-view.ts";

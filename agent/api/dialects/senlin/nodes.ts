@@ -1,4 +1,4 @@
-import { canSeeSecrets, writeContext } from "#agent/api/http/route-helpers.ts";
+import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
 import { AnyObject, Flag, Text } from "#agent/api/openapi/operation.ts";
 import { nodeName } from "#shared/registry/queries/elastic.ts";
 import { resolveInstance } from "#shared/registry/queries/instances.ts";

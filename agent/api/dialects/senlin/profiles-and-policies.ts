@@ -2,7 +2,7 @@ import type { FastifyRequest } from "fastify";
 
 import { NO_CONTENT } from "#agent/api/openapi/operation.ts";
 import { repr } from "#agent/api/openstack/python-repr.ts";
-import { canSeeSecrets, writeContext } from "#agent/api/http/route-helpers.ts";
+import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { colocationNodes, profilesColocatedWith } from "#shared/elastic/colocation.ts";
 import { SpecValidationError } from "#shared/elastic/spec-schema.ts";

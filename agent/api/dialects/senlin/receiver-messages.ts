@@ -1,6 +1,6 @@
 import type { FastifyRequest } from "fastify";
 
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { clusterSubject } from "#shared/elastic/action-orders.ts";
 import type { Receiver } from "#shared/registry/records/receiver.ts";
 

@@ -3,7 +3,7 @@ import type { FastifyRequest } from "fastify";
 import { described, each, NO_CONTENT, orNull, partial, Text } from "#agent/api/openapi/operation.ts";
 import { baseUrl } from "#agent/api/openstack/base-url.ts";
 import type { Principal } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/route-helpers.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { clusterSubject, orderJobSpec } from "#shared/elastic/action-orders.ts";
 import { type Receiver, ReceiverKind } from "#shared/registry/records/receiver.ts";
 import { loginOf } from "#shared/registry/permissions.ts";

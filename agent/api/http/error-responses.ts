@@ -1,16 +1,11 @@
-import { hash, randomUUID } from "node:crypto";
+import { randomUUID } from "node:crypto";
 
 import type { FastifyError, FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 
 import type { Gate } from "#agent/api/http/access-control.ts";
 import { SESSION_HEADER } from "#agent/api/auth/sessions.ts";
-import { DryRunEnded, reviewOf, sendLosses } from "#agent/api/http/dry-run.ts";
-import { disconnectSignal } from "#agent/api/http/client-disconnect.ts";
-import type { IndexStamps } from "#agent/api/index-stamps.ts";
-import type { Principal, Target, WriteContext } from "#agent/api/ports.ts";
-import { expectationOf, preconditionFailed } from "#agent/api/http/conditional-requests.ts";
+import { DryRunEnded, sendLosses } from "#agent/api/http/dry-run.ts";
 import { pathOf } from "#agent/api/http/request-log.ts";
-import { auditContextOf } from "#agent/api/http/audit-context.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { ErrorClass } from "#shared/errors/classes.ts";
 import type { BadField } from "#shared/errors/kinds.ts";
@@ -72,12 +67,6 @@ interface ErrorFormat {
 declare module "fastify" {
   interface FastifyInstance {
     errorForms?: ErrorFormats;
-    /** Qualifies log indexes with the cluster id and incarnation. */
-    history: IndexStamps;
-  }
-  interface FastifyRequest {
-    /** The authenticated caller; null if the route needs no credentials. */
-    principal: Principal | null;
   }
 }
 
@@ -96,49 +85,6 @@ export class ErrorFormats {
   }
 }
 
-/** Whether the caller may see passwords, and secrets in options and parameters. */
-export function canSeeSecrets({ principal }: FastifyRequest): boolean {
-  return principal?.role === "admin";
-}
-
-/** Printable ASCII, used verbatim: any quotes are part of the key. */
-const IDEMPOTENCY_KEY = /^[\x21-\x7e]{1,128}$/;
-
-/**
- * Builds a write's context: caller, Idempotency-Key, If-Match condition and disconnect signal. `target` is the record
- * that a GET of the same path returns; without it, If-Match is rejected. Throws `bad_request`, `unauthenticated` or
- * `precondition_failed`.
- */
-export function writeContext(request: FastifyRequest, target: Target | null = null): WriteContext {
-  const by = request.principal;
-  if (by === null) throw new AppError("unauthenticated", {});
-  const key = idempotencyKey(request);
-  const { history } = request.server;
-  const expect = expectationOf(request, history, target);
-  // Fail an outdated If-Match early, except with an idempotency key: a retry must get the original result.
-  if (expect !== undefined && key === undefined && history.isOutdated(expect))
-    throw preconditionFailed(expect);
-  const via = auditContextOf(request);
-  const review = reviewOf(request);
-  return {
-    by,
-    ...(review === undefined ? {} : { review }),
-    ...(via === null ? {} : { via }),
-    ...(key === undefined ? {} : { key }),
-    ...(expect === undefined ? {} : { expect }),
-    signal: disconnectSignal(request),
-  };
-}
-
-function idempotencyKey({ headers }: FastifyRequest): string | undefined {
-  const key = headers["idempotency-key"];
-  if (key === undefined || (typeof key === "string" && IDEMPOTENCY_KEY.test(key))) return key;
-  throw new AppError("bad_request", {
-    field: "Idempotency-Key",
-    rule: "must be 1 to 128 visible ASCII characters",
-  });
-}
-
 /**
  * Sets the error format for a plugin's routes. Call once, before registering them. `own` also applies it to unmatched
  * requests (404, 405, malformed URLs) under those paths.
@@ -146,33 +92,6 @@ function idempotencyKey({ headers }: FastifyRequest): string | undefined {
 export function registerErrorFormat(app: FastifyInstance, toWire: ErrorFormatter, own?: OwnedPaths): void {
   if (own !== undefined) app.errorForms?.add(toWire, own);
   app.setErrorHandler<FastifyError>((error, request, reply) => sendError(request, reply, toWire, error));
-}
-
-/**
- * Trims these string or string list fields before validation, since values from tables and scripts often carry
- * whitespace. Subtrees named in `whole` are left untouched.
- */
-export function trimBodies(
-  app: FastifyInstance,
-  { fields, whole = [] }: { readonly fields: readonly string[]; readonly whole?: readonly string[] },
-): void {
-  const trim = (value: unknown): unknown => {
-    if (typeof value === "string") return value.trim();
-    return Array.isArray(value) ? value.map(trim) : value;
-  };
-  const visit = (value: unknown): void => {
-    if (typeof value !== "object" || value === null) return;
-    const holder = value as Record<string, unknown>;
-    for (const [key, part] of Object.entries(holder)) {
-      if (whole.includes(key)) continue;
-      if (!Array.isArray(value) && fields.includes(key)) holder[key] = trim(part);
-      visit(part);
-    }
-  };
-  app.addHook("preValidation", (request, _reply, done) => {
-    visit(request.body);
-    done();
-  });
 }
 
 /** Sends an error in an API's format. Unexpected errors are logged with their stack and an incident id. */
@@ -197,11 +116,6 @@ export function sendError(
   if (wire.status === 401 && SESSION_HEADER in request.headers)
     reply.header("www-authenticate", 'Session realm="muster"');
   return reply.send(wire.body);
-}
-
-/** Returns a content hash ETag, for responses with data that the registry does not version. */
-export function contentEtag(text: Buffer): string {
-  return `"${hash("sha256", text, "base64url").slice(0, 22)}"`;
 }
 
 export const NOT_JSON: BadField = { field: "body", rule: "must be valid JSON" };
