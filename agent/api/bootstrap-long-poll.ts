@@ -2,7 +2,7 @@ import type { FastifyInstance } from "fastify";
 
 import { quotaKeyOf } from "#agent/api/auth/callers.ts";
 import { disconnectSignal } from "#agent/api/http/client-disconnect.ts";
-import type { Queries } from "#agent/api/ports.ts";
+import type { Queries } from "./ports.ts";
 import { parseWait } from "#agent/api/http/read-options.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";

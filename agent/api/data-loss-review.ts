@@ -1,5 +1,5 @@
 import { DryRunEnded } from "#agent/api/http/dry-run.ts";
-import type { ApiDeps, Commands, Jobs, WriteContext } from "#agent/api/ports.ts";
+import type { ApiDeps, Commands, Jobs, WriteContext } from "./ports.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";

@@ -7,7 +7,7 @@ import { orchestratorDialect } from "#agent/api/dialects/orchestrator/index.ts";
 import { redisDialect } from "#agent/api/dialects/redis/index.ts";
 import { senlinDialect } from "#agent/api/dialects/senlin/index.ts";
 import { nativeApi, type NativeDeps } from "#agent/api/native/index.ts";
-import type { Jobs } from "#agent/api/ports.ts";
+import type { Jobs } from "./ports.ts";
 
 export interface DialectOptions {
   /** Whether elastic clusters that still have policies or receivers can be deleted. Default: false. */

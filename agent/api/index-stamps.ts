@@ -1,4 +1,4 @@
-import type { Queries } from "#agent/api/ports.ts";
+import type { Queries } from "./ports.ts";
 import type { Expectation } from "#shared/registry/envelope.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 

@@ -1,7 +1,7 @@
 import { randomInt } from "node:crypto";
 
-import { ChangeWaiters } from "#agent/api/blocking-read-waiters.ts";
-import type { Commands, Jobs, Principal, WriteContext } from "#agent/api/ports.ts";
+import { ChangeWaiters } from "./blocking-read-waiters.ts";
+import type { Commands, Jobs, Principal, WriteContext } from "./ports.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";

@@ -13,7 +13,7 @@ import { withFairScheduling } from "#agent/lib/admission/fair-http-scheduling.ts
 import { isLoopback, markUnixConnection } from "#agent/api/auth/callers.ts";
 import type { TlsIdentity } from "#agent/api/tls/certificate.ts";
 import { ConnectionTracker } from "#agent/api/http/connection-tracker.ts";
-import type { RestApi } from "#agent/api/rest-api.ts";
+import type { RestApi } from "./rest-api.ts";
 import { listenOnUnixSocket } from "#agent/api/http/unix-socket.ts";
 import { handleMalformedRequests } from "#agent/api/http/malformed-requests.ts";
 import type { Clock } from "#agent/ports/clock.ts";

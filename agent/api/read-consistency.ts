@@ -1,12 +1,12 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 
-import { ChangeWaiters } from "#agent/api/blocking-read-waiters.ts";
+import { ChangeWaiters } from "./blocking-read-waiters.ts";
 import { quotaKeyOf } from "#agent/api/auth/callers.ts";
 import { disconnectSignal } from "#agent/api/http/client-disconnect.ts";
-import type { Queries } from "#agent/api/ports.ts";
+import type { Queries } from "./ports.ts";
 import { requireMatch, entityTag, isNotModified } from "#agent/api/http/conditional-requests.ts";
 import { takeReadOptions, type ReadOptions } from "#agent/api/http/read-options.ts";
-import { lastChange, readScopeOf, etagVersionOf, type ReadScope } from "#agent/api/read-scope.ts";
+import { lastChange, readScopeOf, etagVersionOf, type ReadScope } from "./read-scope.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";

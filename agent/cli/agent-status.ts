@@ -1,5 +1,5 @@
-import { callAndParse, type Target } from "#agent/cli/api-client.ts";
-import { keyValueTable } from "#agent/cli/format-table.ts";
+import { callAndParse, type Target } from "./api-client.ts";
+import { keyValueTable } from "./format-table.ts";
 import { validOrNull } from "#shared/contract/validate.ts";
 import type { OverdueBackupSet } from "#shared/contract/databases.ts";
 import type { HostRow } from "#shared/contract/issues.ts";

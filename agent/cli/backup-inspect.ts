@@ -1,9 +1,9 @@
 import { constants } from "node:fs";
 import { open } from "node:fs/promises";
 
-import { codeOf, sha256 } from "#agent/cli/backup-file.ts";
-import { CliError } from "#agent/cli/api-client.ts";
-import { bytes as size, table } from "#agent/cli/format-table.ts";
+import { codeOf, sha256 } from "./backup-file.ts";
+import { CliError } from "./api-client.ts";
+import { bytes as size, table, keyValueTable } from "./format-table.ts";
 import {
   BACKUP_BYTES_MAX,
   openBackup,
@@ -12,7 +12,6 @@ import {
 } from "#shared/contract/backup.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
-import { keyValueTable } from "./format-table.ts";
 
 /** A backup's contents, excluding secrets. */
 interface BackupSummary {

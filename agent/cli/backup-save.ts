@@ -1,8 +1,8 @@
 import { createHash } from "node:crypto";
 import { open, readFile, rm, type FileHandle } from "node:fs/promises";
 
-import { codeOf, sha256 } from "#agent/cli/backup-file.ts";
-import { download, CliError, responseError, type Target } from "#agent/cli/api-client.ts";
+import { codeOf, sha256 } from "./backup-file.ts";
+import { download, CliError, responseError, type Target } from "./api-client.ts";
 import { BACKUP_BYTES_MAX, openBackup, type BackupHeader } from "#shared/contract/backup.ts";
 
 const PATH = "/muster/v1/backup";

@@ -1,5 +1,5 @@
-import { call, CliError, type ApiResponse, type Target } from "#agent/cli/api-client.ts";
-import { table } from "#agent/cli/format-table.ts";
+import { call, CliError, type ApiResponse, type Target } from "./api-client.ts";
+import { table } from "./format-table.ts";
 import {
   BootstrapResponse,
   BootstrapErrorBody,

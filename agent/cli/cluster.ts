@@ -1,5 +1,5 @@
-import { callAndParse, type Target } from "#agent/cli/api-client.ts";
-import { table } from "#agent/cli/format-table.ts";
+import { callAndParse, type Target } from "./api-client.ts";
+import { table } from "./format-table.ts";
 import { validOrNull } from "#shared/contract/validate.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";

@@ -1,5 +1,5 @@
-import { callAndParse, callOrThrow, type Target } from "#agent/cli/api-client.ts";
-import { bytes, table } from "#agent/cli/format-table.ts";
+import { callAndParse, callOrThrow, type Target } from "./api-client.ts";
+import { bytes, table } from "./format-table.ts";
 import { validOrNull } from "#shared/contract/validate.ts";
 import { MemberList, type Member } from "#shared/contract/native.ts";
 

@@ -1,4 +1,4 @@
-import type { InstanceReconciler } from "#agent/instances/instance-reconciler.ts";
+import type { InstanceReconciler } from "./instance-reconciler.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";

@@ -6,7 +6,7 @@ import type {
 } from "#shared/cluster/bootstrap/state-machine.ts";
 import type { RecoveryPlan } from "#shared/cluster/bootstrap/recovery-planning.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
-import type { SubmitOptions } from "#agent/ports/registry.ts";
+import type { SubmitOptions } from "./registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { RecentChanges } from "#shared/registry/queries/changes.ts";
 

@@ -1,4 +1,4 @@
-import type { SocketAddress } from "#agent/ports/listen-address.ts";
+import type { SocketAddress } from "./listen-address.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { RedisFile } from "#shared/lib/redis-access-files.ts";

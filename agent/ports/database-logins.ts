@@ -1,4 +1,4 @@
-import type { Registry } from "#agent/ports/registry.ts";
+import type { Registry } from "./registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { DecryptLogins } from "#shared/registry/queries/logins.ts";
 import type { LoginField, RegisteredNode, EncryptedLogin } from "#shared/registry/records/node.ts";

@@ -1,4 +1,4 @@
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "./store.ts";
 import type { BackupHeader } from "#shared/contract/backup.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { RegistryState } from "#shared/registry/state.ts";

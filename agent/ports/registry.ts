@@ -1,4 +1,4 @@
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "./store.ts";
 import type { VoterConfig } from "#shared/cluster/consensus/raft-messages.ts";
 import type { Role } from "#shared/cluster/consensus/raft-interface.ts";
 import type { ErrorFacts } from "#shared/errors/kinds.ts";

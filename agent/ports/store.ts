@@ -1,4 +1,4 @@
-import type { StoragePaths } from "#agent/ports/inventory.ts";
+import type { StoragePaths } from "./inventory.ts";
 import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
 import type { PastRecovery } from "#shared/cluster/bootstrap/split-brain.ts";
 import type { Entry, SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";

@@ -1,5 +1,4 @@
-import type { Check } from "#agent/services/checks/check.ts";
-import { fail } from "#agent/services/checks/check.ts";
+import { type Check, fail } from "#agent/services/checks/check.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { ServiceReport } from "#shared/model/services.ts";

@@ -1,6 +1,6 @@
-import { loginKeysIn, type WiringContext, type Host } from "#agent/wiring/host.ts";
+import { loginKeysIn, type WiringContext, type Host } from "./host.ts";
 import { openLoginKeys } from "#agent/credentials/wiring.ts";
-import { buildMemberComponents, type MemberDeps } from "#agent/wiring/member.ts";
+import { buildMemberComponents, type MemberDeps } from "./member.ts";
 import { Mesh } from "#agent/cluster/mesh/mesh-transport.ts";
 import { MeshDatabaseBackups } from "#agent/databases/backups/peer-transfer.ts";
 import { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";

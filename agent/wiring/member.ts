@@ -6,7 +6,7 @@ import { Departure } from "#agent/cluster/bootstrap/leaving/member-departure.ts"
 import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/deps.ts";
 import { BootstrapDriver } from "#agent/cluster/bootstrap/bootstrap-driver.ts";
 import { NonMemberServer } from "#agent/cluster/bootstrap/non-member-server.ts";
-import { Cluster } from "#agent/wiring/participation.ts";
+import { Cluster } from "./participation.ts";
 import { StalledJoinController } from "#agent/controllers/stalled-joins.ts";
 import { ReplicaReplacementController } from "#agent/controllers/replica-replacement.ts";
 import { ElasticClusterController } from "#agent/controllers/elastic-clusters.ts";

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { validOrNull } from "#shared/contract/validate.ts";
+import { validOrNull } from "./validate.ts";
 import { SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
 import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";

@@ -1,4 +1,4 @@
-import type { ErrorFacts, ErrorKind, Refusal } from "#shared/errors/kinds.ts";
+import type { ErrorFacts, ErrorKind, Refusal } from "./kinds.ts";
 
 /**
  * An expected failure, reported in the error format of the caller's API dialect. Any other exception is a bug and

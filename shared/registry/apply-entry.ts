@@ -1,23 +1,18 @@
 import { assert } from "#shared/lib/assert.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { audit } from "#shared/registry/audit.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import { decodeCommand, type Decoded } from "#shared/registry/decode.ts";
-import type { Envelope } from "#shared/registry/envelope.ts";
-import { extendResultChain, rehashRecords } from "#shared/registry/state-hash.ts";
-import {
-  digestOfRequest,
-  lookupIdempotencyKey,
-  storeIdempotencyKey,
-  scopedKey,
-} from "#shared/registry/idempotency-keys.ts";
-import { LOG_TIME_JUMP_MS_MAX } from "#shared/registry/limits.ts";
+import { audit } from "./audit.ts";
+import type { Command } from "./commands.ts";
+import { decodeCommand, type Decoded } from "./decode.ts";
+import type { Envelope } from "./envelope.ts";
+import { extendResultChain, rehashRecords } from "./state-hash.ts";
+import { digestOfRequest, lookupIdempotencyKey, storeIdempotencyKey, scopedKey } from "./idempotency-keys.ts";
+import { LOG_TIME_JUMP_MS_MAX } from "./limits.ts";
 import { refuse } from "#shared/registry/reducers/outcome.ts";
 import type { Rule } from "#shared/registry/reducers/command-rule.ts";
-import { checkWritePermission } from "#shared/registry/permissions.ts";
-import { checkSession } from "#shared/registry/client-sessions.ts";
-import type { Change, CommandResult, RegistryState } from "#shared/registry/state.ts";
-import { updateChangedAt, versionOf, updateRecordVersions } from "#shared/registry/record-versions.ts";
+import { checkWritePermission } from "./permissions.ts";
+import { checkSession } from "./client-sessions.ts";
+import type { Change, CommandResult, RegistryState } from "./state.ts";
+import { updateChangedAt, versionOf, updateRecordVersions } from "./record-versions.ts";
 
 /** A replicated log entry; structurally identical to the consensus layer's type. */
 export interface LogEntry {

@@ -1,7 +1,7 @@
-import type { Command } from "#shared/registry/commands.ts";
-import type { Envelope } from "#shared/registry/envelope.ts";
-import { rehashRecords } from "#shared/registry/state-hash.ts";
-import { AUDIT_ENTRIES_MAX, AUDIT_EVENT_ENTRIES_MAX } from "#shared/registry/limits.ts";
+import type { Command } from "./commands.ts";
+import type { Envelope } from "./envelope.ts";
+import { rehashRecords } from "./state-hash.ts";
+import { AUDIT_ENTRIES_MAX, AUDIT_EVENT_ENTRIES_MAX } from "./limits.ts";
 import {
   AUDIT_EVENTS,
   AUDIT_NAME_CHARS_MAX,
@@ -10,8 +10,8 @@ import {
   type AuditEntry,
 } from "#shared/registry/records/audit.ts";
 import type { Touched } from "#shared/registry/reducers/outcome.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
-import { hasNumericKeys, recordsOf } from "#shared/registry/tables.ts";
+import type { RegistryState } from "./state.ts";
+import { hasNumericKeys, recordsOf } from "./tables.ts";
 
 /** Parameters that name the target of a job operation. */
 const SUBJECT_PARAMS = ["instance_name", "network_name", "group_name", "node_name", "of", "name"];

@@ -1,6 +1,6 @@
-import type { Envelope } from "#shared/registry/envelope.ts";
-import { SESSION_WINDOW_MAX } from "#shared/registry/limits.ts";
-import type { StoredResult, RegistryState, Session } from "#shared/registry/state.ts";
+import type { Envelope } from "./envelope.ts";
+import { SESSION_WINDOW_MAX } from "./limits.ts";
+import type { StoredResult, RegistryState, Session } from "./state.ts";
 
 /** Whether a command is new, a retry or expired, by its agent's sequence numbers (Raft dissertation §6.3). */
 export type SessionCheck =

@@ -4,11 +4,11 @@ import type { BadField } from "#shared/errors/kinds.ts";
 import { lazyValidator, type LazyValidator } from "#shared/lib/lazy-validator.ts";
 import { nestsDeeperThan } from "#shared/lib/json-depth.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
-import { RULES, ruleOf, type Command } from "#shared/registry/commands.ts";
-import { Envelope } from "#shared/registry/envelope.ts";
-import { commandsIn, mayBeInJob } from "#shared/registry/nested-commands.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
-import { COMMAND_DEPTH_MAX } from "#shared/registry/limits.ts";
+import { RULES, ruleOf, type Command } from "./commands.ts";
+import { Envelope } from "./envelope.ts";
+import { commandsIn, mayBeInJob } from "./nested-commands.ts";
+import { SUPPORTED_LEVEL } from "./rules-level.ts";
+import { COMMAND_DEPTH_MAX } from "./limits.ts";
 import { hasLevelGatedValues, levelGatedValues } from "#shared/registry/reducers/level-gated-values.ts";
 import { levelGatedFields, type Rule } from "#shared/registry/reducers/command-rule.ts";
 

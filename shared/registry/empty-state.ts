@@ -1,6 +1,6 @@
 import { epochMs } from "#shared/lib/time.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
-import { COLLECTIONS, TOPICS, type Collections, type Counters } from "#shared/registry/tables.ts";
+import type { RegistryState } from "./state.ts";
+import { COLLECTIONS, TOPICS, type Collections, type Counters } from "./tables.ts";
 
 export function emptyState(): RegistryState {
   const collections = COLLECTIONS.map(({ name }) => [name, new Map()]);

@@ -1,10 +1,10 @@
 import { Type, type Static } from "typebox";
 
-import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
+import { USER_NAME_CHARS_MAX } from "./limits.ts";
 import { Via } from "#shared/registry/records/audit.ts";
 import { Peer } from "#shared/registry/records/fields.ts";
 import { Login } from "#shared/registry/records/user.ts";
-import { TOPICS, type Topic } from "#shared/registry/tables.ts";
+import { TOPICS, type Topic } from "./tables.ts";
 
 /** A compare-and-set precondition on one record, or on a whole topic if `id` is empty. */
 export const Expectation = Type.Object({

@@ -1,7 +1,7 @@
-import { digest } from "#shared/registry/digest.ts";
-import type { Expectation } from "#shared/registry/envelope.ts";
-import { IDEMPOTENCY_KEYS_MAX, IDEMPOTENCY_KEY_AGE_MS_MAX } from "#shared/registry/limits.ts";
-import type { IdempotencyRecord, RegistryState } from "#shared/registry/state.ts";
+import { digest } from "./digest.ts";
+import type { Expectation } from "./envelope.ts";
+import { IDEMPOTENCY_KEYS_MAX, IDEMPOTENCY_KEY_AGE_MS_MAX } from "./limits.ts";
+import type { IdempotencyRecord, RegistryState } from "./state.ts";
 
 /** Scopes an idempotency key to its user, since two users may choose the same key. */
 export function scopedKey(by: string, key: string): string {

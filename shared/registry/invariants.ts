@@ -1,8 +1,8 @@
 import { runToCompletion, type Steps } from "#shared/lib/time-slicing.ts";
 import { ownsMemberSlot } from "#shared/registry/queries/members.ts";
 import { rackIds } from "#shared/registry/queries/racks.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
-import { collectionsAt, recordsOf, type Collection } from "#shared/registry/tables.ts";
+import type { RegistryState } from "./state.ts";
+import { collectionsAt, recordsOf, type Collection } from "./tables.ts";
 
 /** Lists violated registry invariants. Runs on snapshot load, so a corrupt one is rejected, not propagated. */
 export function invariantViolations(state: Readonly<RegistryState>): readonly string[] {

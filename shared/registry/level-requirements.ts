@@ -1,14 +1,14 @@
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
-import { ruleOf, type Command } from "#shared/registry/commands.ts";
-import { laterFieldsOf, laterValuesOf } from "#shared/registry/decode.ts";
-import type { Expectation } from "#shared/registry/envelope.ts";
-import { commandsIn } from "#shared/registry/nested-commands.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+import { ruleOf, type Command } from "./commands.ts";
+import { laterFieldsOf, laterValuesOf } from "./decode.ts";
+import type { Expectation } from "./envelope.ts";
+import { commandsIn } from "./nested-commands.ts";
+import { SUPPORTED_LEVEL } from "./rules-level.ts";
 import { membersBlockingLevel } from "#shared/registry/queries/level-blockers.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
-import { levelOfTopic } from "#shared/registry/tables.ts";
+import type { RegistryState } from "./state.ts";
+import { levelOfTopic } from "./tables.ts";
 
 /**
  * Returns `upgrade_required` if a command, one of its fields or its precondition needs a higher rules level; else null.

@@ -1,7 +1,7 @@
 import type { Refusal } from "#shared/errors/kinds.ts";
-import type { Envelope } from "#shared/registry/envelope.ts";
+import type { Envelope } from "./envelope.ts";
 import type { Login, User } from "#shared/registry/records/user.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
+import type { RegistryState } from "./state.ts";
 
 /** The first rules level at which permissions are checked when entries are applied. */
 const SINCE = 2;

@@ -1,7 +1,7 @@
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { Touched } from "#shared/registry/reducers/outcome.ts";
-import { versionKey, type RegistryState } from "#shared/registry/state.ts";
-import type { Topic } from "#shared/registry/tables.ts";
+import { versionKey, type RegistryState } from "./state.ts";
+import type { Topic } from "./tables.ts";
 
 /**
  * Returns the log index of a record's last change (0 if it does not exist) or, without an ID, of the topic's. All

@@ -2,8 +2,8 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { RECOVERY_ID_GAP, RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 import { byText } from "#shared/lib/canonical-order.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
-import { rehashRecords } from "#shared/registry/state-hash.ts";
-import { LOG_TIME_JUMP_MS_MAX } from "#shared/registry/limits.ts";
+import { rehashRecords } from "./state-hash.ts";
+import { LOG_TIME_JUMP_MS_MAX } from "./limits.ts";
 import { instancesByName, isPinned } from "#shared/registry/queries/instances.ts";
 import type { Replica } from "#shared/registry/records/instance.ts";
 import { ownsMemberSlot, membersByUid } from "#shared/registry/queries/members.ts";
@@ -17,9 +17,9 @@ import {
 import { rackOf, sharedSettings, findDuplicateMember } from "#shared/registry/reducers/join-admission.ts";
 import type { Touched } from "#shared/registry/reducers/outcome.ts";
 import { vacateMemberSlot } from "#shared/registry/reducers/member-replacement.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
-import { COLLECTIONS, collectionsAt, type Collections } from "#shared/registry/tables.ts";
-import { updateRecordVersions } from "#shared/registry/record-versions.ts";
+import type { RegistryState } from "./state.ts";
+import { COLLECTIONS, collectionsAt, type Collections } from "./tables.ts";
+import { updateRecordVersions } from "./record-versions.ts";
 
 /** Default uid of a recovering host, as in Redis Enterprise's bootstrap requests. */
 const FIRST_UID = 1;

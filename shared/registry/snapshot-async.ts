@@ -1,6 +1,6 @@
 import { runTimeSliced, type SliceClock, type Steps } from "#shared/lib/time-slicing.ts";
-import { decodeInSteps, encodeInSteps } from "#shared/registry/snapshot.ts";
-import type { RegistryState } from "#shared/registry/state.ts";
+import { decodeInSteps, encodeInSteps } from "./snapshot.ts";
+import type { RegistryState } from "./state.ts";
 
 // Encodes and decodes snapshots without blocking the event loop; 100,000 records take a good part of a second.
 

@@ -4,14 +4,14 @@ import { lazyValidator, type LazyValidator } from "#shared/lib/lazy-validator.ts
 import { byText, canonicalJson } from "#shared/lib/canonical-order.ts";
 import { runToCompletion, sortedInSteps, type Steps } from "#shared/lib/time-slicing.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { emptyState } from "#shared/registry/empty-state.ts";
-import { everyRecord, rehashRecords, stateHash } from "#shared/registry/state-hash.ts";
-import { invariantViolationsInSteps } from "#shared/registry/invariants.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+import { emptyState } from "./empty-state.ts";
+import { everyRecord, rehashRecords, stateHash } from "./state-hash.ts";
+import { invariantViolationsInSteps } from "./invariants.ts";
+import { SUPPORTED_LEVEL } from "./rules-level.ts";
 import { ClusterInfo } from "#shared/registry/records/cluster.ts";
 import { Timestamp, Count, Id } from "#shared/registry/records/fields.ts";
 import { Weights } from "#shared/registry/records/zone.ts";
-import { versionKey, type CommandResult, type RegistryState } from "#shared/registry/state.ts";
+import { versionKey, type CommandResult, type RegistryState } from "./state.ts";
 import {
   collectionsAt,
   hasNumericKeys,
@@ -21,8 +21,8 @@ import {
   type Collection,
   type TableName,
   type Topic,
-} from "#shared/registry/tables.ts";
-import { formatOf, upgradeSnapshot } from "#shared/registry/snapshot-upgrades.ts";
+} from "./tables.ts";
+import { formatOf, upgradeSnapshot } from "./snapshot-upgrades.ts";
 
 // A snapshot is one JSON object with each scalar and record on its own line. It can thus be written and read
 // incrementally at any size, and any version can read its format number.

@@ -1,8 +1,8 @@
 import { canonicalJson } from "#shared/lib/canonical-order.ts";
-import { fnv1a52, fnv1a64 } from "#shared/registry/digest.ts";
+import { fnv1a52, fnv1a64 } from "./digest.ts";
 import type { Touched } from "#shared/registry/reducers/outcome.ts";
-import { versionKey, type CommandResult, type RegistryState } from "#shared/registry/state.ts";
-import { collectionsAt, hasNumericKeys, recordsOf, type Topic } from "#shared/registry/tables.ts";
+import { versionKey, type CommandResult, type RegistryState } from "./state.ts";
+import { collectionsAt, hasNumericKeys, recordsOf, type Topic } from "./tables.ts";
 
 // Detects divergence between agents that applied the same entries, using an incrementally updated hash per record, the
 // sum of these hashes, and a hash chain over all command results. It catches accidents (bugs, bit flips, a wrongly

@@ -1,5 +1,5 @@
-import type { RegistryState } from "#shared/registry/state.ts";
-import { COLLECTIONS } from "#shared/registry/tables.ts";
+import type { RegistryState } from "./state.ts";
+import { COLLECTIONS } from "./tables.ts";
 
 /** An in-memory transaction: reducers' changes to the state are either committed or rolled back. */
 export interface StateTransaction {

@@ -3,7 +3,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
 import type { Weights } from "#shared/registry/records/zone.ts";
-import type { Collections, Counters, Topic } from "#shared/registry/tables.ts";
+import type { Collections, Counters, Topic } from "./tables.ts";
 
 /** The small, flat object that a successful command returns to its caller. */
 export type ResultValue = { readonly [key: string]: number | string };

@@ -1,6 +1,6 @@
 import type { Static, TObject } from "typebox";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
+import { SUPPORTED_LEVEL } from "./rules-level.ts";
 import { AUDIT_SINCE, AuditEntry } from "#shared/registry/records/audit.ts";
 import { ConfigVersion } from "#shared/registry/records/config-version.ts";
 import { PendingNodeRemoval } from "#shared/registry/records/pending-node-removal.ts";

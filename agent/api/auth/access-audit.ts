@@ -1,7 +1,7 @@
 import type { FastifyRequest } from "fastify";
 
-import { parseBasic } from "#agent/api/auth/basic.ts";
-import { callerOf, sourceOf } from "#agent/api/auth/callers.ts";
+import { parseBasic } from "./basic.ts";
+import { callerOf, sourceOf } from "./callers.ts";
 import { describeRequest } from "#agent/api/http/audit-context.ts";
 import { AUDIT_WINDOW_MS, recordEvent, type AuditDeps } from "#agent/telemetry/audit/events.ts";
 import { RefusedLogins } from "#agent/telemetry/audit/refused-logins.ts";

@@ -1,5 +1,5 @@
 import type { ValidToken, Principal } from "#agent/api/ports.ts";
-import { sourceThrottleKey, type PasswordVerifier } from "#agent/api/auth/password-verifier.ts";
+import { sourceThrottleKey, type PasswordVerifier } from "./password-verifier.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { LoginThrottle, TokenSecrets } from "#agent/ports/credentials.ts";
 import { AppError } from "#shared/errors/app-error.ts";

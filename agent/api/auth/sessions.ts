@@ -1,7 +1,7 @@
 import { hash, randomBytes } from "node:crypto";
 import type { IncomingHttpHeaders } from "node:http";
 
-import type { PasswordVerifier } from "#agent/api/auth/password-verifier.ts";
+import type { PasswordVerifier } from "./password-verifier.ts";
 import type { Principal } from "#agent/api/ports.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { AppError } from "#shared/errors/app-error.ts";

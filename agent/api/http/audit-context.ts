@@ -1,6 +1,6 @@
 import type { FastifyRequest } from "fastify";
 
-import { pathOf } from "#agent/api/http/request-log.ts";
+import { pathOf } from "./request-log.ts";
 import { VIA_CHARS_MAX, type Via } from "#shared/registry/records/audit.ts";
 
 /** Routes whose paths may hold a secret (a receiver id or a token). The audit log records the route pattern. */

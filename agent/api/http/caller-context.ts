@@ -1,10 +1,10 @@
 import type { FastifyRequest } from "fastify";
 
-import { disconnectSignal } from "#agent/api/http/client-disconnect.ts";
+import { disconnectSignal } from "./client-disconnect.ts";
 import type { IndexStamps } from "#agent/api/index-stamps.ts";
 import type { Principal, Target, WriteContext } from "#agent/api/ports.ts";
-import { expectationOf, preconditionFailed } from "#agent/api/http/conditional-requests.ts";
-import { auditContextOf } from "#agent/api/http/audit-context.ts";
+import { expectationOf, preconditionFailed } from "./conditional-requests.ts";
+import { auditContextOf } from "./audit-context.ts";
 import { reviewOf } from "./dry-run.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 

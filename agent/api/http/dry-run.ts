@@ -1,7 +1,7 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 
 import type { WriteContext } from "#agent/api/ports.ts";
-import { RISKS, type Risk } from "#agent/api/http/destructive-routes.ts";
+import { RISKS, type Risk } from "./destructive-routes.ts";
 import { DRY_RUN_PATH } from "#shared/contract/dry-run.ts";
 import type { Loss } from "#shared/model/loss-warning.ts";
 

@@ -2,10 +2,10 @@ import { randomUUID } from "node:crypto";
 
 import type { FastifyError, FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 
-import type { Gate } from "#agent/api/http/access-control.ts";
+import type { Gate } from "./access-control.ts";
 import { SESSION_HEADER } from "#agent/api/auth/sessions.ts";
-import { DryRunEnded, sendLosses } from "#agent/api/http/dry-run.ts";
-import { pathOf } from "#agent/api/http/request-log.ts";
+import { DryRunEnded, sendLosses } from "./dry-run.ts";
+import { pathOf } from "./request-log.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { ErrorClass } from "#shared/errors/classes.ts";
 import type { BadField } from "#shared/errors/kinds.ts";

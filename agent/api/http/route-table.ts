@@ -1,6 +1,6 @@
 import type { FastifyContextConfig, FastifyInstance, FastifySchema } from "fastify";
 
-import type { Gate } from "#agent/api/http/access-control.ts";
+import type { Gate } from "./access-control.ts";
 
 export interface Route {
   readonly method: string;

@@ -8,8 +8,8 @@ import {
   inspectCertificate,
   partitionNamesByConstraints,
   type TlsIdentity,
-} from "#agent/api/tls/certificate.ts";
-import { CROSS_FILE, servedChain } from "#agent/api/tls/certificate-chain.ts";
+} from "./certificate.ts";
+import { CROSS_FILE, servedChain } from "./certificate-chain.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { ServedCertificate } from "#agent/ports/credentials.ts";
 import type { ApiListener } from "#agent/ports/listen-address.ts";

@@ -5,10 +5,10 @@ import { join } from "node:path";
 import { createSecureContext } from "node:tls";
 import { fileURLToPath } from "node:url";
 
-import { toWire } from "#agent/api/tls/certificate-request-codec.ts";
-import { permittedBy } from "#agent/api/tls/name-constraints.ts";
-import { CROSS_FILE } from "#agent/api/tls/certificate-chain.ts";
-import type { CertificateSubject, GeneratedCertificate } from "#agent/api/tls/x509.ts";
+import { toWire } from "./certificate-request-codec.ts";
+import { permittedBy } from "./name-constraints.ts";
+import { CROSS_FILE } from "./certificate-chain.ts";
+import type { CertificateSubject, GeneratedCertificate } from "./x509.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { runTool } from "#agent/host/programs/run-tool.ts";
 import { AppError } from "#shared/errors/app-error.ts";

@@ -1,8 +1,8 @@
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
 
-import type { CertificateRenewer } from "#agent/api/tls/certificate-renewer.ts";
-import { generateInChildProcess, type TlsIdentity } from "#agent/api/tls/certificate.ts";
+import type { CertificateRenewer } from "./certificate-renewer.ts";
+import { generateInChildProcess, type TlsIdentity } from "./certificate.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Authorities } from "#agent/ports/credentials.ts";
 import type { Log } from "#agent/ports/log.ts";

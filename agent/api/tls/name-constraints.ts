@@ -3,7 +3,7 @@ import { isIP } from "node:net";
 import type { GeneralName } from "@peculiar/asn1-x509";
 import ipaddr from "ipaddr.js";
 
-import { certificatesIn } from "#agent/api/tls/certificate-chain.ts";
+import { certificatesIn } from "./certificate-chain.ts";
 
 /** The extension's identifier, 2.5.29.30, in DER. */
 const EXTENSION_ID = Buffer.from("0603551d1e", "hex");

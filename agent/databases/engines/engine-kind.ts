@@ -1,4 +1,4 @@
-import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
+import type { Locate } from "./untrusted-paths.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
 import type { ProcessWatcher, Supervisor } from "#agent/host/supervision/supervisor.ts";

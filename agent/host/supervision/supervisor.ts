@@ -7,8 +7,7 @@ import { activityOf, isAlive, type Activity, type ProcessIdentity } from "./proc
 import { rotateOutput } from "./output-log.ts";
 import { readOwnPidFile, removePidFile } from "./pid-file.ts";
 import { consecutiveExits, restartDelayMs } from "./restart-delay.ts";
-import { adopt, isolationObstacle, start } from "./launch.ts";
-import type { Command } from "./launch.ts";
+import { adopt, isolationObstacle, start, type Command } from "./launch.ts";
 import type { Privileged } from "./root-helper-client.ts";
 
 interface SupervisorDeps {

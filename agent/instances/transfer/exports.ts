@@ -20,7 +20,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import { ARRIVING_SUFFIX } from "#agent/instances/storage/instance-storage.ts";
 import { parseOrBadRequest, PlainName, PlainUuid } from "#agent/instances/input-validation.ts";
 import { adoptDirectory, renameDisks } from "#agent/instances/storage/received-disks.ts";
-import type { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";
+import type { DiskTransfers } from "./disk-transfers.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
 const MANIFEST = "instance.json";

@@ -14,8 +14,8 @@ import {
   withStartTimes,
   hasIssue,
   detectInstanceIssues,
+  type LocalAgentStatus,
 } from "#shared/issues/local-detection.ts";
-import type { LocalAgentStatus } from "#shared/issues/local-detection.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ISSUES_PER_HOST_MAX } from "#shared/lib/limits.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";

@@ -1,8 +1,4 @@
-import {
-  BOOTSTRAP_ERROR_CODES,
-  type BootstrapErrorCode,
-  type BootstrapFailure,
-} from "#shared/cluster/bootstrap/state-machine.ts";
+import { BOOTSTRAP_ERROR_CODES, type BootstrapErrorCode, type BootstrapFailure } from "./state-machine.ts";
 import { isKind, type AppError } from "#shared/errors/app-error.ts";
 import { classOf, type ErrorClass } from "#shared/errors/classes.ts";
 import type { ErrorKind } from "#shared/errors/kinds.ts";

@@ -1,5 +1,5 @@
-import type { JoinCredentials } from "#shared/cluster/bootstrap/request-types.ts";
-import type { BootstrapAction } from "#shared/cluster/bootstrap/state-machine.ts";
+import type { JoinCredentials } from "./request-types.ts";
+import type { BootstrapAction } from "./state-machine.ts";
 
 /**
  * Returns a warning if these credentials leave the cluster unauthenticated, otherwise null. Passwords and tokens

@@ -1,9 +1,9 @@
-import { rulesOfCredentials } from "#shared/cluster/bootstrap/validate-credential-format.ts";
-import { isDnsName, rulesOfCluster } from "#shared/cluster/bootstrap/validate-cluster-fields.ts";
-import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
-import { licenseViolation } from "#shared/cluster/bootstrap/license-format.ts";
-import type { BootstrapAction } from "#shared/cluster/bootstrap/state-machine.ts";
-import type { Rule } from "#shared/cluster/bootstrap/validation-rule.ts";
+import { rulesOfCredentials } from "./validate-credential-format.ts";
+import { isDnsName, rulesOfCluster } from "./validate-cluster-fields.ts";
+import type { BootstrapRequest } from "./request-types.ts";
+import { licenseViolation } from "./license-format.ts";
+import type { BootstrapAction } from "./state-machine.ts";
+import type { Rule } from "./validation-rule.ts";
 import { isVersion } from "#shared/lib/compare-versions.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { BOOTSTRAP_RETRIES_MAX, JOIN_NODES_MAX, NODE_SERVERS_MAX } from "#shared/lib/limits.ts";

@@ -1,4 +1,4 @@
-import type { VoterConfig } from "#shared/cluster/consensus/raft-messages.ts";
+import type { VoterConfig } from "./raft-messages.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 // Majorities. During a joint change (dissertation §4.3) both the new and the old set of voters must agree, each by itself.

@@ -1,4 +1,4 @@
-import type { Entry, Message, SnapshotMeta, VoterConfig } from "#shared/cluster/consensus/raft-messages.ts";
+import type { Entry, Message, SnapshotMeta, VoterConfig } from "./raft-messages.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /** Raft state persisted alongside the log (dissertation, figure 3.1). `commit` is only an optimization. */

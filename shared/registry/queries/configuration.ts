@@ -1,7 +1,7 @@
 import { byText, canonicalJson } from "#shared/lib/canonical-order.ts";
-import { nodesByUuid } from "#shared/registry/queries/nodes.ts";
-import { replicaSetsByUuid, routersByUuid } from "#shared/registry/queries/replica-sets.ts";
-import { zonesById } from "#shared/registry/queries/zones.ts";
+import { nodesByUuid } from "./nodes.ts";
+import { replicaSetsByUuid, routersByUuid } from "./replica-sets.ts";
+import { zonesById } from "./zones.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/config-version.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";

@@ -1,9 +1,8 @@
 import type { EpochMs } from "#shared/lib/time.ts";
 import { ORIGINS_MAX } from "#shared/registry/limits.ts";
-import { tokensById } from "#shared/registry/queries/tokens.ts";
-import { usersByUid } from "#shared/registry/queries/users.ts";
-import type { Job } from "#shared/registry/records/job.ts";
-import { hasEnded } from "#shared/registry/records/job.ts";
+import { tokensById } from "./tokens.ts";
+import { usersByUid } from "./users.ts";
+import { type Job, hasEnded } from "#shared/registry/records/job.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { Provenance } from "#shared/registry/records/provenance.ts";
 import type { Receiver } from "#shared/registry/records/receiver.ts";

@@ -1,4 +1,4 @@
-import { groupOf } from "#shared/registry/queries/groups.ts";
+import { groupOf } from "./groups.ts";
 import type { NodeGroup } from "#shared/registry/records/group.ts";
 import {
   HOST_PARAMETERS_DEFAULT,

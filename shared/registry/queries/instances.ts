@@ -1,7 +1,7 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/canonical-order.ts";
 import { DISK_TEMPLATES } from "#shared/model/instances.ts";
-import { volumeGroupUsageOf } from "#shared/registry/queries/disks.ts";
+import { volumeGroupUsageOf } from "./disks.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

@@ -1,8 +1,8 @@
 import type { EpochMs } from "#shared/lib/time.ts";
 import { byText } from "#shared/lib/canonical-order.ts";
 import { JOB_PART_REASON_CHARS_MAX, JOB_PARTS_MAX } from "#shared/registry/limits.ts";
-import { assignedHostOf } from "#shared/registry/queries/instances.ts";
-import { nameOf } from "#shared/registry/queries/members.ts";
+import { assignedHostOf } from "./instances.ts";
+import { nameOf } from "./members.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { JobStep, JobTime } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";

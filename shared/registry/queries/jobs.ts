@@ -1,7 +1,7 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { jobIndex } from "#shared/registry/job-index.ts";
 import { JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
-import { matchingJobFilter } from "#shared/registry/queries/job-filters.ts";
+import { matchingJobFilter } from "./job-filters.ts";
 import {
   hasEnded,
   type Condition,

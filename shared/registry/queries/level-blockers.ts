@@ -1,7 +1,7 @@
 import type { EpochMs } from "#shared/lib/time.ts";
 import { levelOfVersion } from "#shared/registry/rules-level.ts";
 import { LEVEL_WAIT_MS } from "#shared/registry/limits.ts";
-import { membersByUid } from "#shared/registry/queries/members.ts";
+import { membersByUid } from "./members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

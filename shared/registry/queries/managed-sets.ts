@@ -1,5 +1,5 @@
 import { canonicalJson } from "#shared/lib/canonical-order.ts";
-import { mergeByKey } from "#shared/registry/queries/configuration.ts";
+import { mergeByKey } from "./configuration.ts";
 import type { Configuration } from "#shared/registry/records/config-version.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 

@@ -1,7 +1,7 @@
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { byText } from "#shared/lib/canonical-order.ts";
-import { membersByUid } from "#shared/registry/queries/members.ts";
+import { membersByUid } from "./members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegisteredNode } from "#shared/registry/records/node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";

@@ -1,11 +1,11 @@
 import { Type, type Static } from "typebox";
 
-import { Timestamp, Count } from "#shared/registry/records/fields.ts";
-import { RegisteredNode } from "#shared/registry/records/node.ts";
-import { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { Router } from "#shared/registry/records/router.ts";
-import { Sharding } from "#shared/registry/records/sharding.ts";
-import { Weights, Zone } from "#shared/registry/records/zone.ts";
+import { Timestamp, Count } from "./fields.ts";
+import { RegisteredNode } from "./node.ts";
+import { ReplicaSet } from "./replica-set.ts";
+import { Router } from "./router.ts";
+import { Sharding } from "./sharding.ts";
+import { Weights, Zone } from "./zone.ts";
 
 /** The complete configuration of the cluster's databases. Each list is sorted by key. */
 const Configuration = {

@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
-import { Address, Timestamp, Count, Id } from "#shared/registry/records/fields.ts";
-import { FreeForm } from "#shared/registry/records/profile.ts";
+import { Address, Timestamp, Count, Id } from "./fields.ts";
+import { FreeForm } from "./profile.ts";
 
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 

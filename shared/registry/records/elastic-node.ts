@@ -1,9 +1,9 @@
 import { Type, type Static } from "typebox";
 
 import { INSTANCE_DISKS_MAX, INSTANCE_MIB_MAX } from "#shared/registry/limits.ts";
-import { Timestamp, Count, Id } from "#shared/registry/records/fields.ts";
-import { INSTANCE_FIELDS, GatedInstanceKind } from "#shared/registry/records/instance.ts";
-import { FreeForm } from "#shared/registry/records/profile.ts";
+import { Timestamp, Count, Id } from "./fields.ts";
+import { INSTANCE_FIELDS, GatedInstanceKind } from "./instance.ts";
+import { FreeForm } from "./profile.ts";
 
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 

@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
-import { Timestamp, Id } from "#shared/registry/records/fields.ts";
-import { HostParameterOverrides, InstancePolicyOverrides } from "#shared/registry/records/instance-policy.ts";
+import { Timestamp, Id } from "./fields.ts";
+import { HostParameterOverrides, InstancePolicyOverrides } from "./instance-policy.ts";
 
 /** Whether new instances may be placed in a group: freely, as a last resort, or never (Ganeti remote API). */
 export const AllocPolicy = Type.Enum(["preferred", "last_resort", "unallocable"]);

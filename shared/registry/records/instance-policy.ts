@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Count } from "#shared/registry/records/fields.ts";
+import { Count } from "./fields.ts";
 
 // Instance size limits and host parameters for placement. Names and units (MiB) follow Ganeti's remote API.
 

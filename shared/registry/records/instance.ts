@@ -10,7 +10,7 @@ import {
   INSTANCE_PARAMS_MAX,
   INSTANCE_TEXT_CHARS_MAX,
 } from "#shared/registry/limits.ts";
-import { Timestamp, Count, Id, Uuid } from "#shared/registry/records/fields.ts";
+import { Timestamp, Count, Id, Uuid } from "./fields.ts";
 import { longerSince, valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.

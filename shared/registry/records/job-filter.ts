@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
-import { Count, Id } from "#shared/registry/records/fields.ts";
-import { Reason } from "#shared/registry/records/job.ts";
+import { Count, Id } from "./fields.ts";
+import { Reason } from "./job.ts";
 
 /** A condition on jobs; `is` is a query filter (`shared/lib/record-filter.ts`). */
 export const JobPredicate = Type.Object({

@@ -7,7 +7,7 @@ import {
   JOBS_RUNNING_MAX,
   MEMBERS_MAX,
 } from "#shared/registry/limits.ts";
-import { Timestamp, Count, Id, Peer } from "#shared/registry/records/fields.ts";
+import { Timestamp, Count, Id, Peer } from "./fields.ts";
 import { valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 
 /** A stored error; its `facts` are not validated. */

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Count, Id } from "#shared/registry/records/fields.ts";
+import { Count, Id } from "./fields.ts";
 
 /** The active login encryption key. The registry stores only its ID; members hold the key in files. */
 export const LoginKey = Type.Object({

@@ -1,8 +1,8 @@
 import { Type, type Static } from "typebox";
 
-import { Timestamp, Id } from "#shared/registry/records/fields.ts";
-import { TokenKeys } from "#shared/registry/records/token.ts";
-import { Login } from "#shared/registry/records/user.ts";
+import { Timestamp, Id } from "./fields.ts";
+import { TokenKeys } from "./token.ts";
+import { Login } from "./user.ts";
 
 /** An expiring substitute for a user's name and password. Its secret is stored like a join token's. */
 export const LoginToken = Type.Object({

@@ -2,9 +2,9 @@ import { Type, type Static } from "typebox";
 
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { MEMBER_ADDRESSES_MAX } from "#shared/registry/limits.ts";
-import { Address, Timestamp, Count, Peer, Uuid } from "#shared/registry/records/fields.ts";
-import { Provenance } from "#shared/registry/records/provenance.ts";
-import { HostParameterOverrides } from "#shared/registry/records/instance-policy.ts";
+import { Address, Timestamp, Count, Peer, Uuid } from "./fields.ts";
+import { Provenance } from "./provenance.ts";
+import { HostParameterOverrides } from "./instance-policy.ts";
 
 /** The details that a host reports when it joins; the cluster adds the uid. */
 export const NewMember = Type.Object({

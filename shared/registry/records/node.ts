@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { ENCRYPTED_LOGIN_CHARS_MAX } from "#shared/registry/limits.ts";
-import { Count, Id } from "#shared/registry/records/fields.ts";
+import { Count, Id } from "./fields.ts";
 
 /** A database login encrypted with the cluster's key, which members hold outside the registry. */
 export const EncryptedLogin = Type.Object({

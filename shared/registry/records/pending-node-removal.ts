@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Id } from "#shared/registry/records/fields.ts";
+import { Id } from "./fields.ts";
 
 /** An elastic node whose removal waits for confirmation or a timeout (Senlin: lifecycle hook). */
 export const PendingNodeRemoval = Type.Object({

@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
-import { Count, Id } from "#shared/registry/records/fields.ts";
+import { Count, Id } from "./fields.ts";
 
 const Node = Type.Union([Id, Type.Null()]);
 

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Timestamp, Id } from "#shared/registry/records/fields.ts";
+import { Timestamp, Id } from "./fields.ts";
 
 export const FreeForm = Type.Record(Type.String(), Type.Unknown());
 export type FreeForm = Readonly<Static<typeof FreeForm>>;

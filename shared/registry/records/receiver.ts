@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
-import { Timestamp, Count, Id } from "#shared/registry/records/fields.ts";
-import { FreeForm } from "#shared/registry/records/profile.ts";
+import { Timestamp, Count, Id } from "./fields.ts";
+import { FreeForm } from "./profile.ts";
 
 export const ReceiverKind = Type.Enum(["webhook", "message"]);
 

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Id } from "#shared/registry/records/fields.ts";
+import { Id } from "./fields.ts";
 
 /** A registered node that sends requests on to the replica sets. */
 export const Router = Type.Object({ uuid: Id });

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Timestamp, Count, Id } from "#shared/registry/records/fields.ts";
+import { Timestamp, Count, Id } from "./fields.ts";
 
 const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Timestamp, Id } from "#shared/registry/records/fields.ts";
+import { Timestamp, Id } from "./fields.ts";
 
 /**
  * Stored form of a token's secret: its SCRAM keys (RFC 5802 §3) in base64, which reveal neither the secret nor a proof.

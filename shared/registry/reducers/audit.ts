@@ -6,8 +6,8 @@ import {
   AUDIT_NAME_CHARS_MAX,
   AUDIT_OBJECTS_MAX,
 } from "#shared/registry/records/audit.ts";
-import { done } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { done } from "./outcome.ts";
+import { ruleSince } from "./command-rule.ts";
 
 /** Audits an event that changes no record. shared/registry/audit.ts creates the entry, as for any command. */
 const record = ruleSince(

@@ -1,8 +1,8 @@
 import { Type } from "typebox";
 
 import { Authority } from "#shared/registry/records/cluster.ts";
-import { done, refuse } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse } from "./outcome.ts";
+import { ruleSince } from "./command-rule.ts";
 
 /**
  * Sets the cluster's CA. `instead_of`, if given, must equal the current CA's `key` (or null), because several agents

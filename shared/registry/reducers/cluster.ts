@@ -27,8 +27,8 @@ import {
 } from "#shared/registry/records/instance-policy.ts";
 import { NewMember, pickMemberFields } from "#shared/registry/records/member.ts";
 import { PasswordVerifier } from "#shared/registry/records/user.ts";
-import { done, refuse } from "#shared/registry/reducers/outcome.ts";
-import { newSince, rule } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse } from "./outcome.ts";
+import { newSince, rule } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const DnsSuffixes = Type.Array(DnsSuffix, { maxItems: DNS_SUFFIXES_MAX });

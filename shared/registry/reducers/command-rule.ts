@@ -1,7 +1,7 @@
 import { Type, type Static, type TObject, type TProperties, type TSchema } from "typebox";
 
 import type { EpochMs } from "#shared/lib/time.ts";
-import type { Outcome } from "#shared/registry/reducers/outcome.ts";
+import type { Outcome } from "./outcome.ts";
 import type { ResultValue, RegistryState } from "#shared/registry/state.ts";
 
 /** The log position and time at which a command is applied; a reducer's only clock. */

@@ -22,9 +22,9 @@ import { encryptionOverhead } from "#shared/registry/queries/logins.ts";
 import { Count, Uuid } from "#shared/registry/records/fields.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/config-version.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { newSince, ruleSince } from "#shared/registry/reducers/command-rule.ts";
-import { withUids } from "#shared/registry/reducers/replica-set-uids.ts";
+import { done, refuse, type Refused, type Touched } from "./outcome.ts";
+import { newSince, ruleSince } from "./command-rule.ts";
+import { withUids } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { recordsOf, type AnyKey, type AnyRecord } from "#shared/registry/tables.ts";
 

@@ -19,10 +19,10 @@ import {
   putNode,
   refreshClusterStatus,
   createNodeInstance,
-} from "#shared/registry/reducers/elastic-helpers.ts";
-import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { ElasticName, checkFreeFormSize } from "#shared/registry/reducers/profile.ts";
-import { newSince, ruleSince } from "#shared/registry/reducers/command-rule.ts";
+} from "./elastic-helpers.ts";
+import { done, refuse, type Refused, type Touched } from "./outcome.ts";
+import { ElasticName, checkFreeFormSize } from "./profile.ts";
+import { newSince, ruleSince } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const MaxSize = Type.Integer({ minimum: -1, maximum: ELASTIC_CLUSTER_NODES_MAX });

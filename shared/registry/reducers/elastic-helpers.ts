@@ -12,9 +12,9 @@ import type {
   NodeWork,
 } from "#shared/registry/records/elastic-node.ts";
 import { Count, Peer } from "#shared/registry/records/fields.ts";
-import { instanceRules } from "#shared/registry/reducers/instance.ts";
-import type { Outcome, Touched } from "#shared/registry/reducers/outcome.ts";
-import type { EntryContext } from "#shared/registry/reducers/command-rule.ts";
+import { instanceRules } from "./instance.ts";
+import type { Outcome, Touched } from "./outcome.ts";
+import type { EntryContext } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Node status and messages for each kind of work (Senlin clusters API). */

@@ -19,10 +19,10 @@ import {
   refreshClusterStatus,
   createNodeInstance,
   WORK_LABELS,
-} from "#shared/registry/reducers/elastic-helpers.ts";
-import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { ElasticName, checkFreeFormSize } from "#shared/registry/reducers/profile.ts";
-import { ruleSince, type EntryContext } from "#shared/registry/reducers/command-rule.ts";
+} from "./elastic-helpers.ts";
+import { done, refuse, type Touched } from "./outcome.ts";
+import { ElasticName, checkFreeFormSize } from "./profile.ts";
+import { ruleSince, type EntryContext } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Role = Type.String({ maxLength: 255 });

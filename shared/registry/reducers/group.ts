@@ -19,9 +19,9 @@ import {
   InstancePolicyOverrides,
   omitEmpty,
 } from "#shared/registry/records/instance-policy.ts";
-import { disconnectGroup } from "#shared/registry/reducers/network.ts";
-import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { disconnectGroup } from "./network.ts";
+import { done, refuse, type Refused, type Touched } from "./outcome.ts";
+import { ruleSince } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Tags follow Ganeti's rules. Group names are stricter because they appear in URL paths. */

@@ -1,7 +1,7 @@
 import { Count, Peer, Uuid } from "#shared/registry/records/fields.ts";
 import { INSTANCE_KINDS } from "#shared/model/instances.ts";
-import { done, refuse } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse } from "./outcome.ts";
+import { ruleSince } from "./command-rule.ts";
 import {
   instanceNotFound,
   staleInstance,

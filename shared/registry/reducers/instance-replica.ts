@@ -4,8 +4,8 @@ import { DISK_TEMPLATES } from "#shared/model/instances.ts";
 import { diskOwnerOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { Count, Peer, Uuid } from "#shared/registry/records/fields.ts";
-import { done, refuse } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse } from "./outcome.ts";
+import { ruleSince } from "./command-rule.ts";
 import { instanceNotFound, newReplica, staleInstance, putInstance, checkHostInService } from "./instance.ts";
 
 // Disk mirroring of instances. The replica's host may take over unless the replica is behind. The instance's host

@@ -29,8 +29,8 @@ import {
   type Instance,
   type Replica,
 } from "#shared/registry/records/instance.ts";
-import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { newSince, ruleSince, type EntryContext } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse, type Refused, type Touched } from "./outcome.ts";
+import { newSince, ruleSince, type EntryContext } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });

@@ -5,8 +5,8 @@ import { validateJobPredicates } from "#shared/registry/queries/job-filters.ts";
 import { Count, Uuid } from "#shared/registry/records/fields.ts";
 import { FilterAction, JobPredicate } from "#shared/registry/records/job-filter.ts";
 import { Reason } from "#shared/registry/records/job.ts";
-import { done, refuse } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse } from "./outcome.ts";
+import { ruleSince } from "./command-rule.ts";
 
 /** Creates or replaces a job filter. Jobs that this unblocks advance in a separate log entry. */
 const setFilter = ruleSince(

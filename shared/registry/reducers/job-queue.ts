@@ -3,15 +3,8 @@ import { dropJob, jobIndex, setJob } from "#shared/registry/job-index.ts";
 import { JOBS_CHARS_MAX, JOBS_MAX } from "#shared/registry/limits.ts";
 import { nextJobTransition, type JobTransition } from "#shared/registry/queries/jobs.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
-import {
-  endJob,
-  failJob,
-  jobAbandonedError,
-  appendJobLog,
-  advanceJob,
-  type JobContext,
-} from "#shared/registry/reducers/job-run.ts";
-import { startPhase, endPhase } from "#shared/registry/reducers/job-timeline.ts";
+import { endJob, failJob, jobAbandonedError, appendJobLog, advanceJob, type JobContext } from "./job-run.ts";
+import { startPhase, endPhase } from "./job-timeline.ts";
 
 /** Advances all jobs in queue order, as far as one log entry's budget allows. */
 export function advanceJobs(context: JobContext): void {

@@ -11,15 +11,9 @@ import {
   type JobOp,
   type JobStep,
 } from "#shared/registry/records/job.ts";
-import {
-  phaseOfStep,
-  startPhase,
-  endPhase,
-  recordStepDone,
-  recordNodeWaits,
-} from "#shared/registry/reducers/job-timeline.ts";
-import type { Touched } from "#shared/registry/reducers/outcome.ts";
-import type { EntryContext, Rule } from "#shared/registry/reducers/command-rule.ts";
+import { phaseOfStep, startPhase, endPhase, recordStepDone, recordNodeWaits } from "./job-timeline.ts";
+import type { Touched } from "./outcome.ts";
+import type { EntryContext, Rule } from "./command-rule.ts";
 import { maySubmit } from "#shared/registry/permissions.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";

@@ -40,30 +40,11 @@ import {
   TaskOutcome,
   UntilStep,
 } from "#shared/registry/records/job.ts";
-import { evictFinishedJobs, putJob, advanceJobs } from "#shared/registry/reducers/job-queue.ts";
-import {
-  abort,
-  endJob,
-  jobAbandonedError,
-  appendJobLog,
-  advanceJob,
-  type JobContext,
-} from "#shared/registry/reducers/job-run.ts";
-import {
-  recordTaskOutcome,
-  endPhase,
-  recordTakeover,
-  recordNodeWaits,
-} from "#shared/registry/reducers/job-timeline.ts";
-import {
-  done,
-  refuse,
-  type EmptyResult,
-  type Outcome,
-  type Refused,
-  type Touched,
-} from "#shared/registry/reducers/outcome.ts";
-import { newSince, ruleSince, type EntryContext } from "#shared/registry/reducers/command-rule.ts";
+import { evictFinishedJobs, putJob, advanceJobs } from "./job-queue.ts";
+import { abort, endJob, jobAbandonedError, appendJobLog, advanceJob, type JobContext } from "./job-run.ts";
+import { recordTaskOutcome, endPhase, recordTakeover, recordNodeWaits } from "./job-timeline.ts";
+import { done, refuse, type EmptyResult, type Outcome, type Refused, type Touched } from "./outcome.ts";
+import { newSince, ruleSince, type EntryContext } from "./command-rule.ts";
 import { versionKey, type ResultValue, type RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 

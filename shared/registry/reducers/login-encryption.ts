@@ -4,8 +4,8 @@ import { ENCRYPT_BATCH_NODES_MAX } from "#shared/registry/limits.ts";
 import { LOGINS_LEVEL, loginKeyOf } from "#shared/registry/queries/logins.ts";
 import { Count, Id, Uuid } from "#shared/registry/records/fields.ts";
 import { EncryptedLogin, type RegisteredNode } from "#shared/registry/records/node.ts";
-import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse, type Touched } from "./outcome.ts";
+import { ruleSince } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 

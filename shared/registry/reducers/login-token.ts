@@ -12,9 +12,9 @@ import {
 import { UserName } from "#shared/registry/records/fields.ts";
 import { TokenKeys } from "#shared/registry/records/token.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
-import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { newSince, ruleSince } from "#shared/registry/reducers/command-rule.ts";
-import { TokenId } from "#shared/registry/reducers/token.ts";
+import { done, refuse, type Touched } from "./outcome.ts";
+import { newSince, ruleSince } from "./command-rule.ts";
+import { TokenId } from "./token.ts";
 import { Login } from "#shared/registry/records/user.ts";
 import { isLoginValid } from "#shared/registry/permissions.ts";
 

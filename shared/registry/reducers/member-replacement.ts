@@ -2,7 +2,7 @@ import { instanceName } from "#shared/registry/queries/nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { ENGINES_INHERITED_SINCE, type Member } from "#shared/registry/records/member.ts";
 import { LOGIN_FIELDS, type RegisteredNode, type EncryptedLogin } from "#shared/registry/records/node.ts";
-import type { Touched } from "#shared/registry/reducers/outcome.ts";
+import type { Touched } from "./outcome.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /**

@@ -5,8 +5,8 @@ import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 import { Peer } from "#shared/registry/records/fields.ts";
 import { HostParameterOverrides, omitEmpty } from "#shared/registry/records/instance-policy.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { done, refuse } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse } from "./outcome.ts";
+import { ruleSince } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const NewRole = {

@@ -12,10 +12,10 @@ import {
   pickMemberFields,
   type Member,
 } from "#shared/registry/records/member.ts";
-import { checkAdmission, Candidate } from "#shared/registry/reducers/join-admission.ts";
-import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { vacateMemberSlot, renameNodes } from "#shared/registry/reducers/member-replacement.ts";
-import { newSince, rule } from "#shared/registry/reducers/command-rule.ts";
+import { checkAdmission, Candidate } from "./join-admission.ts";
+import { done, refuse, type Refused, type Touched } from "./outcome.ts";
+import { vacateMemberSlot, renameNodes } from "./member-replacement.ts";
+import { newSince, rule } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Changed addresses, URLs or version, submitted by the member itself after a restart. */

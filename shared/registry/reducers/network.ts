@@ -15,8 +15,8 @@ import { sortedAddresses, instancesIn, validateNetwork } from "#shared/registry/
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { Address, Uuid } from "#shared/registry/records/fields.ts";
 import { LinkMode, type Network } from "#shared/registry/records/network.ts";
-import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse, type Touched } from "./outcome.ts";
+import { ruleSince } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Network names appear in URL paths. */

@@ -7,8 +7,8 @@ import { detectedNode } from "#shared/registry/queries/nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
 import { EncryptedLogin, type RegisteredNode } from "#shared/registry/records/node.ts";
-import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { newSince, rule } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse, type Touched } from "./outcome.ts";
+import { newSince, rule } from "./command-rule.ts";
 
 type Cfg = RegisteredNode["cfg"];
 

@@ -4,11 +4,11 @@ import { ELASTIC_CLUSTER_NODES_MAX, ELASTIC_NODES_MAX } from "#shared/registry/l
 import { deterministicId } from "#shared/registry/queries/elastic.ts";
 import type { PendingNodeRemoval } from "#shared/registry/records/pending-node-removal.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
-import { elasticClusterRules } from "#shared/registry/reducers/elastic-cluster.ts";
-import { elasticNodeRules } from "#shared/registry/reducers/elastic-node.ts";
-import { putCluster } from "#shared/registry/reducers/elastic-helpers.ts";
-import { done, type Outcome, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince, type EntryContext } from "#shared/registry/reducers/command-rule.ts";
+import { elasticClusterRules } from "./elastic-cluster.ts";
+import { elasticNodeRules } from "./elastic-node.ts";
+import { putCluster } from "./elastic-helpers.ts";
+import { done, type Outcome, type Touched } from "./outcome.ts";
+import { ruleSince, type EntryContext } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Nodes = Type.Array(Uuid, { minItems: 1, maxItems: ELASTIC_CLUSTER_NODES_MAX });

@@ -5,8 +5,8 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import { detectedNode } from "#shared/registry/queries/nodes.ts";
 import { Count, Uuid } from "#shared/registry/records/fields.ts";
 import type { Primary } from "#shared/registry/records/primary.ts";
-import { done, refuse, type Refused, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse, type Refused, type Touched } from "./outcome.ts";
+import { ruleSince } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Position = Type.Union([Type.String({ maxLength: POSITION_CHARS_MAX }), Type.Null()]);

@@ -9,8 +9,8 @@ import {
 } from "#shared/registry/limits.ts";
 import { UserName, Uuid } from "#shared/registry/records/fields.ts";
 import { FreeForm } from "#shared/registry/records/profile.ts";
-import { done, refuse, type Refused } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse, type Refused } from "./outcome.ts";
+import { ruleSince } from "./command-rule.ts";
 
 export const ElasticName = Type.String({ minLength: 1, maxLength: ELASTIC_NAME_CHARS_MAX });
 const CreateFields = {

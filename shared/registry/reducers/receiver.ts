@@ -4,9 +4,9 @@ import { RECEIVERS_MAX } from "#shared/registry/limits.ts";
 import { Count, UserName, Uuid } from "#shared/registry/records/fields.ts";
 import { FreeForm } from "#shared/registry/records/profile.ts";
 import { ReceiverKind } from "#shared/registry/records/receiver.ts";
-import { done, refuse } from "#shared/registry/reducers/outcome.ts";
-import { ElasticName, checkFreeFormSize } from "#shared/registry/reducers/profile.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse } from "./outcome.ts";
+import { ElasticName, checkFreeFormSize } from "./profile.ts";
+import { ruleSince } from "./command-rule.ts";
 
 const ActionName = Type.String({ pattern: "^CLUSTER_[A-Z_]{1,64}$" });
 

@@ -4,17 +4,11 @@ import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
 import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
-import { configurationRules } from "#shared/registry/reducers/configuration.ts";
-import { nodeRules } from "#shared/registry/reducers/node.ts";
-import {
-  done,
-  refuse,
-  type EmptyResult,
-  type Outcome,
-  type Touched,
-} from "#shared/registry/reducers/outcome.ts";
-import { replicaSetRules } from "#shared/registry/reducers/replica-set.ts";
-import { ruleSince, type EntryContext, type Rule } from "#shared/registry/reducers/command-rule.ts";
+import { configurationRules } from "./configuration.ts";
+import { nodeRules } from "./node.ts";
+import { done, refuse, type EmptyResult, type Outcome, type Touched } from "./outcome.ts";
+import { replicaSetRules } from "./replica-set.ts";
+import { ruleSince, type EntryContext, type Rule } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 

@@ -1,6 +1,6 @@
 import { replicaSetsByUuid } from "#shared/registry/queries/replica-sets.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import type { Touched } from "#shared/registry/reducers/outcome.ts";
+import type { Touched } from "./outcome.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** The first rules level at which replica sets have uids. */

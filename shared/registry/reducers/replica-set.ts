@@ -5,16 +5,9 @@ import { findNodeByName } from "#shared/registry/queries/nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import {
-  done,
-  refuse,
-  type EmptyResult,
-  type Outcome,
-  type Refused,
-  type Touched,
-} from "#shared/registry/reducers/outcome.ts";
-import { newSince, ruleSince } from "#shared/registry/reducers/command-rule.ts";
-import { nextUid } from "#shared/registry/reducers/replica-set-uids.ts";
+import { done, refuse, type EmptyResult, type Outcome, type Refused, type Touched } from "./outcome.ts";
+import { newSince, ruleSince } from "./command-rule.ts";
+import { nextUid } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Role = { master: Type.Optional(Type.Boolean()), off: Type.Optional(Type.Boolean()) };

@@ -1,6 +1,6 @@
 import { Uuid } from "#shared/registry/records/fields.ts";
-import { done, refuse } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse } from "./outcome.ts";
+import { ruleSince } from "./command-rule.ts";
 
 // Assigning and releasing a router are idempotent: the Orchestrator API reference defines no error for repeats.
 

@@ -1,9 +1,9 @@
 import { Type } from "typebox";
 
 import { membersBlockingLevel } from "#shared/registry/queries/level-blockers.ts";
-import { done, refuse } from "#shared/registry/reducers/outcome.ts";
-import { rule } from "#shared/registry/reducers/command-rule.ts";
-import { backfillSetUids } from "#shared/registry/reducers/replica-set-uids.ts";
+import { done, refuse } from "./outcome.ts";
+import { rule } from "./command-rule.ts";
+import { backfillSetUids } from "./replica-set-uids.ts";
 
 /**
  * Submitted by the leader once all members support the next rules level, which applies from the next entry on. Agents

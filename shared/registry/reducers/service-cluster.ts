@@ -14,14 +14,8 @@ import {
 } from "#shared/registry/queries/service-clusters.ts";
 import { Count } from "#shared/registry/records/fields.ts";
 import type { ServiceCluster } from "#shared/registry/records/service-cluster.ts";
-import {
-  done,
-  refuse,
-  type EmptyResult,
-  type Outcome,
-  type Touched,
-} from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse, type EmptyResult, type Outcome, type Touched } from "./outcome.ts";
+import { ruleSince } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Name = Type.String({ minLength: 1, maxLength: SERVICE_CLUSTER_TEXT_CHARS_MAX });

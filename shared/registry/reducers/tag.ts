@@ -3,8 +3,8 @@ import { Type, type Static } from "typebox";
 import { byText } from "#shared/lib/canonical-order.ts";
 import { REFUSAL_NAMES_MAX, TAG_CHARS_MAX, TAGS_MAX } from "#shared/registry/limits.ts";
 import { groupByUuid } from "#shared/registry/queries/groups.ts";
-import { done, refuse, type Outcome, type Refused } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince, type EntryContext } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse, type Outcome, type Refused } from "./outcome.ts";
+import { ruleSince, type EntryContext } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** The schema is loose so that the reducer validates tags, and a job can fail with that error. */

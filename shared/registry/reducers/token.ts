@@ -10,8 +10,8 @@ import {
 import { tokensById } from "#shared/registry/queries/tokens.ts";
 import { UserName } from "#shared/registry/records/fields.ts";
 import { TokenKeys, type JoinToken } from "#shared/registry/records/token.ts";
-import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { rule } from "#shared/registry/reducers/command-rule.ts";
+import { done, refuse, type Touched } from "./outcome.ts";
+import { rule } from "./command-rule.ts";
 
 export const TokenId = Type.String({ minLength: 1, maxLength: 64 });
 

@@ -6,9 +6,9 @@ import { objectsCreatedBy, ORIGINS_SINCE } from "#shared/registry/queries/create
 import { tokensById } from "#shared/registry/queries/tokens.ts";
 import { Count, UserName } from "#shared/registry/records/fields.ts";
 import { PasswordVerifier, type User } from "#shared/registry/records/user.ts";
-import { deleteLoginTokens } from "#shared/registry/reducers/login-token.ts";
-import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { ruleSince } from "#shared/registry/reducers/command-rule.ts";
+import { deleteLoginTokens } from "./login-token.ts";
+import { done, refuse, type Touched } from "./outcome.ts";
+import { ruleSince } from "./command-rule.ts";
 
 /**
  * Handles a stolen password: sets a new one, ends the user's logins and revokes what they created from `since` on, in

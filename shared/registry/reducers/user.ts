@@ -7,9 +7,9 @@ import { originOf, ORIGINS_SINCE } from "#shared/registry/queries/created-by.ts"
 import { tokensById } from "#shared/registry/queries/tokens.ts";
 import { UserName } from "#shared/registry/records/fields.ts";
 import { OPERATORS_SINCE, PasswordVerifier, UserRole, type User } from "#shared/registry/records/user.ts";
-import { valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
-import { done, refuse, type Touched } from "#shared/registry/reducers/outcome.ts";
-import { rule } from "#shared/registry/reducers/command-rule.ts";
+import { valuesSince } from "./level-gated-values.ts";
+import { done, refuse, type Touched } from "./outcome.ts";
+import { rule } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const DisplayName = Type.String({ maxLength: USER_NAME_CHARS_MAX });

@@ -1,10 +1,11 @@
 import type { TSchema } from "typebox";
 import { Value } from "typebox/value";
 
-import { HostParameters, InstancePolicy } from "#shared/registry/records/instance-policy.ts";
-import type {
-  HostParameterOverrides,
-  InstancePolicyOverrides,
+import {
+  HostParameters,
+  InstancePolicy,
+  type HostParameterOverrides,
+  type InstancePolicyOverrides,
 } from "#shared/registry/records/instance-policy.ts";
 
 import { isUnchanged } from "./unchanged-values.ts";

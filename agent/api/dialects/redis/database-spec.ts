@@ -1,7 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import type { SetSpec } from "#shared/databases/plans/create.ts";
-import { usedPorts, SET_PORTS } from "#shared/databases/plans/create.ts";
+import { type SetSpec, usedPorts, SET_PORTS } from "#shared/databases/plans/create.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { SET_NAME, SET_UID_MAX } from "#shared/registry/limits.ts";

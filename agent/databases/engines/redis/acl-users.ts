@@ -1,7 +1,6 @@
 import { createHash } from "node:crypto";
 
-import { CfgRefused } from "#agent/databases/engines/engine-interface.ts";
-import type { DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
+import { CfgRefused, type DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
 import { DEFAULT_USER, isOpen, portUser, type PortRole } from "#shared/databases/port-users.ts";
 import { isVersionAtLeast } from "./parse-info.ts";
 

@@ -6,8 +6,9 @@ import {
   planOptions,
   REPLICAS_NEEDED,
   FENCE_REPLICA_COUNT,
+  type OptionChange,
+  type Options,
 } from "./options.ts";
-import type { OptionChange, Options } from "./options.ts";
 import type { RedisContext } from "./context.ts";
 import { isFenced } from "./read-only-fence.ts";
 

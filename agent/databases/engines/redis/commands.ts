@@ -3,11 +3,9 @@ import { ErrorReply } from "redis";
 import { CfgRefused } from "#agent/databases/engines/engine-interface.ts";
 import { splitAddress } from "./address.ts";
 import type { Send } from "./connection.ts";
-import { parseInfo } from "./parse-info.ts";
-import type { Info } from "./parse-info.ts";
+import { parseInfo, type Info } from "./parse-info.ts";
 import type { Options } from "./options.ts";
-import { parseUsers, userCommand } from "./acl-users.ts";
-import type { AclUser } from "./acl-users.ts";
+import { parseUsers, userCommand, type AclUser } from "./acl-users.ts";
 
 const NUMERIC_OPTIONS = ["maxmemory-samples", "hz"] as const;
 

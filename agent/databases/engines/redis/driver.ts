@@ -6,28 +6,33 @@ import {
   Diverged,
   EngineUnreachable,
   rethrowIfUnreachable,
-} from "#agent/databases/engines/engine-interface.ts";
-import type {
-  Engine,
-  EngineDump,
-  EngineReport,
-  Lease,
-  Peer,
-  Position,
-  DesiredEngineState,
+  type Engine,
+  type EngineDump,
+  type EngineReport,
+  type Lease,
+  type Peer,
+  type Position,
+  type DesiredEngineState,
 } from "#agent/databases/engines/engine-interface.ts";
 import { ENGINE_RESPONSE_MS_MAX, ENGINE_CALL_MS, ENGINE_LEASE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
 import type { Access } from "./connection-credentials.ts";
 import { AppendOnlyFile } from "./aof-toggle.ts";
-import { RedisCommands } from "./commands.ts";
-import type { ConfigFilesState } from "./commands.ts";
+import { RedisCommands, type ConfigFilesState } from "./commands.ts";
 import { RedisConnection } from "./connection.ts";
 import { pollDump, pollFlush, type DumpState } from "./dump.ts";
 import { requireNoForeignData, replicateFrom } from "./replication.ts";
 import { writeFenceCommands, RAISE_CLIENT_LIMIT, notifyWatchdog } from "./lease-watchdog.ts";
 import { checkIncludes } from "./config-includes.ts";
-import { isAtOrAfter, hasNeverConnected, primaryOf, positionOf, hasReached, reportOf } from "./parse-info.ts";
-import type { Info, StartupPosition } from "./parse-info.ts";
+import {
+  isAtOrAfter,
+  hasNeverConnected,
+  primaryOf,
+  positionOf,
+  hasReached,
+  reportOf,
+  type Info,
+  type StartupPosition,
+} from "./parse-info.ts";
 import { LeaseExpiry } from "./lease-expiry.ts";
 import {
   requirePeerAccess,

@@ -20,8 +20,7 @@ import type { Info } from "./parse-info.ts";
 import type { Options } from "./options.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import type { RedisContext } from "./context.ts";
-import { isSameUser, passwordRule } from "./acl-users.ts";
-import type { AclUser } from "./acl-users.ts";
+import { isSameUser, passwordRule, type AclUser } from "./acl-users.ts";
 
 const PROTECTED = "protected-mode";
 /** Fraction of `maxclients` at which unauthenticated connections are closed. */
