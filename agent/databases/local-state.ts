@@ -44,7 +44,7 @@ export interface LocalStateStore {
 }
 
 export interface AdoptableStateStore extends LocalStateStore {
-  /** Resets the state and assigns another uuid. Takes effect at the agent's next start. */
+  /** Resets the local state of a database and gives it `uuid`. Takes effect at the agent's next start. */
   adopt(uuid: string): Promise<void>;
 }
 

@@ -68,7 +68,7 @@ export class Peer implements LinkOwner {
   #isPersistent: boolean;
   #isRefusing = false;
   #temporaryLinkDial: Promise<void> | null = null;
-  /** The link scheduled to be closed when idle. */
+  /** The temporary peer link whose idle timer is running, so that no second timer starts. */
   #temporaryLink: Link | null = null;
   readonly #candidates = new Map<string, Link>();
   #addresses: readonly string[] = [];

@@ -430,7 +430,7 @@ describe("the read-only fence", () => {
     const { position } = await a.engine.report();
     const [[member, lsn] = ["", 0]] = Object.entries(JSON.parse(position) as Record<string, number>);
     const promotion = b.engine.promote({ after: JSON.stringify({ [member]: lsn + 1 }), timeoutMs: LONG_MS });
-    const refused = expect(promotion).rejects.toMatchObject({ name: "Behind" });
+    const refused = expect(promotion).rejects.toMatchObject({ name: "NotCaughtUp" });
     await b.openSecondDriver().fenceWrites();
     await a.write("more", "yes");
     await refused;

@@ -56,7 +56,7 @@ describe("synchronous spaces", () => {
     void itself.catch(() => null).then(() => over.abort());
     // Keep trying to renew the lease, as an agent does once it has stopped waiting for the promotion.
     while (!over.signal.aborted) prolonged.push(await a.engine.renewLease(lease));
-    await expect(itself).rejects.toMatchObject({ name: "Behind" });
+    await expect(itself).rejects.toMatchObject({ name: "NotCaughtUp" });
     expect(new Set(prolonged)).toEqual(new Set([false]));
     expect(await a.engine.report()).toMatchObject({ stuck: true });
     await b.engine.promote({ after: null, timeoutMs: LONG_MS });
