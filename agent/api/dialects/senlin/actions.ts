@@ -18,8 +18,8 @@ import {
   ActionView,
   EventView,
 } from "./action-view.ts";
-import { senlinError } from "./errors.ts";
-import { findResource, resourceNotFound } from "./find-resource.ts";
+import { badRequest, senlinError } from "./errors.ts";
+import { requireResource } from "./find-resource.ts";
 import { requireVersion, readsTopics, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { applyListQuery, oneOf, type Listing } from "./list-query.ts";
 import { hasMicroversion } from "./microversions.ts";
@@ -76,27 +76,20 @@ const GOPHERCLOUD = /\bgophercloud\//i;
 
 /** Routes for Senlin actions, which are jobs, and their events. */
 export const actionRoutes = defineRoutes("Actions", (route, { queries, jobs }, app) => {
-  const requireAction = (identity: string): Action => {
-    const actions = actionsOf(queries.registry);
-    const action = findResource(actions, identity);
-    if (action === null) throw resourceNotFound("action", identity);
-    return action;
-  };
+  const requireAction = (identity: string): Action =>
+    requireResource(actionsOf(queries.registry), "action", identity);
+  const formatAction = (request: FastifyRequest, action: Action) =>
+    toAction(queries.registry, action, { includesClusterId: hasMicroversion(request, CLUSTER_ID_SINCE) });
 
   route("GET /actions", readsTopics(...ACTION_TOPICS))
     .describe("listActions", "List actions", returnsList("actions", ActionView, queryOf(ACTIONS)))
     .handle(async (request) => {
-      const includesClusterId = hasMicroversion(request, CLUSTER_ID_SINCE);
       const actions = applyListQuery(request, actionsOf(queries.registry).values(), ACTIONS);
-      return { actions: actions.map((action) => toAction(queries.registry, action, { includesClusterId })) };
+      return { actions: actions.map((action) => formatAction(request, action)) };
     });
   route("GET /actions/:id", readsTopics(...ACTION_TOPICS))
     .describe("getAction", "One action", returnsOne("action", ActionView))
-    .handle(async (request) => ({
-      action: toAction(queries.registry, requireAction(request.params.id), {
-        includesClusterId: hasMicroversion(request, CLUSTER_ID_SINCE),
-      }),
-    }));
+    .handle(async (request) => ({ action: formatAction(request, requireAction(request.params.id)) }));
 
   app.post("/actions", { config: WRITE }, async () => {
     throw senlinError("Forbidden", "You are not authorized to complete this operation.");
@@ -111,10 +104,7 @@ export const actionRoutes = defineRoutes("Actions", (route, { queries, jobs }, a
       requireVersion(request, 12);
       const desired = stringField(unwrapBody(request.body, "action", true), "status");
       if (desired !== "CANCELLED")
-        throw senlinError(
-          "BadRequest",
-          `Unknown status ${desired ?? "None"} for action ${request.params.id}.`,
-        );
+        throw badRequest(`Unknown status ${desired ?? "None"} for action ${request.params.id}.`);
       const { id, job, status } = requireAction(request.params.id);
       if (!CANCELLABLE.includes(status)) {
         const allowed = CANCELLABLE.map((one) => `'${one}'`).join(", ");
@@ -139,13 +129,7 @@ export const actionRoutes = defineRoutes("Actions", (route, { queries, jobs }, a
   route("GET /events/:id", readsTopics("jobs", "elasticClusters"))
     .describe("getEvent", "One event", returnsOne("event", EventView))
     .handle(async (request) => {
-      const { params } = request;
-      const events = eventsOf(queries.registry);
-      const event = findResource(
-        new Map([...events].map(([id, one]) => [id, { ...one, name: "" }])),
-        params.id,
-      );
-      if (event === null) throw resourceNotFound("event", params.id);
-      return { event: formatEvent(request, event) };
+      const events = new Map([...eventsOf(queries.registry)].map(([id, one]) => [id, { ...one, name: "" }]));
+      return { event: formatEvent(request, requireResource(events, "event", request.params.id)) };
     });
 });

@@ -1,5 +1,6 @@
 import { repr, str } from "#agent/api/openstack/python-repr.ts";
 import { STATUS_MESSAGES } from "#agent/api/openstack/status-messages.ts";
+import { isRecord, tryParseJson } from "#shared/lib/json.ts";
 
 import { malformed } from "./errors.ts";
 
@@ -16,7 +17,7 @@ export type BodySchema = Readonly<Record<string, readonly (JsonType | Mark)[]>>;
 function isType(value: unknown, type: string): boolean {
   if (type === "null") return value === null;
   if (type === "array") return Array.isArray(value);
-  if (type === "object") return typeof value === "object" && value !== null && !Array.isArray(value);
+  if (type === "object") return isRecord(value);
   if (type === "integer") return Number.isInteger(value);
   if (type === "text") return typeof value === "string";
   return typeof value === type;
@@ -70,6 +71,10 @@ export function validateFields(given: Values, schema: BodySchema): Values {
     const allowed = types.filter((type) => type !== "!" && type !== "text").map((type) => `'${type}'`);
     throw malformed(`${repr(value)} is not of type ${allowed.join(", ")}`);
   }
+  return withoutNulls(given);
+}
+
+export function withoutNulls(given: Values): Values {
   return Object.fromEntries(Object.entries(given).filter(([, value]) => value !== null));
 }
 
@@ -137,12 +142,8 @@ export function booleanField(given: Values, field: string): boolean | undefined 
 export function mapField(given: Values, field: string): Values | undefined {
   const value = given[field];
   if (value === undefined || isMap(value)) return value;
-  try {
-    const read: unknown = JSON.parse(str(value));
-    if (isMap(read)) return { ...read };
-  } catch {
-    // The error is thrown below.
-  }
+  const parsed = tryParseJson(str(value));
+  if (isMap(parsed)) return parsed;
   throw malformed(`The value (${str(value)}) is not a valid JSON.`);
 }
 

@@ -16,14 +16,14 @@ import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 
-import type { SenlinDeps } from "./deps.ts";
-import { malformed, senlinError } from "./errors.ts";
+import { badRequest, malformed, senlinError } from "./errors.ts";
 import { requireReferenced } from "./find-resource.ts";
 import { requireVersion } from "./route-access.ts";
 import { addNodes, delNodes, replaceNodes } from "./cluster-membership.ts";
 import { operationOf } from "./profile-operations.ts";
-import { badRequest, type OrderBuilder, type ActionParser } from "./action-parser-types.ts";
+import type { ParserDeps, OrderBuilder, ActionParser } from "./action-parser-types.ts";
 import {
+  withoutNulls,
   enumField,
   countField,
   booleanField,
@@ -72,10 +72,7 @@ const ALIASES: Readonly<Record<string, string>> = {
   update_policy: "policy_update",
 };
 
-export function parseAction(
-  request: FastifyRequest,
-  deps: Pick<SenlinDeps, "queries" | "clock">,
-): ParsedAction {
+export function parseAction(request: FastifyRequest, deps: ParserDeps): ParsedAction {
   const [key, given] = singleEntry(request.body, "action");
   const action = ALIASES[key] ?? key;
   const type = Object.hasOwn(ACTIONS, action) ? ACTIONS[action] : undefined;
@@ -89,10 +86,10 @@ export function parseAction(
 export function parseWebhookAction(
   name: string,
   { own, given }: { readonly own: Values; readonly given: Values },
-  deps: Pick<SenlinDeps, "queries" | "clock">,
+  deps: ParserDeps,
 ): ParsedAction {
   const type = Object.values(ACTIONS).find((one) => one.name === name);
-  if (type === undefined) throw senlinError("BadRequest", `Action name cannot be any of ['${name}'].`);
+  if (type === undefined) throw badRequest(`Action name cannot be any of ['${name}'].`);
   const { count } = type;
   const callerParams = count !== undefined && Object.hasOwn(given, count) ? { [count]: given[count] } : {};
   return toParsedAction(type, { ...callerParams, ...withoutNulls(own) }, deps);
@@ -103,11 +100,7 @@ export function isActionName(name: string): boolean {
   return Object.values(ACTIONS).some((type) => type.name === name);
 }
 
-function toParsedAction(
-  { name, parse }: ActionType,
-  given: Values,
-  deps: Pick<SenlinDeps, "queries" | "clock">,
-): ParsedAction {
+function toParsedAction({ name, parse }: ActionType, given: Values, deps: ParserDeps): ParsedAction {
   return { name, inputs: given, order: parse(withoutNulls(given), deps) };
 }
 
@@ -136,7 +129,7 @@ function parseResize(given: Values): ResizeRequest {
   return { adjustment, minSize, maxSize, strict };
 }
 
-function resize(given: Values, { queries }: Pick<SenlinDeps, "queries">): OrderBuilder {
+function resize(given: Values, { queries }: ParserDeps): OrderBuilder {
   const spec = parseResize(given);
   return (cluster) => {
     const current = nodesOfCluster(queries.registry, cluster.id).length;
@@ -173,12 +166,8 @@ function scale(event: ScalingPolicy["event"]): ActionParser {
       const current = nodesOfCluster(registry, cluster.id).length;
       const most = event === "CLUSTER_SCALE_OUT" ? current + (count ?? 0) : 0;
       const unlimited = { minSize: 0, maxSize: -1, desired: current };
-      const error = checkSizeLimits(unlimited, {
-        desired: most,
-        minSize: null,
-        maxSize: null,
-        strict: false,
-      });
+      const requested = { desired: most, minSize: null, maxSize: null, strict: false };
+      const error = checkSizeLimits(unlimited, requested);
       if (error !== null) throw badRequest(error);
       return { what: "scale", event, count };
     };
@@ -191,7 +180,7 @@ function policyIn(given: Values): string {
   return policy;
 }
 
-function attachPolicy(given: Values, { queries }: Pick<SenlinDeps, "queries">): OrderBuilder {
+function attachPolicy(given: Values, { queries }: ParserDeps): OrderBuilder {
   const identity = policyIn(given);
   const enabled = booleanField(given, "enabled") ?? true;
   const binding = crypto.randomUUID();
@@ -201,22 +190,18 @@ function attachPolicy(given: Values, { queries }: Pick<SenlinDeps, "queries">): 
   };
 }
 
-function boundPolicy(
-  { queries }: Pick<SenlinDeps, "queries">,
-  cluster: ElasticCluster,
-  identity: string,
-): string {
+function boundPolicy({ queries }: ParserDeps, cluster: ElasticCluster, identity: string): string {
   const { id } = requireReferenced(queries.registry.policies, "policy", identity);
   if (cluster.policies.some(({ policy }) => policy === id)) return id;
   throw badRequest(`The policy '${identity}' is not attached to the specified cluster '${cluster.id}'.`);
 }
 
-function detachPolicy(given: Values, deps: Pick<SenlinDeps, "queries">): OrderBuilder {
+function detachPolicy(given: Values, deps: ParserDeps): OrderBuilder {
   const identity = policyIn(given);
   return (cluster) => ({ what: "detach_policy", policy: boundPolicy(deps, cluster, identity) });
 }
 
-function updatePolicy(given: Values, deps: Pick<SenlinDeps, "queries">): OrderBuilder {
+function updatePolicy(given: Values, deps: ParserDeps): OrderBuilder {
   const identity = policyIn(given);
   const enabled = booleanField(given, "enabled");
   return (cluster) => {
@@ -273,10 +258,6 @@ export function parseMessageOrder(name: string, given: Values): ElasticOrder {
   throw badRequest(`The action of a message can be one of ${Object.keys(ORDERS).join(", ")}, not '${name}'.`);
 }
 
-function withoutNulls(given: Values): Values {
-  return Object.fromEntries(Object.entries(given).filter(([, value]) => value !== null));
-}
-
 const FILTERS: Readonly<Record<string, (node: ElasticNode) => string>> = {
   name: ({ name }) => name,
   profile_id: ({ profile }) => profile,
@@ -285,12 +266,9 @@ const FILTERS: Readonly<Record<string, (node: ElasticNode) => string>> = {
 };
 
 /** Parses a profile operation to run on all cluster nodes that match the filters. */
-export function parseClusterOperation(
-  { body }: FastifyRequest,
-  { queries }: Pick<SenlinDeps, "queries">,
-): ParsedAction {
+export function parseClusterOperation({ body }: FastifyRequest, { queries }: ParserDeps): ParsedAction {
   const only = singleEntry(body, "operation");
-  const given = validateFields(Object.fromEntries([only]), { [only[0]]: ANY });
+  const given = validateFields(Object.fromEntries([only]), { [only[0]]: ["object", "null"] });
   const order: OrderBuilder = (cluster) => {
     const { registry } = queries;
     const profile = registry.profiles.get(cluster.profile);
@@ -306,5 +284,3 @@ export function parseClusterOperation(
   };
   return { name: "CLUSTER_OPERATION", inputs: given, order };
 }
-
-const ANY = ["object", "null"] as const;

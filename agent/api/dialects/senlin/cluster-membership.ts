@@ -5,9 +5,9 @@ import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 
 import type { SenlinDeps } from "./deps.ts";
-import { malformed } from "./errors.ts";
+import { badRequest, malformed } from "./errors.ts";
 import { findResource } from "./find-resource.ts";
-import { badRequest, type OrderBuilder } from "./action-parser-types.ts";
+import type { OrderBuilder } from "./action-parser-types.ts";
 import { booleanField, isMap, type Values } from "./body-validation.ts";
 
 // Actions that add, remove and replace the nodes of an elastic cluster.
@@ -20,7 +20,7 @@ function requireNoViolations(violations: readonly Violation[]): void {
   if (messages.length > 0) throw badRequest(messages.join("\n"));
 }
 
-function requireSize(cluster: ElasticCluster, desired: number): void {
+export function requireSize(cluster: ElasticCluster, desired: number): void {
   const error = checkSizeLimits(cluster, { desired, minSize: null, maxSize: null, strict: true });
   if (error !== null) throw badRequest(error);
 }

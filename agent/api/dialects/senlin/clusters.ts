@@ -13,7 +13,7 @@ import { attributesOf, parseJsonPath } from "./json-path.ts";
 import { replyAccepted, submitAction, requireClusterUnlocked, previewResult } from "./submit-action.ts";
 import { parseAction, parseClusterOperation } from "./cluster-actions.ts";
 import type { SenlinDeps } from "./deps.ts";
-import { senlinError } from "./errors.ts";
+import { badRequest, senlinError } from "./errors.ts";
 import { requireResource, requireReferenced } from "./find-resource.ts";
 import { BODY_SCHEMAS } from "./body-schemas.ts";
 import { requireVersion, READ, readsTopics, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
@@ -22,7 +22,7 @@ import { completeLifecycle, parseLifecycleToken } from "./lifecycle-hooks.ts";
 import { applyListQuery, oneOf, queryFlag, parseBoolean, type Listing } from "./list-query.ts";
 import { toDetails } from "./node-view.ts";
 import { authorizeClusterOrder } from "./operator-permissions.ts";
-import { userNameOf, requireChanges, requireUnused, inUse } from "./profiles-and-policies.ts";
+import { newProfileId, userNameOf, requireChanges, requireUnused, inUse } from "./profiles-and-policies.ts";
 import { hasMicroversion } from "./microversions.ts";
 import {
   countField,
@@ -128,19 +128,16 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
       const timeout_s = countField(given, "timeout") ?? TIMEOUT_S;
       const metadata = mapField(given, "metadata") ?? {};
       const config = mapField(given, "config") ?? {};
-      const profile = requireReferenced(
-        queries.registry.profiles,
-        "profile",
-        stringField(given, "profile_id") ?? "",
-      ).id;
+      const profileId = stringField(given, "profile_id") ?? "";
+      const profile = requireReferenced(queries.registry.profiles, "profile", profileId).id;
       const sizes = { minSize: min_size, maxSize: max_size, desired: desired_capacity };
       const error = checkSizeLimits(sizes, { ...sizes, strict: true });
-      if (error !== null) throw senlinError("BadRequest", error);
+      if (error !== null) throw badRequest(error);
       const id = crypto.randomUUID();
       const own = { id, name, profile, min_size, max_size, desired_capacity, timeout_s, metadata, config };
       const create = commands({ type: "elasticcluster.create", ...own, by: userNameOf(request) });
       const subject = clusterSubject({ id, name, timeoutS: timeout_s });
-      const { action, spec } = await submitAction(deps, writeContext(request), { inputs: {} }, (desired) =>
+      const { action, spec } = await submitAction(deps, request, { inputs: {} }, (desired) =>
         orderJobSpec(desired, subject, { what: "fill" }, [create]),
       );
       const created = previewResult(deps, spec, (state) =>
@@ -167,20 +164,11 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
       const cluster = requireCluster(request.params.id);
       if (cluster.status === "error")
         throw senlinError("FeatureNotSupported", "Updating a cluster in error state is not supported.");
-      const desired = stringField(given, "profile_id");
-      const profile =
-        desired === undefined ? undefined : requireReferenced(queries.registry.profiles, "profile", desired);
-      if (profile !== undefined && profile.type !== queries.registry.profiles.get(cluster.profile)?.type) {
-        const why = "Cannot update a cluster to a different profile type, operation aborted.";
-        throw senlinError("BadRequest", why);
-      }
-      const { timeoutS: timeout_s, ...others } = requireChanges(cluster, {
-        ...requested,
-        profile: profile?.id,
-      });
+      const profile = newProfileId(queries.registry, given, "cluster", cluster.profile);
+      const { timeoutS: timeout_s, ...others } = requireChanges(cluster, { ...requested, profile });
       const changes = { ...others, ...(timeout_s === undefined ? {} : { timeout_s }) };
       const before = toCluster(queries.registry, cluster);
-      const { action } = await submitAction(deps, writeContext(request), { inputs: given }, (desired) => {
+      const { action } = await submitAction(deps, request, { inputs: given }, (desired) => {
         const current = requireCluster(cluster.id);
         requireClusterUnlocked(queries.registry, current, "CLUSTER_UPDATE");
         return orderJobSpec(desired, clusterSubject(current), { what: "update", changes, profileOnly });
@@ -195,7 +183,7 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
       const { id: identity } = request.params;
       const isForced = parseForce(request);
       const { id } = requireCluster(identity);
-      const { action } = await submitAction(deps, writeContext(request), { inputs: {} }, (desired) => {
+      const { action } = await submitAction(deps, request, { inputs: {} }, (desired) => {
         const cluster = requireCluster(id);
         if (!isForced) {
           requireIdleCluster(cluster, identity);
@@ -218,22 +206,16 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
     .handle(async (request, reply) => {
       const token = parseLifecycleToken(request);
       if (token !== null) {
-        const action = await completeLifecycle(deps, request, {
-          cluster: requireCluster(request.params.id),
-          token,
-        });
+        const action = await completeLifecycle(deps, request, requireCluster(request.params.id), token);
         return replyAccepted(request, reply, queries.agent, action).send({ action });
       }
       const parsed = parseAction(request, deps);
       const { id } = requireCluster(request.params.id);
-      const { action } = await submitAction(deps, writeContext(request), parsed, (desired) => {
+      const { action } = await submitAction(deps, request, parsed, (desired) => {
         const cluster = requireCluster(id);
         requireClusterUnlocked(queries.registry, cluster, parsed.name);
-        return orderJobSpec(
-          desired,
-          clusterSubject(cluster),
-          authorizeClusterOrder(request, cluster, parsed.order(cluster)),
-        );
+        const order = authorizeClusterOrder(request, cluster, parsed.order(cluster));
+        return orderJobSpec(desired, clusterSubject(cluster), order);
       });
       return replyAccepted(request, reply, queries.agent, action).send({ action });
     });
@@ -244,7 +226,7 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
       requireVersion(request, 4);
       const parsed = parseClusterOperation(request, deps);
       const { id } = requireCluster(request.params.id);
-      const { action } = await submitAction(deps, writeContext(request), parsed, (desired) => {
+      const { action } = await submitAction(deps, request, parsed, (desired) => {
         const cluster = requireCluster(id);
         const order = parsed.order(cluster);
         requireClusterUnlocked(queries.registry, cluster, parsed.name);

@@ -42,6 +42,10 @@ export function senlinError(type: ErrorType, message: string, retryAfterS: numbe
   return new TypedError(type, message, retryAfterS);
 }
 
+export function badRequest(message: string): AppError {
+  return senlinError("BadRequest", message);
+}
+
 export function malformed(message: string): AppError {
   return senlinError("HTTPBadRequest", message);
 }

@@ -1,6 +1,6 @@
 import { isUuid } from "#shared/lib/ids.ts";
 
-import { senlinError } from "./errors.ts";
+import { badRequest, senlinError } from "./errors.ts";
 
 interface Named {
   readonly id: string;
@@ -19,11 +19,8 @@ export function findResource<T extends Named>(items: ReadonlyMap<string, T>, ide
       : [...items.values()].filter(({ id }) => id.startsWith(short));
   const [first, second] = matches;
   if (second !== undefined) {
-    const rule = "Please be more specific.";
-    throw senlinError(
-      "MultipleChoices",
-      `Multiple results found matching the query criteria '${identity}'. ${rule}`,
-    );
+    const why = `Multiple results found matching the query criteria '${identity}'.`;
+    throw senlinError("MultipleChoices", `${why} Please be more specific.`);
   }
   return first ?? null;
 }
@@ -50,7 +47,6 @@ export function requireReferenced<T extends Named>(
   identity: string,
 ): T {
   const item = findResource(items, identity);
-  if (item === null)
-    throw senlinError("BadRequest", `The specified ${what} '${identity}' could not be found.`);
+  if (item === null) throw badRequest(`The specified ${what} '${identity}' could not be found.`);
   return item;
 }

@@ -1,4 +1,4 @@
-import { malformed, senlinError } from "./errors.ts";
+import { badRequest, malformed } from "./errors.ts";
 
 type Step = string | number | typeof EACH;
 const EACH = Symbol("each");
@@ -29,7 +29,7 @@ export function parseJsonPath(path: string): readonly Step[] {
     if (segment === "" || !isSeparated) {
       const at = path.length - rest.length;
       const token = rest.charAt(0);
-      throw senlinError("BadRequest", `Invalid attribute path - ${at} near token ${token} (${token}).`);
+      throw badRequest(`Invalid attribute path - ${at} near token ${token} (${token}).`);
     }
     if (index !== undefined) steps.push(Number(index));
     else if (name === "*" || each !== undefined) steps.push(EACH);

@@ -32,7 +32,8 @@ export function parseLifecycleToken(request: FastifyRequest): string | null {
 export async function completeLifecycle(
   { queries, commands }: Pick<SenlinDeps, "queries" | "commands">,
   request: FastifyRequest,
-  { cluster: { id }, token }: { readonly cluster: ElasticCluster; readonly token: string },
+  { id }: ElasticCluster,
+  token: string,
 ): Promise<string> {
   const removal = queries.registry.departures.get(token);
   if (removal === undefined && actionsOf(queries.registry).has(token)) return token;

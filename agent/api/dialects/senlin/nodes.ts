@@ -1,4 +1,6 @@
-import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
+import type { FastifyReply, FastifyRequest } from "fastify";
+
+import { canSeeSecrets } from "#agent/api/http/caller-context.ts";
 import { AnyObject, Flag, Text } from "#agent/api/openapi/operation.ts";
 import { nodeName } from "#shared/registry/queries/elastic.ts";
 import { resolveInstance } from "#shared/registry/queries/instances.ts";
@@ -10,13 +12,13 @@ import {
 } from "#shared/elastic/action-orders.ts";
 import { commands } from "#shared/elastic/plans/action-steps.ts";
 import { newNodeIdOf, sizeWithOneMore } from "#shared/elastic/plans/node-actions.ts";
-import { checkSizeLimits } from "#shared/elastic/size-limits.ts";
 import { specTypeNameOf, profileType } from "#shared/elastic/spec-validation.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { ElasticNodeStatus, type ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
+import { requireSize } from "./cluster-membership.ts";
 import {
   replyAccepted,
   submitAction,
@@ -28,7 +30,7 @@ import {
 } from "./submit-action.ts";
 import { parseRecovery } from "./cluster-actions.ts";
 import { parseForce } from "./clusters.ts";
-import { malformed, senlinError } from "./errors.ts";
+import { badRequest, malformed, senlinError } from "./errors.ts";
 import { requireResource, findResource, resourceNotFound, requireReferenced } from "./find-resource.ts";
 import { BODY_SCHEMAS } from "./body-schemas.ts";
 import { requireVersion, READ, readsTopics, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
@@ -38,7 +40,7 @@ import { applyListQuery, oneOf, queryFlag, type Listing } from "./list-query.ts"
 import { toDetails } from "./node-view.ts";
 import { operationOf } from "./profile-operations.ts";
 import { authorizeNodeOrder } from "./operator-permissions.ts";
-import { userNameOf, requireChanges, requireUnused } from "./profiles-and-policies.ts";
+import { newProfileId, userNameOf, requireChanges, requireUnused } from "./profiles-and-policies.ts";
 import { hasMicroversion } from "./microversions.ts";
 import {
   booleanField,
@@ -64,10 +66,6 @@ import {
   startsAction,
   under,
 } from "./operation-docs.ts";
-
-interface Path {
-  Params: { readonly id: string };
-}
 
 /** Maximum queued node deletions per cluster. */
 const DELETIONS_MAX = 256;
@@ -102,6 +100,8 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
     requireResource(queries.registry.elasticNodes, "node", identity);
   const clusterOf = ({ cluster }: ElasticNode): ElasticCluster | null =>
     cluster === null ? null : (queries.registry.elasticClusters.get(cluster) ?? null);
+  const format = (request: FastifyRequest, node: ElasticNode) =>
+    toNode(queries.registry, node, { includesTainted: hasMicroversion(request, TAINTED_SINCE) });
 
   const cache = createListCache(app, queries, READ_TOPICS);
   route("GET /nodes", readsTopics(...READ_TOPICS))
@@ -113,8 +113,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
         const { cluster_id: identity } = query;
         if (identity !== undefined && identity !== "") {
           const cluster = findResource(queries.registry.elasticClusters, identity);
-          if (cluster === null)
-            throw senlinError("BadRequest", `Cannot find the given cluster: ${identity}.`);
+          if (cluster === null) throw badRequest(`Cannot find the given cluster: ${identity}.`);
           query["cluster_id"] = cluster.id;
         }
         const includesTainted = hasMicroversion(request, TAINTED_SINCE);
@@ -129,9 +128,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
     .handle(async (request) => {
       const isDetailed = queryFlag(request.query as Record<string, string>, "show_details") ?? false;
       const node = requireNode(request.params.id);
-      const view = toNode(queries.registry, node, {
-        includesTainted: hasMicroversion(request, TAINTED_SINCE),
-      });
+      const view = format(request, node);
       return {
         node: isDetailed ? { ...view, details: toDetails(queries, node, canSeeSecrets(request)) } : view,
       };
@@ -146,58 +143,38 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
         role: stringField(given, "role") ?? "",
         metadata: mapField(given, "metadata") ?? {},
       };
-      const profile = requireReferenced(
-        queries.registry.profiles,
-        "profile",
-        stringField(given, "profile_id") ?? "",
-      );
+      const profileId = stringField(given, "profile_id") ?? "";
+      const profile = requireReferenced(queries.registry.profiles, "profile", profileId);
       const desired = stringField(given, "cluster_id") ?? "";
       const owner =
         desired === "" ? null : requireReferenced(queries.registry.elasticClusters, "cluster", desired);
       const randomId: string = crypto.randomUUID();
       let id = randomId;
-      const { action, spec } = await submitAction(
-        deps,
-        writeContext(request),
-        { inputs: {} },
-        (requested) => {
-          const cluster =
-            owner === null ? null : requireResource(queries.registry.elasticClusters, "cluster", owner.id);
-          if (cluster === null) {
-            const order = {
-              what: "create_node",
-              id,
-              ...own,
-              by: userNameOf(request),
-              profile: profile.id,
-            } as const;
-            return orderJobSpec(requested, nodeSubject({ id, name: own.name, cluster }), order);
-          }
-          if (queries.registry.profiles.get(cluster.profile)?.type !== profile.type)
-            throw senlinError(
-              "BadRequest",
-              "Node and cluster have different profile type, operation aborted.",
-            );
-          if (!canAddNodeConcurrently(queries.registry, cluster))
-            requireClusterUnlocked(queries.registry, cluster, "NODE_CREATE");
-          const desired = sizeWithOneMore(queries, cluster);
-          const error = checkSizeLimits(cluster, { desired, minSize: null, maxSize: null, strict: true });
-          if (error !== null) throw senlinError("BadRequest", error);
-          id = newNodeIdOf(queries.registry, cluster, randomId);
-          const { role, metadata } = own;
-          const order = { what: "create_member", id, role, metadata, profile: profile.id } as const;
-          const name = nodeName(cluster, cluster.nextIndex, id);
-          return orderJobSpec(requested, nodeSubject({ id, name, cluster: cluster.id }), order);
-        },
-      );
+      const { action, spec } = await submitAction(deps, request, { inputs: {} }, (requested) => {
+        const cluster =
+          owner === null ? null : requireResource(queries.registry.elasticClusters, "cluster", owner.id);
+        if (cluster === null) {
+          const by = userNameOf(request);
+          const order = { what: "create_node", id, ...own, by, profile: profile.id } as const;
+          return orderJobSpec(requested, nodeSubject({ id, name: own.name, cluster }), order);
+        }
+        if (queries.registry.profiles.get(cluster.profile)?.type !== profile.type)
+          throw badRequest("Node and cluster have different profile type, operation aborted.");
+        if (!canAddNodeConcurrently(queries.registry, cluster))
+          requireClusterUnlocked(queries.registry, cluster, "NODE_CREATE");
+        requireSize(cluster, sizeWithOneMore(queries, cluster));
+        id = newNodeIdOf(queries.registry, cluster, randomId);
+        const { role, metadata } = own;
+        const order = { what: "create_member", id, role, metadata, profile: profile.id } as const;
+        const name = nodeName(cluster, cluster.nextIndex, id);
+        return orderJobSpec(requested, nodeSubject({ id, name, cluster: cluster.id }), order);
+      });
       const includesTainted = hasMicroversion(request, TAINTED_SINCE);
       const created = previewResult(deps, spec, (state) =>
         toNode(state, requireResource(state.elasticNodes, "node", id), { includesTainted }),
       );
-      const node = { ...created, ...INITIAL_STATE };
-      return replyAccepted(request, reply, queries.agent, action).send({
-        node: { ...node, physical_id: null },
-      });
+      const node = { ...created, ...INITIAL_STATE, physical_id: null };
+      return replyAccepted(request, reply, queries.agent, action).send({ node });
     });
 
   route("PATCH /nodes/:id", WRITE)
@@ -213,18 +190,10 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
         tainted: booleanField(given, "tainted"),
       };
       const node = requireNode(request.params.id);
-      const desired = stringField(given, "profile_id");
-      const profile =
-        desired === undefined ? undefined : requireReferenced(queries.registry.profiles, "profile", desired);
-      if (profile !== undefined && profile.type !== queries.registry.profiles.get(node.profile)?.type) {
-        const why = "Cannot update a node to a different profile type, operation aborted.";
-        throw senlinError("BadRequest", why);
-      }
-      const { profile: another, ...changes } = requireChanges(node, { ...requested, profile: profile?.id });
-      const before = toNode(queries.registry, node, {
-        includesTainted: hasMicroversion(request, TAINTED_SINCE),
-      });
-      const { action } = await submitAction(deps, writeContext(request), { inputs: given }, (desired) => {
+      const profile = newProfileId(queries.registry, given, "node", node.profile);
+      const { profile: another, ...changes } = requireChanges(node, { ...requested, profile });
+      const before = format(request, node);
+      const { action } = await submitAction(deps, request, { inputs: given }, (desired) => {
         const current = requireNode(node.id);
         requireNodeUnlocked(current, "NODE_UPDATE");
         const order = { what: "update_node", node: current.id, changes, profile: another ?? null } as const;
@@ -238,7 +207,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
     .handle(async (request, reply) => {
       const isForced = parseForce(request);
       const { id } = requireNode(request.params.id);
-      const { action } = await submitAction(deps, writeContext(request), { inputs: {} }, (desired) => {
+      const { action } = await submitAction(deps, request, { inputs: {} }, (desired) => {
         const node = requireNode(id);
         const cluster = clusterOf(node);
         if (!isForced && node.work !== null) {
@@ -260,12 +229,12 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
     });
 
   const act = async (
-    request: Parameters<typeof replyAccepted>[0],
-    reply: Parameters<typeof replyAccepted>[1],
+    request: FastifyRequest,
+    reply: FastifyReply,
     { name, inputs, order }: { name: string; inputs: Values; order: (node: ElasticNode) => ElasticOrder },
   ) => {
-    const { id } = requireNode((request.params as Path["Params"]).id);
-    const { action } = await submitAction(deps, writeContext(request), { inputs }, (desired) => {
+    const { id } = requireNode((request.params as { readonly id: string }).id);
+    const { action } = await submitAction(deps, request, { inputs }, (desired) => {
       const node = requireNode(id);
       requireNodeUnlocked(node, name);
       return orderJobSpec(desired, nodeSubject(node), authorizeNodeOrder(request, node, order(node)));
@@ -307,8 +276,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
     if (profileType(type) === undefined) throw resourceNotFound("profile_type", type);
     const identity = stringField(given, "identity") ?? "";
     const instance = resolveInstance(queries.registry, identity);
-    if (instance === undefined)
-      throw senlinError("BadRequest", `The instance '${identity}' could not be found.`);
+    if (instance === undefined) throw badRequest(`The instance '${identity}' could not be found.`);
     return { given, type, instance, spec: specOf(instance, type, mapField(given, "overrides") ?? {}) };
   };
 
@@ -336,7 +304,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
         by: userNameOf(request),
       };
       const profile = crypto.randomUUID();
-      await submitAction(deps, writeContext(request), { inputs: given }, (desired) => {
+      await submitAction(deps, request, { inputs: given }, (desired) => {
         const created: Command = {
           type: "profile.create",
           id: profile,
@@ -357,18 +325,15 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
         return actionJobSpec(desired, "NODE_ADOPT", subject, [commands(created, adopt)]);
       });
       const node = findResource(queries.registry.elasticNodes, own.id);
-      if (node === null)
-        throw senlinError("BadRequest", `The instance '${instance.name}' is a node already.`);
-      return {
-        node: toNode(queries.registry, node, { includesTainted: hasMicroversion(request, TAINTED_SINCE) }),
-      };
+      if (node === null) throw badRequest(`The instance '${instance.name}' is a node already.`);
+      return { node: format(request, node) };
     });
 });
 
 /** Derives a profile spec that would reproduce this instance. */
 function specOf({ name, system, memory, vcpus, params, disks }: Instance, full: string, overrides: Values) {
   const [, type = "", version = ""] = /^(.*)-([^-]*)$/.exec(full) ?? [];
-  if (type === "os.heat.stack") throw senlinError("BadRequest", `The instance '${name}' is no stack.`);
+  if (type === "os.heat.stack") throw badRequest(`The instance '${name}' is no stack.`);
   const { command } = params;
   const own =
     type === "os.nova.server"

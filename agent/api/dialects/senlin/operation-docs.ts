@@ -38,10 +38,8 @@ export function schemaOf(body: BodySchema): TSchema {
     const types = marks.flatMap((mark) => (mark === "!" ? [] : [mark === "text" ? "string" : mark]));
     const all = types.map((type) => (type === "object" ? AnyObject : { type }));
     const schema = all.length === 1 ? all[0] : { anyOf: all };
-    return [
-      name,
-      { ...schema, ...(name in FIELD_DESCRIPTIONS && { description: FIELD_DESCRIPTIONS[name] }) },
-    ] as const;
+    const about = name in FIELD_DESCRIPTIONS && { description: FIELD_DESCRIPTIONS[name] };
+    return [name, { ...schema, ...about }] as const;
   });
   const required = Object.keys(body).filter((name) => body[name]?.includes("!"));
   return { type: "object", required, properties: Object.fromEntries(fields), additionalProperties: false };

@@ -2,7 +2,7 @@ import { SpecValidationError, resolveSpecValues } from "#shared/elastic/spec-sch
 import { profileType } from "#shared/elastic/spec-validation.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
 
-import { senlinError } from "./errors.ts";
+import { badRequest } from "./errors.ts";
 import { isMap, type singleEntry, type Values } from "./body-validation.ts";
 
 interface Operation {
@@ -16,14 +16,14 @@ export function operationOf([name, input]: ReturnType<typeof singleEntry>, type:
   const operation = Object.hasOwn(operations, name) ? operations[name] : undefined;
   if (operation === undefined) {
     const why = `is not supported by the profile type '${type}'.`;
-    throw senlinError("BadRequest", `The requested operation '${name}' ${why}`);
+    throw badRequest(`The requested operation '${name}' ${why}`);
   }
   const params = isMap(input) ? input : {};
   const { filters: _filters, params: nested, ...flat } = params;
   try {
     resolveSpecValues(operation.parameters, { ...flat, ...(isMap(nested) ? nested : {}) });
   } catch (error) {
-    throw error instanceof SpecValidationError ? senlinError("BadRequest", `${error.message}.`) : error;
+    throw error instanceof SpecValidationError ? badRequest(`${error.message}.`) : error;
   }
   return { operation: operation.does, params };
 }

@@ -22,13 +22,20 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Policy, Profile } from "#shared/registry/records/profile.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-import type { SenlinDeps } from "./deps.ts";
-import { senlinError } from "./errors.ts";
-import { requireResource, resourceNotFound } from "./find-resource.ts";
+import { badRequest, senlinError } from "./errors.ts";
+import { requireReferenced, requireResource, resourceNotFound } from "./find-resource.ts";
 import { BODY_SCHEMAS } from "./body-schemas.ts";
 import { requireVersion, readsTopics, WRITE, defineRoutes } from "./route-access.ts";
 import { applyListQuery, type Listing } from "./list-query.ts";
-import { validateFields, isMap, mapField, nameField, unwrapBody, type Values } from "./body-validation.ts";
+import {
+  stringField,
+  validateFields,
+  isMap,
+  mapField,
+  nameField,
+  unwrapBody,
+  type Values,
+} from "./body-validation.ts";
 import { toPolicy, toProfile, PolicyView, ProfileView } from "./views.ts";
 import { exchanges, queryOf, returnsList, returnsOne } from "./operation-docs.ts";
 
@@ -65,13 +72,16 @@ export const profileRoutes = defineRoutes("Profiles", (route, { queries, command
     .describe("createProfile", "Create a profile")
     .with(exchanges("profile", BODY_SCHEMAS.newProfile, 201, ProfileView))
     .handle(async (request, reply) => {
-      const part = unwrapBody(request.body, "profile");
-      const given = validateFields(part, BODY_SCHEMAS.newProfile);
+      const given = validateFields(unwrapBody(request.body, "profile"), BODY_SCHEMAS.newProfile);
       const own = { id: crypto.randomUUID(), name: nameField(given) ?? "", by: userNameOf(request) };
-      const parsed = parseProfile(queries.registry, given, `Failed in creating profile ${own.name}: `);
+      const { type, spec } = parseProfile(
+        queries.registry,
+        given,
+        `Failed in creating profile ${own.name}: `,
+      );
       const metadata = mapField(given, "metadata") ?? {};
       await commands.submit(
-        { type: "profile.create", ...own, ...toCommandFields(parsed), metadata },
+        { type: "profile.create", ...own, kind: type, spec, metadata },
         writeContext(request),
       );
       return reply.code(201).send({ profile: toProfile(queries.registry, requireProfile(own.id)) });
@@ -84,11 +94,8 @@ export const profileRoutes = defineRoutes("Profiles", (route, { queries, command
       requireVersion(request, 2);
       const given = validateFields(unwrapBody(request.body, "profile"), BODY_SCHEMAS.trial);
       const fake = unsaved(request, "validated_profile", clock.now());
-      const view = toProfile(queries.registry, {
-        ...fake,
-        ...parseProfile(queries.registry, given, null),
-        metadata: {},
-      });
+      const parsed = parseProfile(queries.registry, given, null);
+      const view = toProfile(queries.registry, { ...fake, ...parsed, metadata: {} });
       return { profile: { ...view, created_at: null, id: null, metadata: null } };
     });
 
@@ -137,13 +144,10 @@ export const policyRoutes = defineRoutes("Policies", (route, { queries, commands
   route("POST /policies", WRITE)
     .describe("createPolicy", "Create a policy", exchanges("policy", BODY_SCHEMAS.newPolicy, 201, PolicyView))
     .handle(async (request, reply) => {
-      const part = unwrapBody(request.body, "policy");
-      const given = validateFields(part, BODY_SCHEMAS.newPolicy);
+      const given = validateFields(unwrapBody(request.body, "policy"), BODY_SCHEMAS.newPolicy);
       const own = { id: crypto.randomUUID(), name: nameField(given) ?? "", by: userNameOf(request) };
-      await commands.submit(
-        { type: "policy.create", ...own, ...toCommandFields(parsePolicy(given, queries.registry)) },
-        writeContext(request),
-      );
+      const { type, spec } = parsePolicy(given, queries.registry);
+      await commands.submit({ type: "policy.create", ...own, kind: type, spec }, writeContext(request));
       return reply.code(201).send({ policy: toPolicy(queries.registry, requirePolicy(own.id)) });
     });
 
@@ -154,13 +158,8 @@ export const policyRoutes = defineRoutes("Policies", (route, { queries, commands
       requireVersion(request, 2);
       const given = validateFields(unwrapBody(request.body, "policy"), BODY_SCHEMAS.trial);
       const fake = unsaved(request, "validated_policy", clock.now());
-      return {
-        policy: {
-          ...toPolicy(queries.registry, { ...fake, ...parsePolicy(given, queries.registry) }),
-          created_at: null,
-          id: null,
-        },
-      };
+      const view = toPolicy(queries.registry, { ...fake, ...parsePolicy(given, queries.registry) });
+      return { policy: { ...view, created_at: null, id: null } };
     });
 
   route("PATCH /policies/:id", WRITE)
@@ -193,11 +192,7 @@ export function inUse(what: string, id: string, why: string): Error {
 }
 
 /** Throws if a profile names this node or cluster as the host of its containers. */
-export function requireUnused(
-  registry: SenlinDeps["queries"]["registry"],
-  what: "node" | "cluster",
-  id: string,
-): void {
+export function requireUnused(registry: Readonly<RegistryState>, what: "node" | "cluster", id: string): void {
   const profiles = profilesColocatedWith(registry, what, id);
   if (profiles.length > 0) throw inUse(what, id, `still referenced by profile(s): ${profiles.join(", ")}`);
 }
@@ -211,10 +206,6 @@ function unsaved(request: FastifyRequest, name: string, createdAt: Policy["creat
   return { id: "", name, by: userNameOf(request), createdAt, updatedAt: null };
 }
 
-function toCommandFields({ type, spec }: Pick<Profile, "type" | "spec">) {
-  return { kind: type, spec };
-}
-
 type Given<T> = { readonly [K in keyof T]?: Exclude<T[K], undefined> };
 
 /** Returns only the changed fields. Throws if there are none. */
@@ -222,8 +213,22 @@ export function requireChanges<T extends Values>(known: Values, requested: T): G
   const differing = Object.entries(requested).filter(
     ([name, value]) => value !== undefined && JSON.stringify(value) !== JSON.stringify(known[name]),
   );
-  if (differing.length === 0) throw senlinError("BadRequest", "No property needs an update.");
+  if (differing.length === 0) throw badRequest("No property needs an update.");
   return Object.fromEntries(differing) as Given<T>;
+}
+
+/** Returns the id of the profile that an update names, if any. Throws if its type differs from the current one. */
+export function newProfileId(
+  { profiles }: Readonly<RegistryState>,
+  given: Values,
+  what: "node" | "cluster",
+  currentId: string,
+): string | undefined {
+  const identity = stringField(given, "profile_id");
+  if (identity === undefined) return undefined;
+  const { id, type } = requireReferenced(profiles, "profile", identity);
+  if (type === profiles.get(currentId)?.type) return id;
+  throw badRequest(`Cannot update a ${what} to a different profile type, operation aborted.`);
 }
 
 function redactProfile(request: FastifyRequest, profile: Profile): Profile {
@@ -239,7 +244,7 @@ function redactPolicy(request: FastifyRequest, policy: Policy): Policy {
 
 /** Validates a profile spec. A null `errorPrefix` marks a validate-only request, which also checks the flavor. */
 function parseProfile(
-  registry: SenlinDeps["queries"]["registry"],
+  registry: Readonly<RegistryState>,
   given: Values,
   errorPrefix: string | null,
 ): Pick<Profile, "type" | "spec"> {

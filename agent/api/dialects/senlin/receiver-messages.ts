@@ -6,7 +6,7 @@ import type { Receiver } from "#shared/registry/records/receiver.ts";
 
 import { parseMessageOrder } from "./cluster-actions.ts";
 import type { SenlinDeps } from "./deps.ts";
-import { senlinError } from "./errors.ts";
+import { badRequest } from "./errors.ts";
 import { findResource } from "./find-resource.ts";
 import { BODY_SCHEMAS } from "./body-schemas.ts";
 import { queuedJobSpec } from "./action-queue.ts";
@@ -21,15 +21,14 @@ export async function notify(
   request: FastifyRequest,
   receiver: Receiver,
 ): Promise<void> {
-  if (receiver.kind !== "message")
-    throw senlinError("BadRequest", "Notifying non-message receiver is not allowed.");
+  if (receiver.kind !== "message") throw badRequest("Notifying non-message receiver is not allowed.");
   const given = validateFields(isMap(request.body) ? request.body : {}, BODY_SCHEMAS.message);
   const identity = stringField(given, "cluster") ?? receiver.cluster;
   const name = stringField(given, "action") ?? receiver.action;
   if (identity === null || name === null)
-    throw senlinError("BadRequest", "Both cluster identity and action must be specified.");
+    throw badRequest("Both cluster identity and action must be specified.");
   const cluster = findResource(queries.registry.elasticClusters, identity);
-  if (cluster === null) throw senlinError("BadRequest", `Cluster (${identity}) cannot be found.`);
+  if (cluster === null) throw badRequest(`Cluster (${identity}) cannot be found.`);
   const inputs = { ...receiver.params, ...mapField(given, "params") };
   const order = parseMessageOrder(name, inputs);
 

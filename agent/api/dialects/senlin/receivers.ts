@@ -12,8 +12,8 @@ import { CLUSTER_ACTION_NAMES } from "./action-view.ts";
 import { replyAccepted, submitAction, requireClusterUnlocked } from "./submit-action.ts";
 import { isActionName, parseWebhookAction } from "./cluster-actions.ts";
 import type { SenlinDeps } from "./deps.ts";
-import { malformed, senlinError } from "./errors.ts";
-import { requireResource, findResource } from "./find-resource.ts";
+import { badRequest, malformed, senlinError } from "./errors.ts";
+import { resourceNotFound, requireResource, findResource } from "./find-resource.ts";
 import { BODY_SCHEMAS } from "./body-schemas.ts";
 import { readsTopics, TRIGGER, WRITE, defineRoutes } from "./route-access.ts";
 import { applyListQuery, oneOf, type Listing } from "./list-query.ts";
@@ -85,11 +85,8 @@ export const receiverRoutes = defineRoutes("Receivers", (route, deps) => {
         const cluster = findResource(queries.registry.elasticClusters, identity);
         Object.assign(request.query as object, { cluster_id: cluster?.id ?? identity });
       }
-      return {
-        receivers: applyListQuery(request, queries.registry.receivers.values(), RECEIVER_LISTING).map((one) =>
-          format(request, one),
-        ),
-      };
+      const receivers = applyListQuery(request, queries.registry.receivers.values(), RECEIVER_LISTING);
+      return { receivers: receivers.map((one) => format(request, one)) };
     });
   route("GET /receivers/:id", READ_SECRET)
     .describe("getReceiver", "One receiver", returnsOne("receiver", ReceiverView))
@@ -104,14 +101,14 @@ export const receiverRoutes = defineRoutes("Receivers", (route, deps) => {
       const kind = enumField(given, "type", ReceiverKind.enum) ?? "webhook";
       const identity = stringField(given, "cluster_id");
       if (identity === undefined && kind === "webhook")
-        throw senlinError("BadRequest", "Cluster identity is required for creating webhook receiver.");
+        throw badRequest("Cluster identity is required for creating webhook receiver.");
       const action = actionOf(given);
       if (action === undefined && kind === "webhook")
-        throw senlinError("BadRequest", "Action name is required for creating webhook receiver.");
+        throw badRequest("Action name is required for creating webhook receiver.");
       const cluster =
         identity === undefined ? null : findResource(queries.registry.elasticClusters, identity);
       if (cluster === null && identity !== undefined)
-        throw senlinError("BadRequest", `The referenced cluster '${identity}' could not be found.`);
+        throw badRequest(`The referenced cluster '${identity}' could not be found.`);
       const id = crypto.randomUUID();
       const uid = request.principal?.login?.uid ?? null;
       const own = {
@@ -169,7 +166,7 @@ function actionOf(given: Values): string | undefined {
   const action = stringField(given, "action");
   if (action === undefined || isActionName(action)) return action;
   if (/^CLUSTER_(?:CREATE|DELETE|UPDATE|OPERATION)$/.test(action))
-    throw senlinError("BadRequest", `Action name cannot be any of ['${action}'].`);
+    throw badRequest(`Action name cannot be any of ['${action}'].`);
   throw malformed(`Value '${action}' is not acceptable for field 'action'.`);
 }
 
@@ -184,7 +181,7 @@ export const webhookRoutes = defineRoutes("Receivers", (route, deps, app) => {
     const receiver = queries.registry.receivers.values().find((one) => one.id === id);
     const { kind, cluster: target = null, action: name = null } = receiver ?? {};
     if (receiver === undefined || kind !== "webhook" || target === null || name === null)
-      throw senlinError("ResourceNotFound", `The receiver '${request.params.id}' could not be found.`);
+      throw resourceNotFound("receiver", request.params.id);
     return { version, receiver, target, name };
   };
   // A caller without a valid id is refused before the body is read.
@@ -206,7 +203,7 @@ export const webhookRoutes = defineRoutes("Receivers", (route, deps, app) => {
       const given = version === "1" ? (isMap(params) ? params : {}) : body;
       const parsed = parseWebhookAction(name, { own: receiver.params, given }, deps);
       const about = { inputs: parsed.inputs, cause: "Receiver" } as const;
-      const { action } = await submitAction(deps, writeContext(request), about, (desired) => {
+      const { action } = await submitAction(deps, request, about, (desired) => {
         const cluster = requireResource(queries.registry.elasticClusters, "cluster", target);
         requireClusterUnlocked(queries.registry, cluster, parsed.name);
         return orderJobSpec(desired, clusterSubject(cluster), parsed.order(cluster));

@@ -7,7 +7,7 @@ import { fullNameOf, policyType, profileType } from "#shared/elastic/spec-valida
 import { POLICY_TYPES, type SpecType } from "#shared/elastic/types/policy-types.ts";
 import { PROFILE_TYPES } from "#shared/elastic/types/profile-types.ts";
 
-import { senlinError } from "./errors.ts";
+import { badRequest } from "./errors.ts";
 import { resourceNotFound } from "./find-resource.ts";
 import { requireVersion, READ, defineRoutes } from "./route-access.ts";
 import { hasMicroversion } from "./microversions.ts";
@@ -70,8 +70,7 @@ export const typeRoutes = defineRoutes("Profiles", (route, _deps, app) => {
       requireVersion(request, 4);
       const { type } = request.params;
       const known = profileType(type);
-      if (known === undefined)
-        throw senlinError("BadRequest", `The profile_type '${type}' could not be found.`);
+      if (known === undefined) throw badRequest(`The profile_type '${type}' could not be found.`);
       const operations = Object.entries(known.operations).map(([name, { description, parameters }]) => [
         name,
         { description, parameters: toSchema(parameters, false) },

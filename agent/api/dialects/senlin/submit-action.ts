@@ -1,5 +1,6 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
 
+import { writeContext } from "#agent/api/http/caller-context.ts";
 import { baseUrl } from "#agent/api/openstack/base-url.ts";
 import type { WriteContext } from "#agent/api/ports.ts";
 import { isKind } from "#shared/errors/app-error.ts";
@@ -23,10 +24,11 @@ const PLANNING_WAIT_MS = 1000;
 /** Submits an action as a job. `specFor` reads the current state and is called again on each retry. */
 export async function submitAction(
   { jobs }: Pick<SenlinDeps, "jobs">,
-  context: WriteContext,
+  request: FastifyRequest,
   { inputs, cause = "RPC Request" }: Pick<ActionRequest, "inputs"> & Partial<Pick<ActionRequest, "cause">>,
   specFor: (desired: ActionRequest) => JobSpec,
 ): Promise<{ readonly action: string; readonly spec: JobSpec }> {
+  const context = writeContext(request);
   const action = crypto.randomUUID();
   for (let tries = 1; ; tries += 1) {
     try {
@@ -65,11 +67,8 @@ export function previewResult<T>(
     (job) => job.ops[0]?.params["id"] === id && (job.status !== "running" || awaitsPlanning(job)),
   );
   if (!isWaiting) return select(registry);
-  return simulateJob(
-    { clusterView: { registry, membership }, at: clock.now(), random: new Prng(0) },
-    spec,
-    select,
-  );
+  const clusterView = { registry, membership };
+  return simulateJob({ clusterView, at: clock.now(), random: new Prng(0) }, spec, select);
 }
 
 /** Responds 202 with the action's URL in `Location`, from which clients take its id. */
