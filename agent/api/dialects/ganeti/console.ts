@@ -12,19 +12,11 @@ const TAIL_LINES = "200";
 export function consoleOf(view: ClusterView, { instance, host, report }: InstanceView) {
   if (host === null || isRunning({ report }) !== true) return null;
   const { name, uuid, kind } = instance;
-  if (INSTANCE_KINDS[kind].isGuest)
-    return {
-      instance: name,
-      kind: "ssh",
-      host: host.addr,
-      user: SSH_USER,
-      command: ["muster", "instances", "console", uuid],
-    };
+  const ssh = { instance: name, kind: "ssh", host: host.addr, user: SSH_USER };
+  if (INSTANCE_KINDS[kind].isGuest) return { ...ssh, command: ["muster", "instances", "console", uuid] };
   const output = liveReportOf(view, host.peer)?.instances?.output;
-  if (INSTANCE_KINDS[kind].hasOutput && output !== undefined) {
-    const command = ["tail", "-n", TAIL_LINES, "-F", `${output}/${uuid}/output.log`];
-    return { instance: name, kind: "ssh", host: host.addr, user: SSH_USER, command };
-  }
+  if (INSTANCE_KINDS[kind].hasOutput && output !== undefined)
+    return { ...ssh, command: ["tail", "-n", TAIL_LINES, "-F", `${output}/${uuid}/output.log`] };
   const message = `Console not available for ${HYPERVISORS[kind]} hypervisor`;
   return { instance: name, kind: "msg", message };
 }

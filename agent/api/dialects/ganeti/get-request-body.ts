@@ -2,6 +2,7 @@ import type { FastifyRequest } from "fastify";
 
 import { NOT_JSON } from "#agent/api/http/error-responses.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { tryParseJson } from "#shared/lib/json.ts";
 import { HTTP_BODY_BYTES_MAX } from "#shared/lib/limits.ts";
 
 /** Parses the JSON body of a GET, which the server skips; undefined if empty. Throws `bad_request` or `too_large`. */
@@ -17,9 +18,7 @@ export async function readGetBody({ raw }: FastifyRequest): Promise<unknown> {
   }
   const text = Buffer.concat(chunks).toString();
   if (text.trim() === "") return undefined;
-  try {
-    return JSON.parse(text) as unknown;
-  } catch {
-    throw new AppError("bad_request", NOT_JSON);
-  }
+  const body = tryParseJson(text);
+  if (body === undefined) throw new AppError("bad_request", NOT_JSON);
+  return body;
 }

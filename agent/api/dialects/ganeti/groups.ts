@@ -44,12 +44,8 @@ export const groupRoutes = defineRoutes("Groups", (route, { queries, jobs, respo
     .describe("createGroup", "Create a group")
     .handle((params) => {
       const uuid = crypto.randomUUID();
-      const command = {
-        type: "group.create",
-        uuid,
-        name: requireName("group", params["group_name"]),
-      } as const;
-      const commands = [{ ...command, ...parseGroupSettings(params) }];
+      const name = requireName("group", params["group_name"]);
+      const commands = [{ type: "group.create" as const, uuid, name, ...parseGroupSettings(params) }];
       return { commands, result: null };
     });
 

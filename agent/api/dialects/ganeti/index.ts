@@ -1,6 +1,5 @@
 import type { FastifyPluginAsync } from "fastify";
 
-import type { Commands, Jobs, Queries } from "#agent/api/ports.ts";
 import { registerErrorFormat } from "#agent/api/http/error-responses.ts";
 import { trimBodies } from "#agent/api/http/trim-body-fields.ts";
 
@@ -21,7 +20,7 @@ import { nodeMoveRoutes } from "./node-evacuation.ts";
 import { nodeRoutes } from "./nodes.ts";
 import { queryRoutes } from "./query.ts";
 import { rootRoutes } from "./discovery.ts";
-import { requireJsonContentType } from "./register-route.ts";
+import { type GanetiDeps, requireJsonContentType } from "./register-route.ts";
 import { storageRoutes } from "./node-storage.ts";
 
 const TRIMMED_FIELDS = [
@@ -52,11 +51,10 @@ const TRIMMED_FIELDS = [
 ];
 
 /** Ganeti's remote API. See docs/api/ganeti.md for coverage and differences. */
-export const ganetiDialect: FastifyPluginAsync<{
-  commands: Commands;
-  queries: Queries;
-  jobs: Jobs;
-}> = async (app, { commands, queries, jobs }) => {
+export const ganetiDialect: FastifyPluginAsync<Omit<GanetiDeps, "responses">> = async (
+  app,
+  { commands, queries, jobs },
+) => {
   trimBodies(app, { fields: TRIMMED_FIELDS, whole: ["hvparams", "osparams"] });
   registerErrorFormat(app, toGanetiError, { paths: ["/2", "/version"], loginFirst: true });
   requireJsonContentType(app);

@@ -17,16 +17,17 @@ import {
   parseStringMap,
 } from "./instance-spec.ts";
 import { withoutNulls, type OpcodeParams } from "./opcode-params.ts";
-import { wrongInput, wrongState } from "./failure-steps.ts";
+import { type OrFailure, wrongInput, wrongState } from "./failure-steps.ts";
 
 type Changes = Parameters<typeof changeInstance>[2];
 
 /** One change as listed in the job result, such as `["be/vcpus", 2]`. */
 type ChangeSummary = readonly [what: string, value: unknown];
 
-export type ParsedChanges =
-  | { readonly changes: Changes; readonly summary: readonly ChangeSummary[] }
-  | { readonly fails: StepSpec };
+export type ParsedChanges = OrFailure<{
+  readonly changes: Changes;
+  readonly summary: readonly ChangeSummary[];
+}>;
 
 /** Parses an instance modification. Throws `bad_request` for malformed input. */
 export function parseInstanceChanges(
@@ -60,14 +61,15 @@ export function parseInstanceChanges(
   const summary = [
     ...disks.summary,
     ...nics.summary,
-    ...Object.entries(hasHvparams ? provided : {}).map(([name, value]): ChangeSummary => [
-      `hv/${name}`,
-      value,
-    ]),
+    ...summarize("hv", hasHvparams ? provided : {}),
     ...backend.summary,
-    ...Object.entries(withoutSecrets(own)).map(([name, value]): ChangeSummary => [`os/${name}`, value]),
+    ...summarize("os", withoutSecrets(own)),
   ];
   return { changes, summary };
+}
+
+function summarize(prefix: string, params: OpcodeParams): ChangeSummary[] {
+  return Object.entries(params).map(([name, value]) => [`${prefix}/${name}`, value]);
 }
 
 export function mergedParams({ params }: Instance, given: OpcodeParams): Record<string, string> {
@@ -89,10 +91,7 @@ function backendOf(instance: Instance, given: OpcodeParams) {
     ...(spindles === undefined ? {} : { spindles }),
     ...(auto_balance === undefined ? {} : { auto_balance }),
   };
-  return {
-    changes,
-    summary: Object.entries(given).map(([name, value]): ChangeSummary => [`be/${name}`, value]),
-  };
+  return { changes, summary: summarize("be", given) };
 }
 
 /** A NIC or disk change: `["add", {…}]`, `[0, {…}]`, or `["modify", -1, {…}]` with an index, name or UUID. */
@@ -164,12 +163,8 @@ function nicsOf(queries: Queries, { nics: before }: Instance, given: readonly Ch
       continue;
     }
     if (!isNew && action !== "modify") throw badRequest("nics", `Network cards cannot be ${action}ed`);
-    const nic = parseNic(
-      queries,
-      how,
-      nics.filter((one) => one !== known),
-      known,
-    );
+    const others = nics.filter((one) => one !== known);
+    const nic = parseNic(queries, how, others, known);
     if ("fails" in nic) return nic;
     nics.splice(index, isNew ? 0 : 1, nic);
     touched.push({ uuid: nic.uuid, action, index });

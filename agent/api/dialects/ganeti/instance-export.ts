@@ -9,7 +9,7 @@ import { wrongAdminState, type InstanceOperation, instanceOpcodeRoutes } from ".
 import { parsePlacement } from "./instance-spec.ts";
 import { findNode } from "./name-lookup.ts";
 import type { OpcodeParams } from "./opcode-params.ts";
-import { wrongInput } from "./failure-steps.ts";
+import { unknownNode, wrongInput } from "./failure-steps.ts";
 import { defineRoutes } from "./register-route.ts";
 import { OPCODES } from "./opcodes.ts";
 import { OPERATE, WRITE } from "./route-access.ts";
@@ -56,8 +56,7 @@ function exportOrder(queries: Queries, instance: Instance, params: OpcodeParams)
   if (mode === "remote") return { ...remoteOrder(queries, instance, params), result };
   if (typeof target !== "string") return { steps: [wrongInput("A copy within the cluster needs one node")] };
   const node = findNode(queries, target);
-  if (node === undefined)
-    return { steps: [{ do: "fail", error: { kind: "member_not_found", facts: { peer: target } } }] };
+  if (node === undefined) return { steps: [unknownNode(target)] };
   const plan = exportInstance(queries, instance, node);
   const end = remove === true && plan.host !== null ? deleteInstance(queries, instance).steps : [];
   return { ...plan, steps: [...plan.steps, ...end], result };

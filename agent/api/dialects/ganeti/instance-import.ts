@@ -1,6 +1,5 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { findExport } from "#shared/instances/exports.ts";
-import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { InstanceExport } from "#shared/model/instances.ts";
 import type { JobOp } from "#shared/registry/records/job.ts";
@@ -9,7 +8,7 @@ import { HYPERVISORS } from "./hypervisors.ts";
 import { parseDiskSize } from "./instance-spec.ts";
 import { findNode } from "./name-lookup.ts";
 import type { OpcodeParams } from "./opcode-params.ts";
-import { wrongInput } from "./failure-steps.ts";
+import { type OrFailure, unknownNode, wrongInput } from "./failure-steps.ts";
 
 /** The export to import from, and the request parameters with the export's defaults applied. */
 interface Source {
@@ -47,15 +46,11 @@ function nameIn(params: OpcodeParams): string {
 }
 
 /** Finds the export by path or name (default: the new instance's name), on `src_node` or any node. */
-export function resolveImportSource(
-  queries: Queries,
-  params: OpcodeParams,
-): Source | { readonly fails: StepSpec } {
+export function resolveImportSource(queries: Queries, params: OpcodeParams): OrFailure<Source> {
   const name = nameIn(params);
   const nodeName = params["src_node"] as string | undefined;
   const node = nodeName === undefined ? undefined : findNode(queries, nodeName);
-  if (nodeName !== undefined && node === undefined)
-    return { fails: { do: "fail", error: { kind: "member_not_found", facts: { peer: nodeName } } } };
+  if (nodeName !== undefined && node === undefined) return { fails: unknownNode(nodeName) };
   const known = findExport(queries, name, node === undefined ? undefined : [node]);
   if (known === null) return { fails: wrongInput(`No export found for relative path ${name}`) };
   const { host, found } = known;
@@ -91,7 +86,7 @@ function withExportDefaults(found: InstanceExport, params: OpcodeParams): Opcode
 function disksOf(
   { disks }: InstanceExport,
   given: readonly OpcodeParams[],
-): { readonly disks: readonly OpcodeParams[] } | { readonly fails: StepSpec } {
+): OrFailure<{ readonly disks: readonly OpcodeParams[] }> {
   if (given.length === 0) return { disks: disks.map((size) => ({ size })) };
   const fits =
     given.length >= disks.length && disks.every((size, i) => parseDiskSize(given[i] ?? {}) >= size);

@@ -155,10 +155,7 @@ export const INSTANCE_OPCODES = {
     },
   },
   OP_INSTANCE_REINSTALL: { takes: {} },
-  OP_INSTANCE_RENAME: {
-    takes: { new_name: Text, name_check: Flag, ip_check: Flag },
-    needs: ["new_name"],
-  },
+  OP_INSTANCE_RENAME: { takes: { new_name: Text, name_check: Flag, ip_check: Flag }, needs: ["new_name"] },
   OP_INSTANCE_SET_PARAMS: MODIFY,
   OP_INSTANCE_GROW_DISK: {
     takes: { amount: Size, absolute: Flag, wait_for_sync: Flag, ignore_ipolicy: Flag },

@@ -20,11 +20,9 @@ import { badRequest } from "./errors.ts";
 import { parseHvparams, HYPERVISORS, availableHypervisors, availableSystems } from "./hypervisors.ts";
 import { requireName, findGroup, findNetwork, findNode } from "./name-lookup.ts";
 import { withoutNulls, type OpcodeParams } from "./opcode-params.ts";
-import { wrongInput, wrongState } from "./failure-steps.ts";
+import { type OrFailure, unknownNode, wrongInput, wrongState } from "./failure-steps.ts";
 
 type ClusterQueries = Pick<Queries, "registry" | "membership">;
-
-type OrFailure<T> = T | { readonly fails: StepSpec };
 
 /** Parses the spec and placement of a new instance. Throws `bad_request` for malformed input. */
 export function parseInstanceSpec(
@@ -36,10 +34,7 @@ export function parseInstanceSpec(
   if (refused !== null) return { fails: refused };
   const system = params["os_type"] as string;
   const kind = kindOf(queries, params["hypervisor"], system);
-  const hvparams = parseHvparams(
-    kind,
-    parseStringMap("hvparams", params["hvparams"] as OpcodeParams | undefined),
-  );
+  const hvparams = parseHvparams(kind, parseStringMap("hvparams", params["hvparams"]));
   if (typeof hvparams === "string") return { fails: wrongInput(hvparams) };
   const disks = parseDisks(params["disks"] as readonly OpcodeParams[]);
   const nics = parseNics(queries, params["nics"] as readonly OpcodeParams[]);
@@ -55,7 +50,7 @@ export function parseInstanceSpec(
     return { fails: wrongInput("The secondary node cannot be the primary node") };
   const where = parsePlacement(queries, isMirrored ? params : { ...params, snode: undefined });
   if ("fails" in where) return where;
-  const beparams = parseBeparams(params["beparams"] as OpcodeParams | undefined);
+  const beparams = parseBeparams(params["beparams"]);
   const standard = policyOf(queries.registry).std;
   const { min, max } = memoryOf(beparams, { min: standard["memory-size"], max: standard["memory-size"] });
   return {
@@ -70,7 +65,7 @@ export function parseInstanceSpec(
       spindles: beparams.spindles ?? standard["spindle-use"],
       disks,
       nics: nics.nics,
-      params: parseStringMap("osparams", params["osparams"] as OpcodeParams | undefined),
+      params: parseStringMap("osparams", params["osparams"]),
       metadata: {},
       ...(Object.keys(hvparams).length > 0 && { hvparams }),
       disk_template: template,
@@ -138,14 +133,8 @@ export function parsePlacement(queries: ClusterQueries, params: OpcodeParams): O
   if (groupName === undefined) return policy;
   const group = findGroup(queries, groupName);
   if (group === undefined)
-    return {
-      fails: { do: "fail", error: { kind: "group_not_found", facts: { group: groupName } } },
-    };
+    return { fails: { do: "fail", error: { kind: "group_not_found", facts: { group: groupName } } } };
   return { ...policy, group: group.uuid };
-}
-
-function unknownNode(peer: string): StepSpec {
-  return { do: "fail", error: { kind: "member_not_found", facts: { peer } } };
 }
 
 /** Reads the migration mode from either `mode` or `live`; Ganeti accepts both. */
@@ -225,7 +214,7 @@ export interface Beparams {
   readonly auto_balance?: boolean;
 }
 
-export function parseBeparams(given: OpcodeParams = {}): Beparams {
+export function parseBeparams(given: unknown): Beparams {
   const found: Record<string, number | boolean> = {};
   for (const [key, value] of Object.entries(withoutNulls(given))) {
     const resolved = value === "default" ? DEFAULTS[key] : value;
@@ -273,7 +262,7 @@ function invalidBeparam(key: string, value: unknown): Error {
   return badRequest("beparams", message);
 }
 
-export function parseStringMap(what: string, given: OpcodeParams = {}): Record<string, string> {
+export function parseStringMap(what: string, given: unknown): Record<string, string> {
   return Object.fromEntries(
     Object.entries(withoutNulls(given)).map(([key, value]) => {
       const isPlain = ["string", "number", "boolean"].includes(typeof value);

@@ -90,13 +90,13 @@ export function toInstanceDetail(queries: ClusterQueries, instance: Instance, sh
 /** Formats an instance for bulk lists. Sizes are in MiB. */
 export function toInstance(queries: ClusterQueries, view: InstanceView, showsSecrets: boolean) {
   const { instance, host, status, report } = view;
-  const { name, uuid, disks, nics, system, wanted: desired, diskTemplate, tags } = instance;
+  const { name, uuid, disks, nics, system, diskTemplate, tags } = instance;
   const isNodeUp = !status.startsWith("ERROR_node");
   const running = isNodeUp ? isRunning(view) === true : null;
   const resolvedNics = nics.map((nic) => resolveNic(queries.registry, host, nic));
   return {
     name,
-    admin_state: desired,
+    admin_state: instance.wanted,
     os: system,
     pnode: host?.name ?? null,
     snodes: secondariesOf(queries, instance).map((one) => one.name),
@@ -113,7 +113,7 @@ export function toInstance(queries: ClusterQueries, view: InstanceView, showsSec
     network_port: null,
     "disk.sizes": disks.map(({ size }) => size),
     "disk.spindles": disks.map(() => null),
-    disk_usage: diskUsageOf(instance),
+    disk_usage: disks.reduce((sum, { size }) => sum + size, 0),
     "disk.uuids": disks.map((disk) => disk.uuid),
     "disk.names": disks.map((disk) => disk.name),
     beparams: toBeparams(instance),
@@ -151,19 +151,10 @@ export function toInstanceInfo(queries: ClusterQueries, instance: Instance, isSt
     snodes_group_uuids: secondariesOf(queries, instance).map((one) => one.group?.uuid ?? null),
     snodes_group_names: secondariesOf(queries, instance).map((one) => one.group?.name ?? null),
     os: full.os,
-    nics: instance.nics
-      .map((nic) => resolveNic(queries.registry, view.host, nic))
-      .map((resolved) => [
-        resolved.name,
-        resolved.uuid,
-        resolved.ip,
-        resolved.mac,
-        resolved.mode,
-        resolved.link,
-        resolved.vlan,
-        resolved.network?.uuid ?? null,
-        null,
-      ]),
+    nics: instance.nics.map((nic) => {
+      const { name, uuid, ip, mac, mode, link, vlan, network } = resolveNic(queries.registry, view.host, nic);
+      return [name, uuid, ip, mac, mode, link, vlan, network?.uuid ?? null, null];
+    }),
     disk_template: full.disk_template,
     disks: instance.disks.map(({ uuid, name, size }, index) => ({
       iv_name: `disk/${index}`,
@@ -215,8 +206,4 @@ function toBeparams({ memory, vcpus, spindles, autoBalance }: Instance) {
     spindle_use: spindles,
     memory: memory.max,
   };
-}
-
-function diskUsageOf({ disks }: Instance): number {
-  return disks.reduce((sum, { size }) => sum + size, 0);
 }

@@ -8,7 +8,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { planOnLeader, type InstanceOrder } from "#shared/instances/placement-orders.ts";
 import { instanceView } from "#shared/instances/status-views.ts";
 import { placeNewInstances } from "#shared/instances/operation-plans.ts";
-import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { isRecord } from "#shared/lib/json.ts";
 import { resolveInstance, instancesByName } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
@@ -23,7 +23,7 @@ import { toInstanceDetail, toInstanceInfo, InstanceResponse } from "./instance-v
 import { parseInstanceSpec } from "./instance-spec.ts";
 import { parseOpcodeParams, wrongType, type OpcodeParams } from "./opcode-params.ts";
 import { defineRoutes } from "./register-route.ts";
-import { wrongInput } from "./failure-steps.ts";
+import { type OrFailure, wrongInput } from "./failure-steps.ts";
 import { submit } from "./submit-job.ts";
 import { registerTagRoutes } from "./tags.ts";
 import { bodyOf, flagParam, parametersOf, returnsJob, returnsListWithEtag } from "./operation-docs.ts";
@@ -122,16 +122,16 @@ export const instanceRoutes = defineRoutes("Instances", (route, { queries, jobs,
       const all = ((params["instances"] ?? []) as readonly OpcodeParams[]).map((one) => {
         const { __version__: _version, OP_ID: _opcode, ...own } = one;
         const read = parseOpcodeParams("OP_INSTANCE_CREATE", own, {});
-        return { read, wanted: parseInstanceSpec(queries, read) };
+        return { read, desired: parseInstanceSpec(queries, read) };
       });
-      const specs = all.flatMap(({ wanted: desired }) => ("fails" in desired ? [] : [desired.wish]));
+      const specs = all.flatMap(({ desired }) => ("fails" in desired ? [] : [desired.wish]));
       const placements = new Map(
         placeNewInstances(queries, specs, {}).map(({ host }, i) => [specs[i]?.uuid ?? "", host] as const),
       );
       const allocatable: string[] = [];
       const failed: string[] = [];
       const submitted: (readonly [true, number])[] = [];
-      for (const { read, wanted: desired } of all) {
+      for (const { read, desired } of all) {
         const host = "fails" in desired ? null : (placements.get(desired.wish.uuid) ?? null);
         (host === null ? failed : allocatable).push(String(read["instance_name"]));
         if (host === null || "fails" in desired || queryFlag(request, "dry-run")) continue;
@@ -145,11 +145,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, { queries, jobs,
     });
 });
 
-function creationOrder(
-  queries: Queries,
-  params: OpcodeParams,
-  isDry: boolean,
-): InstanceOrder | { readonly fails: StepSpec } {
+function creationOrder(queries: Queries, params: OpcodeParams, isDry: boolean): OrFailure<InstanceOrder> {
   const { mode, source_handshake: handshake, source_x509_ca: certificate } = params;
   const source = mode === "import" ? resolveImportSource(queries, params) : null;
   if (source !== null && "fails" in source) return source;
@@ -186,8 +182,8 @@ export function instanceNotFound(instance: string) {
 }
 
 function requireVersion1Body(body: unknown): OpcodeParams {
-  if (typeof body !== "object" || body === null || Array.isArray(body)) throw wrongType(body, "dict");
-  const { __version__: version = 0, ...rest } = body as OpcodeParams;
+  if (!isRecord(body)) throw wrongType(body, "dict");
+  const { __version__: version = 0, ...rest } = body;
   if (version === 1) return rest;
   if (version === 0)
     throw badRequest("__version__", "Instance creation request version 0 is no longer supported");

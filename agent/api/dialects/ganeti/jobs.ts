@@ -72,13 +72,12 @@ export const jobRoutes = defineRoutes("Jobs", (route, { queries, jobs }) => {
     )
     .about("A client that cannot send a body with GET passes `index` to `GET /2/jobs/{job}` instead.")
     .handle(async (request) => {
-      const waitRequest = parseWaitRequest(queries, await readGetBody(request));
+      const { hasChanged, format } = parseWaitRequest(queries, await readGetBody(request));
       const { by, signal } = writeContext(request);
-      const hasChanged = (job: Job): boolean => waitRequest.hasChanged(job);
       const options = { by, signal: signal ?? new AbortController().signal, timeoutMs: WAIT_MS };
       const job = await jobs.wait(idIn(request), hasChanged, options);
       if (job === null) throw jobNotFound(request);
-      return hasEnded(job) || waitRequest.hasChanged(job) ? waitRequest.format(job) : null;
+      return hasEnded(job) || hasChanged(job) ? format(job) : null;
     });
 });
 

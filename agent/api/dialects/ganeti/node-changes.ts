@@ -1,5 +1,4 @@
-import type { Commands, Jobs, Queries } from "#agent/api/ports.ts";
-import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import type { Queries } from "#agent/api/ports.ts";
 import type { Command, CommandOf } from "#shared/registry/commands.ts";
 
 import { queryFlag, optionalFlag } from "./query-params.ts";
@@ -10,16 +9,10 @@ import { findNode, nodeNameIn } from "./name-lookup.ts";
 import { parseOpcodeParams, wrongType, type OpcodeParams } from "./opcode-params.ts";
 import { mergeNdparams } from "./policy-overrides.ts";
 import { currentNodeRoles, RoleName } from "./node-roles.ts";
-import { wrongState } from "./failure-steps.ts";
+import { unknownNode, wrongState } from "./failure-steps.ts";
 import { defineRoutes } from "./register-route.ts";
 import { submit } from "./submit-job.ts";
 import { flagParam, NODE_PARAMS, opcodeJob, returnsJob } from "./operation-docs.ts";
-
-interface Deps {
-  readonly queries: Queries;
-  readonly commands: Commands;
-  readonly jobs: Jobs;
-}
 
 type Role = CommandOf<"member.assign_role">["role"];
 
@@ -60,22 +53,18 @@ export const nodeChangeRoutes = defineRoutes("Nodes", (route, { queries, command
       const common = { node_name: node, force, auto_promote: promote };
       // Ganeti refuses this role. Here it hands leadership over, with or without `force`.
       if (desired === "master") {
-        await transferLeadership({ queries, commands }, node, queryFlag(request, "dry-run"));
-        return submit(jobs, request, {
-          name,
-          params: { ...common, master: true },
-          result: [["master", "True"]],
-        });
+        const isDry = queryFlag(request, "dry-run");
+        const member = findNode(queries, node);
+        if (member === undefined) throw badRequest("node", `Node '${node}' not known`);
+        if (!isDry) await commands.lead(member.peer);
+        const params = { ...common, master: true };
+        return submit(jobs, request, { name, params, result: [["master", "True"]] });
       }
       const known = Object.hasOwn(ROLES, desired) ? ROLES[desired] : undefined;
       if (known === undefined) throw badRequest("role", `Can't set '${desired}' role`);
       const [role, flags] = known;
-      const params = { ...common, ...flags };
-      return submit(jobs, request, {
-        name,
-        params,
-        commands: [assignRoleCommand(queries, node, role, promote)],
-      });
+      const command = assignRoleCommand(queries, node, role, promote);
+      return submit(jobs, request, { name, params: { ...common, ...flags }, commands: [command] });
     });
 
   route("POST /2/nodes/:node/modify", OPERATE)
@@ -100,29 +89,15 @@ export const nodeChangeRoutes = defineRoutes("Nodes", (route, { queries, command
     .handle((request) => {
       const name = "OP_NODE_POWERCYCLE";
       const node = nodeNameIn(request);
-      const params = parseOpcodeParams(name, request.body, {
-        node_name: node,
-        ...optionalFlag(request, "force"),
-      });
+      const fixed = { node_name: node, ...optionalFlag(request, "force") };
+      const params = parseOpcodeParams(name, request.body, fixed);
       const member = findNode(queries, node);
       const sentence = "Nodes are not power cycled here; use what switches their power";
-      const step: StepSpec =
-        member === undefined
-          ? { do: "fail", error: { kind: "member_not_found", facts: { peer: node } } }
-          : wrongState(`power cycle ${member.name}`, sentence);
+      const step =
+        member === undefined ? unknownNode(node) : wrongState(`power cycle ${member.name}`, sentence);
       return submit(jobs, request, { name, params, steps: [step] });
     });
 });
-
-async function transferLeadership(
-  { queries, commands }: Pick<Deps, "queries" | "commands">,
-  node: string,
-  isDry: boolean,
-): Promise<void> {
-  const member = findNode(queries, node);
-  if (member === undefined) throw badRequest("node", `Node '${node}' not known`);
-  if (!isDry) await commands.lead(member.peer);
-}
 
 /** Builds the role change command. An unknown node's name is passed on, so that the error names it. */
 function assignRoleCommand(queries: Queries, node: string, role: Role, promote: boolean): Command {

@@ -14,7 +14,7 @@ import { parseMigrationMode, parsePlacement } from "./instance-spec.ts";
 import { findNode, nodeNameIn } from "./name-lookup.ts";
 import type { OpcodeName } from "./opcodes.ts";
 import { parseOpcodeParams, type OpcodeParams } from "./opcode-params.ts";
-import { wrongState } from "./failure-steps.ts";
+import { unknownNode, wrongState } from "./failure-steps.ts";
 import { defineRoutes } from "./register-route.ts";
 import { submit, type OpcodeWork } from "./submit-job.ts";
 import { NODE_PARAMS, opcodeJob, parametersOf, returnsJob } from "./operation-docs.ts";
@@ -68,12 +68,7 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
     const nodeName = nodeNameIn(request);
     const node = findNode(queries, nodeName);
     const where = parsePlacement(queries, params);
-    if (node === undefined)
-      return submit(jobs, request, {
-        name,
-        params,
-        steps: [{ do: "fail", error: { kind: "member_not_found", facts: { peer: nodeName } } }],
-      });
+    if (node === undefined) return submit(jobs, request, { name, params, steps: [unknownNode(nodeName)] });
     if ("fails" in where) return submit(jobs, request, { name, params, steps: [where.fails] });
     const moves =
       params["mode"] === "secondary-only"
@@ -106,17 +101,12 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
         where: { ...where, ...likely },
         ...migration,
       });
-      operations.push({
-        name: migration ? "OP_INSTANCE_MIGRATE" : opcode,
-        params: own,
-        ...move,
-        result: null,
-        part: uuid,
-      });
+      const moveName = migration ? "OP_INSTANCE_MIGRATE" : opcode;
+      operations.push({ name: moveName, params: own, ...move, result: null, part: uuid });
     }
     if (name === "OP_NODE_EVACUATE" && params["mode"] !== "primary-only") {
       const leaving = moves.flatMap(({ instance, work }) => (work.host === null ? [] : instance.uuid));
-      operations.push(...replicaMoves(node.peer, { where, leaving }));
+      operations.push(...replicaMoves(node.peer, where, leaving));
     }
     // Muster's dry run ends at the first job, so that job has to hold all moves.
     if (isDryRun(request)) return submit(jobs, request, { name, params }, ...operations);
@@ -127,22 +117,14 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
   }
 
   /** Plans moving the node's disk replicas, including those that departing instances will leave behind. */
-  function replicaMoves(
-    peer: string,
-    { where, leaving }: { readonly where: PlacementRequest; readonly leaving: readonly string[] },
-  ): OpcodeWork[] {
+  function replicaMoves(peer: string, where: PlacementRequest, leaving: readonly string[]): OpcodeWork[] {
     const operations: OpcodeWork[] = [];
     for (const { uuid, name, replica } of instancesByName(queries.registry)) {
       if (replica === undefined || (replica.host !== peer && !leaving.includes(uuid))) continue;
       const work = planOnLeader({ what: "replace_disks", instance: uuid, where, mode: "new_secondary" });
       const params = { instance_name: name, mode: "replace_new_secondary" };
-      operations.push({
-        name: "OP_INSTANCE_REPLACE_DISKS",
-        params,
-        ...work,
-        result: null,
-        part: `replica ${uuid}`,
-      });
+      const part = `replica ${uuid}`;
+      operations.push({ name: "OP_INSTANCE_REPLACE_DISKS", params, ...work, result: null, part });
     }
     return operations;
   }

@@ -55,11 +55,8 @@ export const storageRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =>
         throw badRequest("output_fields", `Unknown output fields selected: ${unknown.join(", ")}`);
       const name = "OP_NODE_QUERY_STORAGE";
       const type = queryValue(request, "storage_type");
-      const { storage_type = "file" } = parseOpcodeParams(
-        name,
-        type === undefined ? {} : { storage_type: type },
-        {},
-      );
+      const given = type === undefined ? {} : { storage_type: type };
+      const { storage_type = "file" } = parseOpcodeParams(name, given, {});
       const node = nodeNameIn(request);
       const member = findNode(queries, node);
       const params = { output_fields: fields, storage_type, nodes: [node] };
@@ -67,12 +64,8 @@ export const storageRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =>
       if (member !== undefined && isLvm(storage_type)) {
         const query = { kind: storage_type, fields, node: member.name };
         const parts = Array.from({ length: LIST_PAGES }, (_, part) => ({ ...query, part }));
-        return submit(jobs, request, {
-          name,
-          params,
-          commands,
-          steps: [onHost("storage.list", member, parts)],
-        });
+        const steps = [onHost("storage.list", member, parts)];
+        return submit(jobs, request, { name, params, commands, steps });
       }
       const unit = member === undefined || storage_type !== "file" ? null : unitOf(queries, member);
       return submit(jobs, request, {
@@ -120,8 +113,7 @@ export const storageRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =>
     )
     .handle(
       unitAction("OP_NODE_MODIFY_STORAGE", { only: "lvm-pv", done: "modified" }, (request, member, name) => {
-        if (queryValue(request, "allocatable") === undefined)
-          throw badRequest("allocatable", "Missing the required 'allocatable' parameter");
+        requireQueryValue(request, "allocatable");
         return onHost("storage.allow", member, [{ name, allocatable: queryFlag(request, "allocatable") }]);
       }),
     );

@@ -53,6 +53,6 @@ export function allNodes(queries: Queries) {
   );
 }
 
-function nodesByName({ registry }: Queries): readonly Member[] {
+export function nodesByName({ registry }: Queries): readonly Member[] {
   return [...registry.members.values()].toSorted((a, b) => byText(a.name, b.name));
 }

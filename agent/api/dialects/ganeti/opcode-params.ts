@@ -25,16 +25,13 @@ export function parseOpcodeParams(name: OpcodeName, body: unknown, fixed: Opcode
     const keys = clash.map((key) => `'${key}'`).join(", ");
     throw badRequest(clash[0] ?? "", `Can't overwrite static parameters {${keys}}`);
   }
+  const accepted: Opcode["takes"] = { ...COMMON_PARAMS, ...takes };
   const found: Record<string, unknown> = { ...fixed };
   for (const [key, value] of Object.entries(given)) {
     const canonical = Object.hasOwn(renamed, key) ? (renamed[key] ?? key) : key;
     if (canonical !== key && Object.hasOwn(given, canonical))
       throw badRequest(key, `Parameter '${key}' was renamed to '${canonical}', but both are specified`);
-    const schema = Object.hasOwn(takes, canonical)
-      ? takes[canonical]
-      : Object.hasOwn(COMMON_PARAMS, canonical)
-        ? COMMON_PARAMS[canonical]
-        : undefined;
+    const schema = Object.hasOwn(accepted, canonical) ? accepted[canonical] : undefined;
     if (schema === undefined)
       throw badRequest(
         key,

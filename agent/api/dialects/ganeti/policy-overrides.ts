@@ -21,10 +21,7 @@ export function mergeIpolicy(
   params: OpcodeParams,
   before: InstancePolicyOverrides = {},
 ): InstancePolicyOverrides | undefined {
-  return mergeOverrides("ipolicy", params["ipolicy"], before, {
-    known: InstancePolicy.properties,
-    fixed: {},
-  });
+  return mergeOverrides("ipolicy", params, before, { known: InstancePolicy.properties, fixed: {} });
 }
 
 /** Merges the request's node parameters over `before`. Ganeti-only parameters must be unchanged. */
@@ -32,7 +29,7 @@ export function mergeNdparams(
   params: OpcodeParams,
   before: HostParameterOverrides = {},
 ): HostParameterOverrides | undefined {
-  return mergeOverrides("ndparams", params["ndparams"], before, {
+  return mergeOverrides("ndparams", params, before, {
     known: HostParameters.properties,
     fixed: GANETI_ONLY_NDPARAMS,
   });
@@ -40,10 +37,11 @@ export function mergeNdparams(
 
 function mergeOverrides<T extends object>(
   what: string,
-  given: unknown,
+  params: OpcodeParams,
   before: T,
   { known, fixed }: { readonly known: Readonly<Record<string, TSchema>>; readonly fixed: OpcodeParams },
 ): T | undefined {
+  const given = params[what];
   if (given === undefined) return undefined;
   const after = { ...before } as Record<string, unknown>;
   for (const [key, value] of Object.entries(given as OpcodeParams)) {

@@ -127,16 +127,11 @@ export function instanceRows(
       "nic.vlans": instance.nics.map(({ vlan }) => vlan ?? ""),
     };
     const group = host === null ? undefined : groupOf(queries.registry, host);
-    const first = (list: string): unknown => (full[list] as readonly unknown[])[0] ?? null;
+    const item = (list: string, index: number): unknown => (full[list] as readonly unknown[])[index] ?? null;
     const { min, max } = instance.memory;
     return {
       ...full,
-      ...Object.fromEntries(
-        indexedFields.map(({ name, list, place }) => [
-          name,
-          (full[list] as readonly unknown[])[place] ?? null,
-        ]),
-      ),
+      ...Object.fromEntries(indexedFields.map(({ name, list, place }) => [name, item(list, place)])),
       admin_state_source: "admin",
       admin_up: instance.wanted === "up",
       "be/always_failover": false,
@@ -160,12 +155,12 @@ export function instanceRows(
       "snodes.group.uuid": secondariesOf(queries, instance).map((one) => one.group?.uuid ?? null),
       sda_size: instance.disks[0]?.size ?? null,
       sdb_size: instance.disks[1]?.size ?? null,
-      bridge: first("nic.bridges"),
-      ip: first("nic.ips"),
-      mac: first("nic.macs"),
-      nic_link: first("nic.links"),
-      nic_mode: first("nic.modes"),
-      nic_network: first("nic.networks"),
+      bridge: item("nic.bridges", 0),
+      ip: item("nic.ips", 0),
+      mac: item("nic.macs", 0),
+      nic_link: item("nic.links", 0),
+      nic_mode: item("nic.modes", 0),
+      nic_network: item("nic.networks", 0),
     };
   });
 }

@@ -1,7 +1,6 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { exportsOn } from "#shared/instances/exports.ts";
 import { listedJobs } from "#shared/jobs/job-list.ts";
-import { byText } from "#shared/lib/canonical-order.ts";
 import { allGroups } from "#shared/registry/queries/groups.ts";
 import { filtersInOrder } from "#shared/registry/queries/job-filters.ts";
 import { isJobRunning, liveJobs } from "#shared/registry/queries/jobs.ts";
@@ -10,7 +9,7 @@ import { toFilter } from "./job-filters.ts";
 import { toGroups } from "./group-view.ts";
 import { toFullJob } from "./job-view.ts";
 import { allNetworks } from "./network-view.ts";
-import { allNodes } from "./nodes.ts";
+import { nodesByName, allNodes } from "./nodes.ts";
 import { fields, type Resource, type Row } from "./query-types.ts";
 import { INSTANCE_FIELDS, instanceRows } from "./query-instances.ts";
 
@@ -175,12 +174,7 @@ function groupRows(queries: Queries): readonly Row[] {
   const nodes = new Map(allNodes(queries).map((node) => [node.name, node.pinst_list]));
   return toGroups(queries, allGroups(queries.registry)).map((group) => {
     const instances = group.node_list.flatMap((node) => nodes.get(node) ?? []);
-    return {
-      ...group,
-      ...withPrefix(group.ndparams),
-      pinst_cnt: instances.length,
-      pinst_list: instances,
-    };
+    return { ...group, ...withPrefix(group.ndparams), pinst_cnt: instances.length, pinst_list: instances };
   });
 }
 
@@ -194,8 +188,7 @@ function networkRows(queries: Queries): readonly Row[] {
 
 /** Returns one row per export, and one per node that has no exports. */
 function exportRows(queries: Queries): readonly Row[] {
-  const nodes = [...queries.registry.members.values()].toSorted((a, b) => byText(a.name, b.name));
-  return nodes.flatMap((node) => {
+  return nodesByName(queries).flatMap((node) => {
     const names = exportsOn(queries, node).map(({ name }) => name);
     return (names.length === 0 ? [null] : names).map((name) => ({ node: node.name, export: name }));
   });

@@ -49,11 +49,7 @@ export const queryRoutes = defineRoutes("Cluster", (route, { queries }) => {
   route("GET /2/query/:resource", READ_PRIVILEGED)
     .describe("query", "Some fields of all objects of a kind")
     .with(returns(QueryResult, { query: FIELD_NAMES, needs: ["fields"] }))
-    .handle((request) => {
-      const names = queryValue(request, "fields");
-      if (names === undefined) throw badRequest("fields", "Missing 'fields' query argument");
-      return runQuery(queries, request, parseFieldNames(names), null);
-    });
+    .handle((request) => runQuery(queries, request, parseFieldNames(queryValue(request, "fields")), null));
 
   route("PUT /2/query/:resource", READ_PRIVILEGED)
     .describe("queryFiltered", "The same of those that pass a filter")
@@ -74,7 +70,6 @@ export const queryRoutes = defineRoutes("Cluster", (route, { queries }) => {
     .handle((request) => {
       const body = (request.body ?? {}) as Readonly<Record<string, unknown>>;
       const names = body["fields"] ?? queryValue(request, "fields");
-      if (names === undefined) throw badRequest("fields", "Missing 'fields' query argument");
       return runQuery(queries, request, parseFieldNames(names), body["qfilter"] ?? body["filter"]);
     });
 
@@ -139,6 +134,7 @@ function resourceIn({ params }: FastifyRequest): Resource {
 }
 
 function parseFieldNames(names: unknown): readonly string[] {
+  if (names === undefined) throw badRequest("fields", "Missing 'fields' query argument");
   const list = typeof names === "string" ? splitCommaList(names) : names;
   const isList = Array.isArray(list) && list.every((name) => typeof name === "string");
   if (!isList) throw badRequest("fields", "The 'fields' parameter should be a list");

@@ -66,7 +66,7 @@ function parseTags(request: FastifyRequest): string[] {
   const named = queryValues(request, "tag").filter((tag) => tag !== "");
   if (named.length > 0) return [...named];
   const { body } = request;
-  const listed = body === undefined || body === null ? [] : body;
+  const listed = body ?? [];
   if (!Array.isArray(listed)) throw wrongType(body, "list");
   if (listed.some((tag) => typeof tag !== "string")) throw badRequest("tags", "Tags are texts");
   if (listed.length === 0) throw badRequest("tag", "Missing the required 'tag' parameter");
