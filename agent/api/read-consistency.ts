@@ -57,9 +57,7 @@ export function registerReads(
     if (!isRead(request) || request.is404) return done();
     request.readIndex = registry.state.index;
     const scope = readScopeOf(request);
-    const readOptions = takeReadOptions(request.query as Record<string, unknown>, {
-      blocks: scope !== null,
-    });
+    const readOptions = takeReadOptions(request.query as Record<string, unknown>, { blocks: scope !== null });
     if (readOptions === null) return done();
     return reads.waitUntilReadable(readOptions, scope, request);
   });

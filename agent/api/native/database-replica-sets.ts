@@ -100,12 +100,8 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
       return startJob(request, reply, spec);
     });
 
-  route("POST /databases/sets/:set/scale", OPERATE, {
-    params: Params,
-    querystring: ForceQuery,
-    body: ScaleRequest,
-    response: { 202: StartedJob },
-  })
+  const onSet = { params: Params, response: { 202: StartedJob } };
+  route("POST /databases/sets/:set/scale", OPERATE, { ...onSet, querystring: ForceQuery, body: ScaleRequest })
     .describe("scaleDatabase", "Change the number of copies")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -116,8 +112,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
       return startJob(request, reply, databaseJobSpec(order, name));
     });
 
-  const switchTo = { params: Params, body: SwitchoverRequest, response: { 202: StartedJob } };
-  route("POST /databases/sets/:set/switch", OPERATE, switchTo)
+  route("POST /databases/sets/:set/switch", OPERATE, { ...onSet, body: SwitchoverRequest })
     .describe("switchDatabase", "Let another copy take the writes")
     .about(
       `That of the host \`to\`, or the best one. With \`force\` it goes on with what it has, and what it lacks is lost. ${JOB_NOTE}`,
@@ -128,8 +123,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
       return startJob(request, reply, databaseJobSpec(order, name));
     });
 
-  const upgrade = { params: Params, body: UpgradeRequest, response: { 202: StartedJob } };
-  route("POST /databases/sets/:set/upgrade", OPERATE, upgrade)
+  route("POST /databases/sets/:set/upgrade", OPERATE, { ...onSet, body: UpgradeRequest })
     .describe("upgradeDatabase", "Restart the copies one by one with the installed program")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
@@ -138,12 +132,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
       return startJob(request, reply, databaseJobSpec(order, name));
     });
 
-  route("PATCH /databases/sets/:set", WRITE, {
-    params: Params,
-    querystring: ForceQuery,
-    body: DatabaseChange,
-    response: { 202: StartedJob },
-  })
+  route("PATCH /databases/sets/:set", WRITE, { ...onSet, querystring: ForceQuery, body: DatabaseChange })
     .describe("changeDatabase", "Change a database while it serves")
     .about(`An option that is null gets its default again. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
@@ -165,7 +154,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
       return startJob(request, reply, spec);
     });
 
-  const drop = { params: Params, querystring: DropQuery, response: { 202: StartedJob } };
+  const drop = { ...onSet, querystring: DropQuery };
   route("DELETE /databases/sets/:set", WRITE, drop)
     .describe("deleteDatabase", "Delete a database")
     .with({ query: { backup: described(Flag, "Whether to back it up first. Default: true.") } })
@@ -207,13 +196,9 @@ function findSet({ registry }: Queries, text: string): ReplicaSet | undefined {
 }
 
 /** Also finds a replica set by one of its nodes, since a set may be unnamed. */
-function findSetByNameOrNode(queries: Queries, text: string): ReplicaSet | undefined {
-  const { registry } = queries;
-  return findSet(queries, text) ?? setOfNode(registry, findNodeByName(registry, text)?.uuid ?? text);
-}
-
 function requireSet(queries: Queries, text: string): ReplicaSet {
-  const found = findSetByNameOrNode(queries, text);
+  const { registry } = queries;
+  const found = findSet(queries, text) ?? setOfNode(registry, findNodeByName(registry, text)?.uuid ?? text);
   if (found === undefined) throw new AppError("not_found", { what: `the database ${text}` });
   return found;
 }

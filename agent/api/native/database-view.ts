@@ -143,11 +143,7 @@ function stateOf(of: {
 function connectionUrlOf(
   engine: EngineKind,
   address: string,
-  {
-    user,
-    password,
-    isSecure,
-  }: { readonly user: string | null; readonly password: string | null; readonly isSecure: boolean },
+  { user, password, isSecure }: Pick<DatabaseAccess, "user" | "password"> & { readonly isSecure: boolean },
 ): string {
   const quoted = [user, password].flatMap((part) => (part === null ? [] : [encodeURIComponent(part)]));
   const login = user === null ? "" : `${quoted.join(":")}@`;

@@ -17,10 +17,7 @@ export const backupRoutes = defineRoutes("Agent", (route, { packBackup }, app) =
         200: {
           media: "application/octet-stream",
           body: Type.String({ format: "binary" }),
-          headers: {
-            "Content-Disposition": "Names the file.",
-            "Repr-Digest": "Its SHA-256 (RFC 9530).",
-          },
+          headers: { "Content-Disposition": "Names the file.", "Repr-Digest": "Its SHA-256 (RFC 9530)." },
         },
       },
     })

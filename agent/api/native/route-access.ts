@@ -72,10 +72,7 @@ export const READ_SERVICES: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: { topics: ["serviceClusters", "members"], hasLiveData: true },
 };
-export const READ_SETTINGS: FastifyContextConfig = {
-  ...READ_CLUSTER,
-  shows: { topics: ["cluster"] },
-};
+export const READ_SETTINGS: FastifyContextConfig = { ...READ_CLUSTER, shows: { topics: ["cluster"] } };
 export const READ_STATUS: FastifyContextConfig = {
   ...READ,
   shows: { topics: ["cluster", "members"], hasLiveData: true },

@@ -11,9 +11,5 @@ export function fromWire(text: string): CertificateSubject {
     readonly notBefore: string;
     readonly notAfter: string;
   };
-  return {
-    ...subject,
-    notBefore: new Date(subject.notBefore),
-    notAfter: new Date(subject.notAfter),
-  };
+  return { ...subject, notBefore: new Date(subject.notBefore), notAfter: new Date(subject.notAfter) };
 }

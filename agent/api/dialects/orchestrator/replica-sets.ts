@@ -103,11 +103,8 @@ export const replicaSetRoutes = defineRoutes("Replica sets", (route, { commands,
     .about(NODE_NAMED)
     .handle(async (request) => {
       const uuid = request.params.replicaset;
-      const { master: isPrimary, off } = request.body;
-      const role = {
-        ...(isPrimary !== undefined && { master: isPrimary }),
-        ...(off !== undefined && { off }),
-      };
+      const { master, off } = request.body;
+      const role = { ...(master !== undefined && { master }), ...(off !== undefined && { off }) };
       await commands.submit(
         { type: "replicaset.add_node", uuid, node: nodeOf(request.body), ...role },
         writeContext(request, set(uuid)),

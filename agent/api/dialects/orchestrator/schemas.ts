@@ -5,9 +5,7 @@ import { BUCKETS_MAX, SET_NAME, ZONE_NAME_CHARS_MAX } from "#shared/registry/lim
 
 // Orchestrator API request bodies. Unknown fields are ignored, so a node can be sent back as it was read.
 
-export const ZoneBody = Type.Object({
-  name: Type.String({ minLength: 1, maxLength: ZONE_NAME_CHARS_MAX }),
-});
+export const ZoneBody = Type.Object({ name: Type.String({ minLength: 1, maxLength: ZONE_NAME_CHARS_MAX }) });
 
 /** Weights are validated separately, because they have their own error code. */
 export const WeightsBody = Type.Object({ weights: Type.Unknown() });

@@ -3,6 +3,7 @@ import type { Target } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { NewZone, WarningsResponse, ZoneList, ZoneWeights } from "#shared/contract/orchestrator.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { isRecord } from "#shared/lib/json.ts";
 import { zonesById } from "#shared/registry/queries/zones.ts";
 
 import { coerceNumber } from "./coerce-strings.ts";
@@ -74,11 +75,9 @@ export const zoneRoutes = defineRoutes("Zones", (route, { commands, queries }) =
 /** Parses a map of zone id to zone id to distance (≥ 0). Throws `zones_weights_error`. */
 function parseWeights(given: unknown): Record<string, Record<string, number>> {
   const invalid = (reason: string): AppError => new AppError("zones_weights_error", { reason });
-  const isMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
-    typeof value === "object" && value !== null && !Array.isArray(value);
-  if (!isMap(given)) throw invalid("the weights must be a map from zones to maps from zones to numbers");
+  if (!isRecord(given)) throw invalid("the weights must be a map from zones to maps from zones to numbers");
   const rows = Object.entries(given).map(([from, row]) => {
-    if (!isMap(row)) throw invalid(`the weights of the zone ${from} must be a map from zones to numbers`);
+    if (!isRecord(row)) throw invalid(`the weights of the zone ${from} must be a map from zones to numbers`);
     const distances = Object.entries(row).map(([to, raw]) => {
       const weight = coerceNumber(raw);
       if (typeof weight === "number" && weight >= 0) return [to, weight] as const;

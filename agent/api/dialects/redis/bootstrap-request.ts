@@ -56,14 +56,8 @@ function toNodes(nodes: NonNullable<BootstrapBody["cluster"]>["nodes"] = []): re
   return (typeof nodes === "string" ? [nodes] : nodes).filter((node) => node !== "");
 }
 
-function toCredentials({
-  username = "",
-  password = "",
-  token,
-  client_cert,
-  client_key,
-  trusted_ca,
-}: NonNullable<BootstrapBody["credentials"]>): BootstrapRequest["credentials"] {
+function toCredentials(given: NonNullable<BootstrapBody["credentials"]>): BootstrapRequest["credentials"] {
+  const { username = "", password = "", token, client_cert, client_key, trusted_ca } = given;
   const others = { token, clientCert: client_cert, clientKey: client_key, trustedCa: trusted_ca };
   return { username, password, ...omitUnset(others) };
 }
@@ -87,13 +81,10 @@ function toIdentity(
 }
 
 /** Copies known fields only, so that extra ones never reach the registry. */
-export function toDnsSuffix({
-  name,
-  cluster_default,
-  use_aaaa_ns,
-  use_internal_addr,
-  slaves,
-}: NonNullable<BootstrapBody["dns_suffixes"]>[number]): BootstrapRequest["dnsSuffixes"][number] {
+export function toDnsSuffix(
+  given: NonNullable<BootstrapBody["dns_suffixes"]>[number],
+): BootstrapRequest["dnsSuffixes"][number] {
+  const { name, cluster_default, use_aaaa_ns, use_internal_addr, slaves } = given;
   return { name, ...omitUnset({ cluster_default, use_aaaa_ns, use_internal_addr, slaves }) };
 }
 

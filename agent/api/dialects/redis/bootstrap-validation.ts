@@ -9,7 +9,7 @@ import type { AppError } from "#shared/errors/app-error.ts";
 import { isoSeconds } from "#shared/lib/time.ts";
 
 import { BOOTSTRAP_PATHS } from "./bootstrap.ts";
-import { toRedisError, ErrorBody } from "./errors.ts";
+import { NOT_ACCEPTABLE, toRedisError, ErrorBody } from "./errors.ts";
 import { BOOTSTRAP_START, defineRoutes } from "./route-access.ts";
 import { BootstrapBody } from "./bootstrap-schemas.ts";
 import { toError } from "./bootstrap-status.ts";
@@ -50,8 +50,6 @@ export const validateRoutes = defineRoutes("Bootstrap", (route, { commands }, ap
     }
   }
 });
-
-const NOT_ACCEPTABLE = 406;
 
 /** Builds the body that `GET /v1/bootstrap` would return after this failure, plus a top-level error code. */
 function failureBody(failure: BootstrapFailure) {

@@ -38,11 +38,7 @@ export const policyRoutes = defineRoutes("Cluster", (route, { commands, queries 
 function toCommand({ rack_aware, ...others }: Static<typeof PolicyBody>) {
   const known = Object.keys(ClusterPolicy.properties);
   const policy = Object.fromEntries(Object.entries(others).filter(([name]) => known.includes(name)));
-  return {
-    type: "cluster.configure",
-    policy,
-    ...(rack_aware === undefined ? {} : { rack_aware }),
-  } as const;
+  return { type: "cluster.configure", policy, ...(rack_aware === undefined ? {} : { rack_aware }) } as const;
 }
 
 function toPolicy(queries: Queries): Static<typeof PolicyView> {

@@ -43,7 +43,9 @@ const ClusterBody = Type.Partial(
   }),
 );
 
-const DryRunQuery = Type.Object({ dry_run: Type.Optional(Type.Enum(["", "true", "1", "false", "0"])) });
+export const DryRunQuery = Type.Object({
+  dry_run: Type.Optional(Type.Enum(["", "true", "1", "false", "0"])),
+});
 
 export const DRY_RUN_NOTE = "With `dry_run` it is only checked.";
 
@@ -59,12 +61,15 @@ export const clusterRoutes = defineRoutes("Cluster", (route, { commands, queries
     .handle(async (request) => {
       const command = toCommand(clusterOf(queries), request.body);
       const context = writeContext(request);
-      const { dry_run = "false" } = request.query;
-      if (dry_run !== "false" && dry_run !== "0") return toCluster(queries, previewCommand(queries, command));
+      if (hasDryRunFlag(request.query)) return toCluster(queries, previewCommand(queries, command));
       await commands.submit(command, context);
       return toCluster(queries, clusterOf(queries));
     });
 });
+
+export function hasDryRunFlag({ dry_run = "false" }: Static<typeof DryRunQuery>): boolean {
+  return dry_run !== "false" && dry_run !== "0";
+}
 
 export function clusterOf({ registry: { cluster } }: Queries): ClusterInfo {
   if (cluster === null) throw new AppError("not_in_cluster", {});

@@ -8,7 +8,7 @@ import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import { toRedisOptions, STORAGE_REQUEST_FIELDS } from "./database-persistence.ts";
-import { RedisApiError, NotAcceptable } from "./errors.ts";
+import { type NotAcceptableCode, RedisApiError, NotAcceptable } from "./errors.ts";
 
 /** `replication` means a primary and one replica. The cluster decides failover, so no third node is needed. */
 const REPLICATED_NODE_COUNT = 2;
@@ -70,94 +70,64 @@ export type BdbBody = Static<typeof BdbBody>;
 
 export function rejectUnsupportedFeatures(body: BdbBody): void {
   const hasAny = (list: readonly unknown[] = []): boolean => list.length > 0;
-  const rules: readonly (readonly [
-    wrong: boolean,
-    code: ConstructorParameters<typeof NotAcceptable>[0],
-    field: keyof BdbBody,
-    rule: string,
-  ])[] = [
-    [body.type === "memcached", "type_not_supported", "type", "must be redis"],
-    [hasAny(body.module_list), "missing_module", "module_list", "must be empty: there are no modules here"],
-    [
-      (body.shards_count ?? 1) > 1,
-      "invalid_sharding",
-      "shards_count",
-      "must be 1: a database is whole on each of its hosts",
-    ],
-    [
-      body.oss_cluster === true,
-      "invalid_oss_cluster_configuration",
-      "oss_cluster",
-      "must be false: there is one shard",
-    ],
-    [
-      hasAny(body.roles_permissions),
+  const refusal = (code: NotAcceptableCode, field: keyof BdbBody, rule: string) =>
+    new NotAcceptable(code, { field, rule });
+  if (body.type === "memcached") throw refusal("type_not_supported", "type", "must be redis");
+  if (hasAny(body.module_list))
+    throw refusal("missing_module", "module_list", "must be empty: there are no modules here");
+  if ((body.shards_count ?? 1) > 1)
+    throw refusal("invalid_sharding", "shards_count", "must be 1: a database is whole on each of its hosts");
+  if (body.oss_cluster === true)
+    throw refusal("invalid_oss_cluster_configuration", "oss_cluster", "must be false: there is one shard");
+  if (hasAny(body.roles_permissions))
+    throw refusal(
       "redis_acl_unsupported",
       "roles_permissions",
       "must be empty: a database has one login, with authentication_redis_pass",
-    ],
-    [
-      body.default_user === false,
-      "redis_acl_unsupported",
-      "default_user",
-      "must be true: clients are the default user",
-    ],
-    [body.crdt === true, "crdt_not_supported", "crdt", "must be false: a database is in one cluster"],
-    [body.bigstore === true, "bigstore_not_supported", "bigstore", "must be false: data is in memory"],
-    [
-      hasAny(body.replica_sources),
-      "replica_of_not_supported",
-      "replica_sources",
-      "must be empty: a database gets its data from its clients or from a backup",
-    ],
-    [
-      hasAny(body.sync_sources),
-      "replica_of_not_supported",
-      "sync_sources",
-      "must be empty: a database gets its data from its clients or from a backup",
-    ],
-    [body.ssl === true, "tls_not_supported", "ssl", "must be false: databases speak no TLS here"],
-    [
-      !["disabled", ""].includes(body.tls_mode ?? ""),
-      "tls_not_supported",
-      "tls_mode",
-      "must be disabled: databases speak no TLS here",
-    ],
-    [
-      body.data_internode_encryption === true,
+    );
+  if (body.default_user === false)
+    throw refusal("redis_acl_unsupported", "default_user", "must be true: clients are the default user");
+  if (body.crdt === true)
+    throw refusal("crdt_not_supported", "crdt", "must be false: a database is in one cluster");
+  if (body.bigstore === true)
+    throw refusal("bigstore_not_supported", "bigstore", "must be false: data is in memory");
+  for (const field of ["replica_sources", "sync_sources"] as const)
+    if (hasAny(body[field]))
+      throw refusal(
+        "replica_of_not_supported",
+        field,
+        "must be empty: a database gets its data from its clients or from a backup",
+      );
+  if (body.ssl === true)
+    throw refusal("tls_not_supported", "ssl", "must be false: databases speak no TLS here");
+  if (!["disabled", ""].includes(body.tls_mode ?? ""))
+    throw refusal("tls_not_supported", "tls_mode", "must be disabled: databases speak no TLS here");
+  if (body.data_internode_encryption === true)
+    throw refusal(
       "tls_not_supported",
       "data_internode_encryption",
       "must be false: copies of a database speak no TLS to each other here",
-    ],
-    [
-      (body.disabled_commands ?? "") !== "",
+    );
+  if ((body.disabled_commands ?? "") !== "")
+    throw refusal(
       "setting_not_supported",
       "disabled_commands",
       "must be empty: clients may run all commands but those for administrators",
-    ],
-    [
-      hasAny(body.use_nodes),
-      "setting_not_supported",
-      "use_nodes",
-      "must be empty: the cluster chooses the nodes",
-    ],
-    [
-      hasAny(body.avoid_nodes),
+    );
+  if (hasAny(body.use_nodes))
+    throw refusal("setting_not_supported", "use_nodes", "must be empty: the cluster chooses the nodes");
+  if (hasAny(body.avoid_nodes))
+    throw refusal(
       "setting_not_supported",
       "avoid_nodes",
       "must be empty: the cluster chooses the nodes; drain those that are to get nothing",
-    ],
-    [
-      body.backup === true,
+    );
+  if (body.backup === true)
+    throw refusal(
       "setting_not_supported",
       "backup",
       "must be false: when all databases are backed up is a setting of the agents, database.backup_interval_h",
-    ],
-  ];
-  const broken = rules.find(([wrong]) => wrong);
-  if (broken === undefined) return;
-  const [, code, field, rule] = broken;
-  throw new NotAcceptable(code, { field, rule });
+    );
 }
 
 /** Builds the replica set spec, without uid and login. Throws `NotAcceptable` or `RedisApiError`. */
@@ -214,7 +184,7 @@ export function requirePort(state: Readonly<RegistryState>, port: number, own?: 
 }
 
 export function requireRacks({ cluster }: Readonly<RegistryState>, nodeCount: number): void {
-  const wrong = (code: "not_rack_aware" | "rack_awareness_violation", rule: string) =>
+  const wrong = (code: NotAcceptableCode, rule: string) =>
     new NotAcceptable(code, { field: "rack_aware", rule });
   if (cluster?.rackAware !== true)
     throw wrong("not_rack_aware", "must be false: the cluster is not rack-aware");

@@ -7,7 +7,7 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 
 import { requireBdb, listBdbs, type Bdb } from "./database-list.ts";
 import { BdbPath } from "./databases.ts";
-import { RedisApiError, NotAcceptable } from "./errors.ts";
+import { unavailable, NotAcceptable } from "./errors.ts";
 import { READ, defineRoutes } from "./route-access.ts";
 
 /** Rates are per second, averaged since `stime`, unless noted. */
@@ -76,13 +76,7 @@ export const bdbStatsRoutes = defineRoutes("Databases", (route, { queries, clock
     if (bdb.set === null)
       throw new NotAcceptable("bdb_not_active", { field: "uid", rule: `${what} is not active` });
     const stats = (await statsOf([bdb], metrics)).get(bdb.settings.uid);
-    if (stats === undefined)
-      throw new RedisApiError(
-        "bdb_unavailable",
-        "overloaded",
-        { what },
-        `${what} does not answer at the moment`,
-      );
+    if (stats === undefined) throw unavailable("bdb_unavailable", what, "does not answer at the moment");
     return { uid: bdb.settings.uid, stats };
   };
 

@@ -30,10 +30,10 @@ import {
   memoryPerNode,
   rejectUnsupportedFeatures,
 } from "./database-spec.ts";
-import { BdbPath, requireIdle, hasDryRunFlag, DryRunQuery } from "./databases.ts";
+import { BdbPath, requireIdle } from "./databases.ts";
 import { NotAcceptable } from "./errors.ts";
 import { WRITE, defineRoutes } from "./route-access.ts";
-import { DRY_RUN_NOTE } from "./cluster.ts";
+import { DryRunQuery, hasDryRunFlag, DRY_RUN_NOTE } from "./cluster.ts";
 
 /** Database update route. Omitted fields stay unchanged, and a GET response can be sent back as is. */
 export const bdbChangeRoutes = defineRoutes("Databases", (route, { commands, queries, jobs }) => {

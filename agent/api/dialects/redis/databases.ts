@@ -7,7 +7,7 @@ import { databaseSteps, databaseJobSpec } from "#shared/databases/plans/plan-dis
 import type { SetSpec } from "#shared/databases/plans/create.ts";
 import { backupJobSpec, lockOf } from "#shared/databases/plans/data-copy-jobs.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
-import { AppError } from "#shared/errors/app-error.ts";
+import { isKind, AppError } from "#shared/errors/app-error.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { requireRulesLevelFor } from "#shared/registry/level-requirements.ts";
 import { advertisedSets } from "#shared/databases/discovery/advertised-sets.ts";
@@ -16,17 +16,14 @@ import { requireBdb, listBdbs, toBdb, type Bdb } from "./database-list.ts";
 import { storageSettingsOf } from "./database-persistence.ts";
 import { BdbView, type BdbSettings } from "./database-view.ts";
 import { BdbBody, DEFAULT_USER, setSpecOf } from "./database-spec.ts";
-import { RedisApiError, NotAcceptable } from "./errors.ts";
+import { unavailable, RedisApiError, NotAcceptable } from "./errors.ts";
 import { READ, READ_BDBS, WRITE, defineRoutes } from "./route-access.ts";
 import { hasKnownLeader } from "./liveness.ts";
 import { retryAfterJoin } from "./retry-after-join.ts";
-import { DRY_RUN_NOTE } from "./cluster.ts";
+import { DryRunQuery, hasDryRunFlag, DRY_RUN_NOTE } from "./cluster.ts";
 
 export const BdbPath = Type.Object({ uid: Type.String({ maxLength: 16 }) });
 const Fields = Type.Object({ fields: Type.Optional(Type.String({ maxLength: 4096 })) });
-export const DryRunQuery = Type.Object({
-  dry_run: Type.Optional(Type.Enum(["", "true", "1", "false", "0"])),
-});
 /** Partial because the `fields` parameter can select a subset. */
 const PartialBdb = Type.Partial(BdbView);
 
@@ -80,12 +77,8 @@ export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
         try {
           return (await commands.submit(command, rest)).result.value.uid;
         } catch (error) {
-          if (!(error instanceof AppError) || error.kind !== "bad_request") throw error;
-          throw new RedisApiError(
-            "uid_exists",
-            "bad_request",
-            error.facts as { field: string; rule: string },
-          );
+          if (!isKind(error, "bad_request")) throw error;
+          throw new RedisApiError("uid_exists", "bad_request", error.facts);
         }
       }
     });
@@ -94,7 +87,8 @@ export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
     .describe("validateDatabase", "Check a new database without creating it")
     .handle(async ({ body }) => toBdb(queries, pendingBdb(validateCreation(queries, body), body)));
 
-  route("DELETE /v1/bdbs/:uid", WRITE, { params: BdbPath, response: { 200: Type.Object({}) } })
+  const noData = { params: BdbPath, response: { 200: Type.Object({}) } };
+  route("DELETE /v1/bdbs/:uid", WRITE, noData)
     .describe("deleteDatabase", "Back a database up and delete it")
     .handle(async (request) => {
       const bdb = requireBdb(queries, request.params.uid);
@@ -102,14 +96,9 @@ export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
       const { replicaset, set, settings } = bdb;
       const { name } = settings;
       // A failed creation left no replica set, so a no-op job just removes it from the list.
+      const steps = [{ do: "answer", result: {} } as const];
       const noOpDeletion = {
-        ops: [
-          {
-            name: "DELETE_DATABASE",
-            params: { name, replicaset },
-            steps: [{ do: "answer", result: {} } as const],
-          },
-        ],
+        ops: [{ name: "DELETE_DATABASE", params: { name, replicaset }, steps }],
         locks: [lockOf(replicaset)],
       };
       const order = { what: "delete_database", replicaset } as const;
@@ -120,16 +109,13 @@ export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
       return {};
     });
 
-  route("GET /v1/bdbs/:uid/availability", READ, { params: BdbPath, response: { 200: Type.Object({}) } })
+  route("GET /v1/bdbs/:uid/availability", READ, noData)
     .describe("checkDatabase", "200 while it takes writes, else 503")
     .handle(async ({ params }) => {
       requireWritable(queries, requireBdb(queries, params.uid), "bdb_unavailable");
       return {};
     });
-  route("GET /v1/local/bdbs/:uid/endpoint/availability", READ, {
-    params: BdbPath,
-    response: { 200: Type.Object({}) },
-  })
+  route("GET /v1/local/bdbs/:uid/endpoint/availability", READ, noData)
     .describe("checkEndpoint", "200 while it takes writes through the asked node, else 503")
     .handle(async ({ params }) => {
       const bdb = requireBdb(queries, params.uid);
@@ -138,19 +124,9 @@ export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
       const closed = queries.membership.view(queries.agent.peer).report?.closedPorts ?? [];
       const reason = closed.find((one) => one.port === port)?.reason;
       if (reason === undefined) return {};
-      const what = `the port ${port}`;
-      throw new RedisApiError(
-        "bdb_endpoint_unavailable",
-        "overloaded",
-        { what },
-        `${what} is not open here: ${reason}`,
-      );
+      throw unavailable("bdb_endpoint_unavailable", `the port ${port}`, `is not open here: ${reason}`);
     });
 });
-
-export function hasDryRunFlag({ dry_run = "false" }: Static<typeof DryRunQuery>): boolean {
-  return dry_run !== "false" && dry_run !== "0";
-}
 
 function requireWritable(
   queries: Queries,
@@ -163,8 +139,7 @@ function requireWritable(
   const sets = advertisedSets(registry, (peer) => membership.isAlive(peer));
   const seen = sets.find(({ uuid }) => uuid === replicaset);
   if (seen?.takesWrites === true && seen.master.isUp) return;
-  const what = `the database ${settings.name}`;
-  throw new RedisApiError(code, "overloaded", { what }, `${what} takes no writes at the moment`);
+  throw unavailable(code, `the database ${settings.name}`, "takes no writes at the moment");
 }
 
 /** Returns the replica set spec if it can be created now. Throws `NotAcceptable` or the planner's error. */

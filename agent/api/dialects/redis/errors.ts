@@ -6,7 +6,7 @@ import { classOf } from "#shared/errors/classes.ts";
 import type { BadField, ErrorFacts, ErrorKind } from "#shared/errors/kinds.ts";
 
 /** Redis Enterprise's status for a well-formed request that cannot be fulfilled. */
-const NOT_ACCEPTABLE = 406;
+export const NOT_ACCEPTABLE = 406;
 
 const STATUS_OF_CLASS = { ...HTTP_STATUS, unmet_condition: NOT_ACCEPTABLE };
 
@@ -62,7 +62,7 @@ const NOT_ACCEPTABLE_CODES = [
   "tls_not_supported",
   "bdb_not_active",
 ] as const;
-type NotAcceptableCode = (typeof NOT_ACCEPTABLE_CODES)[number];
+export type NotAcceptableCode = (typeof NOT_ACCEPTABLE_CODES)[number];
 
 /** Error codes specific to this API with a status other than 406. */
 const OTHER_CODES = {
@@ -107,6 +107,10 @@ export class NotAcceptable extends RedisApiError<"bad_request"> {
   constructor(code: NotAcceptableCode, facts: BadField) {
     super(code, "bad_request", facts);
   }
+}
+
+export function unavailable(code: OtherCode, what: string, why: string): Error {
+  return new RedisApiError(code, "overloaded", { what }, `${what} ${why}`);
 }
 
 /**

@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 import type { AgentInfo, Queries } from "#agent/api/ports.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { HostAddress, HostFacts, StoragePath } from "#shared/model/hardware.ts";
+import type { HostAddress, HostFacts } from "#shared/model/hardware.ts";
 
 const AvailableAddress = Type.Object({
   address: Type.String(),
@@ -66,7 +66,7 @@ export function toHostFields(facts: HostFacts | null) {
   const { cpu, os, memory_total } = facts?.static ?? {};
   const uptime = facts?.live.uptime_s;
   const [persistent, ephemeral, bigstore] = (["persistent", "ephemeral", "bigstore"] as const).map((kind) =>
-    storagePath(facts, kind),
+    facts?.live.storage.find((path) => path.kind === kind),
   );
   const known = omitNullish({
     architecture: cpu?.architecture,
@@ -84,10 +84,6 @@ export function toHostFields(facts: HostFacts | null) {
     bigredis_storage_path: bigstore?.path,
   });
   return { ...known, supported_database_versions: [] };
-}
-
-function storagePath(facts: HostFacts | null, kind: StoragePath["kind"]): StoragePath | undefined {
-  return facts?.live.storage.find((path) => path.kind === kind);
 }
 
 /** Returns a host's inventory. The local host's is read directly and may be newer than the gossiped one. */

@@ -33,10 +33,7 @@ export const licenseRoutes = defineRoutes("Cluster", (route, { commands, queries
   route("PUT /v1/license", WRITE, { body: LicenseBody })
     .describe("setLicense", "Keep a license text", {
       responses: {
-        200: {
-          means: "The license; no body after an empty text, which removes it.",
-          body: LicenseView,
-        },
+        200: { means: "The license; no body after an empty text, which removes it.", body: LicenseView },
       },
     })
     .handle(async (request, reply) => {

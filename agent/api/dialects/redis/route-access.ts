@@ -1,6 +1,7 @@
 import type { FastifyContextConfig } from "fastify";
 
 import {
+  type ResponseSource,
   CHANGES_CLUSTER,
   CHANGES_REGISTRY,
   READS_REGISTRY,
@@ -32,21 +33,17 @@ export const BOOTSTRAP_START: FastifyContextConfig = {
   gate: { before: "any", auth: "once_member", needs: "nothing", callers: "bootstrap" },
 };
 
+const shows = (source: ResponseSource): FastifyContextConfig => ({ ...READ, shows: source });
+
 // Liveness, leadership and host inventory are not in the registry.
-export const READ_NODES: FastifyContextConfig = {
-  ...READ,
-  shows: { topics: ["members"], hasLiveData: true },
-};
+export const READ_NODES = shows({ topics: ["members"], hasLiveData: true });
 /** The response includes this agent's ports, which are not in the registry. */
-export const READ_CLUSTER: FastifyContextConfig = {
-  ...READ,
-  shows: { topics: ["cluster"], hasLiveData: true },
-};
-export const READ_SETTINGS: FastifyContextConfig = { ...READ, shows: { topics: ["cluster"] } };
-export const READ_USERS: FastifyContextConfig = { ...READ, shows: { topics: ["users"] } };
+export const READ_CLUSTER = shows({ topics: ["cluster"], hasLiveData: true });
+export const READ_SETTINGS = shows({ topics: ["cluster"] });
+export const READ_USERS = shows({ topics: ["users"] });
 /** Running actions and reachable endpoints are not part of a database's records. */
-export const READ_BDBS: FastifyContextConfig = {
-  ...READ,
-  shows: { topics: ["replicaSets", "nodes", "masters", "members", "jobs"], hasLiveData: true },
-};
-export const READ_ACTIONS: FastifyContextConfig = { ...READ, shows: { topics: ["jobs"], hasLiveData: true } };
+export const READ_BDBS = shows({
+  topics: ["replicaSets", "nodes", "masters", "members", "jobs"],
+  hasLiveData: true,
+});
+export const READ_ACTIONS = shows({ topics: ["jobs"], hasLiveData: true });

@@ -13,35 +13,19 @@ export const SECURITY_FIELDS = {
 type SecuritySettings = Partial<Static<Type.TObject<typeof SECURITY_FIELDS>>>;
 
 export function refuseUnsupported(requested: SecuritySettings): void {
-  const rules: readonly (readonly [wrong: boolean, field: keyof SecuritySettings, rule: string])[] = [
-    [
-      requested.password_complexity === true,
+  const refusal = (field: keyof SecuritySettings, rule: string) =>
+    new NotAcceptable("setting_not_supported", { field, rule });
+  if (requested.password_complexity === true)
+    throw refusal(
       "password_complexity",
       "must be false: only the length of passwords is checked (password_min_length)",
-    ],
-    [
-      (requested.password_expiration_duration ?? 0) > 0,
-      "password_expiration_duration",
-      "must be 0: passwords do not expire",
-    ],
-    [
-      (requested.login_lockout_threshold ?? 0) > 0,
-      "login_lockout_threshold",
-      "must be 0: guessing is slowed down, and locks nobody out",
-    ],
-    [
-      requested.encrypt_pkeys === true,
-      "encrypt_pkeys",
-      "must be false: keys on disk are guarded by their mode",
-    ],
-    [
-      requested.min_control_TLS_version === "1.3",
-      "min_control_TLS_version",
-      "must be 1.2 or less: TLS 1.2 and 1.3 are spoken",
-    ],
-  ];
-  const broken = rules.find(([wrong]) => wrong);
-  if (broken === undefined) return;
-  const [, field, rule] = broken;
-  throw new NotAcceptable("setting_not_supported", { field, rule });
+    );
+  if ((requested.password_expiration_duration ?? 0) > 0)
+    throw refusal("password_expiration_duration", "must be 0: passwords do not expire");
+  if ((requested.login_lockout_threshold ?? 0) > 0)
+    throw refusal("login_lockout_threshold", "must be 0: guessing is slowed down, and locks nobody out");
+  if (requested.encrypt_pkeys === true)
+    throw refusal("encrypt_pkeys", "must be false: keys on disk are guarded by their mode");
+  if (requested.min_control_TLS_version === "1.3")
+    throw refusal("min_control_TLS_version", "must be 1.2 or less: TLS 1.2 and 1.3 are spoken");
 }

@@ -23,10 +23,7 @@ export function rolesAt(level: number): Static<typeof RoleView>[] {
 }
 
 /** Uids of the closest Redis Enterprise roles: Admin and Cluster Viewer. */
-export const ROLE_UIDS = { admin: 1, operator: OPERATOR_UID, viewer: 3 } as const satisfies Record<
-  Role,
-  number
->;
+export const ROLE_UIDS: Readonly<Record<Role, number>> = { admin: 1, operator: OPERATOR_UID, viewer: 3 };
 
 /** Accepted role names: Muster's, plus Redis Enterprise's read-only roles. */
 const ROLES: Readonly<Record<string, Role>> = {
