@@ -2,7 +2,7 @@ import { constants } from "node:fs";
 import { mkdir, open, readdir, rename, rm, stat, type FileHandle } from "node:fs/promises";
 import { dirname, isAbsolute, join } from "node:path";
 
-import { packBackup, unpackBackup, type PackedBackup } from "./serialization.ts";
+import { type BackupOrigin, packBackup, type PackedBackup, unpackBackup } from "./serialization.ts";
 import { verifyBackup } from "./verify.ts";
 import { syncDirectory, writeSynced } from "#agent/lib/files/atomic-write.ts";
 import type { BackupFile, BackupHealth, Backups } from "#agent/ports/registry-backup.ts";
@@ -38,10 +38,7 @@ interface Deps {
   readonly log: Log;
 }
 
-interface BackupCreator {
-  readonly host: string;
-  readonly softwareVersion: string;
-}
+type BackupCreator = Omit<BackupOrigin, "at">;
 
 /** Stores registry backups as files in this host's persistent storage. */
 export class BackupDirectory implements Backups, BackupHealth {
@@ -231,12 +228,7 @@ async function makeOwnDirectory(path: string): Promise<void> {
 async function readHeader(path: string): Promise<BackupHeader | null> {
   try {
     await using file = await openRegularFile(path);
-    const { buffer, bytesRead } = await file.read(
-      Buffer.alloc(BACKUP_HEADER_BYTES_MAX),
-      0,
-      BACKUP_HEADER_BYTES_MAX,
-      0,
-    );
+    const { buffer, bytesRead } = await file.read(Buffer.alloc(BACKUP_HEADER_BYTES_MAX), { position: 0 });
     const end = buffer.subarray(0, bytesRead).indexOf("\n");
     const found = end === -1 ? null : parseBackupHeader(buffer.toString("utf8", 0, end));
     return found !== null && "head" in found ? found.head : null;

@@ -118,9 +118,8 @@ export class BackupScheduler implements Disposable {
     this.#checkedLeftovers = true;
     const left = await this.#logIfHung(this.#deps.backups.newest(null));
     if (left === null) return;
-    const directory = dirname(left.path);
     this.#deps.log.warn(
-      { folder: directory },
+      { folder: dirname(left.path) },
       "this host is not in a cluster but holds backups of a former one, including its secrets; delete those no longer needed",
     );
   }

@@ -291,11 +291,7 @@ function ended(
   if (failure === null) return { name: "completed", ...fields, ...(doubt === null ? {} : { doubt }) };
   if (member === undefined) return { name: "error", failure, ...fields };
   const { incarnation: _incarnation, ...before } = member;
-  return {
-    name: "completed",
-    ...before,
-    recovery: { failure, attempt, startedAt, endedAt: at, ...steps },
-  };
+  return { name: "completed", ...before, recovery: { failure, attempt, startedAt, endedAt: at, ...steps } };
 }
 
 function timeoutFailure(state: InProgress, limitMs: number): BootstrapFailure {

@@ -20,14 +20,11 @@ export interface IssuedToken {
  * members as contacts. Rejects like `Registry.submit`, or with `limit_reached`.
  */
 export async function issueToken(
-  {
-    registry,
-    tokens,
-    self,
-  }: { readonly registry: Registry; readonly tokens: TokenSecrets; readonly self: MemberId },
+  deps: { readonly registry: Registry; readonly tokens: TokenSecrets; readonly self: MemberId },
   { ttlMs, note }: { readonly ttlMs: number; readonly note: string },
   options: SubmitOptions,
 ): Promise<IssuedToken> {
+  const { registry, tokens, self } = deps;
   const { id, secret, keys } = tokens.generate();
   const { result } = await registry.submit(
     { type: "token.create", id, keys, note, ttl_ms: ttlMs, created_by: options.by },

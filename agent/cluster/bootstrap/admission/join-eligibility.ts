@@ -25,10 +25,8 @@ export function refuseIneligible(
 ): void {
   const name = state.cluster?.name ?? "";
   if (cluster_name !== undefined && !isSameClusterName(cluster_name, name)) {
-    throw new AppError("config_error", {
-      field: "cluster.name",
-      rule: `the cluster there is called ${name}`,
-    });
+    const rule = `the cluster there is called ${name}`;
+    throw new AppError("config_error", { field: "cluster.name", rule });
   }
   if (required_version !== undefined && !isRedisEnterpriseVersion(required_version))
     refuseOldMembers(state, required_version);

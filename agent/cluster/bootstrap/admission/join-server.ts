@@ -17,8 +17,7 @@ import {
   type JoinDryRunResult,
   type JoinResult,
 } from "#agent/cluster/bootstrap/protocol/join-messages.ts";
-import { receive } from "#agent/cluster/bootstrap/protocol/receive-message.ts";
-import type { Clock } from "#agent/ports/clock.ts";
+import { protocolViolation, receive } from "#agent/cluster/bootstrap/protocol/receive-message.ts";
 import type { LoginThrottle, JoinProofs, Scram } from "#agent/ports/credentials.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { ClusterIdentity } from "#agent/ports/store.ts";
@@ -48,7 +47,6 @@ export interface JoinServerDeps extends ServedClusterDeps, KnownKeyDeps {
   readonly scram: Scram;
   readonly proofs: JoinProofs;
   readonly loginThrottle: LoginThrottle;
-  readonly clock: Clock;
   readonly log: Log;
   readonly isAlive: (peer: MemberId) => boolean;
 }
@@ -74,10 +72,7 @@ export class JoinServer {
     const receivedAt = clock.now();
     const hello = parseHello(channel, opening);
     const cluster = await requireServingCluster(this.#deps);
-    const { authenticated, offset } = await this.#authenticate(channel, hello, {
-      cluster,
-      heardAt: receivedAt,
-    });
+    const { authenticated, offset } = await this.#authenticate(channel, hello, cluster, receivedAt);
     const { by, login, token, signature } = authenticated;
     await channel.send({
       accepted: true,
@@ -112,12 +107,12 @@ export class JoinServer {
   async #authenticate(
     channel: NonMemberChannel,
     hello: JoinHello,
-    { cluster, heardAt: receivedAt }: { readonly cluster: ClusterIdentity; readonly heardAt: number },
+    { clusterId, incarnation }: ClusterIdentity,
+    receivedAt: number,
   ): Promise<{ readonly authenticated: Authenticated; readonly offset: number }> {
     const { clock, self } = this.#deps;
     const joiner = channel.remote;
     const checker = await proofCheckerFor(this.#deps, hello);
-    const { clusterId, incarnation } = cluster;
     const challenge: JoinChallenge = { ...checker.challenge, cluster_id: clusterId, incarnation };
     const serverSentAt = clock.now();
     await channel.send(challenge);
@@ -149,17 +144,13 @@ export class JoinServer {
     const { registry, clock, isAlive } = this.#deps;
     const check = async (): Promise<Expectation> => {
       const { peer: id } = hello.member;
-      const checkedVersion: Expectation = {
-        topic: "members",
-        id,
-        version: versionOf(registry.state, "members", id),
-      };
+      const version = versionOf(registry.state, "members", id);
       await refuseKnownKey(this.#deps, hello.member);
       const { state } = registry;
       refuseIneligible({ state, isAlive }, hello);
       const admitted = checkAdmission(state, command, logTime(state, clock.now()));
       if (!admitted.ok) throw await this.#explainRefusal(admitted.refusal, command);
-      return checkedVersion;
+      return { topic: "members", id, version };
     };
     if (hello.rehearse !== true) {
       try {
@@ -232,10 +223,7 @@ function catchWrongProof(error: unknown): WrongProof {
 function parseHello(channel: NonMemberChannel, opening: unknown): JoinHello {
   if (!Value.Check(JoinHello, opening)) {
     const version = Value.Check(AnyVersion, opening) ? opening.v : JOIN_PROTOCOL_VERSION;
-    if (version === JOIN_PROTOCOL_VERSION) {
-      const reason = "it does not keep to the join protocol";
-      throw new AppError("peer_refused", { peer: channel.remote, reason });
-    }
+    if (version === JOIN_PROTOCOL_VERSION) throw protocolViolation(channel);
     throw new AppError("node_config_mismatch", {
       setting: "join protocol version",
       expected: String(JOIN_PROTOCOL_VERSION),

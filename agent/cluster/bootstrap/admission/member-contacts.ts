@@ -7,12 +7,9 @@ import type { RegistryState } from "#shared/registry/state.ts";
 /** Orders members as contacts for a new host: this agent, voters, other members, failed members. */
 export function rankedContacts(
   state: Readonly<RegistryState>,
-  {
-    self,
-    voters,
-    without,
-  }: { readonly self: MemberId; readonly voters: readonly MemberId[]; readonly without?: MemberId },
+  options: { readonly self: MemberId; readonly voters: readonly MemberId[]; readonly without?: MemberId },
 ): PeerAddresses[] {
+  const { self, voters, without } = options;
   const rank = ({ peer, failedAt }: Member): number =>
     peer === self ? 0 : failedAt !== null ? 3 : voters.includes(peer) ? 1 : 2;
   return membersByUid(state)

@@ -10,11 +10,8 @@ export interface ServedClusterDeps {
 }
 
 /** Rejects with `not_in_cluster`, or with `overloaded` while the local registry is quarantined. */
-export async function requireServingCluster({
-  registry,
-  identity,
-  isMember,
-}: ServedClusterDeps): Promise<ClusterIdentity> {
+export async function requireServingCluster(deps: ServedClusterDeps): Promise<ClusterIdentity> {
+  const { registry, identity, isMember } = deps;
   const cluster = isMember() ? await identity.cluster() : null;
   if (cluster === null || registry.state.cluster === null) throw new AppError("not_in_cluster", {});
   if (registry.status().quarantined) {

@@ -88,13 +88,8 @@ async function joinTokenChecker({ proofs, registry }: Deps, id: string): Promise
       const token = state.tokens.get(id);
       const signature = proofs.tokens.check(token?.keys ?? null, proof, binding);
       if (token === undefined) {
-        throw new WrongProof(
-          new AppError(
-            "access_denied",
-            {},
-            "the cluster does not know this join token; it may have been revoked",
-          ),
-        );
+        const text = "the cluster does not know this join token; it may have been revoked";
+        throw new WrongProof(new AppError("access_denied", {}, text));
       }
       if (signature === null) throw new WrongProof();
       return { by: token.createdBy, token: id, signature };

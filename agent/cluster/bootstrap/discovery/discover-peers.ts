@@ -73,11 +73,10 @@ export async function* discoverPeers(
 
 async function discover(
   { resolvePeer, clock, self }: Deps,
-  { where, address: named, ip }: AgentEndpoint,
+  { where: address, address: named, ip }: AgentEndpoint,
   apiPort: number,
   signal: AbortSignal,
 ): Promise<Discovered> {
-  const address = where;
   const how = ip === undefined ? undefined : { ip };
   const until = clock.monotonicMs() + NO_CLUSTER_MS_MAX;
   for (;;) {

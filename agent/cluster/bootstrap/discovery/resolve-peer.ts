@@ -4,7 +4,8 @@ import type { IncomingMessage } from "node:http";
 import { Type } from "typebox";
 import { Value } from "typebox/value";
 
-import { parseNodeAddress } from "./node-address.ts";
+import { errorCode } from "#shared/lib/error-code.ts";
+import { type NodeAddress, parseNodeAddress } from "./node-address.ts";
 import type { PeerAddresses } from "#agent/ports/mesh-transport.ts";
 import { MeshContact } from "#shared/contract/native.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -69,11 +70,7 @@ export const resolvePeer: ResolvePeer = async (address, apiPort, signal, how = {
     timer = setTimeout(giveUp, limitMs);
   };
   try {
-    const body = await get(host, port, {
-      signal: AbortSignal.any([signal, timeout.signal]),
-      onConnect,
-      ...how,
-    });
+    const body = await get({ host, port }, how, onConnect, AbortSignal.any([signal, timeout.signal]));
     const identity: unknown = JSON.parse(body);
     if (!Value.Check(Identity, identity)) throw new Error("what answers there is no muster agent");
     if (identity.cluster_id === null)
@@ -90,14 +87,10 @@ export const resolvePeer: ResolvePeer = async (address, apiPort, signal, how = {
 };
 
 function get(
-  host: string,
-  port: number,
-  {
-    signal,
-    onConnect,
-    trustedCa = "",
-    ip,
-  }: ResolveOptions & { readonly signal: AbortSignal; readonly onConnect: () => void },
+  { host, port }: NodeAddress,
+  { trustedCa = "", ip }: ResolveOptions,
+  onConnect: () => void,
+  signal: AbortSignal,
 ): Promise<string> {
   const trust =
     trustedCa === "" ? { rejectUnauthorized: false } : { rejectUnauthorized: true, ca: trustedCa };
@@ -163,7 +156,7 @@ function causeOf(error: unknown): string {
   const one: unknown = error instanceof AggregateError ? (error.errors[0] ?? error) : error;
   if (one instanceof SyntaxError) return "what answers there is no muster agent (its answer is no JSON)";
   if (!(one instanceof Error)) return String(one);
-  const code = "code" in one && typeof one.code === "string" ? one.code : "";
+  const code = errorCode(one) ?? "";
   if (code.startsWith("ERR_SSL")) return "what answers there does not speak TLS";
   return CAUSES[code] ?? one.message;
 }

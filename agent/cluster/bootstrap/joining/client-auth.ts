@@ -35,21 +35,21 @@ export interface JoinProver {
 
 /** Throws config_error when the credentials cannot be used. */
 export function createJoinProver(
-  deps: { readonly scram: Scram; readonly proofs: JoinProofs },
+  { scram, proofs }: { readonly scram: Scram; readonly proofs: JoinProofs },
   credentials: JoinCredentials,
 ): JoinProver {
   const { token, clientCert, clientKey = "", trustedCa } = credentials;
-  if (isGiven(trustedCa)) deps.proofs.certificates.requireAuthorities(trustedCa);
-  if (isGiven(token)) return byToken(deps, decodeToken(token));
-  if (isGiven(clientCert)) return byCertificate(deps, clientCert, clientKey);
-  return { token: null, begin: () => byPassword(deps, credentials) };
+  if (isGiven(trustedCa)) proofs.certificates.requireAuthorities(trustedCa);
+  if (isGiven(token)) return byToken(proofs, decodeToken(token));
+  if (isGiven(clientCert)) return byCertificate(proofs, clientCert, clientKey);
+  return { token: null, begin: () => byPassword(scram, credentials) };
 }
 
 export function mayContact({ token }: JoinProver, peer: MemberId): boolean {
   return token === null || token.peers.some((one) => one.peer === peer);
 }
 
-function byPassword({ scram }: { readonly scram: Scram }, credentials: JoinCredentials): Handshake {
+function byPassword(scram: Scram, credentials: JoinCredentials): Handshake {
   const client = scram.client(credentials);
   return {
     means: { by: "password", username: client.first.username },
@@ -63,18 +63,15 @@ function byPassword({ scram }: { readonly scram: Scram }, credentials: JoinCrede
   };
 }
 
-function byToken({ proofs }: { readonly proofs: JoinProofs }, token: TokenContent): JoinProver {
+function byToken(proofs: JoinProofs, token: TokenContent): JoinProver {
   const begin = (): Handshake => ({
     means: { by: "token", id: token.id },
     nonce: proofs.nonce(),
     challenge: JoinChallenge,
     prove: async (challenge, binding) => {
       if (challenge.cluster_id !== token.clusterId) {
-        throw new AppError(
-          "access_denied",
-          {},
-          "the agent there is in another cluster than the token is for",
-        );
+        const text = "the agent there is in another cluster than the token is for";
+        throw new AppError("access_denied", {}, text);
       }
       const { proof, confirmedBy } = proofs.tokens.prove(token.secret, binding);
       return { proof, confirmedBy: (signature) => signature !== undefined && confirmedBy(signature) };
@@ -83,11 +80,7 @@ function byToken({ proofs }: { readonly proofs: JoinProofs }, token: TokenConten
   return { token, begin };
 }
 
-function byCertificate(
-  { proofs }: { readonly proofs: JoinProofs },
-  certificate: string,
-  key: string,
-): JoinProver {
+function byCertificate(proofs: JoinProofs, certificate: string, key: string): JoinProver {
   const holder = proofs.certificates.holder({ certificate, key });
   if (holder.chain.length > CHAIN_CHARS_MAX) {
     const rule = `may have at most ${CHAIN_CHARS_MAX} characters`;

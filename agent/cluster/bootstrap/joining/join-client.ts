@@ -1,5 +1,3 @@
-import type { Static, TSchema } from "typebox";
-
 import type { JoinProver } from "./client-auth.ts";
 import { joinBinding } from "#agent/cluster/bootstrap/protocol/channel-binding.ts";
 import {
@@ -13,9 +11,6 @@ import { receiveResponse } from "#agent/cluster/bootstrap/protocol/receive-messa
 import type { Clock } from "#agent/ports/clock.ts";
 import type { NonMemberChannel } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-
-/** Timeout for each response of the admitting member; the last one includes a commit. */
-const RESPONSE_TIMEOUT_MS = 15_000;
 
 /** The join request: a `JoinHello` without the per-connection fields. */
 export type JoinApplication = Omit<JoinHello, "v" | "means" | "client_nonce" | "clock_ms">;
@@ -47,14 +42,14 @@ export async function authenticate(
   };
   await channel.send(hello);
 
-  const challenge = await receiveFromSponsor(channel, handshake.challenge, signal);
+  const challenge = await receiveResponse(channel, handshake.challenge, signal);
   const clock_ms = clock.now();
   const binding = joinBinding(hello.member.peer, channel.remote, hello, challenge);
   const { proof, confirmedBy } = await handshake.prove(challenge, binding);
   signal.throwIfAborted();
   await channel.send({ proof, clock_ms });
 
-  const { server_signature } = await receiveFromSponsor(channel, JoinAcceptance, signal);
+  const { server_signature } = await receiveResponse(channel, JoinAcceptance, signal);
   if (!confirmedBy(server_signature)) {
     const text = `${channel.remote} did not prove that it knows these credentials; it is not of the cluster, or they are wrong`;
     throw new AppError("access_denied", {}, text);
@@ -64,18 +59,10 @@ export async function authenticate(
 
 /** Waits for the admitting member to commit this host's membership. Rejects like `authenticate`. */
 export function receiveVerdict(channel: NonMemberChannel, signal: AbortSignal): Promise<JoinResult> {
-  return receiveFromSponsor(channel, JoinResult, signal);
+  return receiveResponse(channel, JoinResult, signal);
 }
 
 /** Resolves if the dry run shows that the cluster would admit this host. Rejects like `authenticate`. */
 export async function receiveDryRunResult(channel: NonMemberChannel, signal: AbortSignal): Promise<void> {
-  await receiveFromSponsor(channel, JoinDryRunResult, signal);
-}
-
-function receiveFromSponsor<T extends TSchema>(
-  channel: NonMemberChannel,
-  schema: T,
-  signal: AbortSignal,
-): Promise<Static<T>> {
-  return receiveResponse(channel, schema, { timeoutMs: RESPONSE_TIMEOUT_MS, signal });
+  await receiveResponse(channel, JoinDryRunResult, signal);
 }

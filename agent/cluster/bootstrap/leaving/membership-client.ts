@@ -7,6 +7,7 @@ import { receive } from "#agent/cluster/bootstrap/protocol/receive-message.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { PeerAddresses, JoinTransport } from "#agent/ports/mesh-transport.ts";
+import type { ClusterIdentity } from "#agent/ports/store.ts";
 
 const RESPONSE_TIMEOUT_MS = 4000;
 
@@ -14,6 +15,10 @@ export interface MembershipClientDeps {
   readonly transport: Pick<JoinTransport, "openJoin">;
   readonly clock: Clock;
   readonly log: Log;
+}
+
+export function membershipQuery({ clusterId, incarnation }: ClusterIdentity): MembershipQuery {
+  return { v: 1, ask: "membership", cluster_id: clusterId, incarnation };
 }
 
 /** Queries a member whether this host belongs to its cluster. Returns null without a valid response. */
@@ -30,8 +35,7 @@ export async function queryMembership(
     await channel.send(query);
     return await receive(channel, MembershipReply, { timeoutMs: RESPONSE_TIMEOUT_MS, signal });
   } catch (error) {
-    const text = "membership query failed";
-    log.debug({ peer: target.peer, err: error }, text);
+    log.debug({ peer: target.peer, err: error }, "membership query failed");
     return null;
   }
 }

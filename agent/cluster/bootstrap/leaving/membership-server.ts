@@ -59,11 +59,8 @@ export class MembershipServer {
     // The index is meaningful only if the recovery started from the client's own incarnation.
     const index = recovery?.incarnation === incarnation ? recovery.index : null;
     if (recoveredMsAgo !== null && hadLeaderAfterRecovery(ledMsAgo ?? null, recoveredMsAgo)) {
-      split.report({
-        incarnation,
-        peer: client,
-        partedAt: index === null ? null : index + RECOVERY_INDEX_GAP,
-      });
+      const partedAt = index === null ? null : index + RECOVERY_INDEX_GAP;
+      split.report({ incarnation, peer: client, partedAt });
     }
     const knowsSplit = split.current?.incarnation === incarnation;
     return { recovered_ms_ago: recoveredMsAgo, index, knows_split: knowsSplit };

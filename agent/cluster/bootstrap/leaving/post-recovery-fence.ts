@@ -1,4 +1,4 @@
-import { queryMembership } from "./membership-client.ts";
+import { membershipQuery, queryMembership } from "./membership-client.ts";
 import { yieldToIncarnation, type YieldDeps } from "./stop-and-back-up.ts";
 import type { SplitBrainTracker } from "./split-brain-tracker.ts";
 import { LeaderMonitor } from "./leader-monitor.ts";
@@ -89,11 +89,8 @@ export class PostRecoveryFence implements AsyncDisposable {
   #reportRivalRecovery(peer: MemberId, incarnation: number): void {
     const { participation, split } = this.#deps;
     const lastRecovery = participation.identity?.recoveries?.at(-1);
-    split.report({
-      incarnation,
-      peer,
-      partedAt: lastRecovery === undefined ? null : lastRecovery.index + RECOVERY_INDEX_GAP,
-    });
+    const partedAt = lastRecovery === undefined ? null : lastRecovery.index + RECOVERY_INDEX_GAP;
+    split.report({ incarnation, peer, partedAt });
   }
 
   /** Returns this host's cluster identity if the peer could have recovered that cluster, otherwise null. */
@@ -145,7 +142,7 @@ export class PostRecoveryFence implements AsyncDisposable {
     const { clusterId, incarnation } = own;
     const meshAddrs = this.#deps.registry.state.members.get(peer)?.mesh_addrs ?? [];
     const led = ledMsAgo === null ? {} : { led_ms_ago: ledMsAgo };
-    const query = { v: 1, ask: "membership", cluster_id: clusterId, incarnation, ...led } as const;
+    const query = { ...membershipQuery(own), ...led };
     const reply = await queryMembership(this.#deps, { peer, meshAddrs }, query, this.#stop.signal);
     return reply?.cluster_id === clusterId && reply.incarnation > incarnation ? reply : null;
   }

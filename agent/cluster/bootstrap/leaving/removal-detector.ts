@@ -1,4 +1,4 @@
-import { queryMembership } from "./membership-client.ts";
+import { membershipQuery, queryMembership } from "./membership-client.ts";
 import type { MembershipQuery } from "#agent/cluster/bootstrap/protocol/membership-messages.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -111,7 +111,7 @@ export class RemovalDetector implements AsyncDisposable {
     const others = [...registry.state.members.values()].filter(({ peer }) => peer !== self);
     const rotated = this.#rotated(others);
     const { clusterId, incarnation } = cluster;
-    const request: MembershipQuery = { v: 1, ask: "membership", cluster_id: clusterId, incarnation };
+    const request = membershipQuery(cluster);
     const query = async (members: readonly Member[]): Promise<MembershipResponse[]> => {
       const responses = await Promise.all(members.map((member) => this.#queryMember(member, request)));
       return responses.filter((response) => response !== null);

@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { queryMembership } from "./membership-client.ts";
+import { membershipQuery, queryMembership } from "./membership-client.ts";
 import { yieldToIncarnation, type YieldDeps, type HostYieldResult } from "./stop-and-back-up.ts";
 import { toSplitMessage, type SplitBrainTracker } from "./split-brain-tracker.ts";
 import { YieldResponse, SplitMessage } from "#agent/cluster/bootstrap/protocol/split-brain-messages.ts";
@@ -97,12 +97,7 @@ export class ClusterYield implements AsyncDisposable {
     const own = participation.identity;
     const meshAddrs = registry.state.members.get(peer)?.mesh_addrs ?? [];
     if (own === null) throw new AppError("not_in_cluster", {});
-    const query = {
-      v: 1,
-      ask: "membership",
-      cluster_id: own.clusterId,
-      incarnation: own.incarnation,
-    } as const;
+    const query = membershipQuery(own);
     const reply = await queryMembership(this.#deps, { peer, meshAddrs }, query, this.#stop.signal);
     const where = `${nameOf(registry.state, peer)} of incarnation ${incarnation}`;
     if (reply?.cluster_id !== own.clusterId || reply.incarnation !== incarnation) {

@@ -21,10 +21,8 @@ export function memberRecordOf(
   const external = identity.externalAddrs.map((text) => {
     const address = canonicalAddress(text);
     if (address !== null) return address;
-    throw new AppError("config_error", {
-      field: "node.identity.external_addr",
-      rule: `${text} is no IP address`,
-    });
+    const rule = `${text} is no IP address`;
+    throw new AppError("config_error", { field: "node.identity.external_addr", rule });
   });
   return {
     peer: deps.host.peer,

@@ -6,6 +6,7 @@ import { validOrNull } from "#shared/contract/validate.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
 import { TOKEN_CHARS_MAX, TOKEN_PEERS_MAX } from "#shared/lib/limits.ts";
+import { ClusterId, Peer } from "./field-schemas.ts";
 
 const ADDRESSES_PER_PEER_MAX = 8;
 
@@ -13,10 +14,10 @@ const Content = Type.Object({
   id: Type.String({ minLength: 1, maxLength: 64 }),
   /** The token secret: at least 128 bits; this agent generates 256. */
   secret: Type.String({ minLength: 22, maxLength: 128, pattern: "^[A-Za-z0-9_-]+$" }),
-  cluster_id: Type.String({ minLength: 1, maxLength: 128 }),
+  cluster_id: ClusterId,
   peers: Type.Array(
     Type.Object({
-      peer: Type.String({ minLength: 1, maxLength: 128 }),
+      peer: Peer,
       mesh_addrs: Type.Array(Type.String({ minLength: 1, maxLength: 256 }), {
         maxItems: ADDRESSES_PER_PEER_MAX,
       }),
@@ -67,7 +68,5 @@ export function decodeToken(text: string): TokenContent {
 
 function parsePayload(text: string): unknown {
   if (!text.startsWith(JOIN_TOKEN_PREFIX) || text.length > TOKEN_CHARS_MAX) return null;
-  return (
-    tryParseJson(Buffer.from(text.slice(JOIN_TOKEN_PREFIX.length), "base64url").toString("utf8")) ?? null
-  );
+  return tryParseJson(Buffer.from(text.slice(JOIN_TOKEN_PREFIX.length), "base64url").toString("utf8"));
 }

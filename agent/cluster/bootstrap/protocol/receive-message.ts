@@ -6,6 +6,9 @@ import type { NonMemberChannel } from "#agent/ports/mesh-transport.ts";
 import { BOOTSTRAP_ERROR_CODES } from "#shared/cluster/bootstrap/state-machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
+/** Timeout for each response of a member, which may have to commit a join or read its whole log. */
+const RESPONSE_TIMEOUT_MS = 15_000;
+
 /** Refusal with a bootstrap error code. A member may send it instead of any response, then disconnects. */
 const Refused = Type.Object({
   refused: Type.Object({
@@ -22,10 +25,11 @@ export async function receive<T extends TSchema>(
 ): Promise<Static<T>> {
   const body: unknown = await channel.receive(options);
   if (Value.Check(schema, body)) return body;
-  throw new AppError("peer_refused", {
-    peer: channel.remote,
-    reason: "it does not keep to the join protocol",
-  });
+  throw protocolViolation(channel);
+}
+
+export function protocolViolation({ remote }: NonMemberChannel): AppError {
+  return new AppError("peer_refused", { peer: remote, reason: "it does not keep to the join protocol" });
 }
 
 /**
@@ -35,8 +39,9 @@ export async function receive<T extends TSchema>(
 export async function receiveResponse<T extends TSchema>(
   channel: NonMemberChannel,
   schema: T,
-  options: { readonly timeoutMs: number; readonly signal: AbortSignal },
+  signal: AbortSignal,
 ): Promise<Static<T>> {
+  const options = { timeoutMs: RESPONSE_TIMEOUT_MS, signal };
   const response: unknown = await receive(channel, Type.Union([Refused, schema]), options);
   if (isRefusal(response)) throw new AttemptFailed(response.refused);
   return response as Static<T>;

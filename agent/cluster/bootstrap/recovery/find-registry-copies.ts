@@ -30,21 +30,6 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 const DOWNLOAD_TIMEOUT_MS = 60_000;
 
-export type SurveyDeps = Pick<
-  BootstrapDeps,
-  | "runtime"
-  | "identity"
-  | "transport"
-  | "scram"
-  | "backups"
-  | "compression"
-  | "clock"
-  | "log"
-  | "host"
-  | "resolvePeer"
-  | "lookUp"
->;
-
 export interface RecoverySource {
   readonly choice: CopyChoice;
   readonly state: RegistryState;
@@ -61,7 +46,7 @@ export interface RecoverySource {
  * `Backups.read`.
  */
 export function findRecoverySource(
-  deps: SurveyDeps,
+  deps: BootstrapDeps,
   request: BootstrapRequest,
   signal: AbortSignal,
 ): Promise<RecoverySource> {
@@ -69,7 +54,7 @@ export function findRecoverySource(
 }
 
 class CopyFinder {
-  readonly #deps: SurveyDeps;
+  readonly #deps: BootstrapDeps;
   readonly #request: BootstrapRequest;
   readonly #signal: AbortSignal;
   readonly #credentials: Credentials | null;
@@ -84,7 +69,7 @@ class CopyFinder {
   /** The cluster to recover, once it is known. */
   #clusterId: string | null = null;
 
-  constructor(deps: SurveyDeps, request: BootstrapRequest, signal: AbortSignal) {
+  constructor(deps: BootstrapDeps, request: BootstrapRequest, signal: AbortSignal) {
     this.#deps = deps;
     this.#request = request;
     this.#signal = signal;
@@ -224,12 +209,8 @@ class CopyFinder {
       find: () => Promise.resolve(holder),
     }));
     const options = { credentials: null, clusterId: this.#clusterId, queried: new Set([host.peer]) };
-    const { responses } = await queryAgents(
-      { ...this.#deps, self: host.peer },
-      targets,
-      options,
-      this.#signal,
-    );
+    const deps = { ...this.#deps, self: host.peer };
+    const { responses } = await queryAgents(deps, targets, options, this.#signal);
     for (const response of responses) this.#addWitness(response);
   }
 

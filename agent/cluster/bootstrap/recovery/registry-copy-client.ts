@@ -17,12 +17,9 @@ import type { MemberId } from "#shared/lib/ids.ts";
 // Client side of agent/cluster/bootstrap/protocol/registry-copy-messages.ts, one function per phase. All reject with `AttemptFailed` on
 // a refusal, and with `peer_unreachable`, `peer_timeout` or `peer_refused` if the exchange breaks.
 
-/** Timeout for each response of the remote agent, which may have to read its whole log. */
-const RESPONSE_TIMEOUT_MS = 15_000;
-
 export async function queryCopyStatus(channel: NonMemberChannel, signal: AbortSignal): Promise<CopyReply> {
   await channel.send({ v: COPY_PROTOCOL_VERSION, ask: "copy" } satisfies CopyQuery);
-  return receiveResponse(channel, CopyReply, receiveOptions(signal));
+  return receiveResponse(channel, CopyReply, signal);
 }
 
 /**
@@ -38,7 +35,7 @@ export async function authenticateForCopy(
   const client = deps.scram.client(credentials);
   const hello: CopyHello = { username: client.first.username, client_nonce: client.first.nonce };
   await channel.send(hello);
-  const challenge = await receiveResponse(channel, CopyChallenge, receiveOptions(signal));
+  const challenge = await receiveResponse(channel, CopyChallenge, signal);
   if (challenge.cluster_id !== reply.cluster_id || challenge.incarnation !== reply.incarnation) {
     throw badResponseError(channel.remote, "two different clusters in one conversation");
   }
@@ -46,7 +43,7 @@ export async function authenticateForCopy(
   const { proof, confirmedBy } = await client.prove(challenge, binding);
   signal.throwIfAborted();
   await channel.send({ proof });
-  const head = await receiveResponse(channel, CopyHead, receiveOptions(signal));
+  const head = await receiveResponse(channel, CopyHead, signal);
   if (!confirmedBy(head.server_signature)) {
     const text = `${channel.remote} did not prove that it knows this user; it is not of the cluster, or the password is wrong`;
     throw new AppError("access_denied", {}, text);
@@ -60,13 +57,9 @@ export async function pullChunk(
   signal: AbortSignal,
 ): Promise<CopyChunk> {
   await channel.send({ offset });
-  return receiveResponse(channel, CopyChunk, receiveOptions(signal));
+  return receiveResponse(channel, CopyChunk, signal);
 }
 
 export function badResponseError(peer: MemberId, what: string): AppError<"peer_refused"> {
   return new AppError("peer_refused", { peer, reason: `it sent ${what}` });
-}
-
-function receiveOptions(signal: AbortSignal): { readonly timeoutMs: number; readonly signal: AbortSignal } {
-  return { timeoutMs: RESPONSE_TIMEOUT_MS, signal };
 }

@@ -80,7 +80,6 @@ export class RegistryCopyServer {
     if (reply.leader || reply.recovering) return;
     try {
       const copy = await this.#authenticate(channel, identity);
-      if (copy === null) return;
       const startedMs = clock.monotonicMs();
       const bytes = await this.#sendChunks(channel, copy);
       if (bytes === 0) return;
@@ -116,7 +115,7 @@ export class RegistryCopyServer {
   async #authenticate(
     channel: NonMemberChannel,
     { clusterId, incarnation }: ClusterIdentity,
-  ): Promise<LocalRegistryCopy | null> {
+  ): Promise<LocalRegistryCopy> {
     const { scram, self, loginThrottle } = this.#deps;
     const client = channel.remote;
     const hello = await receive(channel, CopyHello, { timeoutMs: CLIENT_TIMEOUT_MS });
@@ -202,11 +201,8 @@ export class RegistryCopyServer {
 
   #requireNoLeader(): void {
     if (this.#deps.runtime.registry.status().leader === null) return;
-    throw new AppError(
-      "already_in_cluster",
-      {},
-      "the cluster has a leader again; nothing has to be recovered",
-    );
+    const text = "the cluster has a leader again; nothing has to be recovered";
+    throw new AppError("already_in_cluster", {}, text);
   }
 }
 
