@@ -44,11 +44,9 @@ export class FactsFetcher {
       );
       if (missing.length === 0) return;
       for (const [host, version] of missing) this.#inFlight.set(host, version);
-      const got = await this.#pull(
-        from,
-        missing.map(([host]) => host),
-      );
-      for (const [host] of missing) this.#inFlight.delete(host);
+      const hosts = missing.map(([host]) => host);
+      const got = await this.#pull(from, hosts);
+      for (const host of hosts) this.#inFlight.delete(host);
       if (got === 0) return;
     }
   }

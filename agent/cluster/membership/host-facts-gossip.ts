@@ -46,7 +46,6 @@ interface StoredReport {
  */
 export class FactsExchange {
   readonly #deps: { readonly transport: Transport; readonly log: Log; readonly random: () => number };
-  readonly #starts: number;
   readonly #onUpdate: (peer: MemberId) => void;
   readonly #neighbors: () => ReadonlySet<MemberId> | null;
   readonly #reports = new Map<MemberId, StoredReport>();
@@ -71,10 +70,9 @@ export class FactsExchange {
     },
   ) {
     this.#deps = deps;
-    this.#starts = options.starts;
     this.#onUpdate = options.onUpdate;
     this.#neighbors = options.near;
-    this.#version = [this.#starts, 0];
+    this.#version = [options.starts, 0];
     this.#fetcher = new FactsFetcher({
       ...deps,
       store: {
@@ -274,9 +272,7 @@ export class FactsExchange {
         continue;
       }
       const { peer } = record.report;
-      const held = this.version(peer);
-      const newer = held === null || isNewer(record.version, held);
-      if (!newer || peer === this.#deps.transport.self || !this.#members.has(peer)) continue;
+      if (!this.#needs(peer, record.version)) continue;
       got.add(peer);
       this.#store(peer, { record, raw, bytes });
       this.#onUpdate(peer);

@@ -253,12 +253,8 @@ export class MembershipDriver implements Membership {
         this.#roundTrips.recordPing(to, { seq: message.seq, monotonicMs: clock.monotonicMs() });
       }
       // Member table syncs are large, so they use the bulk lane and do not delay probes.
-      transport.send(
-        to,
-        message.type === "sync" ? "bulk" : "control",
-        "swim",
-        this.#frame(message, event, receivedMs),
-      );
+      const lane = message.type === "sync" ? "bulk" : "control";
+      transport.send(to, lane, "swim", this.#frame(message, event, receivedMs));
     }
     this.#skipIdleTicks();
   }

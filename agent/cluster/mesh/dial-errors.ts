@@ -21,5 +21,9 @@ function describeDialError(error: unknown): string | null {
   if (!(error instanceof Error)) return null;
   if (OTHER_KEY.test(error.message)) return WRONG_PEER;
   if (errorCode(error) === "ECONNREFUSED") return "the connection was refused";
-  return /^(Abort|Timeout)Error$/.test(error.name) ? "no answer in time" : null;
+  return isTimeout(error) ? "no answer in time" : null;
+}
+
+export function isTimeout(error: unknown): boolean {
+  return error instanceof Error && /^(Abort|Timeout)Error$/.test(error.name);
 }

@@ -53,8 +53,7 @@ export class DialSlot implements Disposable {
   constructor(clock: Clock, release: () => void) {
     this.#clock = clock;
     this.#release = release;
-    this.#connectTimer = setTimeout(() => this.#end(), CONNECT_GRACE_MS);
-    this.#connectTimer.unref();
+    this.#connectTimer = setTimeout(() => this.#end(), CONNECT_GRACE_MS).unref();
   }
 
   markConnected(): void {

@@ -56,11 +56,8 @@ export class Dialer {
   ): Promise<Connection> {
     for (;;) {
       const timeout = new AbortController();
-      const timer = setTimeout(
-        () => timeout.abort(new Error("no machine answers there")),
-        CONNECT_TIMEOUT_MS,
-      );
-      timer.unref();
+      const giveUp = (): void => timeout.abort(new Error("no machine answers there"));
+      const timer = setTimeout(giveUp, CONNECT_TIMEOUT_MS).unref();
       try {
         const connection = await node.dial(target, {
           force: true,

@@ -31,10 +31,8 @@ export class InboundLimiter {
       connection.abort(new Error("too many strangers"));
       return;
     }
-    this.#tracked.set(connection, {
-      release,
-      timer: this.#deadline(connection, FIRST_STREAM_TIMEOUT_MS, "nothing was asked for"),
-    });
+    const timer = this.#deadline(connection, FIRST_STREAM_TIMEOUT_MS, "nothing was asked for");
+    this.#tracked.set(connection, { release, timer });
   }
 
   /** Extends the deadline when the connection opens the join protocol; only once, however many streams it opens. */
@@ -60,8 +58,6 @@ export class InboundLimiter {
   }
 
   #deadline(connection: Connection, ms: number, reason: string): NodeJS.Timeout {
-    const timer = setTimeout(() => connection.abort(new Error(reason)), ms);
-    timer.unref();
-    return timer;
+    return setTimeout(() => connection.abort(new Error(reason)), ms).unref();
   }
 }

@@ -59,8 +59,7 @@ export class JoinChannel implements NonMemberChannel {
     const peer = this.remote;
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     const giveUp = (): void => reject(new AppError("peer_timeout", { peer }));
-    const timer = setTimeout(giveUp, options.timeoutMs);
-    timer.unref();
+    const timer = setTimeout(giveUp, options.timeoutMs).unref();
     options.signal?.addEventListener("abort", giveUp, { once: true });
     if (options.signal?.aborted === true) giveUp();
     this.#reader = resolve;

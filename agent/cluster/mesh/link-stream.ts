@@ -12,7 +12,7 @@ interface LaneEvents {
   /** Called whenever bytes arrive, including heartbeats. */
   readonly onData: () => void;
   /** The stream has ended, or the peer broke the protocol on it. Called at most once. */
-  readonly onEnd: (why: { readonly violation: string | null }) => void;
+  readonly onEnd: (violation: string | null) => void;
 }
 
 /** One bidirectional stream (control or bulk) of a peer link, carrying message envelopes. */
@@ -24,15 +24,15 @@ export class Lane {
   #ended = false;
   #hasSent = false;
 
-  constructor(deps: { readonly stream: Stream; readonly events: LaneEvents }) {
-    this.#stream = deps.stream;
-    batchWindowUpdates(deps.stream);
-    this.#events = deps.events;
+  constructor(stream: Stream, events: LaneEvents) {
+    this.#stream = stream;
+    batchWindowUpdates(stream);
+    this.#events = events;
     this.#decoder = new FrameDecoder(
       { onValue: (value) => this.#receive(value) },
       { bytesMax: MESH_FRAME_BYTES_MAX },
     );
-    this.#outbox = new SendQueue({ stream: deps.stream }, { bytesMax: MESH_SEND_BUFFER_BYTES_MAX });
+    this.#outbox = new SendQueue({ stream }, { bytesMax: MESH_SEND_BUFFER_BYTES_MAX });
     this.#stream.addEventListener("close", () => this.#end(null));
     this.#stream.addEventListener("remoteCloseWrite", () => this.#end(null));
   }
@@ -102,7 +102,7 @@ export class Lane {
   #end(violation: string | null): void {
     if (this.#ended) return;
     this.#ended = true;
-    this.#events.onEnd({ violation });
+    this.#events.onEnd(violation);
     this.#outbox.close();
   }
 }

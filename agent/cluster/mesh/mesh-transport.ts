@@ -27,7 +27,7 @@ import { MESH_PROTOCOL_VERSION } from "#shared/lib/version.ts";
 import { listenMultiaddr, notListening, reachableAddrs } from "./multiaddrs.ts";
 import { DialQueue } from "./dial-queue.ts";
 import { PeerDiscovery } from "./peer-discovery.ts";
-import { MeshHandlers } from "./message-handlers.ts";
+import { MeshHandlers, type MessageHandler, type RequestHandler } from "./message-handlers.ts";
 import { JoinChannel } from "./join-channel.ts";
 import { InboundLimiter } from "./inbound-connection-limiter.ts";
 import { createLibp2pNode, type MeshNode } from "./libp2p-node.ts";
@@ -35,10 +35,7 @@ import { createDiscoveryMethods, type DiscoveryOptions } from "./discovery-metho
 import { peerUnreachableError } from "./dial-errors.ts";
 import { Dialer } from "./dialer.ts";
 
-const PROTOCOLS = { control: CONTROL_PROTOCOL, bulk: BULK_PROTOCOL } as const satisfies Record<
-  StreamClass,
-  string
->;
+const PROTOCOLS: Record<StreamClass, string> = { control: CONTROL_PROTOCOL, bulk: BULK_PROTOCOL };
 
 interface MeshDeps {
   readonly log: Log;
@@ -117,10 +114,8 @@ export class Mesh implements Transport, JoinTransport {
     try {
       await node.start();
     } catch (error) {
-      throw new AppError("config_error", {
-        field: "mesh_listen",
-        rule: `cannot listen: ${listenCause(error)}`,
-      });
+      const rule = `cannot listen: ${listenCause(error)}`;
+      throw new AppError("config_error", { field: "mesh_listen", rule });
     }
     const missing = notListening(this.#bound, node.services.listening());
     if (missing.length > 0) {
@@ -148,7 +143,7 @@ export class Mesh implements Transport, JoinTransport {
     return this.#peers.get(to)?.link?.send(stream, topic, body) ?? false;
   }
 
-  onMessage(topic: string, handler: (from: MemberId, body: Wire) => void): void {
+  onMessage(topic: string, handler: MessageHandler): void {
     this.#handlers.onMessage(topic, handler);
   }
 
@@ -167,10 +162,7 @@ export class Mesh implements Transport, JoinTransport {
     return link.request(stream, method, body, { ...options, timeoutMs });
   }
 
-  onRequest(
-    method: string,
-    handler: (from: MemberId, body: Wire, signal: AbortSignal) => Promise<Wire>,
-  ): void {
+  onRequest(method: string, handler: RequestHandler): void {
     this.#handlers.onRequest(method, handler);
   }
 
@@ -293,30 +285,16 @@ export class Mesh implements Transport, JoinTransport {
 
   #startDiscovery(): PeerDiscovery {
     const { log, clock } = this.#deps;
-    const discovery = new PeerDiscovery(
-      {
-        log,
-        clock,
-        prng: this.#peerDeps.prng,
-        hasMissingPeers: () => [...this.#peers.values()].some(({ isMissing }) => isMissing),
-      },
-      {
-        searches: createDiscoveryMethods(
-          {
-            log,
-            self: this.self,
-            node: () => this.#node,
-            hint: (id, address) => {
-              const peer = this.#peers.get(id);
-              peer?.hint(address);
-              // With no links at all, connect to any member found: it has the addresses of the others.
-              if (this.connected().length === 0) void peer?.connectIfNeeded();
-            },
-          },
-          this.#options,
-        ),
-      },
-    );
+    const { self, prng } = this.#peerDeps;
+    const hint = (id: MemberId, address: string): void => {
+      const peer = this.#peers.get(id);
+      peer?.hint(address);
+      // With no links at all, connect to any member found: it has the addresses of the others.
+      if (this.connected().length === 0) void peer?.connectIfNeeded();
+    };
+    const hasMissingPeers = (): boolean => [...this.#peers.values()].some(({ isMissing }) => isMissing);
+    const searches = createDiscoveryMethods({ log, self, node: () => this.#node, hint }, this.#options);
+    const discovery = new PeerDiscovery({ log, clock, prng, hasMissingPeers }, { searches });
     discovery.start();
     return discovery;
   }

@@ -6,8 +6,8 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { assert } from "#shared/lib/assert.ts";
 
-type MessageHandler = (from: MemberId, body: Wire) => void;
-type RequestHandler = (from: MemberId, body: Wire, signal: AbortSignal) => Promise<Wire>;
+export type MessageHandler = (from: MemberId, body: Wire) => void;
+export type RequestHandler = (from: MemberId, body: Wire, signal: AbortSignal) => Promise<Wire>;
 
 /** Maps mesh topics and methods to their handlers. One instance serves all links. */
 export class MeshHandlers {

@@ -45,9 +45,7 @@ export function notListening(bound: readonly string[], actual: readonly string[]
   return desired.filter((host) => host !== "0.0.0.0" && host !== "::" && !listening.has(host));
 }
 
-export function ipv4Endpoints(
-  actual: readonly string[],
-): readonly { readonly address: string; readonly port: number }[] {
+export function ipv4Endpoints(actual: readonly string[]): readonly SocketAddress[] {
   return actual.flatMap((text) => {
     const [, family, address = "", port] = MESH_ADDRESS.exec(text) ?? [];
     return family === "ip4" && !isLoopback(address) ? [{ address, port: Number(port) }] : [];

@@ -1,3 +1,4 @@
+import type { SocketAddress } from "#agent/ports/listen-address.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -24,16 +25,11 @@ const announcementChecker = lazyValidator(
   }),
 );
 
-export interface Ipv4Endpoint {
-  readonly address: string;
-  readonly port: number;
-}
-
 interface Deps {
   readonly log: Log;
   readonly self: MemberId;
   /** Returns the current non-loopback listen addresses. */
-  readonly endpoints: () => readonly Ipv4Endpoint[];
+  readonly endpoints: () => readonly SocketAddress[];
   /** Called with a peer's announced address, which is unauthenticated. */
   readonly onAnnouncement: (peer: MemberId, address: string) => void;
 }
@@ -66,7 +62,7 @@ export class MulticastDiscovery implements DiscoveryMethod {
     this.#joined.clear();
   }
 
-  async #listen(endpoints: readonly Ipv4Endpoint[]): Promise<void> {
+  async #listen(endpoints: readonly SocketAddress[]): Promise<void> {
     const receiver = this.#receiver ?? (await this.#open());
     for (const { address } of endpoints) {
       if (this.#joined.has(address)) continue;
@@ -96,7 +92,7 @@ export class MulticastDiscovery implements DiscoveryMethod {
     return receiver;
   }
 
-  async #announce({ address, port }: Ipv4Endpoint): Promise<void> {
+  async #announce({ address, port }: SocketAddress): Promise<void> {
     const sender = createSocket("udp4");
     try {
       sender.bind({ address, port: 0 });

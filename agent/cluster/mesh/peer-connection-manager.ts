@@ -4,6 +4,8 @@ import type { Log } from "#agent/ports/log.ts";
 import type { PeerEvent, StreamClass } from "#agent/ports/mesh-transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Prng } from "#shared/lib/prng.ts";
+import { isTimeout } from "./dial-errors.ts";
+import type { Dialer } from "./dialer.ts";
 import type { MeshHandlers } from "./message-handlers.ts";
 import { type LinkOwner, Link } from "./peer-link.ts";
 import type { ByeReason, WireHello } from "./wire-protocol.ts";
@@ -37,12 +39,7 @@ export interface PeerDeps {
   /** This agent's hello now; null while it belongs to no cluster. */
   readonly hello: () => WireHello | null;
   /** Opens a dedicated connection to one of the addresses, or rejects. Calls `onConnected` when TCP connects. */
-  readonly dial: (
-    peer: MemberId,
-    addresses: readonly string[],
-    signal: AbortSignal,
-    onConnected?: () => void,
-  ) => Promise<Connection>;
+  readonly dial: Dialer["dial"];
   readonly openStream: (connection: Connection, kind: StreamClass) => Promise<Stream>;
   readonly emit: (event: PeerEvent) => void;
 }
@@ -300,11 +297,8 @@ export class Peer implements LinkOwner {
 
   async #respondsAt(addresses: readonly string[]): Promise<boolean> {
     try {
-      const connection = await this.#deps.dial(
-        this.id,
-        addresses,
-        AbortSignal.timeout(DUPLICATE_CHECK_TIMEOUT_MS),
-      );
+      const signal = AbortSignal.timeout(DUPLICATE_CHECK_TIMEOUT_MS);
+      const connection = await this.#deps.dial(this.id, addresses, signal);
       connection.abort(new Error("only asked who is there"));
       return true;
     } catch {
@@ -415,8 +409,4 @@ export class Peer implements LinkOwner {
 
 function keyHolderOf({ boot, hello, remoteAddr }: Link): KeyHolder {
   return { boot: boot ?? "", meshAddrs: hello?.meshAddrs ?? [], remoteAddr };
-}
-
-function isTimeout(error: unknown): boolean {
-  return error instanceof Error && /^(Abort|Timeout)Error$/.test(error.name);
 }

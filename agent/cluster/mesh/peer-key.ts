@@ -73,10 +73,8 @@ async function readKey(path: string): Promise<PrivateKey | null> {
     const { mode } = await file.stat();
     if ((mode & GROUP_OTHER_BITS) !== 0) {
       const octal = (mode & 0o777).toString(8).padStart(4, "0");
-      throw new AppError("path_error", {
-        path,
-        cause: `others may read this agent's private key (mode ${octal}); if nobody has copied it, run chmod 600 on it`,
-      });
+      const cause = `others may read this agent's private key (mode ${octal}); if nobody has copied it, run chmod 600 on it`;
+      throw new AppError("path_error", { path, cause });
     }
     return decodeKey(path, await file.readFile("utf8"));
   } finally {
@@ -92,10 +90,8 @@ function decodeKey(path: string, text: string): PrivateKey {
   } catch {
     // Throw a generic error below; the parser's message could quote the private key.
   }
-  throw new AppError("path_error", {
-    path,
-    cause: `not a key file of this version; restore it from a backup, ${REJOIN_ADVICE}`,
-  });
+  const cause = `not a key file of this version; restore it from a backup, ${REJOIN_ADVICE}`;
+  throw new AppError("path_error", { path, cause });
 }
 
 async function createKey(path: string): Promise<PrivateKey> {

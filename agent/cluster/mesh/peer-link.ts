@@ -34,6 +34,14 @@ export interface LinkOwner {
   onEnded(link: Link, reason: string, byPeer: boolean): void;
 }
 
+interface Deps {
+  readonly connection: Connection;
+  readonly owner: LinkOwner;
+  readonly handlers: MeshHandlers;
+  readonly clock: Clock;
+  readonly log: Log;
+}
+
 interface LinkOptions {
   readonly peer: MemberId;
   /** Whether this side dialed. The dialer opens the streams and sends the first hello. */
@@ -51,11 +59,8 @@ export class Link {
   readonly dialed: boolean;
   readonly remoteAddr: string;
   readonly #isArbiter: boolean;
-  readonly #connection: Connection;
-  readonly #owner: LinkOwner;
-  readonly #handlers: MeshHandlers;
+  readonly #deps: Deps;
   readonly #clock: Clock;
-  readonly #log: Log;
   readonly #requests: PendingRequests;
   readonly #serving = new Map<number, AbortController>();
   readonly #probes = new Map<number, (alive: boolean) => void>();
@@ -76,31 +81,18 @@ export class Link {
   #lastProbe = 0;
   readonly #settled = Promise.withResolvers<string | null>();
 
-  constructor(
-    deps: {
-      readonly connection: Connection;
-      readonly owner: LinkOwner;
-      readonly handlers: MeshHandlers;
-      readonly clock: Clock;
-      readonly log: Log;
-    },
-    options: LinkOptions,
-  ) {
+  constructor(deps: Deps, options: LinkOptions) {
     this.peer = options.peer;
     this.dialed = options.dialed;
     this.#isArbiter = options.isArbiter;
-    this.#connection = deps.connection;
+    this.#deps = deps;
     this.remoteAddr = deps.connection.remoteAddr.toString();
-    this.#owner = deps.owner;
-    this.#handlers = deps.handlers;
     this.#clock = deps.clock;
     this.#sinceMs = deps.clock.monotonicMs();
     this.#usedMs = this.#sinceMs;
-    this.#log = deps.log;
     this.#requests = new PendingRequests({ peer: options.peer });
-    this.#deadline = setTimeout(() => this.abort("no hello in time"), HANDSHAKE_MS_MAX);
-    this.#deadline.unref();
-    this.#connection.addEventListener("close", () => this.abort("connection lost"));
+    this.#deadline = setTimeout(() => this.abort("no hello in time"), HANDSHAKE_MS_MAX).unref();
+    this.#deps.connection.addEventListener("close", () => this.abort("connection lost"));
   }
 
   get hello(): Hello | null {
@@ -137,16 +129,13 @@ export class Link {
       stream.abort(new Error("this link has that stream already"));
       return;
     }
-    const lane = new Lane({
-      stream,
-      events: {
-        onEnvelope: (envelope) => this.#receive(kind, lane, envelope),
-        onData: () => {
-          this.#missedHeartbeats = 0;
-          this.#receivedMs = this.#clock.monotonicMs();
-        },
-        onEnd: ({ violation }) => this.#laneEnded(kind, violation),
+    const lane = new Lane(stream, {
+      onEnvelope: (envelope) => this.#receive(kind, lane, envelope),
+      onData: () => {
+        this.#missedHeartbeats = 0;
+        this.#receivedMs = this.#clock.monotonicMs();
       },
+      onEnd: (violation) => this.#laneEnded(kind, violation),
     });
     this.#lanes[kind] = lane;
     if (kind === "control") lane.open();
@@ -176,7 +165,7 @@ export class Link {
       return lane.send({ t: topic, b: body }) !== null;
     } catch (error) {
       if (!(error instanceof AppError)) throw error;
-      this.#log.error({ peer: this.peer, topic }, "message is too large for a frame");
+      this.#deps.log.error({ peer: this.peer, topic }, "message is too large for a frame");
       return false;
     }
   }
@@ -198,8 +187,7 @@ export class Link {
     const id = (this.#lastProbe += 1);
     const { promise, resolve } = Promise.withResolvers<boolean>();
     this.#probes.set(id, resolve);
-    const timer = setTimeout(() => resolve(false), timeoutMs);
-    timer.unref();
+    const timer = setTimeout(() => resolve(false), timeoutMs).unref();
     this.#lanes.control?.send({ ping: id });
     try {
       return await promise;
@@ -216,7 +204,7 @@ export class Link {
     control?.send({ bye: reason });
     control?.flush();
     this.#finish(reason, false);
-    const connection = this.#connection;
+    const { connection } = this.#deps;
     connection.close({ signal: AbortSignal.timeout(CLOSE_MS_MAX) }).catch((error: unknown) => {
       connection.abort(error instanceof Error ? error : new Error("close failed"));
     });
@@ -226,7 +214,7 @@ export class Link {
   abort(reason: string): void {
     if (this.#state === "ended") return;
     this.#finish(reason, false);
-    this.#connection.abort(new Error(reason));
+    this.#deps.connection.abort(new Error(reason));
   }
 
   #maybeUp(): void {
@@ -235,7 +223,7 @@ export class Link {
     this.#state = "up";
     clearTimeout(this.#deadline);
     this.#heartbeat = this.#clock.every(HEARTBEAT_INTERVAL_MS, () => this.#onHeartbeat());
-    this.#owner.onUp(this);
+    this.#deps.owner.onUp(this);
     this.#settled.resolve(null);
     const early = this.#early;
     this.#early = [];
@@ -260,7 +248,7 @@ export class Link {
     if (this.#state === "ended") return;
     if (this.#state === "up") {
       if (isTraffic(envelope)) this.#usedMs = this.#clock.monotonicMs();
-      if ("t" in envelope) return this.#handlers.deliver(this.peer, envelope.t, envelope.b);
+      if ("t" in envelope) return this.#deps.handlers.deliver(this.peer, envelope.t, envelope.b);
       if ("q" in envelope) return void this.#serve(lane, envelope);
       if ("a" in envelope) return this.#requests.settle(envelope);
       if ("c" in envelope) return this.#serving.get(envelope.c)?.abort();
@@ -281,14 +269,14 @@ export class Link {
     if ("hello" in envelope && this.#hello === null) {
       const receivedAt = this.#clock.now();
       this.#hello = { wire: envelope.hello, hello: toHello(envelope.hello, receivedAt) };
-      this.#owner.onHello(this, envelope.hello);
+      this.#deps.owner.onHello(this, envelope.hello);
     } else if ("go" in envelope && !this.dialed && this.#state !== "handshake") {
       this.#goReceived = true;
       this.#maybeUp();
     } else if ("bye" in envelope) {
       this.#finish(envelope.bye, true);
-      this.#connection.close({ signal: AbortSignal.timeout(CLOSE_MS_MAX) }).catch(() => {
-        this.#connection.abort(new Error("close failed"));
+      this.#deps.connection.close({ signal: AbortSignal.timeout(CLOSE_MS_MAX) }).catch(() => {
+        this.#deps.connection.abort(new Error("close failed"));
       });
     } else if ("ping" in envelope) {
       lane.send({ pong: envelope.ping });
@@ -302,10 +290,8 @@ export class Link {
     }
   }
 
-  async #serve(
-    lane: Lane,
-    request: { readonly q: number; readonly m: string; readonly b: Wire },
-  ): Promise<void> {
+  async #serve(lane: Lane, request: Extract<Envelope, { q: number }>): Promise<void> {
+    const { handlers, log } = this.#deps;
     const { q: id, m: method, b: body } = request;
     if (this.#serving.size >= MESH_REQUESTS_MAX || this.#serving.has(id)) {
       lane.send({ a: id, e: new AppError("overloaded", { what: "the number of requests" }).toRefusal() });
@@ -313,15 +299,15 @@ export class Link {
     }
     const controller = new AbortController();
     this.#serving.set(id, controller);
-    const response = await this.#handlers.handleRequest(this.peer, method, body, controller.signal);
+    const response = await handlers.handleRequest(this.peer, method, body, controller.signal);
     this.#serving.delete(id);
     if (controller.signal.aborted) return;
     try {
       if (lane.send({ a: id, ...response }) === null) {
-        this.#log.warn({ peer: this.peer, method }, "dropped a response because the peer is not reading");
+        log.warn({ peer: this.peer, method }, "dropped a response because the peer is not reading");
       }
     } catch (error) {
-      this.#log.error({ peer: this.peer, method, err: error }, "response is too large for a frame");
+      log.error({ peer: this.peer, method, err: error }, "response is too large for a frame");
       const what = "the answer";
       const refusal = new AppError("too_large", { what, limit_bytes: MESH_FRAME_BYTES_MAX }).toRefusal();
       lane.send({ a: id, e: refusal });
@@ -334,7 +320,7 @@ export class Link {
   }
 
   #onViolation(kind: StreamClass, rule: string): void {
-    this.#log.warn(
+    this.#deps.log.warn(
       { peer: this.peer, remote: this.remoteAddr, stream: kind, rule },
       "peer broke the protocol",
     );
@@ -351,7 +337,7 @@ export class Link {
     for (const resolve of this.#probes.values()) resolve(false);
     for (const controller of this.#serving.values()) controller.abort(new Error(reason));
     this.#settled.resolve(reason);
-    this.#owner.onEnded(this, reason, byPeer);
+    this.#deps.owner.onEnded(this, reason, byPeer);
   }
 }
 

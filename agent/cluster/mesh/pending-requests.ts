@@ -4,7 +4,7 @@ import type { Lane } from "./link-stream.ts";
 import type { QueuedFrame } from "./send-queue.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { MESH_REQUESTS_MAX } from "#shared/lib/limits.ts";
-import { readRefusal } from "./wire-protocol.ts";
+import { type Envelope, readRefusal } from "./wire-protocol.ts";
 
 interface PendingRequest {
   readonly resolve: (body: Wire) => void;
@@ -48,8 +48,7 @@ export class PendingRequests {
     if (ticket === null) throw new AppError("peer_unreachable", { peer });
     const response = Promise.withResolvers<Wire>();
     this.#pending.set(id, { resolve: response.resolve, reject: response.reject, lane, ticket });
-    const timer = setTimeout(() => this.#cancel(id), timeoutMs);
-    timer.unref();
+    const timer = setTimeout(() => this.#cancel(id), timeoutMs).unref();
     const aborted = (): void => this.#cancel(id, signal?.reason);
     signal?.addEventListener("abort", aborted, { once: true });
     try {
@@ -61,9 +60,7 @@ export class PendingRequests {
     }
   }
 
-  settle(
-    response: { readonly a: number; readonly b: Wire } | { readonly a: number; readonly e: object },
-  ): void {
+  settle(response: Extract<Envelope, { a: number }>): void {
     const call = this.#pending.get(response.a);
     if (call === undefined) return;
     this.#pending.delete(response.a);
