@@ -83,11 +83,9 @@ export function buildComponents(
   const installer = new SnapshotInstaller({ ...base, snapshotter });
   const snapshots = new SnapshotServer({ ...base, snapshots: stores.snapshots });
 
-  const puller = new LogPuller(
-    { ...base, applied: () => machine.index, fetchSnapshot: (from) => installer.fetch(from) },
-    options,
-  );
-  const catchUp = new StartupCatchUp({ ...base, fetchSnapshot: (from) => installer.fetch(from) });
+  const fetchSnapshot = (from: MemberId): Promise<void> => installer.fetch(from);
+  const puller = new LogPuller({ ...base, applied: () => machine.index, fetchSnapshot }, options);
+  const catchUp = new StartupCatchUp({ ...base, fetchSnapshot });
   const source = new LogSourceSelector({ ...base, puller }, { self });
   const isAlive = (peer: MemberId): boolean => membership.isAlive(peer);
   const tracker = new StatusTracker({ ...base, puller, isAlive });
@@ -106,7 +104,7 @@ export function buildComponents(
   const submitter = new Submitter({ ...leaderAwareDeps, stamp: () => logClock.now() });
   const barriers = new ReadBarriers(leaderAwareDeps);
 
-  const leading = createLeaderComponents({ ...base, tracker, isAlive }, options);
+  const leading = createLeaderComponents({ ...leaderAwareDeps, isAlive }, options);
 
   const disk = new DiskFailover({ ...base, ...leading, tracker }, { self });
   const consistency = new ConsistencyChecker({

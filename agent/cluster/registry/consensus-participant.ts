@@ -1,3 +1,4 @@
+import type { WaitOptions } from "#agent/cluster/registry/state/applied-index-waiters.ts";
 import type { ParticipantDeps } from "./deps.ts";
 import type { RegistryNodeOptions } from "./options.ts";
 import { buildComponents, type ParticipantComponents } from "./component-wiring.ts";
@@ -127,7 +128,7 @@ export class Participant {
     );
   }
 
-  async readBarrier(options: { readonly timeoutMs: number; readonly signal?: AbortSignal }): Promise<number> {
+  async readBarrier(options: WaitOptions): Promise<number> {
     if (this.#components.machine.halted !== null) throw this.#haltedError();
     this.#timer?.resume();
     const { clock } = this.#deps;
@@ -136,10 +137,7 @@ export class Participant {
     return this.waitForIndex(index, { ...options, timeoutMs: endMs - clock.monotonicMs() });
   }
 
-  waitForIndex(
-    index: number,
-    options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
-  ): Promise<number> {
+  waitForIndex(index: number, options: WaitOptions): Promise<number> {
     const { waiters, machine } = this.#components;
     if (this.#stopped !== null && index > machine.index) return Promise.reject(this.#stopped);
     this.#timer?.resume();

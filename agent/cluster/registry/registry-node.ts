@@ -1,3 +1,4 @@
+import type { WaitOptions } from "#agent/cluster/registry/state/applied-index-waiters.ts";
 import type { RegistryNodeDeps } from "./deps.ts";
 import { REGISTRY_NODE_DEFAULTS, type RegistryNodeOptions } from "./options.ts";
 import { Participant } from "./consensus-participant.ts";
@@ -201,14 +202,11 @@ export class RegistryNode implements Registry, Voting {
     return this.#participant?.submit(command, options) ?? Promise.reject(new AppError("not_in_cluster", {}));
   }
 
-  async readBarrier(options: { readonly timeoutMs: number; readonly signal?: AbortSignal }): Promise<number> {
+  async readBarrier(options: WaitOptions): Promise<number> {
     return this.#requireParticipant().readBarrier(options);
   }
 
-  async waitForIndex(
-    index: number,
-    options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
-  ): Promise<number> {
+  async waitForIndex(index: number, options: WaitOptions): Promise<number> {
     return this.#requireParticipant().waitForIndex(index, options);
   }
 
@@ -309,10 +307,7 @@ export class RegistryNode implements Registry, Voting {
         controllers: this.#controllers,
         listeners: this.#listeners,
         malformed: this.#malformed,
-        nextSeq: () => {
-          this.#seq += 1;
-          return this.#seq;
-        },
+        nextSeq: () => (this.#seq += 1),
         refusal: () => (this.#disk?.space.refuses === true ? this.#diskFull() : null),
         diskFull: () => this.#diskFull(),
       },

@@ -34,13 +34,7 @@ const steps = Type.Optional(Type.Array(Step, { maxItems: BOOTSTRAP_STEPS_MAX }))
 const completed = { ...attempt, endedAt: Time, steps, doubt: Type.Optional(Type.String()) };
 const member = Type.Optional(Type.Object({ ...completed, incarnation: Type.Integer({ minimum: 1 }) }));
 const recovery = Type.Optional(
-  Type.Object({
-    failure: Failure,
-    attempt: attempt.attempt,
-    startedAt: Time,
-    endedAt: Time,
-    steps,
-  }),
+  Type.Object({ failure: Failure, attempt: attempt.attempt, startedAt: Time, endedAt: Time, steps }),
 );
 
 /** On-disk schema of the states in shared/cluster/bootstrap/state-machine.ts. */

@@ -46,10 +46,8 @@ export async function migrateFormat(db: Database, dir: string, log: Log): Promis
   }
   const { format } = decodeJsonRecord(record, FormatRecord, "the format version");
   if (format > FORMAT) {
-    throw new AppError("path_error", {
-      path: dir,
-      cause: `written by a newer muster (data format ${format}, this one knows ${FORMAT}); install that version again`,
-    });
+    const cause = `written by a newer muster (data format ${format}, this one knows ${FORMAT}); install that version again`;
+    throw new AppError("path_error", { path: dir, cause });
   }
   for (const migration of MIGRATIONS) {
     if (migration.from < format) continue;

@@ -208,11 +208,9 @@ export class LevelLogStore implements LogStore {
   async *#read(from: number, view: ReadView): AsyncGenerator<[number, LinkedEntry | "torn"]> {
     const range = { ...prefixRange(KEYS.entry), gte: numberedKey(KEYS.entry, from) };
     await using records = this.#db.iterator({ ...range, ...view, highWaterMarkBytes: READ_BYTES });
-    for (
-      let page = await records.nextv(READ_ENTRIES);
-      page.length > 0;
-      page = await records.nextv(READ_ENTRIES)
-    ) {
+    for (;;) {
+      const page = await records.nextv(READ_ENTRIES);
+      if (page.length === 0) return;
       for (const [key, value] of page) {
         const index = indexOf(key);
         yield [index, readEntry(index, value)];
@@ -244,7 +242,7 @@ export function anchorStep(anchor: Anchor): BatchOperation {
   return { type: "put", key: KEYS.anchor, value: encodeRecord(JSON.stringify(anchor)) };
 }
 
-function failsChecksum(index: number): StoreDamaged {
+export function failsChecksum(index: number): StoreDamaged {
   return new StoreDamaged(`the log entry ${index} fails its checksum`, REJOIN_ADVICE);
 }
 

@@ -41,15 +41,10 @@ export class DeletedDataPurger {
  * during compaction pins the old tables, which the second, trivial compaction removes.
  */
 async function compactTables(db: Database): Promise<void> {
-  for (const [first, last] of [
-    ["!", "~"],
-    ["!", "!"],
-  ] as const) {
+  // `compactRange` exists on Node but is missing from Level's cross-platform types.
+  const nodeDb = db as Database & { compactRange(first: string, last: string): Promise<void> };
+  for (const last of ["~", "!"]) {
     await readsOf(db).ended();
-    // `compactRange` exists on Node but is missing from Level's cross-platform types.
-    await (db as Database & { compactRange(first: string, last: string): Promise<void> }).compactRange(
-      first,
-      last,
-    );
+    await nodeDb.compactRange("!", last);
   }
 }

@@ -23,6 +23,8 @@ const RETAINED_SNAPSHOTS = 2;
 /** Log message for orphaned snapshot parts, usually left by a crash during a save. */
 const UNFINISHED = "deleted an incomplete snapshot";
 
+type Snapshot = { meta: SnapshotMeta; body: Uint8Array };
+
 const Head = Type.Object({
   meta: SnapshotMeta,
   /** Size and SHA-256 (hex) of the body before compression. */
@@ -56,7 +58,7 @@ export class LevelSnapshotStore implements SnapshotStore {
     this.#log = deps.log;
   }
 
-  load(): Promise<{ meta: SnapshotMeta; body: Uint8Array } | null> {
+  load(): Promise<Snapshot | null> {
     return this.#enqueue(() => this.#load());
   }
 
@@ -65,7 +67,7 @@ export class LevelSnapshotStore implements SnapshotStore {
   }
 
   /** Read-only variant of `load`, safe during writes. Rejects with `StoreDamaged`. */
-  async read(view: ReadView): Promise<{ meta: SnapshotMeta; body: Uint8Array } | null> {
+  async read(view: ReadView): Promise<Snapshot | null> {
     return this.#newestIntact(await this.#generations(view), view);
   }
 
@@ -113,16 +115,13 @@ export class LevelSnapshotStore implements SnapshotStore {
     return turn;
   }
 
-  async #load(): Promise<{ meta: SnapshotMeta; body: Uint8Array } | null> {
+  async #load(): Promise<Snapshot | null> {
     const generations = await this.#generations();
     await this.#deleteOrphanedParts(new Set(generations), UNFINISHED);
     return this.#newestIntact(generations);
   }
 
-  async #newestIntact(
-    generations: readonly number[],
-    view: ReadView = {},
-  ): Promise<{ meta: SnapshotMeta; body: Uint8Array } | null> {
+  async #newestIntact(generations: readonly number[], view: ReadView = {}): Promise<Snapshot | null> {
     if (generations.length === 0) return null;
     let damage: unknown;
     for (const generation of generations.toReversed()) {
@@ -189,7 +188,7 @@ export class LevelSnapshotStore implements SnapshotStore {
     await this.#writes.writeUnsynced(steps);
   }
 
-  async #read(generation: number, view: ReadView): Promise<{ meta: SnapshotMeta; body: Uint8Array }> {
+  async #read(generation: number, view: ReadView): Promise<Snapshot> {
     const head = await this.#head(generation, view);
     const chunks: Uint8Array[] = [];
     for (let part = 0; part < head.parts; part += 1) chunks.push(await this.#part(generation, part, view));

@@ -3,6 +3,7 @@ import { checkLink, indexOf, readEntry } from "./log-entry-record.ts";
 import { FileScrub } from "./file-scrubber.ts";
 import { KEYS, numberedKey, prefixRange } from "./key-layout.ts";
 import { REJOIN_ADVICE, decodeRecord } from "./checksummed-record.ts";
+import { failsChecksum } from "./log-store.ts";
 import type { LevelSnapshotStore } from "./snapshot-store.ts";
 import { StoreDamaged } from "#agent/ports/store.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -93,13 +94,12 @@ export class Scrub {
     for (const [key, record] of batch) {
       const index = indexOf(key);
       const read = readEntry(index, record);
-      if (read === "torn") throw new StoreDamaged(`the log entry ${index} fails its checksum`, REJOIN_ADVICE);
+      if (read === "torn") throw failsChecksum(index);
       if (last !== null) checkLink(read, last);
       last = { index, hash: read.hash };
     }
-    const hasMore: boolean = last !== null && batch.length > 1;
-    this.#cursor = hasMore && last !== null ? numberedKey(KEYS.entry, last.index) : null;
-    if (!hasMore) await this.#verifySingletons();
+    this.#cursor = last !== null && batch.length > 1 ? numberedKey(KEYS.entry, last.index) : null;
+    if (this.#cursor === null) await this.#verifySingletons();
   }
 
   async #verifySingletons(): Promise<void> {

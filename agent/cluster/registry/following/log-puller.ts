@@ -2,7 +2,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { Leadership } from "#agent/cluster/registry/log/leader-info.ts";
-import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
+import { type ConsensusLoop, runInLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
 import { type PullResponse, RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import type { SendTimeEstimator } from "#agent/cluster/registry/state/send-time-estimator.ts";
 import type { Freshness } from "#agent/cluster/registry/state/staleness-tracker.ts";
@@ -123,14 +123,7 @@ export class LogPuller {
 
   /** Feeds entries to the Raft core and resolves once it has them, so that the next pull starts after them. */
   #feed({ entries, commit }: PullResponse): Promise<void> {
-    const { loop } = this.#deps;
-    return new Promise((resolve, reject) => {
-      if (loop.ended) reject(new Error("consensus has stopped on this agent"));
-      loop.do((core) => {
-        core.feed(entries, commit);
-        resolve();
-      });
-    });
+    return runInLoop(this.#deps.loop, (core) => void core.feed(entries, commit));
   }
 
   /**

@@ -63,9 +63,8 @@ export class ConsistencyChecker {
     if (this.#busy !== null || this.#stopped.signal.aborted) return;
     if (now >= this.#scrubAtMs) {
       this.#scrubAtMs = now + SCRUB_INTERVAL_MS;
-      this.#unverified = Math.ceil(
-        (this.#deps.machine.state.fingerprint.recordHashes.size + 1) / SCRUB_PASSES,
-      );
+      const { recordHashes } = this.#deps.machine.state.fingerprint;
+      this.#unverified = Math.ceil((recordHashes.size + 1) / SCRUB_PASSES);
       this.#verifySlice();
     }
     if (now < this.#compareAtMs) return;

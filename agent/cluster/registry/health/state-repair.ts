@@ -1,17 +1,6 @@
-import type { Clock } from "#agent/ports/clock.ts";
-import type { Log } from "#agent/ports/log.ts";
-import type { Stores } from "#agent/ports/store.ts";
-import type { Transport } from "#agent/ports/mesh-transport.ts";
-import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
+import type { InstallerDeps } from "#agent/cluster/registry/snapshots/installer.ts";
 import { RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
-import type { Snapshotter } from "#agent/cluster/registry/snapshots/snapshotter.ts";
-import {
-  fetchSnapshot,
-  invalidPeerDataError,
-  type SnapshotCompression,
-} from "#agent/cluster/registry/snapshots/transfer.ts";
-import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
-import type { Freshness } from "#agent/cluster/registry/state/staleness-tracker.ts";
+import { fetchSnapshot, invalidPeerDataError } from "#agent/cluster/registry/snapshots/transfer.ts";
 import { decodeConfig } from "#shared/cluster/consensus/voter-config-change.ts";
 import type { SnapshotMeta, VoterConfig } from "#shared/cluster/consensus/raft-messages.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -26,18 +15,6 @@ const PULL_TIMEOUT_MS = 5000;
 const PAUSE_MS = 100;
 const REBUILD_TIMEOUT_MS = 120_000;
 
-interface Deps {
-  readonly transport: Pick<Transport, "request">;
-  readonly stores: Pick<Stores, "snapshots">;
-  readonly clock: Clock;
-  readonly log: Log;
-  readonly loop: Pick<ConsensusLoop, "do" | "status" | "ended">;
-  readonly machine: StateMachine;
-  readonly snapshotter: Snapshotter;
-  readonly freshness: Freshness;
-  readonly compression?: SnapshotCompression | undefined;
-}
-
 interface Copy {
   readonly state: RegistryState;
   readonly config: VoterConfig;
@@ -48,9 +25,9 @@ interface Copy {
  * local Raft log and votes are unchanged.
  */
 export class StateRepair {
-  readonly #deps: Deps;
+  readonly #deps: InstallerDeps;
 
-  constructor(deps: Deps) {
+  constructor(deps: InstallerDeps) {
     this.#deps = deps;
   }
 

@@ -22,7 +22,8 @@ export interface LeaderComponents {
 interface Deps {
   readonly loop: ConsensusLoop;
   readonly machine: StateMachine;
-  readonly tracker: StatusTracker;
+  readonly leadership: StatusTracker["leadership"];
+  readonly missing: StatusTracker["missing"];
   readonly transport: Transport;
   readonly clock: Clock;
   readonly log: Log;
@@ -34,19 +35,14 @@ export function createLeaderComponents(
   deps: Deps,
   options: { readonly deadVoterMs: number },
 ): LeaderComponents {
-  const { machine, tracker, transport } = deps;
+  const { machine, transport } = deps;
   const { self } = transport;
   const voterReconciler = new VoterReconciler(deps, { ...options, self });
   const controllers = new ControllerRunner({ ...deps, voterReconciler }, { self });
-  const leaderAwareDeps = {
-    ...deps,
-    leadership: () => tracker.leadership(),
-    missing: () => tracker.missing(),
-  };
   const transfer = new LeadershipTransfer(
-    { ...leaderAwareDeps, nameOf: (peer) => nameOf(machine.state, peer) },
+    { ...deps, nameOf: (peer) => nameOf(machine.state, peer) },
     { self },
   );
-  const requests = new AdminRequests({ ...leaderAwareDeps, transfer, voterReconciler, controllers });
+  const requests = new AdminRequests({ ...deps, transfer, voterReconciler, controllers });
   return { controllers, transfer, requests };
 }

@@ -74,20 +74,17 @@ export class AdminRequests implements Voting {
     timeoutMs: number,
     runLocally: () => Promise<Outcome>,
   ): Promise<{ readonly leader: MemberId }> {
-    const { transport, clock } = this.#deps;
+    const { transport, clock, leadership, missing } = this.#deps;
     const endMs = clock.monotonicMs() + LEADER_MS_MAX;
     for (let tries = 0; tries < ATTEMPTS_MIN || clock.monotonicMs() < endMs; tries += 1) {
-      const leader = await this.#waitForLeader();
+      const leader = await this.#pollLeader((known) => known !== null);
       if (leader === null) break;
       const done =
         leader === transport.self ? await runLocally() : await this.#forward(leader, rpc, body, timeoutMs);
       if (done !== null) return done;
       await clock.sleep(RETRY_MS);
     }
-    throw new AppError("quorum_lost", {
-      leader: this.#deps.leadership().leader,
-      missing: this.#deps.missing(),
-    });
+    throw new AppError("quorum_lost", { leader: leadership().leader, missing: missing() });
   }
 
   async #forward<Request>(
@@ -104,10 +101,6 @@ export class AdminRequests implements Voting {
       if (isKind(error, "peer_unreachable") || isKind(error, "not_in_cluster")) return null;
       throw error;
     }
-  }
-
-  #waitForLeader(): Promise<MemberId | null> {
-    return this.#pollLeader((known) => known !== null);
   }
 
   /** Returns the locally known leader once it satisfies the predicate, or after `LEADER_MS_MAX`. */

@@ -3,8 +3,8 @@ import type { ClusterView } from "#agent/ports/controllers.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
-import type { VoterConfig } from "#shared/cluster/consensus/raft-messages.ts";
 import type { CoreStatus } from "#shared/cluster/consensus/raft-interface.ts";
+import { isVoterOrLearner } from "#shared/cluster/consensus/sender-filter.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { isBarred } from "#shared/cluster/voters/candidates.ts";
@@ -123,7 +123,7 @@ export class VoterReconciler {
   #settle({ config, configIndex, commit }: CoreStatus): void {
     if (configIndex > commit) return;
     this.#waiting = this.#waiting.filter(({ peer, settle }) => {
-      if (isInConfig(config, peer)) return true;
+      if (isVoterOrLearner(config, peer)) return true;
       settle("done");
       return false;
     });
@@ -182,8 +182,4 @@ export class VoterReconciler {
     }
     return dead;
   }
-}
-
-function isInConfig({ voters, outgoing, learners }: VoterConfig, peer: MemberId): boolean {
-  return voters.includes(peer) || outgoing.includes(peer) || learners.includes(peer);
 }

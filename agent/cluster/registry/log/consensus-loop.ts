@@ -292,6 +292,17 @@ export class ConsensusLoop {
   }
 }
 
+/** Queues a task and resolves with its result. Rejects if the loop has already ended. */
+export function runInLoop<T>(
+  loop: Pick<ConsensusLoop, "do" | "ended">,
+  task: (core: Consensus) => T,
+): Promise<T> {
+  return new Promise((resolve, reject) => {
+    if (loop.ended) reject(new Error("consensus has stopped on this agent"));
+    loop.do((core) => resolve(task(core)));
+  });
+}
+
 function reasonOf(error: unknown): string {
   const cause = errorMessage(error);
   if (error instanceof WriteFailed) {

@@ -1,3 +1,4 @@
+import type { WaitOptions } from "#agent/cluster/registry/state/applied-index-waiters.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { Leadership } from "#agent/cluster/registry/log/leader-info.ts";
@@ -53,10 +54,7 @@ export class ReadBarriers {
   }
 
   /** An index that covers everything committed anywhere before this call. Rejects with quorum_lost or overloaded. */
-  index(
-    options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
-    { isRemote = false }: { readonly isRemote?: boolean } = {},
-  ): Promise<number> {
+  index(options: WaitOptions, { isRemote = false } = {}): Promise<number> {
     const { signal } = options;
     if (signal?.aborted === true) return Promise.reject(signal.reason as Error);
     if (this.#readers.size >= INDEX_WAITERS_MAX) {

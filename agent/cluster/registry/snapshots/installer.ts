@@ -4,7 +4,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Stores } from "#agent/ports/store.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
-import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
+import { type ConsensusLoop, runInLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
 import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
 import type { Freshness } from "#agent/cluster/registry/state/staleness-tracker.ts";
 import type { SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
@@ -12,7 +12,7 @@ import { assert } from "#shared/lib/assert.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { SnapshotTooNewError } from "#shared/registry/snapshot.ts";
 
-interface Deps {
+export interface InstallerDeps {
   readonly transport: Pick<Transport, "request">;
   readonly stores: Pick<Stores, "snapshots">;
   readonly clock: Clock;
@@ -26,13 +26,13 @@ interface Deps {
 
 /** Fetches peers' snapshots in the background, one at a time, and installs them in the consensus loop. */
 export class SnapshotInstaller {
-  readonly #deps: Deps;
+  readonly #deps: InstallerDeps;
   readonly #stopped = new AbortController();
   #fetching: Promise<void> | null = null;
   /** The fetched snapshot that the Raft core has accepted but not yet installed. */
   #fetched: FetchedSnapshot | null = null;
 
-  constructor(deps: Deps) {
+  constructor(deps: InstallerDeps) {
     this.#deps = deps;
   }
 
@@ -80,12 +80,8 @@ export class SnapshotInstaller {
         throw error;
       },
     );
-    await new Promise<void>((resolve, reject) => {
-      if (loop.ended) reject(new Error("consensus has stopped on this agent"));
-      loop.do((core) => {
-        if (core.installSnapshot(fetched.meta)) this.#fetched = fetched;
-        resolve();
-      });
+    await runInLoop(loop, (core) => {
+      if (core.installSnapshot(fetched.meta)) this.#fetched = fetched;
     });
   }
 }

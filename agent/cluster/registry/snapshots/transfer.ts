@@ -77,9 +77,7 @@ export class SnapshotServer {
   onTurn(): void {
     if (this.#packed.length === 0) return;
     const oldest = this.#deps.clock.monotonicMs() - CACHE_TTL_MS;
-    if (this.#packed.some(({ usedAtMs }) => usedAtMs < oldest)) {
-      this.#packed = this.#packed.filter(({ usedAtMs }) => usedAtMs >= oldest);
-    }
+    this.#packed = this.#packed.filter(({ usedAtMs }) => usedAtMs >= oldest);
   }
 
   /** Returns the newest snapshot, compressing it once for all concurrent callers. */

@@ -2,6 +2,11 @@ import type { Clock } from "#agent/ports/clock.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { INDEX_WAITERS_MAX } from "#shared/lib/limits.ts";
 
+export interface WaitOptions {
+  readonly timeoutMs: number;
+  readonly signal?: AbortSignal;
+}
+
 interface Waiter {
   readonly index: number;
   readonly deadlineMs: number;
@@ -21,11 +26,7 @@ export class IndexWaiters {
   }
 
   /** Waits until the index is applied. Rejects with `index_not_reached`, `overloaded` or the signal's reason. */
-  wait(
-    index: number,
-    applied: number,
-    options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
-  ): Promise<number> {
+  wait(index: number, applied: number, options: WaitOptions): Promise<number> {
     const { signal } = options;
     if (index <= applied) return Promise.resolve(applied);
     if (signal?.aborted === true) return Promise.reject(signal.reason as Error);
@@ -92,9 +93,7 @@ export class IndexWaiters {
   }
 
   #resolve(target: number, applied: number): void {
-    const waiters = this.#byIndex.get(target);
-    if (waiters === undefined) return;
-    for (const waiter of waiters) {
+    for (const waiter of this.#byIndex.get(target) ?? []) {
       this.#remove(waiter);
       waiter.resolve(applied);
     }

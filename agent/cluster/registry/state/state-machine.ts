@@ -14,36 +14,27 @@ import type { CommandResult, RegistryState } from "#shared/registry/state.ts";
 /** Called with the result of each command from this agent's own session. */
 export type OnResponse = (seq: number, index: number, result: CommandResult) => void;
 
+interface Deps {
+  readonly log: Log;
+  readonly listeners: ChangeListeners;
+  readonly waiters: IndexWaiters;
+  readonly onResponse: OnResponse;
+  readonly onApplied: (entry: Entry) => void;
+}
+
 /** The registry's state machine: applies committed entries in order and emits changes and command results. */
 export class StateMachine {
-  readonly #log: Log;
-  readonly #listeners: ChangeListeners;
-  readonly #waiters: IndexWaiters;
+  readonly #deps: Deps;
   readonly #self: MemberId;
   readonly #session: SessionNumber;
-  readonly #onResponse: OnResponse;
-  readonly #onApplied: (entry: Entry) => void;
   #state: RegistryState = emptyState();
   #halted: string | null = null;
   #quarantine: string | null = null;
   /** State hash by log index, recorded every `HASH_INTERVAL_ENTRIES` entries, oldest first. */
   readonly #hashes = new Map<number, string>();
 
-  constructor(
-    deps: {
-      readonly log: Log;
-      readonly listeners: ChangeListeners;
-      readonly waiters: IndexWaiters;
-      readonly onResponse: OnResponse;
-      readonly onApplied: (entry: Entry) => void;
-    },
-    options: { readonly self: MemberId; readonly session: SessionNumber },
-  ) {
-    this.#log = deps.log;
-    this.#listeners = deps.listeners;
-    this.#waiters = deps.waiters;
-    this.#onResponse = deps.onResponse;
-    this.#onApplied = deps.onApplied;
+  constructor(deps: Deps, options: { readonly self: MemberId; readonly session: SessionNumber }) {
+    this.#deps = deps;
     this.#self = options.self;
     this.#session = options.session;
   }
@@ -92,7 +83,7 @@ export class StateMachine {
     try {
       applied = applyEntry(this.#state, entry);
     } catch (error) {
-      this.#log.error({ index: entry.index, err: error }, "applying an entry failed");
+      this.#deps.log.error({ index: entry.index, err: error }, "applying an entry failed");
       this.halt(`entry ${entry.index} could not be applied (a defect); see this agent's log`);
       return;
     }
@@ -101,30 +92,30 @@ export class StateMachine {
       return;
     }
     this.#recordHash();
-    if (applied.changes.length > 0) this.#listeners.changed(applied.changes);
+    if (applied.changes.length > 0) this.#deps.listeners.changed(applied.changes);
     const { envelope, result } = applied;
     if (envelope?.origin === this.#self && envelope.session === this.#session.chosen && result !== null) {
       // Only the agent that received the request logs its audit record. Audit events were already logged when they
       // occurred.
       const audited = this.#state.audit.get(nextAuditId);
       if (audited !== undefined && !isAuditEvent(audited.action))
-        this.#log.info(journalFields(audited), "audit");
-      this.#onResponse(envelope.seq, applied.effectIndex, result);
+        this.#deps.log.info(journalFields(audited), "audit");
+      this.#deps.onResponse(envelope.seq, applied.effectIndex, result);
     }
-    this.#waiters.applied(entry.index);
-    this.#onApplied(entry);
+    this.#deps.waiters.applied(entry.index);
+    this.#deps.onApplied(entry);
   }
 
   quarantine(reason: string): void {
     if (this.halted !== null) return;
     this.#quarantine = reason;
-    this.#log.error({ index: this.index, reason }, "the registry on this agent is in quarantine");
+    this.#deps.log.error({ index: this.index, reason }, "the registry on this agent is in quarantine");
   }
 
   halt(reason: string): void {
     if (this.#halted !== null) return;
     this.#halted = reason;
-    this.#log.error({ index: this.index, reason }, "the registry has halted on this agent");
+    this.#deps.log.error({ index: this.index, reason }, "the registry has halted on this agent");
   }
 
   /** Sets the state loaded at startup, without notifying listeners. */
@@ -137,12 +128,12 @@ export class StateMachine {
     this.#state = state;
     this.#quarantine = null;
     this.#hashes.clear();
-    this.#listeners.reset(state.index);
+    this.#deps.listeners.reset(state.index);
     const own = state.sessions.get(this.#self);
     if (own !== undefined && own.session === this.#session.chosen) {
-      for (const [seq, { index, result }] of own.results) this.#onResponse(seq, index, result);
+      for (const [seq, { index, result }] of own.results) this.#deps.onResponse(seq, index, result);
     }
-    this.#waiters.skippedTo(state.index);
+    this.#deps.waiters.skippedTo(state.index);
   }
 
   #recordHash(): void {
@@ -150,10 +141,8 @@ export class StateMachine {
     if (index % HASH_INTERVAL_ENTRIES !== 0) return;
     this.#hashes.set(index, stateHash(this.#state));
     if (this.#hashes.size <= HASHES_RETAINED) return;
-    for (const oldest of this.#hashes.keys()) {
-      this.#hashes.delete(oldest);
-      return;
-    }
+    const [oldest] = this.#hashes.keys();
+    if (oldest !== undefined) this.#hashes.delete(oldest);
   }
 }
 

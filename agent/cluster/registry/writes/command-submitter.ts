@@ -127,10 +127,8 @@ export class Submitter {
 
   /** Proposes commands that another agent forwarded to this leader. */
   propose(from: MemberId, items: readonly ForwardedCommand[]): Promise<ProposeResponse> {
-    for (const item of items) {
-      if (item.origin !== from) {
-        throw new AppError("forbidden", { needs: "submit commands of another agent" });
-      }
+    if (items.some(({ origin }) => origin !== from)) {
+      throw new AppError("forbidden", { needs: "submit commands of another agent" });
     }
     return new Promise((resolve, reject) => {
       this.#deps.loop.do((core) => {
@@ -142,10 +140,7 @@ export class Submitter {
         const at = this.#deps.stamp();
         const result = core.propose(items.map((item) => serializeEntry(item, at)));
         if (result.ok) this.#deps.loop.markAwaited(from, result.index + items.length - 1);
-        const response: ProposeResponse = result.ok
-          ? { ok: true, term: result.term }
-          : { ok: false, reason: result.reason };
-        resolve(response);
+        resolve(result.ok ? { ok: true, term: result.term } : { ok: false, reason: result.reason });
       });
     });
   }
@@ -253,27 +248,19 @@ export class Submitter {
 
   /** Fails a command with `outcome_unknown` if it may be in the log, otherwise with the error from `certain`. */
   #giveUp(submission: Submission, certain: () => Error): void {
-    const { seq, key = null } = submission;
-    this.#pending.fail(
-      seq,
-      isOutcomeUnknown(submission) ? new AppError("outcome_unknown", { key }) : certain(),
-    );
+    const { seq, key = null, mayBeInLog, phase } = submission;
+    const isUnknown = mayBeInLog || phase === "sending";
+    this.#pending.fail(seq, isUnknown ? new AppError("outcome_unknown", { key }) : certain());
   }
 
   #timeoutError(): AppError {
-    return new AppError("quorum_lost", {
-      leader: this.#deps.leadership().leader,
-      missing: this.#deps.missing(),
-    });
+    const { leadership, missing } = this.#deps;
+    return new AppError("quorum_lost", { leader: leadership().leader, missing: missing() });
   }
 }
 
 function serializeEntry(envelope: ForwardedCommand, at: number): string {
   return JSON.stringify({ ...envelope, at } satisfies Envelope);
-}
-
-function isOutcomeUnknown(submission: Submission): boolean {
-  return submission.mayBeInLog || submission.phase === "sending";
 }
 
 function streamFor(batch: readonly Submission[]): StreamClass {
