@@ -60,15 +60,8 @@ export function settingDifferences(
   );
 }
 
-function labelled({
-  promise,
-  copies,
-  memory,
-  port,
-  readPort,
-  options,
-  omitted,
-}: BackupSettings): ReadonlyMap<string, string> {
+function labelled(settings: BackupSettings): ReadonlyMap<string, string> {
+  const { promise, copies, memory, port, readPort, options, omitted } = settings;
   const values: (readonly [string, unknown])[] = [
     ["promise", promise],
     ["copies", copies],

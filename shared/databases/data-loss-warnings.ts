@@ -70,10 +70,8 @@ export function hostRemovalLosses(facts: DatabaseFacts, peer: string): Loss[] {
       here.length === set.nodes.length
         ? "its only replica"
         : `${here.length} of its ${set.nodes.length} replicas`;
-    return requestedLoss(
-      "data",
-      `Database ${nameOf(set)} loses ${which}. The files stay on ${hostsOf(facts, here)}.`,
-    );
+    const text = `Database ${nameOf(set)} loses ${which}. The files stay on ${hostsOf(facts, here)}.`;
+    return requestedLoss("data", text);
   });
 }
 
@@ -87,18 +85,13 @@ function removalLosses(facts: DatabaseFacts, set: ReplicaSet, next: Configuratio
   const gone = without(set.nodes, after?.nodes ?? []);
   const hosts = hostsOf(facts, gone);
   if (gone.length === 0) return [];
+  const name = nameOf(set);
   if (gone.length < set.nodes.length)
-    return [
-      requestedLoss("data", `Database ${nameOf(set)} loses its replica on ${hosts}. The files stay there.`),
-    ];
-  return isManaged(set)
-    ? [sideEffectLoss(`Database ${nameOf(set)} is removed without a backup. Its files stay on ${hosts}.`)]
-    : [
-        requestedLoss(
-          "writes",
-          `Replica set ${nameOf(set)} is dissolved. Its databases keep their data on ${hosts}.`,
-        ),
-      ];
+    return [requestedLoss("data", `Database ${name} loses its replica on ${hosts}. The files stay there.`)];
+  if (isManaged(set))
+    return [sideEffectLoss(`Database ${name} is removed without a backup. Its files stay on ${hosts}.`)];
+  const text = `Replica set ${name} is dissolved. Its databases keep their data on ${hosts}.`;
+  return [requestedLoss("writes", text)];
 }
 
 /** A limit below the memory in use makes Redis evict keys or refuse writes, and keeps Tarantool from loading its data. */
@@ -146,10 +139,8 @@ function isLoaded({ history }: EngineReport): boolean {
 function limitOf(nodes: readonly RegisteredNode[], node: string, engine: EngineKind): number {
   const options = Object.entries(nodes.find(({ uuid }) => uuid === node)?.cfg ?? {});
   // Redis accepts option names in any letter case.
-  return (
-    memoryOf(Object.fromEntries(options.map(([name, value]) => [name.toLowerCase(), value])), engine) ??
-    Infinity
-  );
+  const cfg = Object.fromEntries(options.map(([name, value]) => [name.toLowerCase(), value]));
+  return memoryOf(cfg, engine) ?? Infinity;
 }
 
 /** A change also applies whatever is staged for its set. */

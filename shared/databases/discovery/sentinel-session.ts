@@ -107,8 +107,8 @@ export function messagesFor(
   ];
 }
 
-export function isSubscribed({ channels, patterns }: Session): boolean {
-  return channels.length + patterns.length > 0;
+export function isSubscribed(session: Session): boolean {
+  return subscriptionCount(session) > 0;
 }
 
 /** Handles `HELLO [PROTOCOL [AUTH USER PASSWORD] [SETNAME NAME]]`. */
@@ -187,10 +187,7 @@ function subscribing(word: string, kind: Kind): Command {
         session,
         `ERR ${kind} may have ${SUBSCRIBED_CHARS_MAX} characters in total; use shorter ones`,
       );
-    return confirmed(session, parts, (now, part) => {
-      const changed = { ...now, [kind]: [...new Set([...now[kind], part])] };
-      return [changed, { push: [word, part, subscriptionCount(changed)] }];
-    });
+    return confirmed(session, { word, kind }, parts, (names, part) => [...new Set([...names, part])]);
   };
 }
 
@@ -199,24 +196,21 @@ function unsubscribing(word: string, kind: Kind): Command {
   return (session, parts) => {
     const named = parts.length > 0 ? parts : session[kind];
     if (named.length === 0) return { session, replies: [{ push: [word, null, subscriptionCount(session)] }] };
-    return confirmed(session, named, (now, part) => {
-      const changed = { ...now, [kind]: now[kind].filter((one) => one !== part) };
-      return [changed, { push: [word, part, subscriptionCount(changed)] }];
-    });
+    return confirmed(session, { word, kind }, named, (names, part) => names.filter((one) => one !== part));
   };
 }
 
 function confirmed(
   session: Session,
+  { word, kind }: { readonly word: string; readonly kind: Kind },
   parts: readonly string[],
-  step: (now: Session, part: string) => readonly [Session, Reply],
+  change: (names: readonly string[], part: string) => readonly string[],
 ): CommandOutcome {
   const replies: Reply[] = [];
   let now = session;
   for (const part of parts) {
-    const [next, reply] = step(now, part);
-    now = next;
-    replies.push(reply);
+    now = { ...now, [kind]: change(now[kind], part) };
+    replies.push({ push: [word, part, subscriptionCount(now)] });
   }
   return { session: now, replies };
 }

@@ -105,6 +105,8 @@ export type PrimaryRole =
   | { readonly type: "releases"; readonly replicaset: string; readonly term: number }
   | { readonly type: "none" };
 
+export type Held = Extract<PrimaryRole, { type: "holds" }>;
+
 /**
  * Returns the node's primary role. A pending release takes precedence.
  *
@@ -116,19 +118,10 @@ export function primaryRoleOf(state: State, uuid: string, host: MemberId): Prima
   if (left !== undefined) return { type: "releases", replicaset: left.replicaset, term: left.term };
   const held = primaries.find(({ node }) => node === uuid);
   if (held === undefined) return { type: "none" };
-  const { replicaset, term, position, version, begun = false, leaseMs = null } = held;
+  const { replicaset, term, position, version, begun: hasBegun = false, leaseMs = null } = held;
   const applied = appliedConfiguration(state);
   const set = applied?.replicaSets.find((one) => one.uuid === replicaset);
   const followed = applied !== null && set?.master === uuid ? applied.version : version;
   const hasOthers = set?.nodes.some((node) => node.uuid !== uuid && !node.off) ?? false;
-  return {
-    type: "holds",
-    replicaset,
-    term,
-    position,
-    hasOthers,
-    hasBegun: begun,
-    version: followed,
-    leaseMs,
-  };
+  return { type: "holds", replicaset, term, position, hasOthers, hasBegun, version: followed, leaseMs };
 }

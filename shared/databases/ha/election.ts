@@ -241,20 +241,12 @@ function respondersOf(view: SetView, primary: Primary): readonly Candidate[] {
   const { position: desired, began } = primary;
   return view.setMembers.flatMap((member): Candidate[] => {
     const report = view.reportOf(member.node);
-    const occasion = {
-      type: "failover",
-      isForced: isNamedByOperator(view, primary, member.node),
-    } as const;
+    const occasion = { type: "failover", isForced: isNamedByOperator(view, primary, member.node) } as const;
     if (report === null || whyIneligible({ ...member, report }, occasion) !== null) return [];
     const { comparator } = ENGINES[member.engine];
     const isCaughtUp = desired !== null && comparator.reaches(report.position, desired);
-    const own = {
-      ...member,
-      report,
-      isCaughtUp,
-      hasFollowed: null,
-      progress: comparator.progress(report.position),
-    };
+    const progress = comparator.progress(report.position);
+    const own = { ...member, report, isCaughtUp, hasFollowed: null, progress };
     if (began === undefined) return [own];
     if (shareHistory(comparator, report.position, began.at)) return [{ ...own, hasFollowed: true }];
     // A position recorded before a restart may predate the last primary.

@@ -37,31 +37,20 @@ export function nextStep(view: SetView): PrimaryStep {
 /** Releases a primary that is lost or due for a switchover. */
 function reviewPrimary(view: SetView, master: Primary, node: string): PrimaryStep {
   const { configuredPrimary } = view;
-  const { replicaset, term, version } = master;
-  const release = (next: string | null, followed: number): PrimaryStep => ({
-    type: "master.release",
-    replicaset,
-    term,
-    next,
-    version: followed,
-  });
+  const { version } = master;
   const member = setMemberOf(view, node);
   // The primary was removed from the set or moved to another host.
   const isGone = member === undefined || (member.peer !== null && member.peer !== master.host);
-  if (isGone) return release(null, version);
+  if (isGone) return release(master, null, version);
   // An agent that stopped deliberately does not count as dead. Its extended lease sets the grace period.
   const isLost = member.peer === null || (master.leaseMs === undefined && view.isDown(member.peer));
   // A version that names this primary counts as fulfilled. One that names another node stays pending.
   const isLapsed = view.isLeaseExpired && hasLiveCandidate(view, master);
   const isReplaced = view.failover && (isLost || isLapsed || isStuck(view, master, node));
-  if (isReplaced) return release(null, configuredPrimary === node ? view.version : version);
+  if (isReplaced) return release(master, null, configuredPrimary === node ? view.version : version);
   const named = setMemberOf(view, configuredPrimary);
-  if (
-    configuredPrimary !== node &&
-    view.version > version &&
-    named !== undefined &&
-    canBecomePrimary(view, named)
-  ) {
+  const isRequested = configuredPrimary !== node && view.version > version;
+  if (isRequested && named !== undefined && canBecomePrimary(view, named)) {
     const primary = { node, report: view.reportOf(node) };
     const candidate = { ...named, report: view.reportOf(configuredPrimary) };
     // A lost primary cannot report, so do not wait for it.
@@ -69,7 +58,7 @@ function reviewPrimary(view: SetView, master: Primary, node: string): PrimarySte
       (isLost || hasBegun(view, master, node)) &&
       whyIneligible(candidate, { type: "version", primary }) === null;
     return isReady
-      ? release(configuredPrimary, view.version)
+      ? release(master, configuredPrimary, view.version)
       : { type: "ask", nodes: [configuredPrimary, node] };
   }
   const isOutOfService = isUp(view, member) && !canBecomePrimary(view, member);
@@ -80,19 +69,19 @@ function reviewPrimary(view: SetView, master: Primary, node: string): PrimarySte
 function drain(view: SetView, master: Primary, node: string): PrimaryStep {
   const others = view.setMembers.filter((member) => isUp(view, member) && whyExcluded(member) === null);
   if (others.length === 0) return null;
-  const ranked = rank(
-    others.map((member) => ({ ...member, report: view.reportOf(member.node) })),
-    view,
-    node,
-  );
+  const candidates = others.map((member) => ({ ...member, report: view.reportOf(member.node) }));
+  const ranked = rank(candidates, view, node);
   const primary = { node, report: view.reportOf(node) };
   const best = ranked.find(
     (one) => view.isPending(one.node) || whyIneligible(one, { type: "drain", primary }) === null,
   );
   if (best === undefined || best.report === null || !hasBegun(view, master, node))
     return { type: "ask", nodes: [...ranked.map((one) => one.node), node] };
-  const { replicaset, term, version } = master;
-  return { type: "master.release", replicaset, term, next: best.node, version };
+  return release(master, best.node, master.version);
+}
+
+function release({ replicaset, term }: Primary, next: string | null, version: number): PrimaryStep {
+  return { type: "master.release", replicaset, term, next, version };
 }
 
 /** Returns whether the primary's host is alive but partitioned or unhealthy, and a replica could take over. */

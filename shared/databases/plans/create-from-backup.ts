@@ -8,6 +8,7 @@ import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { isOwnBackup } from "#shared/databases/backup-ids.ts";
 import { whyNotRestorable } from "#shared/databases/backup-policy.ts";
+import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { databaseJobSpec, orderStep } from "./plan-dispatch.ts";
 import { usedPorts, type SetSpec } from "./create.ts";
 
@@ -61,9 +62,7 @@ function formerPort(state: Readonly<RegistryState>, name: string, backup: Backup
 function optionsFor({ engine, promise, copies }: SetSpec, { settings }: Backup): Record<string, unknown> {
   if (settings === undefined) return {};
   const unsafe =
-    promise === "safe"
-      ? optionsThatVoidSafe(engine, settings.options, Math.floor(copies.length / 2) + 1)
-      : [];
+    promise === "safe" ? optionsThatVoidSafe(engine, settings.options, majorityOf(copies.length)) : [];
   const isCompatible = (name: string): boolean =>
     !unsafe.includes(name) && (copies.length >= settings.copies || !COUNTS_REPLICAS.test(name));
   return Object.fromEntries(Object.entries(settings.options).filter(([name]) => isCompatible(name)));

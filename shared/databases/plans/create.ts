@@ -57,9 +57,7 @@ export const JoinTaskParams = Type.Object({
   /** The application login, encrypted for the first node. If absent, one named after the set is generated. */
   user: Type.Optional(EncryptedLogin),
   /** The set's members. For registered nodes only the uuid is used. An empty list deletes the set. */
-  nodes: Type.Array(Type.Object({ uuid: Uuid, peer: Peer, port: Port }), {
-    maxItems: REPLICA_SET_NODES_MAX,
-  }),
+  nodes: Type.Array(Type.Object({ uuid: Uuid, peer: Peer, port: Port }), { maxItems: REPLICA_SET_NODES_MAX }),
 });
 export type JoinTaskParams = Readonly<Static<typeof JoinTaskParams>>;
 

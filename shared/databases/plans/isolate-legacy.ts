@@ -1,3 +1,4 @@
+import { byText } from "#shared/lib/canonical-order.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 
@@ -18,8 +19,6 @@ export function nextToIsolate(engine: EngineKind, before: Statuses, now: Statuse
   if (!areAllCaughtUp || now.length < 2) return null;
   const waiting = now.flatMap((one) => (one?.beside === true ? [one] : []));
   const primaryLast = ({ report }: EngineStatus): number => Number(report?.takesWrites === true);
-  const [next] = waiting.toSorted(
-    (a, b) => primaryLast(a) - primaryLast(b) || (a.uuid < b.uuid ? -1 : Number(a.uuid > b.uuid)),
-  );
+  const [next] = waiting.toSorted((a, b) => primaryLast(a) - primaryLast(b) || byText(a.uuid, b.uuid));
   return next?.uuid ?? null;
 }

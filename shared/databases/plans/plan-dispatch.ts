@@ -1,7 +1,7 @@
 import { Type, type Static, type TObject } from "typebox";
 
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
-import { failedPlan, PLAN_MS_MAX, type InstancePlan } from "#shared/instances/job-steps.ts";
+import { failedPlan, PLAN_MS_MAX } from "#shared/instances/job-steps.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
@@ -13,6 +13,7 @@ import {
   scaleSteps,
   SetSpec,
   type PlacedSet,
+  type Plan,
 } from "./create.ts";
 import { lockOf, restoreStep, RestoreSpec } from "./data-copy-jobs.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
@@ -69,13 +70,11 @@ export function orderStep(order: DatabaseOrder): Steps[number] {
   return { do: "plan", order, timeout_ms: PLAN_MS_MAX };
 }
 
-export function databaseSteps(view: ClusterView, order: DatabaseOrder): Pick<InstancePlan, "steps" | "log"> {
-  if (order.what === "create_database")
-    return createDatabaseSteps(
-      view,
-      order.set,
-      order.restore && orderStep({ what: "restore_database", ...order.restore }),
-    );
+export function databaseSteps(view: ClusterView, order: DatabaseOrder): Plan {
+  if (order.what === "create_database") {
+    const restore = order.restore && orderStep({ what: "restore_database", ...order.restore });
+    return createDatabaseSteps(view, order.set, restore);
+  }
   const { registry } = view;
   const set = registry.replicaSets.get(order.replicaset);
   if (set === undefined)
@@ -103,7 +102,7 @@ function restoreSteps(
   { registry }: ClusterView,
   { set, places }: PlacedSet,
   { backup, from }: Static<typeof RestoreSpec>,
-): Pick<InstancePlan, "steps" | "log"> {
+): Plan {
   const node = registry.masters.get(set.uuid)?.node ?? set.master;
   const location = places.get(node);
   const steps = location === undefined ? [] : [restoreStep(location.peer, { node, backup, from })];

@@ -58,15 +58,15 @@ export function switchoverSteps(
   const { set } = placed;
   const name = set.name ?? set.uuid;
   const what = `switch ${name} to another copy`;
-  const allReplicas = placedReplicasOf(view, placed);
+  const replicas = placedReplicasOf(view, placed);
   const writer = view.registry.masters.get(set.uuid)?.node ?? null;
-  const primary = allReplicas.find(({ uuid }) => uuid === writer);
+  const primary = replicas.find(({ uuid }) => uuid === writer);
   const host = primary?.node.hostname ?? "";
-  const named = to === undefined ? null : allReplicas.filter((replica) => matchesName(replica, to));
+  const named = to === undefined ? null : replicas.filter((replica) => matchesName(replica, to));
   if (named?.length === 0)
     return refused(
       what,
-      `${to} has no copy; ${allReplicas.map(({ node }) => node.hostname).join(", ")} have one`,
+      `${to} has no copy; ${replicas.map(({ node }) => node.hostname).join(", ")} have one`,
     );
   if (primary === undefined) {
     const [chosen] = named ?? [];
@@ -78,7 +78,7 @@ export function switchoverSteps(
   }
   if (named?.includes(primary) === true)
     return { steps: [{ do: "answer", result: { host } }], log: [`${host} takes the writes already`] };
-  const candidates = (named ?? allReplicas.filter((replica) => replica !== primary)).map((replica) => ({
+  const candidates = (named ?? replicas.filter((replica) => replica !== primary)).map((replica) => ({
     replica,
     reason: whyNotPromotable(view, replica),
   }));
@@ -101,17 +101,8 @@ export function switchoverSteps(
   ).map(({ node }) => node);
   const best = eligible.map(({ uuid }) => uuid).toSorted((a, b) => order.indexOf(a) - order.indexOf(b));
   const params: SwitchoverParams = { replicaset: set.uuid, node: primary.uuid, to: best };
-  return {
-    steps: [
-      {
-        do: "hosts",
-        work: SWITCHOVER_TASK,
-        timeout_ms: SWITCH_MS_MAX,
-        tasks: [{ peer, params: { ...params } }],
-      },
-    ],
-    log: [],
-  };
+  const tasks = [{ peer, params: { ...params } }];
+  return { steps: [{ do: "hosts", work: SWITCHOVER_TASK, timeout_ms: SWITCH_MS_MAX, tasks }], log: [] };
 }
 
 function failoverHint({ registry }: ClusterView): string {

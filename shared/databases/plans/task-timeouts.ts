@@ -13,6 +13,7 @@ import { SWITCHOVER_TASK } from "./switchover.ts";
 // effect.
 
 type State = Readonly<RegistryState>;
+type Membership = Pick<JoinTaskParams, "replicaset" | "nodes">;
 
 /** Tasks that may be slow on a busy host. Excludes the switchover, whose lock would block a forced one. */
 const SLOW_WHEN_BUSY: ReadonlySet<string> = new Set([
@@ -74,7 +75,7 @@ export function overdueOutcome(
 }
 
 /** Whether the set has the requested members and, unless it is being deleted, has had a primary. */
-export function isJoined(state: State, set: Pick<JoinTaskParams, "replicaset" | "nodes">): boolean {
+export function isJoined(state: State, set: Membership): boolean {
   return (
     hasMembers(state, set) &&
     (set.nodes.length === 0 || state.masters.get(set.replicaset)?.writer !== undefined)
@@ -93,10 +94,7 @@ function isCommitted(state: State, job: number, { replicaset }: SetChange): bool
   return isApplied && index > versionOf(state, "jobs", String(job));
 }
 
-function hasMembers(
-  state: State,
-  { replicaset, nodes }: Pick<JoinTaskParams, "replicaset" | "nodes">,
-): boolean {
+function hasMembers(state: State, { replicaset, nodes }: Membership): boolean {
   const applied =
     appliedConfiguration(state)?.replicaSets.find(({ uuid }) => uuid === replicaset)?.nodes ?? [];
   return applied.map(({ uuid }) => uuid).join() === nodes.map(({ uuid }) => uuid).join();

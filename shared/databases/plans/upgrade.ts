@@ -68,12 +68,8 @@ export function upgradeSteps(
       to,
       ...(warning !== null && { warning }),
     };
-    return {
-      do: "hosts",
-      work: UPGRADE_TASK,
-      timeout_ms: LOAD_MS_MAX,
-      tasks: [{ peer, params: { ...params } }],
-    };
+    const task = { peer, params: { ...params } };
+    return { do: "hosts", work: UPGRADE_TASK, timeout_ms: LOAD_MS_MAX, tasks: [task] };
   });
   const unreachable =
     done.length > 0 ? [] : all.filter((replica) => !reachable.some(({ uuid }) => uuid === replica.uuid));

@@ -65,8 +65,5 @@ const PortReport = Type.Object({
 export type PortReport = Readonly<Static<typeof PortReport>>;
 
 /** The proxy's status report to its agent, as one line of JSON. */
-export const ProxyReport = Type.Object({
-  version: Type.String(),
-  ports: Type.Array(PortReport),
-});
+export const ProxyReport = Type.Object({ version: Type.String(), ports: Type.Array(PortReport) });
 export type ProxyReport = Readonly<Static<typeof ProxyReport>>;

@@ -4,6 +4,7 @@ import {
   CommandReader as ArgumentReader,
   RespProtocolError,
 } from "#shared/databases/discovery/resp-command-reader.ts";
+import { encode } from "#shared/databases/discovery/resp-encoder.ts";
 
 import { CommandReader } from "./redis-command-parser.ts";
 import type { Filtered, RequestFilter } from "./request-filter.ts";
@@ -56,7 +57,7 @@ export class LoginRewriter implements RequestFilter {
         if (words === null) return { pieces, ends: true };
         const renamed = this.#rename(name, words);
         if (renamed !== null) {
-          pieces.push(encode(renamed));
+          pieces.push(UTF8.encode(encode(renamed, 2)));
           this.#pending = [];
           passed = end;
         }
@@ -91,7 +92,7 @@ export class LoginRewriter implements RequestFilter {
 
 /** The command with which the proxy logs in for an application that sends no login; null: the application sends one. */
 export function implicitLogin({ login, role }: PortLogin): Uint8Array | null {
-  return isOpen(login) ? encode(["AUTH", portUser(login.name, role), ""]) : null;
+  return isOpen(login) ? UTF8.encode(encode(["AUTH", portUser(login.name, role), ""], 2)) : null;
 }
 
 function decode(pieces: readonly Uint8Array[]): readonly string[] | null {
@@ -103,9 +104,4 @@ function decode(pieces: readonly Uint8Array[]): readonly string[] | null {
     if (error instanceof RespProtocolError) return null;
     throw error;
   }
-}
-
-function encode(words: readonly string[]): Uint8Array {
-  const parts = words.map((word) => `$${UTF8.encode(word).length}\r\n${word}\r\n`);
-  return UTF8.encode(`*${words.length}\r\n${parts.join("")}`);
 }
