@@ -9,6 +9,15 @@ import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
+export async function readIfExists(path: string): Promise<string | null> {
+  try {
+    return await WorkloadPath.entry(path).readText();
+  } catch (error) {
+    if (errorCode(error) === "ENOENT") return null;
+    throw error;
+  }
+}
+
 /** Persists a database's local state as JSON, readable only by the agent because it may hold passwords. */
 export class StateFile<S extends TObject> {
   readonly #path: string;
@@ -66,12 +75,7 @@ export class StateFile<S extends TObject> {
   }
 
   async #load(): Promise<Readonly<Static<S>>> {
-    const text = await WorkloadPath.entry(this.#path)
-      .readText()
-      .catch((error: unknown) => {
-        if (errorCode(error) === "ENOENT") return null;
-        throw error;
-      });
+    const text = await readIfExists(this.#path);
     if (text === null) return this.#defaults;
     try {
       const stored: unknown = JSON.parse(text);

@@ -60,17 +60,14 @@ export class AppendOnlyFile {
     if (this.#clock.monotonicMs() < this.#retryMs) return "none";
     const { dir = "", dbfilename = "" } = await redis.options(["dir", "dbfilename"]);
     const missing = await missingBytes(dir, dbfilename, info);
-    if (missing > 0) {
-      this.#fail(`${dir} lacks ${Math.ceil(missing / 2 ** 20)} MiB of free space for it`);
-      return "none";
-    }
+    if (missing > 0)
+      return this.#fail(`${dir} lacks ${Math.ceil(missing / 2 ** 20)} MiB of free space for it`);
     await localState.change({ firstAppending: info.get("run_id") ?? "" });
     try {
       await redis.setOption(APPEND_ONLY, "yes");
     } catch (error) {
       if (!(error instanceof CfgRefused)) throw error;
-      this.#fail("Redis could not begin it: its log says why");
-      return "none";
+      return this.#fail("Redis could not begin it: its log says why");
     }
     return "on";
   }
@@ -81,15 +78,15 @@ export class AppendOnlyFile {
       if (!(await pollBackgroundSave(redis, this.#dump))) return "none";
     } catch (error) {
       if (error instanceof EngineUnreachable) throw error;
-      this.#fail("it is kept, because Redis could not save its data otherwise: its log says why");
-      return "none";
+      return this.#fail("it is kept, because Redis could not save its data otherwise: its log says why");
     }
     return turnOff(redis);
   }
 
-  #fail(reason: string): void {
+  #fail(reason: string): Step {
     this.problem = `the append-only file: ${reason}`;
     this.#retryMs = this.#clock.monotonicMs() + RETRY_MS;
+    return "none";
   }
 }
 
@@ -106,10 +103,7 @@ export async function incompleteAofOverrides(database: RedisContext): Promise<re
 }
 
 /** Whether this Redis process has started an append-only file that is not yet known to be complete. */
-async function isInitialWritePending(
-  { localState }: Pick<RedisContext, "localState">,
-  info: Info,
-): Promise<boolean> {
+async function isInitialWritePending({ localState }: RedisContext, info: Info): Promise<boolean> {
   return info.get("aof_enabled") === "1" && (await localState.read()).firstAppending === info.get("run_id");
 }
 

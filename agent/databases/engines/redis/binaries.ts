@@ -11,15 +11,7 @@ interface RedisPrograms {
 
 /** Returns the installed server's binary names; Redis's if both or neither of Redis and Valkey are installed. */
 export async function redisPrograms(): Promise<RedisPrograms> {
-  return programsFor((await firstProgram(ENGINES.redis.programs))?.name ?? "redis-server");
-}
-
-function programsFor(server: string): RedisPrograms {
+  const server = (await firstProgram(ENGINES.redis.programs))?.name ?? "redis-server";
   const like = (other: string): string => server.replace(/server$/, other);
-  return {
-    server,
-    client: like("cli"),
-    checkDump: like("check-rdb"),
-    checkAppendOnly: like("check-aof"),
-  };
+  return { server, client: like("cli"), checkDump: like("check-rdb"), checkAppendOnly: like("check-aof") };
 }

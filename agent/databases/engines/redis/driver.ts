@@ -107,21 +107,18 @@ export class RedisEngine implements Engine {
   readonly #uuid: string;
   readonly #callMs: number;
   readonly #localState: RedisStateFile;
-  readonly #endpoint: { readonly host: string; readonly port: number };
   readonly #connection: RedisConnection;
   /** A separate connection, so that slow operations do not delay lease renewal. */
   readonly #leaseConnection: RedisConnection;
   readonly #watchdogDirectory: string | null;
   readonly #leaseExpiry: LeaseExpiry;
-  readonly #defaults: Options;
+  readonly #options: RedisEngineOptions;
   readonly #appendOnlyFile: AppendOnlyFile;
   readonly #positionTracker: PositionTracker;
   #peers: readonly Peer[] = [];
   /** Unmanaged Redis users that have write permission. */
   #otherWriters: string[] = [];
   #warnings: readonly (string | null)[] = [];
-  readonly #managesConfigFile: boolean;
-  readonly #locate: Locate;
   readonly #files: ConfigFilesState = { isDirty: true };
   readonly #dump: DumpState = { started: false };
 
@@ -131,17 +128,13 @@ export class RedisEngine implements Engine {
     this.#callMs = options.callMs ?? ENGINE_CALL_MS;
     this.#watchdogDirectory = options.watchdogDirectory ?? null;
     this.#leaseExpiry = new LeaseExpiry(deps, this.#watchdogDirectory);
-    this.#defaults = options.defaults ?? {};
-    this.#managesConfigFile = options.managesConfigFile === true;
+    this.#options = options;
     this.#appendOnlyFile = new AppendOnlyFile(deps.clock);
     this.#positionTracker = new PositionTracker(deps.clock, options.locate);
-    this.#locate = options.locate;
     this.#localState = options.localState;
-    const { host, port, access, ownership } = options;
-    this.#endpoint = { host, port };
     const requestExtraConnections = () =>
       this.#watchdogDirectory !== null && notifyWatchdog(this.#watchdogDirectory, RAISE_CLIENT_LIMIT);
-    const target = { host, port, access, ownership, localState: this.#localState, requestExtraConnections };
+    const target = { ...options, requestExtraConnections };
     this.#connection = new RedisConnection(deps, target);
     this.#leaseConnection = new RedisConnection(deps, target);
   }
@@ -182,16 +175,15 @@ export class RedisEngine implements Engine {
       const effective = this.#connection.isSecure ? withDirectWrites(desired) : desired;
       const { user, replUser, replicaSet } = effective;
       const { ownUser } = await database.localState.read();
-      const options = optionsFor(effective, this.#defaults);
+      const { defaults = {}, managesConfigFile = false, locate } = this.#options;
+      const options = optionsFor(effective, defaults);
       const info = await database.redis.info();
-      const users = adaptRulesToVersion(
-        info.get("redis_version") ?? "",
-        usersOf(effective, ownUser ?? undefined),
-      );
+      const version = info.get("redis_version") ?? "";
+      const users = adaptRulesToVersion(version, usersOf(effective, ownUser ?? undefined));
       const file = info.get("config_file") ?? "";
       if (file === "")
         throw new CfgRefused("config_file", "Redis was started without one and would forget everything");
-      const included = this.#managesConfigFile ? null : await checkIncludes(file, this.#locate);
+      const included = managesConfigFile ? null : await checkIncludes(file, locate);
       await requirePeerAccess(database, effective, options);
       const changed = [...(await setOptions(database, options, this.#appendOnlyFile))];
       await this.#setMembership(database, effective);
@@ -287,7 +279,7 @@ export class RedisEngine implements Engine {
   }
 
   dump(): Promise<EngineDump | null> {
-    return this.#call(({ redis }) => pollDump(redis, this.#dump, this.#locate));
+    return this.#call(({ redis }) => pollDump(redis, this.#dump, this.#options.locate));
   }
 
   /** Does nothing: Redis writes each dump to a new file, which then replaces the previous one. */
@@ -395,7 +387,8 @@ export class RedisEngine implements Engine {
     const isReplica = primaryOf(info) !== null && !hasNeverConnected(info);
     if (from === undefined || !mayDiffer || isReplica || primaryOf(info) === master.address) return;
     const start = await this.#startupPosition(redis, info, true);
-    const target = { ...this.#endpoint, access: await this.#connection.access() };
+    const { host, port } = this.#options;
+    const target = { host, port, access: await this.#connection.access() };
     const writes = await describeUnreplicatedWrites({ info, start, fencedAt }, from, (after) =>
       isIdleAfter(target, info, after),
     );

@@ -11,6 +11,7 @@ import { isAlive, type ProcessIdentity } from "#agent/host/supervision/process-i
 import { readPidFile } from "#agent/host/supervision/pid-file.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
+import { encode } from "#shared/databases/discovery/resp-encoder.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 
 /** The script that stops Redis writes on lease expiry. It documents its arguments and has its own directory. */
@@ -47,8 +48,7 @@ export async function writeFenceCommands(
   directory: string,
   commands: readonly (readonly string[])[],
 ): Promise<void> {
-  const text = (part: string): string => `$${Buffer.byteLength(part)}\r\n${part}\r\n`;
-  const encoded = commands.map((command) => `*${command.length}\r\n${command.map(text).join("")}`).join("");
+  const encoded = commands.map((command) => encode(command, 2)).join("");
   const path = join(directory, "silence");
   if (encoded === "") await rm(path, { force: true });
   else await writeFileAtomic(path, encoded, 0o600);

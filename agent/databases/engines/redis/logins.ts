@@ -73,12 +73,8 @@ export async function setUsers(
     );
     const on = user.name !== replicationUser || present?.on !== false;
     const target = { ...lacking.reduce((one, { right }) => withoutPermission(right, one), user), on };
-    if (
-      present !== undefined &&
-      hasPermission(WRITE_PERMISSION, present) &&
-      !hasPermission(WRITE_PERMISSION, target)
-    )
-      await redis.setUserAndDisconnect(target);
+    const couldWrite = present !== undefined && hasPermission(WRITE_PERMISSION, present);
+    if (couldWrite && !hasPermission(WRITE_PERMISSION, target)) await redis.setUserAndDisconnect(target);
     else if (present === undefined || !isSameUser(present, target)) await redis.setUser(target);
   }
   for (const name of users.filter((each) => !names.includes(each))) {

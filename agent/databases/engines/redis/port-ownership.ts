@@ -105,25 +105,19 @@ export class ManagedOwnership implements Ownership {
     const conflict = `${address}:${port} is taken by ${holder}`;
     // A TLS-only Redis can be recognized only by its program name.
     const isRedis = reply !== null || /redis|valkey/i.test(program ?? "");
-    const error = isRedis
-      ? foreignRedisError(conflict)
-      : new EngineUnreachable(`${conflict}, which is no Redis: ${PORT_CONFLICT_HINT}`, {
-          needsOperator: true,
-        });
+    const error = isRedis ? foreignRedisError(conflict) : conflictError(`${conflict}, which is no Redis`);
     this.#lastConflict = { inode, error };
     return error;
   }
 }
 
-const PORT_CONFLICT_HINT = "end it, or give this database another port";
+function conflictError(what: string, alternative = ""): EngineUnreachable {
+  const message = `${what}: end it, or give this database another port${alternative}`;
+  return new EngineUnreachable(message, { needsOperator: true });
+}
 
 function foreignRedisError(what: string): EngineUnreachable {
-  return new EngineUnreachable(
-    `${what}: ${PORT_CONFLICT_HINT}; or have it adopted, with "managed": false in \`engines\``,
-    {
-      needsOperator: true,
-    },
-  );
+  return conflictError(what, '; or have it adopted, with "managed": false in `engines`');
 }
 
 async function startedIn(workDir: string): Promise<ProcessIdentity | null> {

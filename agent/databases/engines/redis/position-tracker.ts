@@ -63,13 +63,9 @@ export class PositionTracker {
     const record = await this.#load(directory);
     const run = runIdOf(info);
     const isUntouched = isFresh(info, fenced);
+    const dumpFile = () => this.#locate(join(directory.text, options["dbfilename"] ?? ""));
     if (record?.run !== run && isUntouched)
-      await this.#write(
-        directory,
-        await startupRecord(record, info, () =>
-          this.#locate(join(directory.text, options["dbfilename"] ?? "")),
-        ),
-      );
+      await this.#write(directory, await startupRecord(record, info, dumpFile));
     const { start = null, position = "", at = 0 } = this.#record?.run === run ? this.#record : {};
     if (isUntouched && start !== null && start.own === info.get("master_replid"))
       return position === "" ? null : { position, at, isAll: start.isAll, atMost: start.atMost ?? null };
@@ -158,14 +154,8 @@ export class PositionTracker {
     // Without replicas the offset stays 0, and the first replica starts a new replication history.
     const isCertain = recorded.offset > 0 || recorded.history === splitPosition(position).history;
     if (isCertain || !Number.isFinite(onDiskMs)) return;
-    await this.#write(directory, {
-      run,
-      position: "",
-      seen: position,
-      at: at - onDiskMs,
-      bytes,
-      start: null,
-    });
+    const record = { run, position: "", seen: position, at: at - onDiskMs, bytes, start: null };
+    await this.#write(directory, record);
   }
 }
 
@@ -183,13 +173,8 @@ async function startupRecord(
     if (record.seen !== undefined && record.bytes !== null) {
       const { history } = splitPosition(record.seen);
       const atMost = advance(record.seen, bytes - record.bytes + UNWRITTEN_BYTES);
-      return {
-        ...empty,
-        position: `${history}:0`,
-        at: record.at,
-        bytes,
-        start: { own, isAll: false, atMost },
-      };
+      const start = { own, isAll: false, atMost };
+      return { ...empty, position: `${history}:0`, at: record.at, bytes, start };
     }
     const addedBytes = record.bytes === null ? -1 : bytes - record.bytes;
     // If the record is from an earlier restart, build on the upper bound computed then.

@@ -41,40 +41,28 @@ async function hostRedis(
   setting: EngineSetting,
   { uuid, directory, watcher, ...hosting }: HostingOptions,
 ): Promise<HostedEngine> {
-  const {
-    UNMANAGED_OWNERSHIP,
-    WATCHDOG_SCRIPT,
-    ManagedOwnership,
-    RedisEngine,
-    accessLoader,
-    configFileOf,
-    prepareStart,
-    redisStateFile,
-    moveLegacyWatchdog,
-    clearUpstream,
-    prepareCustomStart,
-    whyNotIsolable,
-  } = await loadRedis();
+  const driver = await loadRedis();
   const { workDir, listen, command, managed, files = {} } = setting;
   const { address, port } = listen;
   const isOwn = managed && command === null;
   const { bind, reachable } = isOwn ? withLoopback(address) : { bind: [], reachable: address };
+  const endpoint = { host: reachable, port };
   // The config is outside the data directory, so that Redis starts fenced even after losing its data.
   const file = join(directory, "redis.conf");
   const locate: typeof hosting.locate = async (path, purpose) =>
     path === file ? WorkloadPath.entry(file) : hosting.locate(path, purpose);
   const base = { workDir, locate };
   const statePath = join(directory, "redis.json");
-  const localState = redisStateFile(statePath);
+  const localState = driver.redisStateFile(statePath);
   // Create the config now, because it may be read before the start. The start reports any failure.
-  if (isOwn) await prepareStart(file, workDir, localState).catch(() => {});
+  if (isOwn) await driver.prepareStart(file, workDir, localState).catch(() => {});
   const options = ["--port", String(port), "--bind", ...bind, "--dir", workDir];
   const program = command ?? ([(await redisPrograms()).server, file, ...options] as const);
   const data = () => redisFiles(base, program, isOwn);
   const prepare = async (): Promise<readonly string[]> => {
     const extraArgs = isOwn
-      ? await prepareStart(file, workDir, localState)
-      : await prepareCustomStart(base, program, localState);
+      ? await driver.prepareStart(file, workDir, localState)
+      : await driver.prepareCustomStart(base, program, localState);
     await data()
       .then(syncData)
       .catch(() => {});
@@ -83,51 +71,34 @@ async function hostRedis(
   const isolation = isolationOf({ clock }, setting, {
     directory,
     shared: isOwn ? [{ path: directory, names: ["redis.conf"] }] : [],
-    endpoint: { host: reachable, port },
-    obstacle: () => whyNotIsolable({ ...setting, locate }, program),
+    endpoint,
+    obstacle: () => driver.whyNotIsolable({ ...setting, locate }, program),
   });
   const launched = { command: program, workDir, prepare, ...isolation };
   const watchdogDirectory = join(directory, "guard");
-  const legacyDirectory = await moveLegacyWatchdog(supervisor, watchdogDirectory);
+  const legacyDirectory = await driver.moveLegacyWatchdog(supervisor, watchdogDirectory);
   // Redis advances its offset only while it has a backlog, which it drops after an hour without replicas.
   const defaults = {
     ...(managed && { appendonly: "yes", "repl-backlog-ttl": "0" }),
     // If this Redis uses TLS for clients, its peers do too, so replication needs TLS.
     ...(files.tls_ca_file !== undefined && { "tls-replication": "yes" }),
   };
-  const watchdogCommand = [
-    "bash",
-    WATCHDOG_SCRIPT,
-    reachable,
-    String(port),
-    statePath,
-    legacyDirectory,
-  ] as const;
-  const endpoint = { host: reachable, port };
-  const loadAccess = accessLoader(files, watchdogDirectory, endpoint);
+  const watchdogArgs = [driver.WATCHDOG_SCRIPT, reachable, String(port), statePath, legacyDirectory];
+  const loadAccess = driver.accessLoader(files, watchdogDirectory, endpoint);
   // The watchdog may need the credentials before the first connection, which reports any invalid file.
   await loadAccess().catch(() => {});
   const ownership = managed
-    ? new ManagedOwnership({ ...endpoint, address, workDir, isDirect: isOwn })
-    : UNMANAGED_OWNERSHIP;
-  const managesConfigFile = managed && configFileOf(program, workDir) !== null;
-  const driver = {
-    uuid,
-    ...endpoint,
-    access: loadAccess,
-    ownership,
-    localState,
-    watchdogDirectory,
-    defaults,
-    managesConfigFile,
-    locate,
-  };
+    ? new driver.ManagedOwnership({ ...endpoint, address, workDir, isDirect: isOwn })
+    : driver.UNMANAGED_OWNERSHIP;
+  const managesConfigFile = managed && driver.configFileOf(program, workDir) !== null;
+  const connection = { ...endpoint, access: loadAccess, ownership, localState };
+  const settings = { uuid, ...connection, watchdogDirectory, defaults, managesConfigFile, locate };
   return {
-    engine: new RedisEngine({ clock }, driver),
+    engine: new driver.RedisEngine({ clock }, settings),
     run: managed ? () => supervisor.run(launched, watcher) : null,
     data,
-    clearUpstream: () => clearUpstream(base, program, localState),
-    startWatchdog: () => supervisor.run({ command: [...watchdogCommand], workDir: watchdogDirectory }),
+    clearUpstream: () => driver.clearUpstream(base, program, localState),
+    startWatchdog: () => supervisor.run({ command: ["bash", ...watchdogArgs], workDir: watchdogDirectory }),
     shard: null,
     completeUpgrade: null,
   };

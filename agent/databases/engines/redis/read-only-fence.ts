@@ -30,7 +30,7 @@ export async function fenceWrites({ redis, localState }: RedisContext): Promise<
     await localState.change({ replicasNeeded: needed }).catch(ignore);
     await redis.setOption(REPLICAS_NEEDED, FENCE_REPLICA_COUNT);
   }
-  await blockScripts(redis, localState);
+  await blockScripts({ redis, localState });
   if (needed === FENCE_REPLICA_COUNT) return;
   const info = await redis.info();
   const fencedAt = { position: positionOf(info), runId: info.get("run_id") ?? "" };
@@ -39,7 +39,7 @@ export async function fenceWrites({ redis, localState }: RedisContext): Promise<
   void localState.change({ sealedAt: fencedAt }).catch(ignore);
 }
 
-async function blockScripts(redis: RedisCommands, localState: RedisStateFile): Promise<void> {
+async function blockScripts({ redis, localState }: RedisContext): Promise<void> {
   if (!scriptsBypassFence(await redis.info())) return;
   const users = (await redis.users()).filter((user) => user.on && hasPermission(SCRIPT_PERMISSION, user));
   await localState.change({ silenced: await savedScriptRules(localState, users) }).catch(ignore);
@@ -50,12 +50,8 @@ async function blockScripts(redis: RedisCommands, localState: RedisStateFile): P
 export async function scriptBlockingCommands(redis: RedisCommands): Promise<readonly (readonly string[])[]> {
   if (!scriptsBypassFence(await redis.info())) return [];
   const users = (await redis.users()).filter((user) => user.on && hasPermission(SCRIPT_PERMISSION, user));
-  return users.map(({ name }) => [
-    "ACL",
-    "SETUSER",
-    name,
-    ...SCRIPT_PERMISSION.revokes.map((part) => `-${part}`),
-  ]);
+  const denied = SCRIPT_PERMISSION.revokes.map((part) => `-${part}`);
+  return users.map(({ name }) => ["ACL", "SETUSER", name, ...denied]);
 }
 
 export async function allowScripts({ redis, localState }: RedisContext): Promise<void> {
@@ -78,10 +74,8 @@ async function savedScriptRules(
   users: readonly AclUser[],
 ): Promise<Record<string, string[]>> {
   const { silenced } = await localState.read();
-  return {
-    ...silenced,
-    ...Object.fromEntries(users.map((user) => [user.name, explicitRulesFor(SCRIPT_PERMISSION, user)])),
-  };
+  const saved = users.map((user) => [user.name, explicitRulesFor(SCRIPT_PERMISSION, user)] as const);
+  return { ...silenced, ...Object.fromEntries(saved) };
 }
 
 function ignore(): void {}
@@ -131,10 +125,7 @@ export async function saveConfig(database: RedisContext): Promise<void> {
   const { redis, localState } = database;
   const overrides = [...(await incompleteAofOverrides(database))];
   if (!(await localState.read()).alone)
-    overrides.push(
-      ...(await fenceOverrides(redis, localState)),
-      ...(await blockReplicaOverrides(redis, localState)),
-    );
+    overrides.push(...(await fenceOverrides(database)), ...(await blockReplicaOverrides(database)));
   await redis.save([...overrides, ...(await aofReplayOverrides(database))]);
 }
 
@@ -142,10 +133,7 @@ export async function saveConfig(database: RedisContext): Promise<void> {
  * Redis 7.0 and Valkey replay the transactions in the append-only file with the default user's permissions, and silently drop those it may not
  * run. So a default user that may not write starts with that permission, but disabled until the agent has configured it.
  */
-async function aofReplayOverrides({
-  redis,
-  localState,
-}: RedisContext): Promise<readonly TemporaryOverride[]> {
+async function aofReplayOverrides({ redis, localState }: RedisContext): Promise<TemporaryOverride[]> {
   if ((await localState.read()).ownUser === null) return [];
   const user = (await redis.users()).find(({ name }) => name === DEFAULT_USER);
   if (user === undefined || hasPermission(WRITE_PERMISSION, user)) return [];
@@ -153,10 +141,7 @@ async function aofReplayOverrides({
   return [{ set, undo: userCommand(user) }];
 }
 
-async function fenceOverrides(
-  redis: RedisCommands,
-  localState: RedisStateFile,
-): Promise<readonly TemporaryOverride[]> {
+async function fenceOverrides({ redis, localState }: RedisContext): Promise<TemporaryOverride[]> {
   const { [REPLICAS_NEEDED]: needed = "0" } = await redis.options([REPLICAS_NEEDED]);
   if (needed === FENCE_REPLICA_COUNT) return [];
   await localState.change({ replicasNeeded: needed });
@@ -168,10 +153,7 @@ async function fenceOverrides(
  * Returns overrides that block replicas after a restart, since they reconnect before the agent does. A dedicated
  * replication user is disabled; other users, which the application or agent may need, only lose the permission to sync.
  */
-async function blockReplicaOverrides(
-  redis: RedisCommands,
-  localState: RedisStateFile,
-): Promise<readonly TemporaryOverride[]> {
+async function blockReplicaOverrides({ redis, localState }: RedisContext): Promise<TemporaryOverride[]> {
   const { replicationUser, barred: before } = await localState.read();
   const users = (await redis.users()).filter(({ on }) => on);
   const syncUsers = users.filter((user) => hasPermission(SYNC_PERMISSION, user));

@@ -2,6 +2,7 @@ import { once } from "node:events";
 import { connect as connectTcp, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 
+import { encode } from "#shared/databases/discovery/resp-encoder.ts";
 import type { Access } from "./connection-credentials.ts";
 import { splitPosition, type Info } from "./parse-info.ts";
 
@@ -50,10 +51,10 @@ async function readAfter(
     const signal = AbortSignal.timeout(RESPONSE_MS_MAX);
     await once(socket, secure ? "secureConnect" : "connect", { signal });
     signal.addEventListener("abort", () => socket.destroy());
-    const psync = encodeCommand(renamed.get("PSYNC") ?? "PSYNC", history, String(offset + 1));
+    const psync = encode([renamed.get("PSYNC") ?? "PSYNC", history, String(offset + 1)], 2);
     // Redis accepts `PSYNC` only when no reply is pending.
     let hasSentPsync = login === null;
-    socket.write(login === null ? psync : encodeCommand("AUTH", login.name, login.password));
+    socket.write(login === null ? psync : encode(["AUTH", login.name, login.password], 2));
     let received = "";
     for await (const data of socket) {
       received += (data as Buffer).toString("latin1");
@@ -74,12 +75,6 @@ async function readAfter(
   } finally {
     socket.destroy();
   }
-}
-
-function encodeCommand(...words: readonly string[]): string {
-  return [`*${words.length}`, ...words.flatMap((word) => [`$${Buffer.byteLength(word)}`, word]), ""].join(
-    "\r\n",
-  );
 }
 
 /** Returns the command names in a replication stream, with "?" for an unparsable remainder. */

@@ -3,6 +3,7 @@ import { join, resolve } from "node:path";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { runTool } from "#agent/host/programs/run-tool.ts";
+import { readIfExists } from "#agent/databases/engines/state-file.ts";
 import { DEFAULT_USER } from "#shared/databases/port-users.ts";
 import { errorCode } from "#shared/lib/error-code.ts";
 import { parseConfig, type ConfigBase } from "./data-files.ts";
@@ -38,12 +39,7 @@ export async function prepareStart(
   workDir: string,
   localState: RedisStateFile,
 ): Promise<readonly string[]> {
-  const text = await WorkloadPath.entry(file)
-    .readText()
-    .catch((error: unknown) => {
-      if (errorCode(error) === "ENOENT") return null;
-      throw error;
-    });
+  const text = await readIfExists(file);
   if (text === null) {
     const password = await ensureAgentPassword(localState, AGENT_USER);
     await writeFileAtomic(file, initialConfig(await installedVersion(), password), 0o600);
@@ -121,8 +117,7 @@ async function hasAppendOnlyFile(options: ReadonlyMap<string, string>, workDir: 
 }
 
 async function installedVersion(): Promise<string> {
-  const { stdout } = await runTool([(await redisPrograms()).server, "--version"], {
-    timeout: VERSION_MS_MAX,
-  });
+  const { server } = await redisPrograms();
+  const { stdout } = await runTool([server, "--version"], { timeout: VERSION_MS_MAX });
   return /\bv=(\d[\d.]*)/.exec(stdout)?.[1] ?? "";
 }

@@ -8,6 +8,8 @@ import { VCLOCK_COMPARATOR } from "#shared/model/replication-positions.ts";
 import { majorityOf, QUORUM_OPTION } from "#shared/databases/ha/write-quorum.ts";
 import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
 
+type DesiredSet = NonNullable<DesiredEngineState["replicaSet"]>;
+
 /** The properties of a Tarantool database that do not depend on its desired configuration. */
 export interface TarantoolInstance {
   readonly uuid: string;
@@ -125,9 +127,8 @@ export function planChange(
   const different = targets.filter(
     ({ name, value }) => value === null || removed.includes(name) || current.cfg[name] !== value,
   );
-  const uris = (isMaster ? sourcesOfPrimary(current, desired, sources) : sources.slice(0, 1)).map(
-    ({ uri }) => uri,
-  );
+  const upstreams = isMaster ? sourcesOfPrimary(current, desired, sources) : sources.slice(0, 1);
+  const uris = upstreams.map(({ uri }) => uri);
   const sourcesMatch =
     uris.toSorted().join(" ") === current.sources.toSorted().join(" ") && !needsReconnect(current);
 
@@ -182,7 +183,7 @@ function needsReconnect(current: RunningState): boolean {
 
 function setOf(
   self: TarantoolInstance,
-  set: NonNullable<DesiredEngineState["replicaSet"]>,
+  set: DesiredSet,
   logins: readonly ManagedLogin[],
 ): NonNullable<StartRequest["set"]> {
   return { uuid: set.uuid, logins, members: othersOf(self, set).map(({ uuid }) => uuid) };
@@ -210,10 +211,7 @@ function targetOf(self: TarantoolInstance, desired: DesiredEngineState): Target 
   return { options, logins, sources, isMaster: replicaSet.master.uuid === self.uuid };
 }
 
-function othersOf(
-  self: TarantoolInstance,
-  { master, peers }: NonNullable<DesiredEngineState["replicaSet"]>,
-): readonly Peer[] {
+function othersOf(self: TarantoolInstance, { master, peers }: DesiredSet): readonly Peer[] {
   const rest = peers.filter(({ uuid }) => uuid !== master.uuid);
   return [master, ...rest].filter(({ uuid }) => uuid !== self.uuid);
 }

@@ -138,12 +138,8 @@ export class TarantoolEngine implements Engine {
   async renewLease(lease: Lease): Promise<boolean> {
     // If writing the lease file fails, the console call below still renews the lease.
     void writeLeaseFile(dirname(this.#options.adminSocket), lease).catch(() => {});
-    const { prolonged = false } = await this.#execute(
-      "prolong",
-      leaseOf(lease),
-      ENGINE_LEASE_RESPONSE_MS_MAX,
-    );
-    return prolonged;
+    const outcome = await this.#execute("prolong", leaseOf(lease), ENGINE_LEASE_RESPONSE_MS_MAX);
+    return outcome.prolonged ?? false;
   }
 
   async flush(): Promise<boolean> {

@@ -29,10 +29,8 @@ export const TARANTOOL: EngineDriver = {
   verifyDump: async ({ directory: cwd, files, memoryBytes, signal }, fitsInMemory) => {
     const snapshots = files.filter((name) => name.endsWith(".snap"));
     // Verify checksums here: `xlog.pairs` skips damaged blocks, and startup does not read vinyl's run files.
-    for (const name of [
-      ...(fitsInMemory ? [] : snapshots),
-      ...files.filter((one) => /\.(?:run|index)$/.test(one)),
-    ])
+    const runFiles = files.filter((name) => /\.(?:run|index)$/.test(name));
+    for (const name of fitsInMemory ? runFiles : [...snapshots, ...runFiles])
       if (!(await isIntact(new WorkloadPath(cwd).below(name), signal)))
         throw new Error(`it cannot be opened: ${name} is damaged`);
     const args = fitsInMemory

@@ -9,10 +9,7 @@ export const Vclock = Type.Record(Type.String({ pattern: "^\\d+$" }), Type.Integ
   additionalProperties: false,
 });
 
-const LinkStatus = {
-  status: Type.String(),
-  message: Type.Optional(Type.String()),
-};
+const LinkStatus = { status: Type.String(), message: Type.Optional(Type.String()) };
 
 const Member = Type.Object({
   uuid: Type.String(),
