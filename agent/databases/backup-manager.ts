@@ -70,28 +70,21 @@ export class BackupManager implements Disposable {
     if (this.#setting === null) return null;
     const store = await this.#storeOf(this.#setting);
     const statusOf = (uuid: string) => neighbours.statusOf(uuid);
-    const scheduler = new BackupScheduler(
-      { registry, self, clock, log, store, statusOf },
-      databases,
-      this.#setting,
-    );
+    const deps = { registry, self, clock, log, store, statusOf };
+    const scheduler = new BackupScheduler(deps, databases, this.#setting);
     scheduler.start();
     this.#scheduler = scheduler;
     return scheduler;
   }
 
   async take({ uuid }: Database, { job, signal }: HostTask): Promise<unknown> {
-    const what = "back it up";
     try {
       const backup = await this.#scheduler?.take(uuid, job, signal);
       return { id: backup?.id, bytes: backup?.bytes, checked: backup?.checked };
     } catch (error) {
       signal.throwIfAborted();
       if (error instanceof AppError) throw error;
-      throw new AppError("change_refused", {
-        what,
-        reason: errorMessage(error),
-      });
+      throw new AppError("change_refused", { what: "back it up", reason: errorMessage(error) });
     }
   }
 

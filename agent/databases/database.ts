@@ -13,7 +13,6 @@ import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts"
 import type { DecryptLogins } from "#shared/registry/queries/logins.ts";
 import type { BackupScheduler } from "./backups/scheduler.ts";
 import type { BackupSource } from "./backups/store-interface.ts";
-import type { DataFiles } from "./engines/data-files.ts";
 import type { HostedEngine } from "./engines/engine-kind.ts";
 import { Configurator } from "#agent/databases/ha/configure.ts";
 import { FAILSAFE_LEASE_MS, FailsafeGrant } from "#shared/databases/ha/failsafe-lease.ts";
@@ -77,16 +76,12 @@ interface TaskParts {
   readonly report: () => Promise<EngineReport | null>;
 }
 
-type Parts = readonly [
-  Engine,
-  Configurator,
-  PrimaryRoleReconciler,
-  HangMonitor,
-  InSyncMonitor,
-  Reinitializer,
-  LegacyIsolator,
-  Sharder | null,
-];
+interface Options {
+  readonly setting: EngineSetting;
+  /** The agent's state directory for this database. */
+  readonly directory: string;
+  readonly locate: Locate;
+}
 
 /** A local database: its engine driver and the loops that manage it. */
 export class Database implements AsyncDisposable {
@@ -96,14 +91,13 @@ export class Database implements AsyncDisposable {
   readonly workDir: string;
   readonly agentDir: string;
   readonly locate: Locate;
+  readonly engine: Engine;
   readonly #clock: Clock;
   readonly #localState: LocalStateStore;
   readonly #registry: Registry;
-  readonly #data: () => Promise<DataFiles>;
+  readonly #hosted: HostedEngine;
   readonly #installed: () => Promise<string | null>;
-  readonly #completeUpgrade: HostedEngine["completeUpgrade"];
   readonly #failsafeLease: FailsafeGrant;
-  readonly #engine: Engine;
   readonly #configurator: Configurator;
   readonly #primaryRole: PrimaryRoleReconciler;
   readonly #hangMonitor: HangMonitor;
@@ -118,163 +112,116 @@ export class Database implements AsyncDisposable {
   /** Why the agent cannot access the database, if the cause needs operator action. */
   #accessError: string | null = null;
 
-  private constructor(
-    { clock, localState, registry }: Deps,
-    {
-      setting,
-      directory,
-      locate,
-      data,
-      installed,
-      completeUpgrade,
-      exitReason,
-      failsafeLease,
-    }: {
-      readonly setting: EngineSetting;
-      readonly directory: string;
-      readonly locate: Locate;
-      readonly data: () => Promise<DataFiles>;
-      readonly installed: () => Promise<string | null>;
-      readonly completeUpgrade: HostedEngine["completeUpgrade"];
-      readonly exitReason: ExitReason;
-      readonly failsafeLease: FailsafeGrant;
-    },
-    parts: Parts,
-  ) {
-    this.#clock = clock;
-    this.#localState = localState;
-    this.name = setting.name;
-    this.kind = setting.engine;
-    this.managed = setting.managed;
-    this.workDir = setting.workDir;
-    this.agentDir = directory;
-    this.locate = locate;
-    this.#registry = registry;
-    this.#data = data;
-    this.#installed = installed;
-    this.#completeUpgrade = completeUpgrade;
-    this.#failsafeLease = failsafeLease;
-    this.#exitReason = exitReason;
-    [
-      this.#engine,
-      this.#configurator,
-      this.#primaryRole,
-      this.#hangMonitor,
-      this.#inSyncMonitor,
-      this.#reinitializer,
-      this.#legacyIsolator,
-      this.#sharder,
-    ] = parts;
-  }
-
-  /** @param directory The agent's state directory for this database. */
-  static async start(
-    deps: Deps,
-    {
-      setting,
-      directory,
-      locate,
-    }: { readonly setting: EngineSetting; readonly locate: Locate; readonly directory: string },
-  ): Promise<Database> {
-    const { uuid } = deps.localState.current;
-    const started = (): void => {
-      configurator.started();
-      primaryRole.wake();
-      legacyIsolator.wake();
-      sharder?.wake();
-    };
-    // Process events can arrive before the components that handle them are constructed.
-    const ready = Promise.withResolvers<void>();
+  private constructor(deps: Deps, options: Options, hosted: HostedEngine, exitReason: ExitReason) {
+    const { setting } = options;
     const { managed, workDir } = setting;
-    const exitReason = new ExitReason(workDir);
-    const hosted = await DRIVERS[setting.engine].host(deps, setting, {
-      uuid,
-      directory,
-      locate,
-      watcher: {
-        started: () => void ready.promise.then(started),
-        ended: (reason) => {
-          exitReason.record(reason);
-          void ready.promise.then(() => primaryRole.wake());
-        },
-      },
-    });
+    const { uuid } = deps.localState.current;
     const engine = timedCalls(hosted.engine, deps.clock, ({ call, ...how }) =>
       deps.timings?.recordDriverCall(setting.engine, call, how),
     );
+    this.name = setting.name;
+    this.kind = setting.engine;
+    this.managed = managed;
+    this.workDir = workDir;
+    this.agentDir = options.directory;
+    this.locate = options.locate;
+    this.engine = engine;
+    this.#clock = deps.clock;
+    this.#localState = deps.localState;
+    this.#registry = deps.registry;
+    this.#hosted = hosted;
+    this.#exitReason = exitReason;
+    // A custom command may run any binary, so the installed version does not apply to it.
+    const isOwn = managed && setting.command === null;
+    this.#installed = async () => (isOwn ? deps.installedVersion(setting.engine) : null);
     const { shard } = hosted;
-    const sharder = shard && new Sharder({ ...deps, shard }, { uuid, workDir });
-    const reinitializer = new Reinitializer({ ...deps, ...hosted, engine }, setting);
-    const configurator = new Configurator({
+    this.#sharder = shard && new Sharder({ ...deps, shard }, { uuid, workDir });
+    this.#reinitializer = new Reinitializer({ ...deps, ...hosted, engine }, setting);
+    this.#configurator = new Configurator({
       ...deps,
       engine,
-      reinitializer,
+      reinitializer: this.#reinitializer,
       isPrimary: async (primary) => (await deps.reportOf(primary))?.takesWrites === true,
       describeDivergence: () => deps.describeDivergence(uuid),
       describeOtherOwner: () => deps.describeOtherOwner(uuid),
     });
     // Unmanaged processes send no start event, so polling detects restarts.
-    const restarted = managed ? () => {} : started;
-    const hangMonitor = new HangMonitor(
-      { ...deps, engine, restarted, diverged: () => configurator.wake() },
+    const restarted = managed ? () => {} : () => this.#onProcessStart();
+    this.#hangMonitor = new HangMonitor(
+      { ...deps, engine, restarted, diverged: () => this.#configurator.wake() },
       setting,
     );
-    const inSyncMonitor = new InSyncMonitor(
-      { ...deps, engine, onWriteError: (reason) => primaryRole.setWriteError(reason) },
+    this.#inSyncMonitor = new InSyncMonitor(
+      { ...deps, engine, onWriteError: (reason) => this.#primaryRole.setWriteError(reason) },
       { uuid },
     );
-    const failsafeLease = new FailsafeGrant(
+    this.#failsafeLease = new FailsafeGrant(
       deps.localState.current.consented === null ? undefined : uptimeMs() + FAILSAFE_LEASE_MS,
     );
-    const reportedReplicas = () => inSyncMonitor.reported;
-    const primaryRole = new PrimaryRoleReconciler({
+    const reportedReplicas = () => this.#inSyncMonitor.reported;
+    this.#primaryRole = new PrimaryRoleReconciler({
       ...deps,
       uptimeMs,
       engine,
       leases: new PrimaryLease({ ...deps, uptimeMs, reportedReplicas }, { node: uuid }),
-      hasGrantedFailsafeLease: () => failsafeLease.isActive(uptimeMs()),
-      findCandidate: (waitMs) => inSyncMonitor.bestCandidate(waitMs),
+      hasGrantedFailsafeLease: () => this.#failsafeLease.isActive(uptimeMs()),
+      findCandidate: (waitMs) => this.#inSyncMonitor.bestCandidate(waitMs),
       isActive: activityProbe(deps.supervisor, workDir),
       startWatchdog: () => hosted.startWatchdog(),
       hasEnded: async () => managed && deps.supervisor.hasEnded(workDir),
       fence: (leaseMs) => fence(deps, setting, leaseMs),
       onPromoted: () => {
-        inSyncMonitor.wake();
-        configurator.wake();
-        sharder?.wake();
+        this.#inSyncMonitor.wake();
+        this.#configurator.wake();
+        this.#sharder?.wake();
       },
     });
-    const legacyIsolator = new LegacyIsolator(
+    this.#legacyIsolator = new LegacyIsolator(
       {
         ...deps,
         needsIsolation: () => deps.supervisor.isLegacyUnisolated(workDir),
         whyNotIsolated: () => deps.supervisor.whyNotIsolated(workDir),
-        restart: () => reinitializer.restart(),
-        switchOver: (reason, signal) => primaryRole.switchOver(reason, signal),
+        restart: () => this.#reinitializer.restart(),
+        switchOver: (reason, signal) => this.#primaryRole.switchOver(reason, signal),
       },
       { uuid },
     );
-    ready.resolve();
-    reinitializer.start();
-    configurator.start();
-    sharder?.start();
-    primaryRole.start();
-    inSyncMonitor.start();
-    hangMonitor.start();
-    legacyIsolator.start();
-    // A custom command may run any binary, so the installed version does not apply to it.
-    const isOwn = managed && setting.command === null;
-    const installed = async () => (isOwn ? deps.installedVersion(setting.engine) : null);
-    const { data, completeUpgrade } = hosted;
-    return new Database(
-      deps,
-      { setting, directory, locate, data, installed, completeUpgrade, exitReason, failsafeLease },
-      [engine, configurator, primaryRole, hangMonitor, inSyncMonitor, reinitializer, legacyIsolator, sharder],
-    );
   }
 
-  get engine(): Engine {
-    return this.#engine;
+  static async start(deps: Deps, options: Options): Promise<Database> {
+    const { setting, directory, locate } = options;
+    // Process events can arrive before the components that handle them are constructed.
+    const ready = Promise.withResolvers<Database>();
+    const exitReason = new ExitReason(setting.workDir);
+    const hosted = await DRIVERS[setting.engine].host(deps, setting, {
+      uuid: deps.localState.current.uuid,
+      directory,
+      locate,
+      watcher: {
+        started: () => void ready.promise.then((one) => one.#onProcessStart()),
+        ended: (reason) => {
+          exitReason.record(reason);
+          void ready.promise.then((one) => one.#primaryRole.wake());
+        },
+      },
+    });
+    const database = new Database(deps, options, hosted, exitReason);
+    ready.resolve(database);
+    database.#reinitializer.start();
+    database.#configurator.start();
+    database.#sharder?.start();
+    database.#primaryRole.start();
+    database.#inSyncMonitor.start();
+    database.#hangMonitor.start();
+    database.#legacyIsolator.start();
+    return database;
+  }
+
+  #onProcessStart(): void {
+    this.#configurator.started();
+    this.#primaryRole.wake();
+    this.#legacyIsolator.wake();
+    this.#sharder?.wake();
   }
 
   get uuid(): string {
@@ -293,38 +240,12 @@ export class Database implements AsyncDisposable {
   }
 
   reinitialize(task: HostTask): Promise<unknown> {
-    const [clock, localState, configurator, reinitializer] = [
-      this.#clock,
-      this.#localState,
-      this.#configurator,
-      this.#reinitializer,
-    ];
-    return runReinitializeTask(task, {
-      clock,
-      localState,
-      configurator,
-      reinitializer,
-      report: () => this.#report(),
-    });
+    return runReinitializeTask(task, { ...this.parts, localState: this.#localState });
   }
 
   restore(task: HostTask, source: BackupSource, encryptionKeyFile: string | undefined): Promise<unknown> {
-    const [clock, registry, configurator, reinitializer] = [
-      this.#clock,
-      this.#registry,
-      this.#configurator,
-      this.#reinitializer,
-    ];
-    const of = { uuid: this.uuid, kind: this.kind, data: this.#data, report: () => this.#report() };
-    return runRestoreTask(task, {
-      clock,
-      registry,
-      configurator,
-      reinitializer,
-      source,
-      encryptionKeyFile,
-      ...of,
-    });
+    const { data } = this.#hosted;
+    return runRestoreTask(task, { ...this.parts, uuid: this.uuid, data, source, encryptionKeyFile });
   }
 
   get parts(): TaskParts {
@@ -335,7 +256,7 @@ export class Database implements AsyncDisposable {
       configurator: this.#configurator,
       reinitializer: this.#reinitializer,
       installed: this.#installed,
-      completeUpgrade: this.#completeUpgrade,
+      completeUpgrade: this.#hosted.completeUpgrade,
       report: () => this.#report(),
     };
   }
@@ -351,7 +272,7 @@ export class Database implements AsyncDisposable {
   /** Returns why the engine would reject these options; null if they are valid or cannot be checked now. */
   async validateOptions(cfg: Readonly<Record<string, unknown>>): Promise<string | null> {
     try {
-      await this.#engine.validateOptions(cfg);
+      await this.engine.validateOptions(cfg);
       return null;
     } catch (error) {
       return error instanceof CfgRefused ? truncate(error.message) : null;
@@ -400,12 +321,12 @@ export class Database implements AsyncDisposable {
     ].filter((part) => part !== null);
     await Promise.all(parts.map((part) => part[Symbol.asyncDispose]()));
     await this.#reinitializer[Symbol.asyncDispose]();
-    await this.#engine[Symbol.asyncDispose]();
+    await this.engine[Symbol.asyncDispose]();
   }
 
   /** Returns the engine's report, or null if the engine does not respond in time. */
   async #report(): Promise<EngineReport | null> {
-    this.#pendingReport ??= this.#engine
+    this.#pendingReport ??= this.engine
       .report()
       .then(
         (report) => {

@@ -45,6 +45,7 @@ import { DUPLICATE_UUID_HINT, PeerDatabases } from "#agent/databases/ha/peer-sta
 import { ProvisionedDatabases } from "./provisioned-databases.ts";
 import type { MeshEngineReports } from "./status-rpc.ts";
 import { OrphanCleaner } from "#agent/databases/data/orphan-cleanup.ts";
+import { STOP_OPTIONS } from "./data/reinitializer.ts";
 
 interface Deps {
   readonly registry: Registry;
@@ -79,8 +80,6 @@ interface Options {
 /** Default of the setting `database.patience_s`. */
 const DEFAULT_BUSY_TIMEOUT_MS = 30_000;
 
-const STOP_OPTIONS = { timeoutMs: 60_000, sigtermIntervalMs: 1000 };
-
 /** A local database, whether declared in the settings or provisioned by the cluster. */
 interface DatabaseEntry {
   readonly setting: EngineSetting;
@@ -112,10 +111,8 @@ export class Databases implements AsyncDisposable {
 
   private constructor(
     deps: Deps,
-    {
-      entries,
-      provisioned,
-    }: { readonly entries: DatabaseEntry[]; readonly provisioned: ProvisionedDatabases },
+    entries: DatabaseEntry[],
+    provisioned: ProvisionedDatabases,
     { dataDir, busyTimeoutMs = DEFAULT_BUSY_TIMEOUT_MS, endWithAgent = false, backups }: Options,
   ) {
     this.#deps = deps;
@@ -160,7 +157,7 @@ export class Databases implements AsyncDisposable {
       }
       entries.push({ setting, localState, directory });
     }
-    const databases = new Databases(deps, { entries, provisioned }, options);
+    const databases = new Databases(deps, entries, provisioned, options);
     await databases.installed.refresh();
     return databases;
   }
@@ -186,14 +183,8 @@ export class Databases implements AsyncDisposable {
   }
 
   readonly taskHandlers: readonly TaskHandler[] = [
-    {
-      name: REINITIALIZE_TASK,
-      execute: (task) => this.#requireDatabase(String(task.params["node"])).reinitialize(task),
-    },
-    {
-      name: BACKUP_TASK,
-      execute: async (task) => this.#backups.take(this.#requireDatabase(String(task.params["node"])), task),
-    },
+    { name: REINITIALIZE_TASK, execute: (task) => this.#databaseFor(task).reinitialize(task) },
+    { name: BACKUP_TASK, execute: async (task) => this.#backups.take(this.#databaseFor(task), task) },
     { name: RESTORE_TASK, execute: (task) => this.#restore(task) },
     { name: SWITCHOVER_TASK, execute: async (task) => runSwitchoverTask(task, this.#partsFor(task)) },
     { name: VALIDATE_TASK, execute: (task) => this.#validateChange(task) },
@@ -296,7 +287,7 @@ export class Databases implements AsyncDisposable {
   async #provision({ params, signal }: HostTask): Promise<unknown> {
     const desired = Value.Parse(HostedDatabase, params);
     const { registry, self } = this.#deps;
-    if (!this.#entries.some(({ localState }) => localState.current.uuid === desired.uuid)) {
+    if (this.settingOf(desired.uuid) === undefined) {
       const { addr = "127.0.0.1" } = registry.state.members.get(self) ?? {};
       await DRIVERS[desired.engine].load();
       const setting = await this.#provisioned.add(desired, addr).catch(async (error: unknown) => {
@@ -394,30 +385,28 @@ export class Databases implements AsyncDisposable {
     const { log } = this.#deps;
     try {
       await Promise.all(inheriting.map(({ localState, uuid }) => localState.adopt(uuid)));
-      log.info(
-        { engines: inheriting.map(({ setting }) => setting.name) },
-        "databases inherited their previous uuids",
-      );
+      const engines = inheriting.map(({ setting }) => setting.name);
+      log.info({ engines }, "databases inherited their previous uuids");
       this.#hasInherited.resolve();
     } catch (err) {
       log.warn({ err }, "failed to restore the databases' previous uuids");
     }
   }
 
-  #partsFor({ params }: HostTask) {
-    return { ...this.#requireDatabase(String(params["node"])).parts, neighbours: this.#neighbours };
+  #partsFor(task: HostTask) {
+    return { ...this.#databaseFor(task).parts, neighbours: this.#neighbours };
   }
 
   /** Rejects with `cfg_error` if a change would give a database invalid options. */
-  async #validateChange({ params }: HostTask): Promise<null> {
-    const database = this.#requireDatabase(String(params["node"]));
+  async #validateChange(task: HostTask): Promise<null> {
+    const database = this.#databaseFor(task);
     const { uuid, name, kind } = database;
     const { cfg = {} } = this.#deps.registry.state.nodes.get(uuid) ?? {};
-    const change = Value.Parse(SetChange, params);
+    const change = Value.Parse(SetChange, task.params);
     if (change.promise === "safe" && (await database.parts.report())?.tls === true) {
-      const why =
+      const reason =
         "it speaks TLS, so that the hosts at its port cannot ask it which copies have a write; let the application send WAIT";
-      throw new AppError("change_refused", { what: `make ${name} promise safe`, reason: why });
+      throw new AppError("change_refused", { what: `make ${name} promise safe`, reason });
     }
     const reason = await database.validateOptions(cfgAfter(cfg, change, kind));
     if (reason !== null) throw new AppError("cfg_error", { where: `the options of ${name}`, reason });
@@ -425,15 +414,13 @@ export class Databases implements AsyncDisposable {
   }
 
   async #restore(task: HostTask): Promise<unknown> {
-    const { node, from } = task.params as unknown as RestoreParams;
-    return this.#requireDatabase(node).restore(
-      task,
-      this.#backups.sourceAt(from),
-      this.#backups.encryptionKeyFile,
-    );
+    const { from } = task.params as unknown as RestoreParams;
+    const database = this.#databaseFor(task);
+    return database.restore(task, this.#backups.sourceAt(from), this.#backups.encryptionKeyFile);
   }
 
-  #requireDatabase(uuid: string): Database {
+  #databaseFor({ params }: HostTask): Database {
+    const uuid = String(params["node"]);
     const database = this.#running.find((one) => one.uuid === uuid);
     if (database === undefined)
       throw new AppError("not_found", { what: `the database ${uuid} on this host` });

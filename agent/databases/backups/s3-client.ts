@@ -20,9 +20,9 @@ const TRANSIENT_STATUSES = new Set([429, 500, 502, 503, 504]);
 const TRANSIENT_CODES = new Set(["InternalError", "RequestTimeout", "ServiceUnavailable", "SlowDown"]);
 const TEXT_CHARS_MAX = 300;
 
-type Method = "GET" | "PUT" | "POST" | "DELETE";
+export type Method = "GET" | "PUT" | "POST" | "DELETE";
 
-interface RequestOptions {
+export interface RequestOptions {
   readonly query?: Readonly<Record<string, string>>;
   readonly body?: Uint8Array | string;
   readonly headers?: Readonly<Record<string, string>>;

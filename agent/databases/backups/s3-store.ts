@@ -8,7 +8,7 @@ import type { BucketSetting } from "#agent/ports/database-backups.ts";
 import { UNFINISHED_MS_MAX } from "#shared/databases/backup-ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
-import { BucketClient, BucketError, xmlTexts } from "./s3-client.ts";
+import { BucketClient, BucketError, xmlTexts, type Method, type RequestOptions } from "./s3-client.ts";
 import {
   MANIFEST_FILE,
   parseManifest,
@@ -25,6 +25,8 @@ const CHUNK_BYTES = 2 * 2 ** 20;
 /** Timeout for cleaning up a failed upload. Any remainder is deleted later. */
 const CLEANUP_MS_MAX = 5000;
 const CONCURRENT_READS_MAX = 8;
+
+type Query = Readonly<Record<string, string>>;
 
 interface Upload {
   /** The object key without the configured prefix. */
@@ -109,12 +111,7 @@ export class BucketStore implements BackupStore {
     return 0;
   }
 
-  #request(
-    method: Parameters<BucketClient["request"]>[0],
-    name: string,
-    options: Parameters<BucketClient["request"]>[2],
-    signal: AbortSignal,
-  ): ReturnType<BucketClient["request"]> {
+  #request(method: Method, name: string, options: RequestOptions, signal: AbortSignal) {
     return this.#client.request(method, this.#prefix + name, options, signal);
   }
 
@@ -163,20 +160,13 @@ export class BucketStore implements BackupStore {
     );
   }
 
-  async #listPages(
-    options: Readonly<Record<string, string>>,
-    signal: AbortSignal,
-  ): Promise<readonly string[]> {
+  async #listPages(options: Query, signal: AbortSignal): Promise<readonly string[]> {
     const pages: string[] = [];
     let next: string | undefined;
     do {
       const more = next === undefined ? {} : { "continuation-token": next };
-      const { body } = await this.#client.request(
-        "GET",
-        "",
-        { query: { "list-type": "2", ...options, ...more } },
-        signal,
-      );
+      const query = { "list-type": "2", ...options, ...more };
+      const { body } = await this.#client.request("GET", "", { query }, signal);
       const xml = body.toString("utf8");
       pages.push(xml);
       next =
@@ -194,15 +184,15 @@ export class BucketStore implements BackupStore {
     const { size: bytes } = await file.stat();
     const partBytes = Math.max(PART_BYTES, Math.ceil(bytes / PARTS_MAX));
     const hash = createHash("sha256");
-    const send = async (at: number, query: Readonly<Record<string, string>>) => {
+    const send = async (at: number, query: Query) => {
       const body = await readRange(file, at, Math.min(partBytes, bytes - at));
       hash.update(body);
       const { headers } = await this.#request("PUT", name, { body, query }, signal);
       const { etag = "" } = headers;
-      return { etag, isKept: etag.replaceAll('"', "") === createHash("md5").update(body).digest("hex") };
+      return { etag, matches: etag.replaceAll('"', "") === createHash("md5").update(body).digest("hex") };
     };
     let etagMatches: boolean;
-    if (bytes <= partBytes) ({ isKept: etagMatches } = await send(0, {}));
+    if (bytes <= partBytes) etagMatches = (await send(0, {})).matches;
     else {
       const { body } = await this.#request("POST", name, { query: { uploads: "" } }, signal);
       const [uploadId = ""] = xmlTexts(body.toString("utf8"), "UploadId");
@@ -215,7 +205,7 @@ export class BucketStore implements BackupStore {
         );
         const all = `<CompleteMultipartUpload>${list.join("")}</CompleteMultipartUpload>`;
         await this.#request("POST", name, { query: { uploadId }, body: all }, signal);
-        etagMatches = parts.every((part) => part.isKept);
+        etagMatches = parts.every((part) => part.matches);
       } catch (error) {
         const cleanupDeadline = AbortSignal.timeout(CLEANUP_MS_MAX);
         await this.#request("DELETE", name, { query: { uploadId } }, cleanupDeadline).catch(() => {});
@@ -264,10 +254,7 @@ export class BucketStore implements BackupStore {
   }
 
   /** Lists multipart uploads. Returns an empty list if the store rejects the call. */
-  async #listUploads(
-    query: Readonly<Record<string, string>>,
-    signal: AbortSignal,
-  ): Promise<readonly Upload[]> {
+  async #listUploads(query: Query, signal: AbortSignal): Promise<readonly Upload[]> {
     const response = await this.#client
       .request("GET", "", { query: { uploads: "", ...query } }, signal)
       .catch((error: unknown) => {
@@ -284,10 +271,8 @@ export class BucketStore implements BackupStore {
     });
     const [[key = ""], [upload = ""]] = [xmlTexts(xml, "NextKeyMarker"), xmlTexts(xml, "NextUploadIdMarker")];
     if (xmlTexts(xml, "IsTruncated")[0] !== "true" || upload === query["upload-id-marker"]) return page;
-    return [
-      ...page,
-      ...(await this.#listUploads({ ...query, "key-marker": key, "upload-id-marker": upload }, signal)),
-    ];
+    const rest = await this.#listUploads({ ...query, "key-marker": key, "upload-id-marker": upload }, signal);
+    return [...page, ...rest];
   }
 }
 

@@ -146,18 +146,11 @@ export class BackupScheduler implements AsyncDisposable {
       const set = source === undefined ? undefined : appliedSetOf(this.#deps.registry.state, node);
       if (source === undefined || set === undefined)
         throw new AppError("change_refused", { what: "back it up", reason: "it is in no replica set" });
-      const done =
-        job === null
-          ? undefined
-          : this.#ownBackups(await this.list(), set.uuid).find((one) => one.job === job);
-      return (
-        done ??
-        this.#dumpAndUpload(
-          source,
-          { replicaset: set.uuid, job },
-          AbortSignal.any([signal, this.#stop.signal]),
-        )
-      );
+      const existing = job === null ? [] : this.#ownBackups(await this.list(), set.uuid);
+      const done = existing.find((one) => one.job === job);
+      if (done !== undefined) return done;
+      const stopped = AbortSignal.any([signal, this.#stop.signal]);
+      return this.#dumpAndUpload(source, { replicaset: set.uuid, job }, stopped);
     });
     this.#queue = queued.catch(() => undefined);
     return queued;
@@ -175,11 +168,7 @@ export class BackupScheduler implements AsyncDisposable {
         const error = errorMessage(err);
         log.warn({ err, node: source.name }, "failed to back up a replica set");
         this.#failedMs.set(source.uuid, clock.monotonicMs());
-        const status = this.#statuses.get(source.uuid) ?? {
-          newestMs: null,
-          ownMs: null,
-          isLate: false,
-        };
+        const status = this.#statuses.get(source.uuid) ?? { newestMs: null, ownMs: null, isLate: false };
         this.#statuses.set(source.uuid, { ...status, error, failedMs: clock.now() });
       }
     }
@@ -262,27 +251,12 @@ export class BackupScheduler implements AsyncDisposable {
       const { version: engineVersion, position, memoryBytes } = dump;
       const checking = { engine: kind, directory, files, memoryBytes };
       const checked = await verifyDump(checking, { scratch: join(directory, "open"), signal });
-      const id = newBackupId(
-        registry.state,
-        { at, host, node: name },
-        new Set(this.#cachedBackups.map((one) => one.id)),
-      );
-      const metadata = {
-        version: 1,
-        id,
-        node: name,
-        host,
-        engine: kind,
-        engineVersion,
-        at,
-        position,
-      } as const;
+      const taken = new Set(this.#cachedBackups.map((one) => one.id));
+      const id = newBackupId(registry.state, { at, host, node: name }, taken);
+      const origin = { version: 1, id, node: name, host, engine: kind, engineVersion, at, position } as const;
       const settings = settingsOf(registry.state, uuid, kind);
-      const plain = {
-        directory,
-        files,
-        manifest: { ...metadata, ...of, memoryBytes, checked, ...(settings && { settings }) },
-      };
+      const manifest = { ...origin, ...of, memoryBytes, checked, ...(settings && { settings }) };
+      const plain = { directory, files, manifest };
       const final =
         keys === null ? plain : await encrypt(plain, { keys, into: join(directory, "encrypted") }, signal);
       await this.#sweep(signal);
@@ -291,8 +265,7 @@ export class BackupScheduler implements AsyncDisposable {
       const tookMs = clock.monotonicMs() - fromMs;
       log.info({ id, bytes: backup.bytes, place: store.location, tookMs }, "backed up a replica set");
       await this.#prune(of.replicaset, 0);
-      const status = this.#statuses.get(uuid);
-      if (status !== undefined)
+      if (this.#statuses.has(uuid))
         this.#statuses.set(uuid, { newestMs: at, ownMs: at, isLate: false, error: null });
       return backup;
     } finally {

@@ -28,7 +28,7 @@ const RETRY_MS = 15_000;
 const FLUSH_POLL_INTERVAL_MS = 200;
 const FLUSH_MS_MAX = 3_600_000;
 /** SIGTERM is repeated, because Redis ignores it while creating an append-only file. */
-const STOP_OPTIONS = { timeoutMs: 60_000, sigtermIntervalMs: 1000 };
+export const STOP_OPTIONS = { timeoutMs: 60_000, sigtermIntervalMs: 1000 };
 const RELEASE_POLL_INTERVAL_MS = 100;
 /** The reason recorded with data that is retained because of a restore. */
 export const RESTORE_REASON = "a backup took its place";
@@ -104,9 +104,7 @@ export class Reinitializer implements AsyncDisposable {
   reinitialize(reason: string, primary: string | null, signal: AbortSignal): Promise<string | null> {
     return this.#enqueue(async () => {
       this.isBusy = true;
-      const obstacle = await this.#reinitialize(reason, primary, signal).catch((error: unknown) =>
-        errorMessage(error),
-      );
+      const obstacle = await this.#reinitialize(reason, primary, signal).catch(errorMessage);
       this.pendingRequest?.resolve(obstacle);
       this.pendingRequest = null;
       this.isBusy = false;
@@ -162,21 +160,15 @@ export class Reinitializer implements AsyncDisposable {
 
   /** Completes a possibly interrupted restore, so that the database starts with either the old data or the backup. */
   async #finishRestore(): Promise<void> {
-    const { supervisor, engine, localState, clock, log, clearUpstream } = this.#deps;
-    const { engine: kind, workDir } = this.#setting;
+    const { supervisor, engine, localState, log, clearUpstream } = this.#deps;
     const staged = await this.staged.readMetadata();
     if (staged?.generation === undefined) return;
     log.warn({ job: staged.job }, "restoring a database from a backup");
-    await supervisor.end(workDir, STOP_OPTIONS);
+    await supervisor.end(this.#setting.workDir, STOP_OPTIONS);
     await engine.resetDataState();
     await clearUpstream();
     await this.staged.moveIn(staged, async () => {
-      const metadata = {
-        at: clock.now(),
-        reason: RESTORE_REASON,
-        engine: kind,
-        uuid: localState.current.uuid,
-      };
+      const metadata = this.#copyMetadata(RESTORE_REASON);
       if (!(await this.isEmpty())) await this.#copies.setAside(metadata);
     });
     await localState.change({ generation: staged.generation });
@@ -258,8 +250,7 @@ export class Reinitializer implements AsyncDisposable {
     generation: Generation | undefined,
     signal: AbortSignal,
   ): Promise<void> {
-    const { supervisor, localState, engine, clock, log, clearUpstream } = this.#deps;
-    const { engine: kind, workDir } = this.#setting;
+    const { supervisor, localState, engine, log, clearUpstream } = this.#deps;
     const { pendingRequest } = this;
     await this.#flush(signal);
     log.warn({ reason }, "reinitializing a database from its primary");
@@ -267,10 +258,10 @@ export class Reinitializer implements AsyncDisposable {
     await localState.change({ follows: null, promoted: null, renewedBy: pendingRequest?.job ?? null });
     this.#isRunning = false;
     try {
-      await raceAbort(supervisor.end(workDir, STOP_OPTIONS), signal);
+      await raceAbort(supervisor.end(this.#setting.workDir, STOP_OPTIONS), signal);
       await engine.resetDataState();
       await clearUpstream();
-      await this.#copies.setAside({ at: clock.now(), reason, engine: kind, uuid: localState.current.uuid });
+      await this.#copies.setAside(this.#copyMetadata(reason));
       if (generation !== undefined) await localState.change({ generation });
     } finally {
       // If the agent is stopping, its next run resumes from the state on disk.
@@ -282,6 +273,11 @@ export class Reinitializer implements AsyncDisposable {
     else
       log.warn({ copy: copy?.path, bytes: copy?.bytes }, "retained a copy of the database's previous data");
     this.copies = await this.#copies.list();
+  }
+
+  #copyMetadata(reason: string) {
+    const { clock, localState } = this.#deps;
+    return { at: clock.now(), reason, engine: this.#setting.engine, uuid: localState.current.uuid };
   }
 
   /**

@@ -104,9 +104,8 @@ export class RetainedCopies {
 
 async function copyAt(path: WorkloadPath, name: string): Promise<CopyOnDisk | null> {
   const metadata = await readMetadata(path);
-  return metadata === null
-    ? null
-    : { name, path: path.text, atMs: metadata.at, bytes: metadata.bytes, reason: metadata.reason };
+  if (metadata === null) return null;
+  return { name, path: path.text, atMs: metadata.at, bytes: metadata.bytes, reason: metadata.reason };
 }
 
 async function readMetadata(copy: WorkloadPath): Promise<Metadata | null> {

@@ -202,18 +202,8 @@ export class HealthChecks implements AsyncDisposable {
         const report = status?.report ?? null;
         const names = { replicaset: set.uuid, setName: set.name ?? set.uuid };
         const lag = this.#lagOf(engine, set.uuid, report);
-        return [
-          {
-            uuid,
-            engine,
-            ...names,
-            isOff: off,
-            confirmsAtPort: confirmsAtPort(applied, set),
-            inService,
-            report,
-            lag,
-          },
-        ];
+        const flags = { isOff: off, confirmsAtPort: confirmsAtPort(applied, set), inService };
+        return [{ uuid, engine, ...names, ...flags, report, lag }];
       }),
     );
   }

@@ -91,11 +91,8 @@ export class SentinelConnection {
         return this.#awaitClient();
       }
       this.#clearDeadline();
-      const { session, replies, ends } = handleCommand(
-        this.#session,
-        command,
-        this.#deps.clusterView(this.#source),
-      );
+      const view = this.#deps.clusterView(this.#source);
+      const { session, replies, ends } = handleCommand(this.#session, command, view);
       this.#session = session;
       this.#write(replies);
       if (ends !== true) return true;

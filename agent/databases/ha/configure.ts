@@ -200,15 +200,10 @@ export class Configurator implements AsyncDisposable {
     if (reinitializer.pendingRequest === null) await engine.load(own);
     if (primary.node !== null && (await this.#deps.isPrimary(primary.node)))
       throw new Diverged("it has the data from before a backup was restored");
-    await engine.configure({
-      ...own,
-      replicaSet: { ...set, peers: [], exists: true, isOff: true },
-    });
+    await engine.configure({ ...own, replicaSet: { ...set, peers: [], exists: true, isOff: true } });
     const applied = appliedConfiguration(registry.state);
-    const name =
-      applied === null
-        ? restore.node
-        : nodeDisplayName(applied, appliedSetOf(registry.state, uuid), restore.node);
+    const appliedSet = appliedSetOf(registry.state, uuid);
+    const name = applied === null ? restore.node : nodeDisplayName(applied, appliedSet, restore.node);
     this.error = `its set waits for ${name}, which got a backup; if that is gone for good, restore the backup to another one: muster databases restore`;
     return PRIMARY_POLL_INTERVAL_MS;
   }
@@ -279,22 +274,12 @@ export class Configurator implements AsyncDisposable {
    */
   #shouldDefer({ replicaset, version }: Assignment): boolean {
     const { registry, engine, clock } = this.#deps;
-    const {
-      next = null,
-      node = null,
-      term,
-      writer,
-      position = null,
-    } = registry.state.masters.get(replicaset) ?? {};
+    const primary = registry.state.masters.get(replicaset);
+    const { next = null, node = null, term, writer, position = null } = primary ?? {};
     const isUnderWay = next !== null || (node !== null && position !== null && writer?.term !== term);
     const configured = this.#configured;
-    if (
-      !isUnderWay ||
-      configured === null ||
-      engine.promotesWithoutConfigure !== true ||
-      this.applied !== version
-    )
-      return false;
+    const mayWait = engine.promotesWithoutConfigure === true && this.applied === version;
+    if (!isUnderWay || configured === null || !mayWait) return false;
     configured.untilMs ??= clock.monotonicMs() + PRIMARY_POLL_INTERVAL_MS;
     return clock.monotonicMs() < configured.untilMs;
   }

@@ -7,11 +7,10 @@ import { Loop } from "#agent/lib/loop.ts";
 import type { Engine } from "#agent/databases/engines/engine-interface.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
-import { primaryRoleOf, type PrimaryRole } from "#shared/databases/ha/assignment.ts";
+import { primaryRoleOf, type Held } from "#shared/databases/ha/assignment.ts";
 import { handoverChoices, whyExcluded } from "#shared/databases/ha/candidates.ts";
 import { startPositionToRecord, hasCaughtUp, InSyncReplicas } from "#shared/databases/ha/in-sync-replicas.ts";
 import { appliedSetMembers } from "#shared/databases/ha/set-members.ts";
-import type { SetMember } from "#shared/databases/ha/replica-set-view.ts";
 
 const POLL_INTERVAL_MS = 2000;
 const LAGGING_POLL_INTERVAL_MS = 1000;
@@ -21,8 +20,6 @@ const IDLE_MS = 60_000;
 const SUBMIT_MS = 5000;
 /** The first rules level at which the registry records in-sync replicas. */
 const REQUIRED_LEVEL = 3;
-
-type Held = Extract<PrimaryRole, { type: "holds" }>;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit">;
@@ -82,11 +79,8 @@ export class InSyncMonitor implements AsyncDisposable {
       (member) => member.node !== this.#uuid && whyExcluded(member) === null,
     );
     for (;;) {
-      const pendingReports = others.map(async (member) => ({
-        ...member,
-        report: await reportOf(member.node),
-      }));
-      const choices = handoverChoices(await Promise.all(pendingReports), set, primary);
+      const candidates = others.map(async (member) => ({ ...member, report: await reportOf(member.node) }));
+      const choices = handoverChoices(await Promise.all(candidates), set, primary);
       const best = choices.find(({ obstacle }) => obstacle === null);
       if (best !== undefined) return best.node;
       const mayCatchUp = choices.some(({ obstacle }) => obstacle?.isBehind === true);
@@ -109,7 +103,8 @@ export class InSyncMonitor implements AsyncDisposable {
       if (registry.state.level < REQUIRED_LEVEL) return POLL_INTERVAL_MS;
       const { term, replicaset } = held;
       const { synced: before, among, began: recordedStart } = registry.state.masters.get(replicaset) ?? {};
-      const others = this.#others(replicaset);
+      const { setMembers } = appliedSetMembers(registry.state, replicaset);
+      const others = setMembers.filter(({ node }) => node !== this.#uuid);
       const nodes = others.map(({ node }) => node);
       // Before the first report any replica may be promoted, so each gets a grace period to prove it is in sync.
       if (this.#tracking?.term !== term)
@@ -130,15 +125,9 @@ export class InSyncMonitor implements AsyncDisposable {
       const began = others[0] && startPositionToRecord(others[0].engine, own, recordedStart?.at);
       const isUpToDate = isDeepStrictEqual([synced, nodes, began], [before, among, undefined]);
       if (!isUpToDate && !signal.aborted) {
+        const members = { nodes: [...synced], among: nodes };
         await registry.submit(
-          {
-            type: "master.synced",
-            replicaset,
-            term,
-            nodes: [...synced],
-            among: nodes,
-            ...(began && { began }),
-          },
+          { type: "master.synced", replicaset, term, ...members, ...(began && { began }) },
           { by: "agent", timeoutMs: SUBMIT_MS, signal },
         );
       }
@@ -153,10 +142,5 @@ export class InSyncMonitor implements AsyncDisposable {
     const { registry, self } = this.#deps;
     const now = primaryRoleOf(registry.state, this.#uuid, self);
     return now.type === "holds" ? now : null;
-  }
-
-  #others(replicaset: string): readonly SetMember[] {
-    const { setMembers } = appliedSetMembers(this.#deps.registry.state, replicaset);
-    return setMembers.filter(({ node }) => node !== this.#uuid);
   }
 }

@@ -56,11 +56,8 @@ export class PrimaryLease {
   async #requestFailsafeLease({ replicaset, term }: ServingTerm): Promise<number> {
     const { failsafeLeases, registry, reportedReplicas, uptimeMs } = this.#deps;
     const fromMs = uptimeMs();
-    const others = failsafeGrantorsOf(registry.state, {
-      replicaset,
-      node: this.#node,
-      announced: reportedReplicas(),
-    });
+    const announced = reportedReplicas();
+    const others = failsafeGrantorsOf(registry.state, { replicaset, node: this.#node, announced });
     if (others === null) throw new Error("it is not known who has to agree");
     const responses = await Promise.all(
       others.map(({ peer, node }) => failsafeLeases.request(peer, { node, replicaset, term })),

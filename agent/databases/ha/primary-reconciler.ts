@@ -10,8 +10,8 @@ import {
 } from "#agent/databases/engines/engine-interface.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINE_RESTART_GRACE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import type { PrimaryRole } from "#shared/databases/ha/assignment.ts";
-import { PrimaryRoleRecord } from "./primary-role-record.ts";
+import type { Held } from "#shared/databases/ha/assignment.ts";
+import { PrimaryRoleRecord, type SetTerm } from "./primary-role-record.ts";
 import { PROMOTION_MS_MAX, UnresponsivenessTracker } from "./unresponsive-primary.ts";
 import type { PrimaryLease } from "./primary-lease.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
@@ -31,8 +31,6 @@ const WRITE_ERROR_MS_MAX = 3000;
 const PROMOTE_MS = 500;
 /** Loop interval while this database is not the primary. */
 const IDLE_MS = 60_000;
-
-type Held = Extract<PrimaryRole, { type: "holds" }>;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit">;
@@ -175,12 +173,9 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
     }
   }
 
-  async #release(
-    { replicaset, term }: Extract<PrimaryRole, { type: "releases" }>,
-    signal: AbortSignal,
-  ): Promise<number> {
-    const position = this.#positionNeeded(replicaset, await this.#fenceWrites());
-    await this.#submitReleased(replicaset, term, position, signal);
+  async #release(role: SetTerm, signal: AbortSignal): Promise<number> {
+    const position = this.#positionNeeded(role.replicaset, await this.#fenceWrites());
+    await this.#submitReleased(role, position, signal);
     return 0;
   }
 
@@ -322,18 +317,13 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
   async #stepDown(held: Held, position: string | null, reason: string, signal: AbortSignal): Promise<number> {
     const { replicaset, term } = held;
     this.#deps.log.warn({ replicaset, term, reason }, "primary is stepping down");
-    await this.#submitReleased(replicaset, term, position, signal);
+    await this.#submitReleased(held, position, signal);
     this.#unresponsiveness.reset();
     return 0;
   }
 
-  async #submitReleased(
-    replicaset: string,
-    term: number,
-    position: string | null,
-    signal: AbortSignal,
-  ): Promise<void> {
-    await this.#record.confirmRelease({ replicaset, term }, position, signal);
+  async #submitReleased(role: SetTerm, position: string | null, signal: AbortSignal): Promise<void> {
+    await this.#record.confirmRelease(role, position, signal);
     this.#attempt = null;
   }
 }

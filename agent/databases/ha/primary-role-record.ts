@@ -1,15 +1,14 @@
 import type { Registry } from "#agent/ports/registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Position } from "#shared/model/engine-status.ts";
-import { primaryRoleOf, type PrimaryRole } from "#shared/databases/ha/assignment.ts";
+import { primaryRoleOf, type Held, type PrimaryRole } from "#shared/databases/ha/assignment.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
 
 const SUBMIT_MS = 5000;
 /** The first rules level at which the registry records that a primary accepts writes. */
 const REQUIRED_LEVEL = 3;
 
-type Held = Extract<PrimaryRole, { type: "holds" }>;
-type SetTerm = Pick<Held, "replicaset" | "term">;
+export type SetTerm = Pick<Held, "replicaset" | "term">;
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "submit">;

@@ -1,4 +1,4 @@
-import type { PrimaryRole } from "#shared/databases/ha/assignment.ts";
+import type { Held } from "#shared/databases/ha/assignment.ts";
 
 /** How long an idle primary may be unresponsive before failover. */
 const IDLE_TIMEOUT_MS = 1000;
@@ -39,7 +39,7 @@ export class UnresponsivenessTracker {
    * @param fromMs When the request that timed out was sent.
    */
   async classify(
-    { hasOthers, hasBegun }: Pick<Extract<PrimaryRole, { type: "holds" }>, "hasOthers" | "hasBegun">,
+    { hasOthers, hasBegun }: Pick<Held, "hasOthers" | "hasBegun">,
     { fromMs, takesWrites }: { readonly fromMs: number; readonly takesWrites: boolean },
   ): Promise<"ended" | "busy" | "hangs" | "unclear"> {
     const { uptimeMs, hasEnded, isActive, busyTimeoutMs } = this.#deps;

@@ -247,9 +247,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     this.#ports = ports;
     if (this.#options.listen.length === 0) return;
     const former = new Map(this.#closed.map(({ port, reason }) => [port, reason]));
-    const closed = ports.flatMap(({ port, trouble: problem }) =>
-      problem === null ? [] : [{ port, reason: problem }],
-    );
+    const closed = ports.flatMap(({ port, trouble: reason }) => (reason === null ? [] : [{ port, reason }]));
     for (const { port, reason } of closed) {
       if (former.get(port) !== reason)
         log.warn({ port, cause: reason }, "applications cannot reach a replica set at its port on this host");

@@ -136,12 +136,8 @@ export class WriteConfirmer {
     if (!this.#hasWaitAof) return false;
     // WAITAOF distinguishes a routine rewrite from the first one. It is the last resort: right after a PUBLISH it waits
     // for a replica's next periodic acknowledgement, and it never counts replicas older than 7.2.
-    const [own, replicas] = await client.sendCommand<[number, number]>([
-      "WAITAOF",
-      "0",
-      String(this.#replicas),
-      String(WAIT_MS),
-    ]);
+    const command = ["WAITAOF", "0", String(this.#replicas), String(WAIT_MS)];
+    const [own, replicas] = await client.sendCommand<[number, number]>(command);
     return replicas >= (own === 1 ? this.#replicas : needed);
   }
 

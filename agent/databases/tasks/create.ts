@@ -10,7 +10,6 @@ import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import { zonesById } from "#shared/registry/queries/zones.ts";
-import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { SetCommand } from "#shared/registry/reducers/replica-set-transaction.ts";
 import { changeSetHandler, randomPassword, decryptLogin } from "./change.ts";
 import { commitSet, type TransactionDeps } from "./replica-set-transaction.ts";
@@ -65,7 +64,8 @@ export class ReplicaSetCreator {
       if (before !== undefined) commands.push({ type: "replicaset.delete", uuid: replicaset });
     } else if (before === undefined) commands.push({ type: "replicaset.create", ...all, nodes: members });
     else if (!isSame) commands.push({ type: "replicaset.update", ...all, nodes: members });
-    const former = this.#applied(replicaset)?.nodes.map(({ uuid }) => uuid) ?? [];
+    const applied = appliedConfiguration(this.#deps.registry.state)?.replicaSets ?? [];
+    const former = applied.find(({ uuid }) => uuid === replicaset)?.nodes.map(({ uuid }) => uuid) ?? [];
     if (former.join() !== nodes.map(({ uuid }) => uuid).join())
       commands.push({ type: "config.apply_set", uuid: replicaset });
     const left = new Set([...former, ...(before?.nodes.map(({ uuid }) => uuid) ?? [])]);
@@ -133,11 +133,6 @@ export class ReplicaSetCreator {
       }
     }
     return Object.fromEntries(accepted);
-  }
-
-  #applied(replicaset: string): ReplicaSet | undefined {
-    const sets = appliedConfiguration(this.#deps.registry.state)?.replicaSets ?? [];
-    return sets.find(({ uuid }) => uuid === replicaset);
   }
 
   async #ensureZone(signal: AbortSignal): Promise<number> {

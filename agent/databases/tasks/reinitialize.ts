@@ -26,11 +26,8 @@ export async function runReinitializeTask(
   const { clock, localState, configurator, reinitializer, report } = parts;
   const { keeps } = params as unknown as ReinitializeParams;
   if (localState.current.renewedBy !== job) {
-    const obstacle = await requestReinitialize(
-      { job, keeps, reason: "somebody has asked for it" },
-      signal,
-      parts,
-    );
+    const spec = { job, keeps, reason: "somebody has asked for it" };
+    const obstacle = await requestReinitialize(spec, signal, parts);
     if (obstacle !== null) throw new AppError("change_refused", { what: "make it anew", reason: obstacle });
   }
   const copy = keeps ? (reinitializer.copies.at(-1) ?? null) : null;

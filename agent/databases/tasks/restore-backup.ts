@@ -53,22 +53,18 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
   const { job, params, signal, appendLog } = task;
   const { registry, clock, uuid, reinitializer, report } = parts;
   const { backup: id } = params as unknown as RestoreParams;
-  const what = `restore ${id}`;
+  const refused = (reason: string) => new AppError("change_refused", { what: `restore ${id}`, reason });
   // A previous run of this agent may have submitted the restore already.
   await registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS, signal });
   const replicaset = appliedSetOf(registry.state, uuid)?.uuid;
-  if (replicaset === undefined)
-    throw new AppError("change_refused", {
-      what,
-      reason: "the database replicates in no applied replica set",
-    });
+  if (replicaset === undefined) throw refused("the database replicates in no applied replica set");
   const restore = () => registry.state.masters.get(replicaset)?.restore;
   if (restore()?.job !== job) {
-    await stageBackup(task, { ...parts, replicaset }).catch(async (error: unknown) => {
+    await stageBackup(task, replicaset, parts).catch(async (error: unknown) => {
       await reinitializer.staged.remove().catch(() => {});
       signal.throwIfAborted();
       if (error instanceof AppError) throw error;
-      throw new AppError("change_refused", { what, reason: errorMessage(error) });
+      throw refused(errorMessage(error));
     });
     appendLog("The backup is whole and can be opened. It takes the place of the data now.");
     const { result } = await registry.submit(
@@ -82,8 +78,7 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
   }
   for (;;) {
     const now = restore();
-    if (now?.job !== job)
-      throw new AppError("change_refused", { what, reason: "another backup is restored to the set since" });
+    if (now?.job !== job) throw refused("another backup is restored to the set since");
     if (now.awaited !== true && (await report())?.takesWrites === true) break;
     // After an early failover, another replica serves the restored data.
     const { writer } = registry.state.masters.get(replicaset) ?? {};
@@ -98,17 +93,8 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
 /** Downloads, verifies and stages a backup. Rejects, leaving the data unchanged, if it cannot be restored here. */
 async function stageBackup(
   { job, params, signal, appendLog }: HostTask,
-  {
-    uuid,
-    kind,
-    registry,
-    source,
-    reinitializer,
-    data,
-    report,
-    encryptionKeyFile,
-    replicaset,
-  }: Parts & { readonly replicaset: string },
+  replicaset: string,
+  { uuid, kind, registry, source, reinitializer, data, report, encryptionKeyFile }: Parts,
 ): Promise<void> {
   const { backup: id } = params as unknown as RestoreParams;
   if (!reinitializer.isManaged)
@@ -117,11 +103,8 @@ async function stageBackup(
     );
   const backup = await readManifest(source, id, signal);
   const cfg = appliedConfiguration(registry.state)?.nodes.find((node) => node.uuid === uuid)?.cfg ?? {};
-  const incompatibility = whyNotRestorable(backup, {
-    engine: kind,
-    version: (await report())?.version ?? null,
-    cfg,
-  });
+  const version = (await report())?.version ?? null;
+  const incompatibility = whyNotRestorable(backup, { engine: kind, version, cfg });
   if (incompatibility !== null) throw new Error(incompatibility);
   const { dump, whyNotReplaceable = dump?.obstacle ?? null } = await data();
   if (whyNotReplaceable !== null) throw new Error(whyNotReplaceable);

@@ -95,11 +95,8 @@ async function findCandidate(
     const untilMs = clock.monotonicMs() + CATCH_UP_MS;
     let choices: ReturnType<typeof handoverChoices>;
     do {
-      const pendingReports = members.map(async (member) => ({
-        ...member,
-        report: await neighbours.reportOf(member.node),
-      }));
-      choices = handoverChoices(await Promise.all(pendingReports), set, primary);
+      const pending = members.map(async (one) => ({ ...one, report: await neighbours.reportOf(one.node) }));
+      choices = handoverChoices(await Promise.all(pending), set, primary);
       const best = choices.find(({ obstacle }) => obstacle === null);
       if (best !== undefined) return best.node;
       await clock.sleep(POLL_INTERVAL_MS, signal);
