@@ -178,21 +178,15 @@ const KINDS = {
   create_node: standaloneKind({
     body: Type.Object({ id: Uuid, name: Type.String(), ...OwnNode, by: Uuid, profile: Uuid }),
     name: () => "NODE_CREATE",
-    planStandalone: (context, { profile: id, ...node }) => {
-      const resolved = profileOf(context, id);
-      return typeof resolved === "string" ? failureSteps(resolved) : createNodePlan(context, node, resolved);
-    },
+    planStandalone: (context, { profile: id, ...node }) =>
+      withProfile(context, id, (found) => createNodePlan(context, node, found)),
   }),
   create_member: clusterKind({
     body: Type.Object({ id: Uuid, ...OwnNode, profile: Uuid }),
     name: () => "NODE_CREATE",
     isConcurrent: true,
-    planForCluster: (context, cluster, { profile: id, ...node }) => {
-      const resolved = profileOf(context, id);
-      return typeof resolved === "string"
-        ? failureSteps(resolved)
-        : createMemberPlan(context, cluster, { ...node, profile: resolved });
-    },
+    planForCluster: (context, cluster, { profile: id, ...node }) =>
+      withProfile(context, id, (found) => createMemberPlan(context, cluster, { ...node, profile: found })),
   }),
   delete_node: nodeKind({
     body: Type.Object({ node: Uuid, isForced: Type.Boolean() }),
@@ -209,10 +203,8 @@ const KINDS = {
     name: () => "NODE_UPDATE",
     isConcurrent: true,
     planForNode: (context, node, { changes, profile: id }) => {
-      const resolved = id === null ? null : profileOf(context, id);
-      return typeof resolved === "string"
-        ? failureSteps(resolved)
-        : updateNodePlan(context, node, changes, resolved);
+      if (id === null) return updateNodePlan(context, node, changes, null);
+      return withProfile(context, id, (found) => updateNodePlan(context, node, changes, found));
     },
   }),
   check_node: nodeKind({
@@ -352,6 +344,7 @@ export function cooldown(
   return { reason, leftMs: (lastOp ?? 0) + cooldownS * 1000 - at };
 }
 
-function profileOf({ clusterView }: PlanContext, id: string): Profile | string {
-  return clusterView.registry.profiles.get(id) ?? `The profile ${id} could not be found.`;
+function withProfile({ clusterView }: PlanContext, id: string, plan: (found: Profile) => Steps): Steps {
+  const found = clusterView.registry.profiles.get(id);
+  return found === undefined ? failureSteps(`The profile ${id} could not be found.`) : plan(found);
 }

@@ -2,7 +2,7 @@ import type { Binding, ElasticCluster } from "#shared/registry/records/elastic-c
 import type { Policy } from "#shared/registry/records/profile.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { parseBalancerSettings, type BalancerSettings } from "./load-balancing.ts";
-import { textOf } from "./spec-schema.ts";
+import { textOf, type Values } from "./spec-schema.ts";
 import type { Adjustment } from "./size-limits.ts";
 import { policyType, propertiesOf } from "./spec-validation.ts";
 import type { DELETION_CRITERIA, RECOVERY_ACTIONS } from "./types/policy-types.ts";
@@ -83,8 +83,6 @@ export interface EffectivePolicies {
   readonly balancing: BalancerSettings | null;
   readonly health: HealthPolicy | null;
 }
-
-type Values = Readonly<Record<string, unknown>>;
 
 export function effectivePolicies(
   { policies }: Pick<RegistryState, "policies">,

@@ -1,4 +1,4 @@
-import { textOf } from "./spec-schema.ts";
+import { textOf, type Values } from "./spec-schema.ts";
 
 /** How requests are spread over the nodes of a cluster (Senlin clusters API: loadbalance). */
 export interface BalancerSettings {
@@ -31,8 +31,6 @@ interface HealthMonitor {
   readonly http: { readonly method: string; readonly path: string; readonly codes: string } | null;
 }
 
-type Values = Readonly<Record<string, unknown>>;
-
 const METHODS = { LEAST_CONNECTIONS: "leastconn", ROUND_ROBIN: "roundrobin", SOURCE_IP: "source" } as const;
 /** Name of the balancer's own persistence cookie, as in OpenStack's load balancers. */
 const COOKIE = "SRV";
@@ -40,12 +38,8 @@ const COOKIE = "SRV";
 /** Parses a load-balancing policy's properties. Returns null if it is disabled or invalid. */
 export function parseBalancerSettings(properties: Values): BalancerSettings | null {
   const { pool, vip, monitor } = partsOf(properties);
-  if (
-    validateBalancerSettings(properties) !== null ||
-    pool["admin_state_up"] !== true ||
-    vip["admin_state_up"] !== true
-  )
-    return null;
+  if (validateBalancerSettings(properties) !== null) return null;
+  if (pool["admin_state_up"] !== true || vip["admin_state_up"] !== true) return null;
   const { type, cookie_name } = pool["session_persistence"] as Values;
   const method = type === "SOURCE_IP" ? "source" : METHODS[pool["lb_method"] as keyof typeof METHODS];
   const isCookie = type === "HTTP_COOKIE" || type === "APP_COOKIE";

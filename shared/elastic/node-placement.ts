@@ -58,11 +58,8 @@ function splitByRegionAndZone(
   count: number,
   { nodes, policies: { regions, zones } }: Pick<Options, "nodes" | "policies">,
 ): readonly (RegionAndZone & { readonly count: number })[] | null {
-  const byRegion = distributeFromPlacements(
-    regions,
-    nodes.map(({ region }) => region),
-    count,
-  );
+  const currentRegions = nodes.map(({ region }) => region);
+  const byRegion = distributeFromPlacements(regions, currentRegions, count);
   const parts: (RegionAndZone & { readonly count: number })[] = [];
   for (const [region, groupSize] of byRegion ?? []) {
     const regionZones = zonesIn(registry, region);
@@ -77,18 +74,16 @@ function splitByRegionAndZone(
   return byRegion === null ? null : parts;
 }
 
+interface HostChoice extends Pick<EffectivePolicies, "affinity"> {
+  readonly among: PlacementConstraints;
+  readonly taken: MemberId[];
+}
+
 function allocateHosts(
   view: ClusterView,
   template: NodeTemplate,
   count: number,
-  {
-    affinity,
-    among,
-    taken,
-  }: Pick<EffectivePolicies, "affinity"> & {
-    readonly among: PlacementConstraints;
-    readonly taken: MemberId[];
-  },
+  { affinity, among, taken }: HostChoice,
 ): readonly NodePlacement[] {
   const guests = Array.from({ length: count }, (_, i) => allocationRequestOf(template, i));
   if (affinity?.rule === "anti-affinity") {
@@ -100,11 +95,8 @@ function allocateHosts(
   }
   if (affinity?.rule === "affinity" || affinity?.rule === "soft-affinity") {
     const first = taken[0] ?? allocate(view, guests.slice(0, 1), among)[0]?.host?.peer;
-    const together = allocate(
-      view,
-      guests,
-      first === undefined ? among : { ...among, among: new Set([first]) },
-    );
+    const sameHost = first === undefined ? among : { ...among, among: new Set([first]) };
+    const together = allocate(view, guests, sameHost);
     if (affinity.rule === "affinity" || together.every(({ host }) => host !== null))
       return together.map(toPlacement);
   }

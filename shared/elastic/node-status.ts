@@ -55,18 +55,14 @@ export function evaluateNodes(
     const forMs = known?.what === what ? nowMs - known.sinceMs : 0;
     if (node.work !== null || node.status !== "active" || observed !== "runs") needsRecheck = true;
     if (node.work === null) {
-      const update = checkResultOf(node, { observed, forMs, shouldRun: view?.instance.wanted === "up" });
+      const update = checkResultOf(node, { observed, forMs }, view?.instance.wanted === "up");
       const hasPortChanged = observed === "runs" && port !== undefined && port !== node.port;
       if (update !== null && (update.status !== node.status || hasPortChanged))
         found.push({ ...update, ...portField });
       continue;
     }
-    const failure = failureOf(node, {
-      observed,
-      forMs,
-      why: view?.report?.why ?? "",
-      isLive: live.has(node.action),
-    });
+    const why = view?.report?.why ?? "";
+    const failure = failureOf(node, { observed, forMs, why, isLive: live.has(node.action) });
     if (failure !== undefined) finished.push({ id: node.id, instance: node.instance, failure, ...portField });
   }
   return { finished, found, needsRecheck };
@@ -83,12 +79,7 @@ function observedStateOf(view: InstanceView | undefined): ObservedState {
 /** Returns why a node's work failed, null if it succeeded, or undefined if it is still in progress. */
 function failureOf(
   { work, operation }: ElasticNode,
-  {
-    observed,
-    forMs,
-    why,
-    isLive,
-  }: Pick<Observation, "observed" | "forMs"> & { readonly why: string; readonly isLive: boolean },
+  { observed, forMs, why, isLive }: Observation & { readonly why: string; readonly isLive: boolean },
 ): string | null | undefined {
   if (work === "delete") return observed === "gone" ? null : undefined;
   if (observed === "gone") return "Its instance was deleted.";
@@ -103,10 +94,9 @@ function failureOf(
 interface Observation {
   readonly observed: ObservedState;
   readonly forMs: number;
-  readonly shouldRun: boolean;
 }
 
-function checkResultOf({ id }: ElasticNode, { observed, forMs, shouldRun }: Observation) {
+function checkResultOf({ id }: ElasticNode, { observed, forMs }: Observation, shouldRun: boolean) {
   if (observed === "runs") return healthyResult(id);
   if (forMs < FAILED_MS) return null;
   // A deliberately stopped instance is a warning, not an error.

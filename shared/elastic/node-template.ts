@@ -10,7 +10,7 @@ import type { NodeTemplate } from "#shared/registry/records/elastic-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Profile } from "#shared/registry/records/profile.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { textOf } from "./spec-schema.ts";
+import { textOf, type Values } from "./spec-schema.ts";
 import { profileType, propertiesOf } from "./spec-validation.ts";
 import type { ProfileType } from "./types/profile-types.ts";
 
@@ -35,8 +35,6 @@ function flavorOf(text: string): Pick<ProfileSettings, "vcpus" | "memory" | "roo
   const known = name !== undefined && Object.hasOwn(FLAVORS, name) ? FLAVORS[name] : undefined;
   return known === undefined ? null : { vcpus: known[0], memory: known[1], rootDisk: known[2] * 1024 };
 }
-
-type Values = Readonly<Record<string, unknown>>;
 
 /** Returns a profile's instance template, given the systems that hosts now offer, or an error message. */
 export function templateOf(

@@ -9,11 +9,8 @@ const REGION_TAG_PREFIX = "region:";
 const DEFAULT_REGION = "RegionOne";
 
 function regionOf({ tags }: Pick<NodeGroup, "tags">): string {
-  return (
-    tags
-      .find((tag) => tag.startsWith(REGION_TAG_PREFIX) && tag !== REGION_TAG_PREFIX)
-      ?.slice(REGION_TAG_PREFIX.length) ?? DEFAULT_REGION
-  );
+  const tag = tags.find((one) => one.startsWith(REGION_TAG_PREFIX) && one !== REGION_TAG_PREFIX);
+  return tag?.slice(REGION_TAG_PREFIX.length) ?? DEFAULT_REGION;
 }
 
 /** A region and a zone (node group) for placing nodes. Null matches any. */
@@ -42,10 +39,7 @@ export function findUnknownLocations(
   registry: RegistryState,
   properties: Readonly<Record<string, unknown>>,
 ): { readonly what: string; readonly names: readonly string[] } | null {
-  const known = {
-    regions: new Set(allGroups(registry).map(regionOf)),
-    zones: zonesIn(registry, null),
-  };
+  const known = { regions: new Set(allGroups(registry).map(regionOf)), zones: zonesIn(registry, null) };
   for (const [what, existing] of Object.entries(known)) {
     const named = (properties[what] ?? []) as readonly { readonly name: string }[];
     const names = named.map(({ name }) => name).filter((name) => !existing.has(name));

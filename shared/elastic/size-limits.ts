@@ -21,7 +21,7 @@ export interface ResizeRequest {
   readonly strict: boolean;
 }
 
-type Sizes = Pick<ElasticCluster, "minSize" | "maxSize" | "desired">;
+export type Sizes = Pick<ElasticCluster, "minSize" | "maxSize" | "desired">;
 
 function applyAdjustment({ type, number, minStep }: Adjustment, current: number): number {
   if (type === "EXACT_CAPACITY") return Math.trunc(number);
@@ -52,13 +52,9 @@ const TOO_MANY = `greater than the maximum number of nodes allowed per cluster (
 /** Returns the error message for the first violated size limit, or null. */
 export function checkSizeLimits(
   cluster: Sizes,
-  {
-    desired,
-    minSize: min,
-    maxSize: max,
-    strict,
-  }: Omit<ResizeRequest, "adjustment"> & { readonly desired: number | null },
+  request: Omit<ResizeRequest, "adjustment"> & { readonly desired: number | null },
 ): string | null {
+  const { desired, minSize: min, maxSize: max, strict } = request;
   if (desired !== null) {
     const target = `The target capacity (${desired}) is`;
     if (desired > MAX) return `${target} ${TOO_MANY}`;

@@ -12,7 +12,7 @@ export interface Field {
 }
 export type Fields = Readonly<Record<string, Field>>;
 
-type Values = Readonly<Record<string, unknown>>;
+export type Values = Readonly<Record<string, unknown>>;
 
 /** An invalid spec. The message is a full sentence, worded as in the Senlin clusters API. */
 export class SpecValidationError extends Error {}

@@ -9,13 +9,8 @@ type SeedInput = Pick<Instance, "uuid" | "name" | "installed" | "params"> & {
 };
 
 /** Builds the seed files from `user_data` (verbatim), `ssh_key` (one per line) and `dns` (comma-separated). */
-export function seedFiles({
-  uuid,
-  name,
-  installed,
-  params,
-  cards,
-}: SeedInput): Readonly<Record<string, string>> {
+export function seedFiles(input: SeedInput): Readonly<Record<string, string>> {
+  const { uuid, name, installed, params, cards } = input;
   const keys = (params["ssh_key"] ?? "").split(/[\r\n]+/).flatMap((one) => one.trim() || []);
   // A reinstall changes the instance ID, which makes cloud-init run again.
   const meta = { "instance-id": `${uuid}-${installed}`, "local-hostname": name, "public-keys": keys };

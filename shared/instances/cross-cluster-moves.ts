@@ -6,6 +6,7 @@ import {
   isHostResponsive,
   commands,
   failedPlan,
+  refusedPlan,
   noHostFailure,
   hostOf,
   markCreatedStep,
@@ -57,10 +58,7 @@ export function prepareInstance(view: ClusterView, instance: Instance): Instance
   if (disks.length > 0)
     return instancePlan(uuid, host, [hostTaskStep(PREPARE_TRANSFER_TASK, host, {}, PREPARE_TIMEOUT_MS)]);
   const reason = "it has no disks that could be sent; make it anew there";
-  return failedPlan({
-    kind: "change_refused",
-    facts: { what: `prepare ${name} for another cluster`, reason },
-  });
+  return refusedPlan(`prepare ${name} for another cluster`, reason);
 }
 
 /** Plans copying an instance to another cluster. With `leaves` it is deleted here and never runs in both. */

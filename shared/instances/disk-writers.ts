@@ -5,13 +5,9 @@ import { Type, type Static } from "typebox";
 
 const WRITERS_MAX = 64;
 
+const Writer = Type.Object({ term: Type.Integer(), host: Type.String({ maxLength: 253 }) });
 /** The hosts that have run an instance on these disks, oldest first, each with its `term` (see `Instance`). */
-export const DiskWriters = Type.Array(
-  Type.Object({ term: Type.Integer(), host: Type.String({ maxLength: 253 }) }),
-  {
-    maxItems: WRITERS_MAX,
-  },
-);
+export const DiskWriters = Type.Array(Writer, { maxItems: WRITERS_MAX });
 export type DiskWriters = Static<typeof DiskWriters>;
 type Writer = DiskWriters[number];
 

@@ -31,13 +31,8 @@ export function findExport(
 }
 
 /** Settings that an import takes from its request and not from the export, by label. Metadata values are left out, as they may be secret. */
-export function settingsNotImported({
-  tags,
-  metadata,
-  autoBalance,
-  disks,
-  nics,
-}: Instance): Record<string, string> {
+export function settingsNotImported(instance: Instance): Record<string, string> {
+  const { tags, metadata, autoBalance, disks, nics } = instance;
   const fields = ["name", "mac", "ip", "mode", "link", "vlan"] as const;
   const settings: (readonly [string, string])[] = [
     ["tags", tags.join(", ")],

@@ -89,8 +89,7 @@ export function allocate(
     const without = new Set([...(specs.without ?? []), specs.secondary ?? ""]);
     const first = choose(view, guest, { ...specs, without, spreadFrom: near, whyNot }, loads);
     const isPair = known === undefined && DISK_TEMPLATES[guest.diskTemplate].isMirrored;
-    const found =
-      isPair && first.host !== null ? withReplicaHost(view, guest, { first, specs, loads }) : first;
+    const found = isPair && first.host !== null ? withReplicaHost(view, guest, first, specs, loads) : first;
     if (found.host === null) return found;
     const { peer } = found.host;
     loads.set(peer, withGuest(loads.get(peer) ?? NO_LOAD, guest));
@@ -106,32 +105,21 @@ export function allocateReplica(
   host: Member,
   constraints: PlacementConstraints,
 ): Allocation | AllocationFailure {
-  const replicaConstraints = replicaConstraintsOf(view, host, constraints);
-  const without = new Set([...replicaConstraints.without, instance.replica?.host ?? ""]);
-  return choose(
-    view,
-    instance,
-    { ...replicaConstraints, without, ignorePolicy: true },
-    hostLoads(view.registry),
-  );
+  const specs = replicaConstraintsOf(view, host, constraints);
+  const without = new Set([...specs.without, instance.replica?.host ?? ""]);
+  return choose(view, instance, { ...specs, without, ignorePolicy: true }, hostLoads(view.registry));
 }
 
 function withReplicaHost(
   view: ClusterView,
   guest: AllocationRequest,
-  context: {
-    readonly first: Allocation;
-    readonly specs: PlacementConstraints;
-    readonly loads: Map<MemberId, HostLoad>;
-  },
+  first: Allocation,
+  specs: PlacementConstraints,
+  loads: Map<MemberId, HostLoad>,
 ): Allocation | AllocationFailure {
-  const { first, specs, loads } = context;
   const { secondary, ignorePolicy = false } = specs;
-  const replicaConstraints = {
-    ignorePolicy,
-    ...(secondary !== undefined && { among: new Set([secondary]) }),
-  };
-  const second = choose(view, guest, replicaConstraintsOf(view, first.host, replicaConstraints), loads);
+  const constraints = { ignorePolicy, ...(secondary !== undefined && { among: new Set([secondary]) }) };
+  const second = choose(view, guest, replicaConstraintsOf(view, first.host, constraints), loads);
   if (second.host === null)
     return { host: null, reasons: ["a second host has to take its replica", ...second.reasons] };
   const load = loads.get(second.host.peer) ?? NO_LOAD;
@@ -157,7 +145,7 @@ function choose(
   for (const host of membersByUid(view.registry)) {
     if (specs.among?.has(host.peer) === false) continue;
     const load = loads.get(host.peer) ?? NO_LOAD;
-    const evaluation = specs.whyNot?.(host.peer) ?? evaluateHost(view, guest, { host, load, specs });
+    const evaluation = specs.whyNot?.(host.peer) ?? evaluateHost(view, guest, host, load, specs);
     if (typeof evaluation !== "string") candidates.push(evaluation);
     else reasons.set(evaluation, [...(reasons.get(evaluation) ?? []), host.name]);
   }
@@ -175,11 +163,9 @@ function choose(
 function evaluateHost(
   view: ClusterView,
   guest: AllocationRequest,
-  {
-    host,
-    load,
-    specs,
-  }: { readonly host: Member; readonly load: HostLoad; readonly specs: PlacementConstraints },
+  host: Member,
+  load: HostLoad,
+  specs: PlacementConstraints,
 ): Candidate | string {
   if (specs.without?.has(host.peer) === true) return "is to be left out";
   const unfit = whyUnschedulable(view, host);
@@ -296,7 +282,7 @@ function byScore(a: Candidate, b: Candidate): number {
   return at === -1 ? 0 : (a.score[at] ?? 0) - (b.score[at] ?? 0);
 }
 
-function formatNames(names: readonly string[]): string {
+export function formatNames(names: readonly string[]): string {
   const joined = names.slice(0, REFUSAL_NAMES_MAX).join(", ");
   return names.length > REFUSAL_NAMES_MAX ? `${joined} and ${names.length - REFUSAL_NAMES_MAX} more` : joined;
 }

@@ -78,6 +78,10 @@ export function failedPlan(error: Refusal): InstancePlan {
   return { steps: [{ do: "fail", error }], locks: [], log: [], host: null };
 }
 
+export function refusedPlan(what: string, reason: string): InstancePlan {
+  return failedPlan({ kind: "change_refused", facts: { what, reason } });
+}
+
 export function noHostFailure({ name }: Instance): InstancePlan {
   return failedPlan({ kind: "no_host_fits", facts: { instance: name, reasons: ["it is on no host"] } });
 }

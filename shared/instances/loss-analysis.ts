@@ -16,6 +16,9 @@ const MIB = 2 ** 20;
 
 type State = Readonly<RegistryState>;
 
+const dataLoss = (text: string): Loss => requestedLoss("data", text);
+const uptimeLoss = (text: string): Loss => requestedLoss("uptime", text);
+
 /** Returns the data and uptime that an instance loses between `before` and the state after a plan's commands. */
 export function instanceLosses(before: Instance, state: State): Loss[] {
   const { uuid, name, disks } = before;
@@ -25,13 +28,13 @@ export function instanceLosses(before: Instance, state: State): Loss[] {
     const text = isReplaced(state, before)
       ? `Instance ${name} is replaced by a new one, without ${contentOf(disks)}. ${retention(state, before)}`
       : `Instance ${name} is deleted with ${contentOf(disks)}.`;
-    return [requestedLoss("data", text)];
+    return [dataLoss(text)];
   }
   if (after.installed > before.installed) return [reinstallLoss(state, before, after)];
   const removed = disks.flatMap((disk, i) =>
     after.disks.some((one) => one.uuid === disk.uuid)
       ? []
-      : requestedLoss("data", `Disk ${i} of instance ${name} (${formatBytes(disk.size * MIB)}) is deleted.`),
+      : dataLoss(`Disk ${i} of instance ${name} (${formatBytes(disk.size * MIB)}) is deleted.`),
   );
   return [...removed, ...replicaLosses(state, before, after), ...downtime(before, after)];
 }
@@ -46,16 +49,12 @@ export function instanceTaskLosses(
     if (instance === undefined || host === undefined) return [];
     const { name, wanted: desired } = instance;
     if (work === RECREATE_DISKS_TASK)
-      return requestedLoss("data", `Missing disks of instance ${name} are replaced by empty ones.`);
+      return dataLoss(`Missing disks of instance ${name} are replaced by empty ones.`);
     if (work !== EXPORT_TASK) return [];
     const overwrites = findExport(view, name, [host]) !== null;
     return [
-      ...(overwrites
-        ? [requestedLoss("data", `The former export of ${name} on ${host.name} is replaced.`)]
-        : []),
-      ...(desired === "up"
-        ? [requestedLoss("uptime", `Instance ${name} is stopped during the export.`)]
-        : []),
+      ...(overwrites ? [dataLoss(`The former export of ${name} on ${host.name} is replaced.`)] : []),
+      ...(desired === "up" ? [uptimeLoss(`Instance ${name} is stopped during the export.`)] : []),
     ];
   });
 }
@@ -65,15 +64,11 @@ export function instanceDepartureLosses(state: State, peer: string): Loss[] {
   const host = nameOf(state, peer);
   return [...state.instances.values()].flatMap((instance) => {
     const { name, replica } = instance;
-    if (replica?.host === peer)
-      return requestedLoss("data", `Instance ${name} loses its replica on ${host}.`);
+    if (replica?.host === peer) return dataLoss(`Instance ${name} loses its replica on ${host}.`);
     if (assignedHostOf(instance) !== peer) return [];
     return hasUnreplicatedData(instance)
-      ? requestedLoss(
-          "data",
-          `Instance ${name} loses its disks, which only ${host} has. The files stay there.`,
-        )
-      : requestedLoss("uptime", `Instance ${name} stops on ${host}.`);
+      ? dataLoss(`Instance ${name} loses its disks, which only ${host} has. The files stay there.`)
+      : uptimeLoss(`Instance ${name} stops on ${host}.`);
   });
 }
 
@@ -81,18 +76,14 @@ function reinstallLoss(state: State, before: Instance, after: Instance): Loss {
   const { name, disks } = before;
   const host = nameOf(state, assignedHostOf(before) ?? "");
   if (assignedHostOf(after) !== assignedHostOf(before))
-    return requestedLoss(
-      "data",
-      `Instance ${name} gets empty disks, and gives up ${contentOf(disks)} on ${host}.`,
-    );
+    return dataLoss(`Instance ${name} gets empty disks, and gives up ${contentOf(disks)} on ${host}.`);
   if (disks.length > 1 && !keepsFiles(state, before))
     return sideEffectLoss(
       `All disks of instance ${name} are erased, because ${host} runs a muster older than 0.4.0.`,
     );
   const erased = disks.length === 0 ? "directory" : "first disk and the directory";
   const others = disks.length > 1 ? " Its other disks are kept." : "";
-  return requestedLoss(
-    "data",
+  return dataLoss(
     `The reinstall erases the ${erased} of instance ${name}.${others} ${retention(state, before)}`,
   );
 }
@@ -101,23 +92,16 @@ function replicaLosses(state: State, { name, replica }: Instance, { replica: nex
   if (replica === undefined || next === undefined) return [];
   const host = nameOf(state, replica.host);
   if (next.madeAt !== replica.madeAt)
-    return [
-      requestedLoss(
-        "data",
-        `The replica of instance ${name} on ${host} is discarded before a new one is built.`,
-      ),
-    ];
+    return [dataLoss(`The replica of instance ${name} on ${host} is discarded before a new one is built.`)];
   const isTrusted = replica.state === "behind" && next.state !== "behind";
-  return isTrusted
-    ? [requestedLoss("data", `Instance ${name} loses the writes that its replica on ${host} lacks.`)]
-    : [];
+  return isTrusted ? [dataLoss(`Instance ${name} loses the writes that its replica on ${host} lacks.`)] : [];
 }
 
 function downtime(before: Instance, after: Instance): Loss[] {
   if (before.wanted !== "up") return [];
-  if (after.wanted !== "up") return [requestedLoss("uptime", `Instance ${before.name} stops.`)];
+  if (after.wanted !== "up") return [uptimeLoss(`Instance ${before.name} stops.`)];
   const restarts = after.restarted > before.restarted || after.host !== before.host;
-  return restarts ? [requestedLoss("uptime", `Instance ${before.name} restarts.`)] : [];
+  return restarts ? [uptimeLoss(`Instance ${before.name} restarts.`)] : [];
 }
 
 function contentOf(disks: Instance["disks"]): string {

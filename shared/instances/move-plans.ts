@@ -10,7 +10,7 @@ import {
   isHostResponsive,
   catchUpStep,
   commands,
-  failedPlan,
+  refusedPlan,
   hostOf,
   DISK_TASK_TIMEOUT_MS,
   noCapacityFailure,
@@ -76,7 +76,7 @@ function moveAll(
     if (allocation === undefined) {
       const where = from === null ? "a host that has left" : `${from.name}, which does not answer`;
       const reason = `its disks are on ${where}; bring it back, or have them made anew (muster instances remake)`;
-      return failedPlan({ kind: "change_refused", facts: { what: `move ${name}`, reason } });
+      return refusedPlan(`move ${name}`, reason);
     }
     if (allocation.host === null) return noCapacityFailure(name, allocation);
     const trusted = constraints.evenIfBehind === true ? [commands({ type: "instance.trust", uuid })] : [];

@@ -22,6 +22,7 @@ import {
   catchUpStep,
   commands,
   failedPlan,
+  refusedPlan,
   noHostFailure,
   hostOf,
   markCreatedStep,
@@ -69,17 +70,8 @@ export function createInstances(
     if (found.host === null) return noCapacityFailure(name, found);
     const { host, create, log } = found;
     const replicaSteps = create.secondary === undefined ? [] : [catchUpStep(uuid, host)];
-    return instancePlan(
-      uuid,
-      host,
-      [
-        commands(create),
-        settleStep(uuid, host, DISK_TASK_TIMEOUT_MS),
-        markCreatedStep(uuid),
-        ...replicaSteps,
-      ],
-      log,
-    );
+    const steps = [commands(create), settleStep(uuid, host, DISK_TASK_TIMEOUT_MS), markCreatedStep(uuid)];
+    return instancePlan(uuid, host, [...steps, ...replicaSteps], log);
   });
 }
 
@@ -95,14 +87,14 @@ export function placeNewInstances(
   const allocatedNics: NicRequest[] = [];
   const full = new Map<number, string>();
   const guests = specs.map((spec, i): AllocationRequest => {
-    const { disk_template: diskTemplate, nics: requestedNics, ...same } = spec;
-    const nics = withAddresses(view.registry, requestedNics, allocatedNics);
+    const { disk_template: diskTemplate, nics: requested, ...same } = spec;
+    const nics = withAddresses(view.registry, requested, allocatedNics);
     if (typeof nics === "string") full.set(i, nics);
     else allocatedNics.push(...nics);
     return {
       ...same,
       diskTemplate,
-      nics: withMacs(view.registry, typeof nics === "string" ? requestedNics : nics),
+      nics: withMacs(view.registry, typeof nics === "string" ? requested : nics),
     };
   });
   return allocate(view, guests, constraints).map((found, i) => {
@@ -164,16 +156,10 @@ export function reinstallInstance(
 ): InstancePlan {
   const { uuid } = instance;
   const keep = view.registry.level >= 4 && ({ keep_data: true } as const);
-  const plan = commandAndSettle(
-    view,
-    instance,
-    { type: "instance.reinstall", uuid, ...changes, ...keep },
-    DISK_TASK_TIMEOUT_MS,
-  );
-  return {
-    ...plan,
-    steps: [...osVerificationSteps(view, instance, changes), ...plan.steps, markCreatedStep(uuid)],
-  };
+  const reinstall: Command = { type: "instance.reinstall", uuid, ...changes, ...keep };
+  const plan = commandAndSettle(view, instance, reinstall, DISK_TASK_TIMEOUT_MS);
+  const steps = [...osVerificationSteps(view, instance, changes), ...plan.steps, markCreatedStep(uuid)];
+  return { ...plan, steps };
 }
 
 /** Plans a rename. The instance must be stopped. */
@@ -204,11 +190,7 @@ export function changeInstance(
     const free = Math.max(0, (liveReportOf(view, host.peer)?.instances?.volumes ?? 0) - taken);
     if (!isHostResponsive(view, host)) return unreachableFailure(host);
     const reason = `the volume group of ${host.name} has ${free} MiB left`;
-    if (growthMib > free)
-      return failedPlan({
-        kind: "change_refused",
-        facts: { what: `give ${instance.name} ${growthMib} MiB more`, reason },
-      });
+    if (growthMib > free) return refusedPlan(`give ${instance.name} ${growthMib} MiB more`, reason);
   }
   if (host === null || !isHostResponsive(view, host)) return instancePlan(uuid, host, [commands(change)]);
   return commandAndSettle(view, instance, change, DISK_TASK_TIMEOUT_MS);
@@ -245,12 +227,8 @@ export function importInstance(
   const { host, steps } = plan;
   if (host === null) return plan;
   const { uuid } = spec;
-  const fetch = hostTaskStep(
-    IMPORT_TASK,
-    host,
-    { uuid, export: from.name, from: from.peer },
-    DISK_TASK_TIMEOUT_MS,
-  );
+  const params = { uuid, export: from.name, from: from.peer };
+  const fetch = hostTaskStep(IMPORT_TASK, host, params, DISK_TASK_TIMEOUT_MS);
   const start = [commands({ type: "instance.start", uuid }), settleStep(uuid, host, START_MS_MAX)];
   // The instance has not run before its disks arrive, so deleting it loses nothing.
   const rollback: StepSpec[] =
@@ -286,7 +264,7 @@ export function recreateDisks(
   }
   if (hasLocalDisks(instance) && !hasUnreplicatedData(instance)) {
     const reason = "its replica has all of them; move it there (muster instances move)";
-    return failedPlan({ kind: "change_refused", facts: { what: `make the disks of ${name} anew`, reason } });
+    return refusedPlan(`make the disks of ${name} anew`, reason);
   }
   if (host !== null && constraints.among?.has(host.peer) !== false) {
     if (!isHostResponsive(view, host)) return unreachableFailure(host);
@@ -299,7 +277,7 @@ export function recreateDisks(
   const report = hostReport?.instances?.instances.find((one) => one.uuid === uuid);
   if (host !== null && isHostResponsive(view, host) && (report?.lost?.length ?? 0) < disks.length) {
     const reason = `its disks are on ${host.name}, which answers`;
-    return failedPlan({ kind: "change_refused", facts: { what: `make the disks of ${name} anew`, reason } });
+    return refusedPlan(`make the disks of ${name} anew`, reason);
   }
   const without = new Set(host === null ? [] : [host.peer]);
   const [place] = allocate(view, [instance], {

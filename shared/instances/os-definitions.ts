@@ -56,14 +56,8 @@ export function osVerificationSteps(
   const offered = liveReportOf(view, host.peer)?.instances?.systems ?? [];
   const match = offered.find(({ name }) => name === system) ?? offered.find(isNamed);
   if (match?.verifies !== true) return [];
-  return [
-    hostTaskStep(
-      VERIFY_OS_TASK,
-      host,
-      { system, params: visibleParamsOf({ ...instance, params }, true) },
-      DISK_TASK_TIMEOUT_MS,
-    ),
-  ];
+  const visible = visibleParamsOf({ ...instance, params }, true);
+  return [hostTaskStep(VERIFY_OS_TASK, host, { system, params: visible }, DISK_TASK_TIMEOUT_MS)];
 }
 
 export function osScriptVariables(

@@ -69,10 +69,7 @@ const KINDS = {
     plan: (view, { wish: spec }, constraints) => createInstance(view, spec, constraints),
   }),
   import_instance: kind({
-    body: Type.Object({
-      ...NewInstanceFields,
-      from: Type.Object({ peer: Peer, name: Type.String() }),
-    }),
+    body: Type.Object({ ...NewInstanceFields, from: Type.Object({ peer: Peer, name: Type.String() }) }),
     plan: (view, { wish: spec, from }, constraints) => importInstance(view, spec, from, constraints),
   }),
   /** Receives an instance from another cluster. */

@@ -136,11 +136,8 @@ export function isUnchanged({ removed, added, grown }: DeviceChanges): boolean {
   return [removed.disks, removed.cards, added.disks, added.cards, grown].every(({ length }) => length === 0);
 }
 
-export function processLimitsOf({
-  memory,
-  vcpus,
-  accelerator,
-}: VmHardware): Pick<VmHardware, "memory" | "vcpus"> {
+export function processLimitsOf(machine: VmHardware): Pick<VmHardware, "memory" | "vcpus"> {
+  const { memory, vcpus, accelerator } = machine;
   const overhead = OVERHEAD_MIB + (accelerator === "tcg" ? TRANSLATION_CACHE_MIB : 0);
   return { memory: Math.ceil(memory * (1 + OVERHEAD_FRACTION)) + overhead, vcpus: vcpus + 1 };
 }

@@ -8,7 +8,7 @@ import {
   isHostResponsive,
   catchUpStep,
   commands,
-  failedPlan,
+  refusedPlan,
   noHostFailure,
   hostOf,
   noCapacityFailure,
@@ -48,7 +48,7 @@ export function replaceDisks(
   const secondary = view.registry.members.get(replica?.host ?? "");
   if (secondary === undefined) {
     const reason = "no host has a replica of them; choose one (muster instances replica --to)";
-    return failedPlan({ kind: "change_refused", facts: { what: `replace the disks of ${name}`, reason } });
+    return refusedPlan(`replace the disks of ${name}`, reason);
   }
   if (!isHostResponsive(view, secondary)) return unreachableFailure(secondary);
   if (mode === "auto") return instancePlan(uuid, host, [catchUpStep(uuid, host)]);

@@ -26,7 +26,7 @@ import {
   assignPlacements,
   planReplacementInstances,
 } from "./scale-out.ts";
-import { policyFailure, removalSteps } from "./resize-actions.ts";
+import { namedRemovalSteps, policyFailure } from "./resize-actions.ts";
 
 /** Time limit for updated nodes to be active again before the next batch is updated. */
 const STILL_ACTIVE_MS_MAX = 60_000;
@@ -147,23 +147,9 @@ export function delNodesPlan(
   cluster: ElasticCluster,
   { nodes, destroys }: { readonly nodes: readonly string[]; readonly destroys: boolean },
 ): readonly StepSpec[] {
-  const name = "CLUSTER_DEL_NODES";
-  const { id } = cluster;
   const { deletion } = effectivePolicies(context.clusterView.registry, cluster);
-  const desired = Math.max(0, nodesOfCluster(context.clusterView.registry, id).length - nodes.length);
-  const set: Command = { type: "elasticcluster.set", id, desired_capacity: desired };
-  return removalSteps(
-    context,
-    cluster,
-    { name, status: "resizing", reason: "Removing nodes" },
-    {
-      victims: nodes,
-      destroys: deletion?.destroys ?? destroys,
-      graceS: deletion?.graceS ?? 0,
-      hook: deletion?.hook ?? null,
-      also: deletion?.reducesDesired === false ? [] : [set],
-    },
-  );
+  const removal = { victims: nodes, destroys: deletion?.destroys ?? destroys };
+  return namedRemovalSteps(context, cluster, "CLUSTER_DEL_NODES", removal);
 }
 
 /** Plans `CLUSTER_REPLACE_NODES`. The new nodes join first; the old ones then become standalone. */
@@ -214,15 +200,13 @@ function runningInstances(clusterView: ClusterView): ReadonlySet<string> {
   return new Set(running.map(({ instance }) => instance.uuid));
 }
 
+type Recovery = { readonly operation: HealthPolicy["recovery"]; readonly check: boolean };
+
 /** Plans `CLUSTER_RECOVER`: recovers inactive nodes and, with `capacity`, creates missing ones. */
 export function recoverPlan(
   context: PlanContext,
   cluster: ElasticCluster,
-  {
-    operation,
-    check,
-    capacity,
-  }: { readonly operation: HealthPolicy["recovery"]; readonly check: boolean; readonly capacity: boolean },
+  { operation, check, capacity }: Recovery & { readonly capacity: boolean },
 ): readonly StepSpec[] {
   const name = "CLUSTER_RECOVER";
   const { clusterView } = context;

@@ -18,13 +18,10 @@ export interface DeletionHookParams {
 export function deletionHookSteps(
   { clusterView, action, random }: PlanContext,
   { id }: Pick<ElasticCluster, "id">,
-  {
-    nodes,
-    destroys,
-    hook,
-  }: { readonly nodes: readonly string[]; readonly destroys: boolean; readonly hook: DeletionHook },
+  removal: { readonly nodes: readonly string[]; readonly destroys: boolean; readonly hook: DeletionHook },
 ): readonly StepSpec[] {
-  const { url, timeoutS } = hook;
+  const { nodes, destroys } = removal;
+  const { url, timeoutS } = removal.hook;
   const callers = [...clusterView.registry.members.keys()].filter(
     (peer) => liveReportOf(clusterView, peer) !== null,
   );

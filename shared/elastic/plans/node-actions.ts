@@ -17,7 +17,7 @@ import {
 } from "./action-steps.ts";
 import { checkResultCommand, operateCommand, recoveryCommands, recreateCommands } from "./cluster-actions.ts";
 import { STANDALONE_PLACEMENT, growCommand, planNewInstances, assignPlacements } from "./scale-out.ts";
-import { policyFailure, removalSteps } from "./resize-actions.ts";
+import { namedRemovalSteps, policyFailure } from "./resize-actions.ts";
 
 /** The rules level from which the caller may choose the ID of a cluster's new node. */
 const NODES_NAMED_SINCE = 3;
@@ -29,8 +29,8 @@ type NewNode = Pick<CommandOf<"elasticnode.create">, "id" | "name" | "role" | "m
 /** Plans `NODE_CREATE` for a standalone node. */
 export function createNodePlan(context: PlanContext, node: NewNode, profile: Profile): readonly StepSpec[] {
   const growth = planNewInstances(context.clusterView, profile, 1, STANDALONE_PLACEMENT);
-  const [placed] = typeof growth === "string" ? [] : assignPlacements(growth, [node.id]);
   if (typeof growth === "string") return failureSteps(growth);
+  const [placed] = assignPlacements(growth, [node.id]);
   if (placed === undefined) return failureSteps("No valid host was found.");
   const { place } = placed;
   const { template } = growth;
@@ -85,12 +85,9 @@ export function createMemberPlan(
     ...(hasOwnProfile && { profile: profile.id }),
     ...(id !== derivedNodeIdOf(cluster) && { id }),
   };
+  const desired = sizeWithOneMore(context.clusterView, cluster);
   const batch: Command[] = [
-    {
-      type: "elasticcluster.set",
-      id: cluster.id,
-      desired_capacity: sizeWithOneMore(context.clusterView, cluster),
-    },
+    { type: "elasticcluster.set", id: cluster.id, desired_capacity: desired },
     ...growCommand(cluster, growth, overrides),
     { type: "elasticnode.set", id, role, metadata },
   ];
@@ -105,23 +102,11 @@ export function deleteNodePlan(
   node: ElasticNode,
   isForced = false,
 ): readonly StepSpec[] {
-  const name = "NODE_DELETE";
   const { registry } = context.clusterView;
   const cluster = node.cluster === null ? undefined : registry.elasticClusters.get(node.cluster);
   if (cluster === undefined)
     return nodeSteps(node.id, NODE_TIMEOUT_S, ...deleteNodeCommands(context, [node], isForced));
-  const { deletion } = effectivePolicies(registry, cluster);
-  const desired = Math.max(0, nodesOfCluster(registry, cluster.id).length - 1);
-  const set: Command = { type: "elasticcluster.set", id: cluster.id, desired_capacity: desired };
-  const begin = { name, status: "resizing", reason: "Removing nodes" } as const;
-  return removalSteps(context, cluster, begin, {
-    victims: [node.id],
-    isForced,
-    destroys: true,
-    graceS: deletion?.graceS ?? 0,
-    hook: deletion?.hook ?? null,
-    also: deletion?.reducesDesired === false ? [] : [set],
-  });
+  return namedRemovalSteps(context, cluster, "NODE_DELETE", { victims: [node.id], isForced, destroys: true });
 }
 
 /** Plans `NODE_UPDATE`. A new profile recreates the node's instance. */

@@ -2,14 +2,17 @@ import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Command } from "#shared/registry/commands.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import {
   effectivePolicies,
   type EffectivePolicies,
-  type DeletionHook,
   type ScalingPolicy,
 } from "#shared/elastic/effective-policies.ts";
-import { checkSizeLimits, computeResize, type ResizeRequest } from "#shared/elastic/size-limits.ts";
+import {
+  checkSizeLimits,
+  computeResize,
+  type ResizeRequest,
+  type Sizes,
+} from "#shared/elastic/size-limits.ts";
 import { selectNodesToRemove } from "#shared/elastic/scale-in-selection.ts";
 import {
   clusterSteps,
@@ -23,8 +26,6 @@ import { deletionHookSteps } from "./deletion-hook.ts";
 import { DRAIN_S } from "./draining.ts";
 import { growCommand, planNewInstances } from "./scale-out.ts";
 
-type Sizes = Pick<ElasticCluster, "minSize" | "maxSize" | "desired">;
-
 export function resizePlan(
   context: PlanContext,
   cluster: ElasticCluster,
@@ -32,13 +33,9 @@ export function resizePlan(
 ): readonly StepSpec[] {
   const nodes = nodesOfCluster(context.clusterView.registry, cluster.id);
   const sizes = computeResize(cluster, nodes.length, request);
-  const begin: ActionStart = {
-    name: "CLUSTER_RESIZE",
-    status: "resizing",
-    reason: "Cluster resize started.",
-  };
+  const begin = { name: "CLUSTER_RESIZE", status: "resizing", reason: "Cluster resize started." } as const;
   if (typeof sizes === "string") return failureSteps(sizes);
-  return resizeSteps(context, cluster, nodes, { sizes, begin, also: [] });
+  return resizeSteps(context, cluster, sizes, begin, []);
 }
 
 /** Plans `CLUSTER_SCALE_OUT` or `CLUSTER_SCALE_IN`. A null `count` uses the scaling policy's step, or one node. */
@@ -67,11 +64,8 @@ export function scalePlan(
     acted: true,
   }));
   if (refusal !== null) return failureSteps(refusal);
-  return resizeSteps(context, cluster, nodes, {
-    sizes: { minSize, maxSize, desired },
-    begin: { name: event, status: "resizing", reason },
-    also: acted,
-  });
+  const begin: ActionStart = { name: event, status: "resizing", reason };
+  return resizeSteps(context, cluster, { minSize, maxSize, desired }, begin, acted);
 }
 
 /**
@@ -112,16 +106,14 @@ export function policyInCooldown(
 function resizeSteps(
   context: PlanContext,
   cluster: ElasticCluster,
-  nodes: readonly ElasticNode[],
-  {
-    sizes,
-    begin,
-    also,
-  }: { readonly sizes: Sizes; readonly begin: ActionStart; readonly also: readonly Command[] },
+  { desired, minSize, maxSize }: Sizes,
+  begin: ActionStart,
+  also: readonly Command[],
 ): readonly StepSpec[] {
-  const { registry } = context.clusterView;
+  const { clusterView, random } = context;
+  const { registry } = clusterView;
   const { id, profile } = cluster;
-  const { desired, minSize, maxSize } = sizes;
+  const nodes = nodesOfCluster(registry, id);
   const set: Command = {
     type: "elasticcluster.set",
     id,
@@ -136,59 +128,56 @@ function resizeSteps(
     if (clusterProfile === undefined) return failureSteps(`The profile ${profile} could not be found.`);
     // Skip placement for a size that the cluster's limits will reject.
     const isPossible = maxSize < 0 || desired <= maxSize;
-    const growth = planNewInstances(context.clusterView, clusterProfile, isPossible ? delta : 0, {
-      nodes,
-      policies,
-    });
+    const growth = planNewInstances(clusterView, clusterProfile, isPossible ? delta : 0, { nodes, policies });
     if (typeof growth === "string") return failureSteps(policyFailure(growth));
     return clusterSteps(context, cluster, begin, [[set, ...also, ...growCommand(cluster, growth)]]);
   }
   const { deletion } = policies;
   const criteria = deletion?.criteria ?? "RANDOM";
-  const victims = selectNodesToRemove(registry, nodes, -delta, {
-    criteria,
-    policies,
-    random: context.random,
-  }).map((node) => node.id);
-  return removalSteps(context, cluster, begin, {
-    victims,
-    destroys: deletion?.destroys ?? true,
-    graceS: deletion?.graceS ?? 0,
-    hook: deletion?.hook ?? null,
-    also: [set, ...also],
-  });
+  const selected = selectNodesToRemove(registry, nodes, -delta, { criteria, policies, random });
+  const removal = { victims: selected.map((node) => node.id), destroys: deletion?.destroys ?? true };
+  return removalSteps(context, cluster, begin, removal, [set, ...also]);
+}
+
+interface Removal {
+  readonly victims: readonly string[];
+  readonly destroys: boolean;
+  readonly isForced?: boolean;
+}
+
+/** Removes the nodes that a request names. Lowers the desired size, unless the deletion policy disables that. */
+export function namedRemovalSteps(
+  context: PlanContext,
+  cluster: ElasticCluster,
+  name: string,
+  removal: Removal,
+): readonly StepSpec[] {
+  const { registry } = context.clusterView;
+  const { deletion } = effectivePolicies(registry, cluster);
+  const desired = Math.max(0, nodesOfCluster(registry, cluster.id).length - removal.victims.length);
+  const set: Command = { type: "elasticcluster.set", id: cluster.id, desired_capacity: desired };
+  const begin: ActionStart = { name, status: "resizing", reason: "Removing nodes" };
+  return removalSteps(context, cluster, begin, removal, deletion?.reducesDesired === false ? [] : [set]);
 }
 
 /** Returns steps that remove nodes from a cluster, after the grace period and any deletion hook. */
-export function removalSteps(
+function removalSteps(
   context: PlanContext,
   cluster: ElasticCluster,
   begin: ActionStart,
-  {
-    victims,
-    destroys,
-    graceS,
-    hook,
-    also,
-    isForced = false,
-  }: {
-    readonly victims: readonly string[];
-    readonly destroys: boolean;
-    readonly graceS: number;
-    readonly hook: DeletionHook | null;
-    readonly also: readonly Command[];
-    readonly isForced?: boolean;
-  },
+  { victims, destroys, isForced = false }: Removal,
+  also: readonly Command[],
 ): readonly StepSpec[] {
   const { id } = cluster;
+  const { deletion, balancing } = effectivePolicies(context.clusterView.registry, cluster);
+  const { graceS = 0, hook = null } = deletion ?? {};
   const ids = [...victims];
   const nodes = ids.flatMap((node) => context.clusterView.registry.elasticNodes.get(node) ?? []);
   const removals = destroys
     ? deleteNodeCommands(context, nodes, isForced)
     : [{ type: "elasticcluster.leave", id, nodes: ids } as const];
   const batch = ids.length === 0 ? [] : removals;
-  const isBalanced =
-    destroys && ids.length > 0 && effectivePolicies(context.clusterView.registry, cluster).balancing !== null;
+  const isBalanced = destroys && ids.length > 0 && balancing !== null;
   const drained = isBalanced
     ? [{ type: "elasticnode.drain", nodes: ids, action: context.action } as const]
     : [];

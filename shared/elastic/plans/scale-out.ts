@@ -64,12 +64,8 @@ export function planReplacementInstances(
   nodes: readonly ElasticNode[],
 ): Growth | string {
   const [spot] = nodes;
-  const near = planNewInstances(
-    view,
-    profile,
-    nodes.length,
-    spot === undefined ? STANDALONE_PLACEMENT : { ...STANDALONE_PLACEMENT, spot },
-  );
+  const placement = spot === undefined ? STANDALONE_PLACEMENT : { ...STANDALONE_PLACEMENT, spot };
+  const near = planNewInstances(view, profile, nodes.length, placement);
   const hasCapacity = typeof near !== "string" && near.nodes.every(({ place }) => place.host !== null);
   return hasCapacity ? near : planNewInstances(view, profile, nodes.length, STANDALONE_PLACEMENT);
 }

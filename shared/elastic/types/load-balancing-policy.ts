@@ -85,11 +85,7 @@ const MONITOR: Fields = {
     allowed: ["DELETE", "GET", "POST", "PUT"],
   },
   url_path: { type: "String", description: "Of the question.", default: "/" },
-  expected_codes: {
-    type: "String",
-    description: "Good answers: 200, 200-204 or 200,202.",
-    default: "200",
-  },
+  expected_codes: { type: "String", description: "Good answers: 200, 200-204 or 200,202.", default: "200" },
 };
 
 const FIELDS: Fields = {

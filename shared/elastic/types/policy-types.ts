@@ -107,11 +107,7 @@ const DELETION_1_1: Fields = {
           },
         },
       },
-      timeout: {
-        type: "Integer",
-        description: "How long nodes wait at most. Seconds.",
-        default: 0,
-      },
+      timeout: { type: "Integer", description: "How long nodes wait at most. Seconds.", default: 0 },
     },
   },
 };
@@ -175,11 +171,7 @@ const AFFINITY: Fields = {
 };
 
 const BATCH: Fields = {
-  min_in_service: {
-    type: "Integer",
-    description: "Nodes that go on while others are updated.",
-    default: 1,
-  },
+  min_in_service: { type: "Integer", description: "Nodes that go on while others are updated.", default: 1 },
   max_batch_size: {
     type: "Integer",
     description: "Nodes that are updated at once; -1: as many as the other setting lets.",
@@ -293,12 +285,7 @@ export const POLICY_TYPES: readonly SpecType[] = [
     support: supported(since),
     ...type,
   })),
-  {
-    name: "senlin.policy.region_placement",
-    version: "1.0",
-    support: supported("2016.10"),
-    fields: REGIONS,
-  },
+  { name: "senlin.policy.region_placement", version: "1.0", support: supported("2016.10"), fields: REGIONS },
   { name: "senlin.policy.scaling", version: "1.0", support: supported("2016.04"), fields: SCALING },
   { name: "senlin.policy.zone_placement", version: "1.0", support: supported("2016.10"), fields: ZONES },
 ];
