@@ -18,7 +18,6 @@ import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { userOf } from "#agent/host/supervision/system-users.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import { MIGRATE_TASK } from "#shared/instances/move-plans.ts";
 import { VERIFY_OS_TASK } from "#shared/instances/os-definitions.ts";
 import {
@@ -47,7 +46,7 @@ import { InstanceReconciler } from "./instance-reconciler.ts";
 import { InstanceLeases } from "./leases.ts";
 import { MeshUsage } from "./usage-queries.ts";
 import { Migrations } from "./live-migration.ts";
-import { parseOrBadRequest, isPlainUuid, PlainUuid } from "./input-validation.ts";
+import { parseOrBadRequest, isPlainUuid, PlainUuid, requireInstance } from "./input-validation.ts";
 import { outputConsole } from "./output-console.ts";
 import { RemoteReceiver } from "./transfer/cross-cluster-receiver.ts";
 import { RemoteSender } from "./transfer/cross-cluster-sender.ts";
@@ -302,12 +301,10 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       },
       {
         name: CATCH_UP_TASK,
-        execute: (task) =>
-          untilCaughtUp(
-            this.#deps,
-            this.#ensureReconciler(parseOrBadRequest(InstanceTaskParams, task.params).uuid),
-            task,
-          ),
+        execute: (task) => {
+          const { uuid } = parseOrBadRequest(InstanceTaskParams, task.params);
+          return untilCaughtUp(this.#deps, this.#ensureReconciler(uuid), task);
+        },
       },
       { name: VERIFY_OS_TASK, execute: (task) => this.#osInstaller.verify(task) },
       { name: MIGRATE_TASK, execute: (task) => this.#migrations.send(task) },
@@ -344,8 +341,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   async #recreateDisks({ params, signal, appendLog }: HostTask): Promise<null> {
     const { uuid, disks } = parseOrBadRequest(RecreateDisksParams, params);
     using _held = await this.#holdToReplace(uuid, signal);
-    const instance = this.#deps.registry.state.instances.get(uuid);
-    if (instance === undefined) throw new AppError("instance_not_found", { instance: uuid });
+    const instance = requireInstance(this.#deps.registry, uuid);
     const recreated = await this.#storage.recreateLost(instance, disks);
     const indexes = instance.disks.flatMap((disk, index) => (recreated.includes(disk.uuid) ? [index] : []));
     appendLog(indexes.length === 0 ? "no disk was lost" : `made anew, empty: disk ${indexes.join(", ")}`);

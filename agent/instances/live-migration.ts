@@ -16,7 +16,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { InstanceReconciler } from "./instance-reconciler.ts";
 import type { QemuDriver } from "./drivers/qemu/driver.ts";
 import { MigrationEndpoint, type MigrationOptions } from "./drivers/qemu/migration.ts";
-import { parseOrBadRequest, PlainUuid } from "./input-validation.ts";
+import { parseOrBadRequest, PlainUuid, requireInstance } from "./input-validation.ts";
 import type { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { defineRpc } from "#agent/lib/rpc.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -46,6 +46,7 @@ const PREPARE = defineRpc("instances.await", "bulk", {
 });
 const COMMIT = defineRpc("instances.sent", "control", { request: MigrationRef });
 
+type Task = Pick<HostTask, "signal" | "appendLog">;
 type Migrating = Instance & Required<Pick<Instance, "migration">>;
 
 interface Deps {
@@ -78,8 +79,7 @@ export class Migrations {
   async send({ params, signal, appendLog }: HostTask): Promise<null> {
     const { registry, transport, reconcilerOf } = this.#deps;
     const { uuid, mode } = parseOrBadRequest(MigrateParams, params);
-    const instance = registry.state.instances.get(uuid);
-    if (instance === undefined) throw new AppError("instance_not_found", { instance: uuid });
+    const instance = requireInstance(registry, uuid);
     const { name, migration } = instance;
     const refused = (reason: string) => new AppError("change_refused", { what: `migrate ${name}`, reason });
     // The previous agent run may already have completed or canceled the migration.
@@ -97,13 +97,9 @@ export class Migrations {
     throw refused(`${failure}; it stays on ${nameOf(registry.state, transport.self)}`);
   }
 
-  async #send(
-    instance: Migrating,
-    isLive: boolean,
-    task: Pick<HostTask, "signal" | "appendLog">,
-  ): Promise<void> {
+  async #send(instance: Migrating, isLive: boolean, task: Task): Promise<void> {
     const { registry, transport, clock, driver, reconcilerOf } = this.#deps;
-    const { uuid, term, migration, disks } = instance;
+    const { uuid, term, migration, disks, hvparams } = instance;
     const { to, index } = migration;
     const { signal, appendLog } = task;
     const onProgress = this.#progressReporter(instance, task);
@@ -115,10 +111,8 @@ export class Migrations {
       const status = await driver.inspect(uuid);
       if (status.state !== "up") throw new Error("it does not run");
       if (status.migration !== undefined) throw new Error("the agent of its host was restarted meanwhile");
-      const machine = await driver.machineOf(
-        desiredInstanceOf(registry.state, transport.self, instance),
-        disks,
-      );
+      const desired = desiredInstanceOf(registry.state, transport.self, instance);
+      const machine = await driver.machineOf(desired, disks);
       const key = randomBytes(32).toString("hex");
       const request = { uuid, index, machine, key };
       const timeoutMs = PREPARE_TIMEOUT_MS + volumeGroupUsageOf(instance) * ZEROING_MS_PER_MIB;
@@ -126,14 +120,9 @@ export class Migrations {
       // From now on, the target VM receives the writes to the disk replica.
       if (instance.replica !== undefined)
         await reconcilerOf(uuid).primary.untilCaughtUp(signal, (done) => onProgress("disks", done));
-      const { migration_downtime: downtime, migration_bandwidth: bandwidth } = parametersOf(
-        instance.hvparams,
-      );
-      const session = {
-        part: { side: "source", index, term },
-        key,
-        sharesDisks: !isPinned(instance),
-      } as const;
+      const { migration_downtime: downtime, migration_bandwidth: bandwidth } = parametersOf(hvparams);
+      const part = { side: "source", index, term } as const;
+      const session = { part, key, sharesDisks: !isPinned(instance) };
       const options = { isLive, downtimeMs: Number(downtime), bandwidth: Number(bandwidth), onProgress };
       const pausedMs = await driver.send(uuid, endpoint, session, options);
       await COMMIT.call(transport, to, { uuid, index }, { timeoutMs: 2 * QUORUM_TIMEOUT_MS });
@@ -147,7 +136,7 @@ export class Migrations {
 
   #progressReporter(
     { uuid, migration }: Migrating,
-    { signal, appendLog }: Pick<HostTask, "signal" | "appendLog">,
+    { signal, appendLog }: Task,
   ): MigrationOptions["onProgress"] {
     const { registry, clock } = this.#deps;
     let last = { what: "", atMs: 0 };
@@ -205,12 +194,7 @@ export class Migrations {
     const { registry, transport } = this.#deps;
     const instance = registry.state.instances.get(uuid);
     const { host, migration } = instance ?? {};
-    if (
-      instance !== undefined &&
-      host === from &&
-      migration?.to === transport.self &&
-      migration.index === index
-    )
+    if (instance && host === from && migration?.to === transport.self && migration.index === index)
       return instance;
     throw new AppError("change_refused", {
       what: "await a machine",

@@ -232,12 +232,8 @@ export class ReconcileSteps {
     if (INSTANCE_KINDS[kind].isGuest && DISK_TEMPLATES[diskTemplate].isShared)
       await claimDisks(storage.directoryOf(current), current, registry.state);
     const run = Math.max(instance.started, instance.restarted);
-    const up = await driver.start({
-      ...desiredInstanceOf(registry.state, self, current),
-      run,
-      ...paths,
-      untilMs,
-    });
+    const desired = desiredInstanceOf(registry.state, self, current);
+    const up = await driver.start({ ...desired, run, ...paths, untilMs });
     timings.endPhase("program");
     this.startTimings = timings;
     this.startedMs = clock.monotonicMs();

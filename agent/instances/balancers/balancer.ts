@@ -29,6 +29,8 @@ export interface BalancerDeps {
   readonly self: MemberId;
 }
 
+type Deps = BalancerDeps & { readonly onGone: () => void };
+
 export interface BalancerOptions {
   /** Contains one subdirectory per elastic cluster. */
   readonly directory: string;
@@ -37,7 +39,7 @@ export interface BalancerOptions {
 
 /** Runs the load balancer of one elastic cluster on this host for as long as a policy requires it. */
 export class Balancer implements AsyncDisposable {
-  readonly #deps: BalancerDeps & { readonly onGone: () => void };
+  readonly #deps: Deps;
   readonly #listen: string;
   readonly #cluster: string;
   readonly #haproxy: Haproxy;
@@ -45,11 +47,7 @@ export class Balancer implements AsyncDisposable {
   #hasCaughtUp = false;
   #failures = 0;
 
-  constructor(
-    deps: BalancerDeps & { readonly onGone: () => void },
-    { directory, listen }: BalancerOptions,
-    cluster: string,
-  ) {
+  constructor(deps: Deps, { directory, listen }: BalancerOptions, cluster: string) {
     this.#deps = { ...deps, log: deps.log.child({ cluster }) };
     this.#listen = listen;
     this.#cluster = cluster;

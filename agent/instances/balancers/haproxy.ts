@@ -37,10 +37,8 @@ export class Haproxy {
   /** Resolves once HAProxy routes to exactly these backends. Rejects if it cannot be configured yet. */
   async serve(config: string, backends: readonly Backend[]): Promise<void> {
     if (config !== this.#config) await this.#run(config);
-    const changes = slotUpdateCommands(
-      parseServerSlots(await this.#sendCommand("show servers state nodes")),
-      backends,
-    );
+    const slots = parseServerSlots(await this.#sendCommand("show servers state nodes"));
+    const changes = slotUpdateCommands(slots, backends);
     for (let from = 0; from < changes.length; from += COMMANDS_PER_LINE)
       await this.#sendCommand(changes.slice(from, from + COMMANDS_PER_LINE).join(";"));
   }
@@ -58,11 +56,10 @@ export class Haproxy {
   async #run(config: string): Promise<void> {
     const { supervisor, onStart } = this.#deps;
     const path = join(this.#directory, CONFIG);
-    if (
-      (await WorkloadPath.entry(path)
-        .readText()
-        .catch(() => null)) !== config
-    ) {
+    const written = await WorkloadPath.entry(path)
+      .readText()
+      .catch(() => null);
+    if (written !== config) {
       await supervisor.end(this.#directory, { timeoutMs: STOP_TIMEOUT_MS });
       await makeDirectory(this.#directory, 0o700);
     }

@@ -60,7 +60,7 @@ export async function runScripts(
     input.destroy();
   }
   signal.throwIfAborted();
-  const { ended, error = "it has broken off" } = parseResponse(response);
+  const { ended, error = "it has broken off" }: PrivilegedResponse = tryParseJson(response) ?? {};
   if (ended === undefined) throw new Error(last === "" ? error : `${error}: ${last}`);
 }
 
@@ -80,10 +80,6 @@ function runDirectly(request: InstallOsRequest): ScriptStreams {
   });
   child.once("error", (error) => child.stdout.destroy(error));
   return { input: child.stdin, output: child.stdout };
-}
-
-function parseResponse(line: string): PrivilegedResponse {
-  return tryParseJson(line) ?? {};
 }
 
 async function* linesOf(output: Readable): AsyncGenerator<string> {

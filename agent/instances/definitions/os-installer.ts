@@ -132,15 +132,11 @@ export class OsInstaller {
   async verify({ params: taskParams, signal, appendLog }: HostTask): Promise<null> {
     const { system, params } = Value.Parse(VerifyParams, taskParams);
     const lines: string[] = [];
-    const bufferLine = (line: string): void => {
+    const logLine = (line: string): void => {
       if (lines.push(line) > JOB_REPORT_LINES_MAX) lines.shift();
     };
     try {
-      await runScripts(this.#verifyRequestFor(system, params), {
-        ...this.#options,
-        signal,
-        logLine: bufferLine,
-      });
+      await runScripts(this.#verifyRequestFor(system, params), { ...this.#options, signal, logLine });
       return null;
     } catch (error) {
       throw new AppError("change_refused", { what: `install ${system}`, reason: errorMessage(error) });

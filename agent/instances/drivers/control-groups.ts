@@ -1,8 +1,9 @@
-import { access, constants, mkdir, readdir, readFile, rmdir, writeFile } from "node:fs/promises";
+import { mkdir, readdir, readFile, rmdir, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
 import { AGENT_LEAF_CGROUP, delegateControllers } from "./cgroup-delegation.ts";
 import type { Limits } from "./driver.ts";
+import { exists } from "./file-exists.ts";
 
 const MIB = 1024 * 1024;
 const CPU_QUOTA_PERIOD_US = 100_000;
@@ -153,11 +154,4 @@ function candidateDirectories(mount: string, own: string): readonly (readonly st
   };
   const v1Directories = [...at("memory"), ...at("cpu")];
   return paths.has("memory") ? [v1Directories] : [at("")];
-}
-
-async function exists(path: string): Promise<boolean> {
-  return access(path, constants.F_OK).then(
-    () => true,
-    () => false,
-  );
 }

@@ -1,4 +1,4 @@
-import { access, mkdir, readdir, readFile, rm, stat } from "node:fs/promises";
+import { mkdir, readdir, readFile, rm, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
@@ -29,6 +29,7 @@ import type { InstancePortAllocator } from "./port-allocator.ts";
 import { resolveProgram, instanceEnvironment, requestedPort } from "./program-environment.ts";
 import { UnitTraffic } from "./systemd-network-usage.ts";
 import { usageOf, type UsageTarget } from "./resource-usage.ts";
+import { exists } from "./file-exists.ts";
 
 const BEGIN_FILE = fileURLToPath(new URL("./begin.sh", import.meta.url));
 const CGROUP_ROOT = "/sys/fs/cgroup";
@@ -209,10 +210,8 @@ export class IsolatedDriver implements Runner {
   async diskUsageBytes(uuid: string, directory: string): Promise<number> {
     const record = await this.#loadRecord(uuid);
     if (record === null) return this.#deps.unisolated.diskUsageBytes(uuid, directory);
-    const { folders: directories } = record;
-    return (
-      (await this.#deps.privileged({ do: "weigh", unit: unitOf(uuid), folders: directories })).bytes ?? 0
-    );
+    const { privileged } = this.#deps;
+    return (await privileged({ do: "weigh", unit: unitOf(uuid), folders: record.folders })).bytes ?? 0;
   }
 
   async setLimits(uuid: string, limits: Limits): Promise<boolean> {
@@ -294,11 +293,7 @@ export class IsolatedDriver implements Runner {
     if (!isThisBoot(record.boot)) return { well: false, why: "its host was restarted" };
     const directory = join(this.#options.directory, uuid);
     const exitCause = await collectUnitExit(directory, unitOf(uuid), this.#deps.privileged);
-    const wasStopRequested = await access(this.#path(uuid, "asked")).then(
-      () => true,
-      () => false,
-    );
-    if (wasStopRequested) return { well: false, why: "it was asked to end" };
+    if (await exists(this.#path(uuid, "asked"))) return { well: false, why: "it was asked to end" };
     const outputTail = await readOutputTail(directory);
     const reason = await readFile(this.#path(uuid, "reason"), "utf8").catch(() => null);
     if (reason !== null) return { well: true, why: reason || "it was ended", outputTail };

@@ -1,7 +1,7 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
-import { access, chown, mkdir, open, readdir, readFile, rm, stat } from "node:fs/promises";
+import { chown, mkdir, open, readdir, readFile, rm, stat } from "node:fs/promises";
 import { constants as system } from "node:os";
 import { basename, join } from "node:path";
 import type { Writable } from "node:stream";
@@ -44,6 +44,7 @@ import { readOutputLog } from "./output-reader.ts";
 import { resolveProgram, instanceEnvironment, requestedPort } from "./program-environment.ts";
 import { directorySizeBytes } from "./directory-size.ts";
 import { usageOf } from "./resource-usage.ts";
+import { exists } from "./file-exists.ts";
 
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
 const OUTPUT_SCRIPT = "keep-output.sh";
@@ -122,10 +123,7 @@ export class ProcessDriver implements Runner {
     // Ignore the exit code after a reboot: a host shutdown stops all programs, and most then exit with 0.
     if (!isThisBoot(boot)) return { state: "ended", run, well: false, why: "its host was restarted" };
     const code = (await readFile(this.#path(uuid, "exit"), "utf8").catch(() => "")).trim();
-    const wasStopRequested = await access(this.#path(uuid, "asked")).then(
-      () => true,
-      () => false,
-    );
+    const wasStopRequested = await exists(this.#path(uuid, "asked"));
     if (wasStopRequested) return { state: "ended", run, well: false, why: "it was asked to end" };
     const outputTail = await readOutputTail(join(this.#options.directory, uuid));
     const reason = await readFile(this.#path(uuid, "reason"), "utf8").catch(() => null);

@@ -31,13 +31,8 @@ export class UnitTraffic {
 }
 
 async function showUnits(services: readonly string[]): Promise<readonly string[]> {
-  const command = [
-    "systemctl",
-    "show",
-    "--property=Id,IPIngressBytes,IPEgressBytes",
-    "--",
-    ...services,
-  ] as const;
+  const properties = "--property=Id,IPIngressBytes,IPEgressBytes";
+  const command = ["systemctl", "show", properties, "--", ...services] as const;
   const { stdout } = await runTool(command, { timeout: QUERY_TIMEOUT_MS }).catch(() => ({ stdout: "" }));
   return stdout.split("\n\n");
 }

@@ -80,15 +80,15 @@ export class ReplicationPrimary implements AsyncDisposable {
   /** Lets the guest run unreplicated if it has just started, has lost its replica, or its disks are changing. */
   async detachIfNeeded({ diskTemplate, disks }: Instance): Promise<void> {
     if (!DISK_TEMPLATES[diskTemplate].isMirrored) return;
-    const observed = await this.#deps.driver.inspect(this.#uuid);
+    const status = await this.#deps.driver.inspect(this.#uuid);
     if (this.#ownedInstance === null) return this.release();
     const resync = this.#resync;
     if (resync !== null && (resync.epoch !== this.#replica?.epoch || resync.disks !== diskSetKey(disks)))
       await this.#cancelResync();
     if (
-      observed.state !== "up" ||
-      observed.replicaEpoch !== undefined ||
-      observed.migration?.side === "destination"
+      status.state !== "up" ||
+      status.replicaEpoch !== undefined ||
+      status.migration?.side === "destination"
     )
       return this.#guest === null ? undefined : this.#handleGuestExit(this.#guest);
     const guest = (this.#guest ??= await this.#connectToGuest());
@@ -244,12 +244,8 @@ export class ReplicationPrimary implements AsyncDisposable {
       await using file = await DiskFile.open(disk, "read");
       await file.sync();
     }
-    await this.#submit({
-      type: "instance.caught_up",
-      uuid: this.#uuid,
-      epoch: attached.epoch,
-      state: "equal",
-    });
+    const { epoch } = attached;
+    await this.#submit({ type: "instance.caught_up", uuid: this.#uuid, epoch, state: "equal" });
   }
 
   async #catchUp(
@@ -284,12 +280,8 @@ export class ReplicationPrimary implements AsyncDisposable {
     });
     signal.throwIfAborted();
     if (guest?.isBroken) throw new Error("its replica has not taken a write");
-    await this.#submit({
-      type: "instance.caught_up",
-      uuid,
-      epoch,
-      state: guest === null ? "equal" : "mirrored",
-    });
+    const state = guest === null ? "equal" : "mirrored";
+    await this.#submit({ type: "instance.caught_up", uuid, epoch, state });
     await mirror?.untrack();
     this.#failures = { count: 0, last: "", untilMs: 0 };
     const mib = (blocks: number): number => (blocks * BLOCK_BYTES) / 2 ** 20;
@@ -324,10 +316,8 @@ export class ReplicationPrimary implements AsyncDisposable {
   }
 
   async #submit(command: Command): Promise<void> {
-    const { result } = await this.#deps.registry.submit(command, {
-      by: "agent",
-      timeoutMs: QUORUM_TIMEOUT_MS,
-    });
+    const { registry } = this.#deps;
+    const { result } = await registry.submit(command, { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS });
     if (!result.ok) throw AppError.of(result.refusal);
   }
 }

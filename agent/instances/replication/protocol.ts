@@ -38,10 +38,7 @@ const Blocks = (max: number) => ({
   blocks: Type.Array(Index, { maxItems: max }),
 });
 /** The response lists the blocks whose hashes differ on the replica. */
-const CompareRequest = Type.Object({
-  ...Blocks(COMPARE_BLOCKS_MAX),
-  hashes: Type.Array(Type.String()),
-});
+const CompareRequest = Type.Object({ ...Blocks(COMPARE_BLOCKS_MAX), hashes: Type.Array(Type.String()) });
 const CompareResponse = Type.Array(Index, { maxItems: COMPARE_BLOCKS_MAX });
 /** Block data is in base64. The response is sent once the blocks are on disk. */
 const WriteRequest = Type.Object({ ...Blocks(WRITE_BLOCKS_MAX), data: Type.Array(Type.String()) });

@@ -48,7 +48,7 @@ interface ResyncContext {
 interface SuspectBlocks {
   readonly uuid: string;
   readonly file: DiskFile;
-  readonly runs: readonly BlockRange[];
+  readonly ranges: readonly BlockRange[];
 }
 
 /** Resolves once the replica matches these disks and both are synced to storage. */
@@ -61,7 +61,7 @@ export async function catchUp(context: ResyncContext): Promise<void> {
     const file = files.use(await DiskFile.open(disk, "read"));
     const changed = opened.wasWhole ? await mirror?.changesOf(uuid) : null;
     const ranges = changed ?? mergeRanges([...(await file.written()), ...(opened.written[uuid] ?? [])]);
-    all.push({ uuid, file, runs: ranges.map(([from, to]) => [from, Math.min(to, file.blocks)]) });
+    all.push({ uuid, file, ranges: ranges.map(([from, to]) => [from, Math.min(to, file.blocks)]) });
   }
   const copied = await copyDiffering(all, context);
   if (mirror === null) for (const { file } of all) await file.sync();
@@ -92,7 +92,7 @@ async function copyDiffering(
 ): Promise<SuspectBlocks[]> {
   progress.all += sizeOf(suspects);
   const copied: SuspectBlocks[] = [];
-  for (const { uuid: disk, file, runs: ranges } of suspects) {
+  for (const { uuid: disk, file, ranges } of suspects) {
     const sent: BlockRange[] = [];
     for (const blocks of blockBatches(ranges, COMPARE_BLOCKS_MAX)) {
       const response = await request(COMPARE, { disk, blocks, hashes: await file.hashes(blocks) });
@@ -106,11 +106,11 @@ async function copyDiffering(
       sent.push(...differing);
       progress.compared += blocks.length;
     }
-    copied.push({ uuid: disk, file, runs: mergeRanges(sent) });
+    copied.push({ uuid: disk, file, ranges: mergeRanges(sent) });
   }
   return copied;
 }
 
 function sizeOf(suspects: readonly SuspectBlocks[]): number {
-  return suspects.reduce((sum, { runs: ranges }) => sum + countBlocks(ranges), 0);
+  return suspects.reduce((sum, { ranges }) => sum + countBlocks(ranges), 0);
 }

@@ -120,11 +120,8 @@ export class ReplicationSecondary {
         await using file = await DiskFile.open(disk, "read");
         written[disk.uuid] = coarsenRanges(await file.written());
       }
-      const launch = {
-        ...desiredInstanceOf(registry.state, transport.self, instance),
-        ...paths,
-        untilMs: null,
-      };
+      const desired = desiredInstanceOf(registry.state, transport.self, instance);
+      const launch = { ...desired, ...paths, untilMs: null };
       const host = registry.state.members.get(transport.self)?.addr ?? "";
       const port = key === null ? 0 : await driver.serveReplica(launch, { epoch, key, host });
       const session = randomUUID();

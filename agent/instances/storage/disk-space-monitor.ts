@@ -106,11 +106,8 @@ export class DiskSpaceMonitor implements AsyncDisposable {
       return nextCheckDelayMs(disk);
     const startedMs = clock.monotonicMs();
     const taken = (await Promise.all(running.map((one) => this.#measure(one)))).flat();
-    const now = {
-      ...(await readDiskSpace(this.#path)),
-      usedByInstance: new Map(taken),
-      atMs: clock.monotonicMs(),
-    };
+    const space = await readDiskSpace(this.#path);
+    const now = { ...space, usedByInstance: new Map(taken), atMs: clock.monotonicMs() };
     this.#lastUsage = now;
     if (before === null || now.freeBytes >= reserveOf(now)) return nextCheckDelayMs(now);
     const culprit = instanceFillingDisk(before, now);

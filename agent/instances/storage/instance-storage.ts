@@ -297,10 +297,8 @@ export class InstanceStorage {
     const { directory } = this.#ownerOf(instance);
     if (marker !== null) return this.#reconcileDisks(instance, marker, isInUse, confirm);
     if (!DISK_TEMPLATES[instance.diskTemplate].hasDisks) return this.pathsOf(instance);
-    throw new DisksLostError(
-      directory,
-      instance.disks.map(({ uuid }) => uuid),
-    );
+    const lost = instance.disks.map(({ uuid }) => uuid);
+    throw new DisksLostError(directory, lost);
   }
 
   /** @param marker Null for a new installation, whose missing disks do not count as lost. */

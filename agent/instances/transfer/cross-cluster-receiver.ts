@@ -1,6 +1,6 @@
 import { randomBytes } from "node:crypto";
 // oxlint-disable-next-line no-restricted-imports -- no instance runs in an arriving directory
-import { access, rm } from "node:fs/promises";
+import { rm } from "node:fs/promises";
 
 import { Type } from "typebox";
 
@@ -12,13 +12,14 @@ import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { REMOTE_IMPORT_LOG_PREFIX } from "#shared/instances/cross-cluster-moves.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { CommandOf } from "#shared/registry/commands.ts";
-import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { Count } from "#shared/registry/records/fields.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { formatNames } from "#shared/instances/host-allocation.ts";
 import { parseOrBadRequest, isPlainUuid, PlainUuid } from "#agent/instances/input-validation.ts";
 import { ARRIVING_SUFFIX, type InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { ArchiveExtractor } from "#agent/instances/storage/archives/extractor.ts";
 import { adoptDirectory, renameDisks } from "#agent/instances/storage/received-disks.ts";
+import { exists } from "#agent/instances/drivers/file-exists.ts";
 import { ImportListener } from "./import-listener.ts";
 import { DomainSecret } from "./domain-secret.ts";
 
@@ -85,8 +86,8 @@ export class RemoteReceiver implements AsyncDisposable {
         clock,
         store: async (content, disks) => {
           const skippedLinks = await this.#storeArchive(create, content, disks);
-          if (skippedLinks.length > 0)
-            appendLog(`left out, as they lead out of its home: ${namesOf(skippedLinks)}`);
+          const names = skippedLinks.map((path) => path.slice(0, LOGGED_PATH_CHARS_MAX));
+          if (names.length > 0) appendLog(`left out, as they lead out of its home: ${formatNames(names)}`);
         },
         commit: () => this.#commit(create, signal),
       },
@@ -192,20 +193,6 @@ export class RemoteReceiver implements AsyncDisposable {
   }
 }
 
-function namesOf(paths: readonly string[]): string {
-  const names = paths.slice(0, REFUSAL_NAMES_MAX).map((path) => path.slice(0, LOGGED_PATH_CHARS_MAX));
-  return paths.length > names.length
-    ? `${names.join(", ")} and ${paths.length - names.length} more`
-    : names.join(", ");
-}
-
 function refused(reason: string): AppError {
   return new AppError("change_refused", { what: "take the instance", reason });
-}
-
-function exists(path: string): Promise<boolean> {
-  return access(path).then(
-    () => true,
-    () => false,
-  );
 }

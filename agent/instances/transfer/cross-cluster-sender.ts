@@ -12,9 +12,8 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { Command } from "#shared/registry/commands.ts";
-import type { Instance } from "#shared/registry/records/instance.ts";
 import type { ArchiveStream } from "#agent/instances/storage/archives/pack.ts";
-import { parseOrBadRequest, PlainUuid } from "#agent/instances/input-validation.ts";
+import { parseOrBadRequest, PlainUuid, requireInstance } from "#agent/instances/input-validation.ts";
 import { startTimer } from "#agent/lib/timeouts.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { DISKS_HEADER, TRANSFER_IDLE_TIMEOUT_MS } from "./import-listener.ts";
@@ -78,7 +77,7 @@ export class RemoteSender {
     const ca = secret.verifyCertificate(to.certificate, this.#deps.clock.now());
     const peer = { ...endpoint, ...secret.identityOf(secret.verifyKeyName(to.key)), ca };
     // A stopped instance may already have been handed over by a previous agent run.
-    const isDown = leaves && this.#requireInstance(uuid).wanted !== "up";
+    const isDown = leaves && requireInstance(this.#deps.registry, uuid).wanted !== "up";
     if (isDown && (await this.#isCommitted(peer))) return null;
     try {
       await this.#sendTo(peer, { uuid, leaves }, { signal, appendLog });
@@ -96,7 +95,7 @@ export class RemoteSender {
     { uuid, leaves }: { readonly uuid: string; readonly leaves: boolean },
     { signal, appendLog }: Pick<HostTask, "signal" | "appendLog">,
   ): Promise<void> {
-    const { name, disks } = this.#requireInstance(uuid);
+    const { name, disks } = requireInstance(this.#deps.registry, uuid);
     const files = disks.map((disk) => disk.uuid).join();
     const delivery = openRequest(peer, "PUT", { expect: "100-continue", [DISKS_HEADER]: files });
     const response = readResponse(delivery);
@@ -146,7 +145,7 @@ export class RemoteSender {
     uuid: string,
     { leaves, peer, signal }: { readonly leaves: boolean; readonly peer: Peer; readonly signal: AbortSignal },
   ): Promise<void> {
-    const { name, wanted: desired } = this.#requireInstance(uuid);
+    const { name, wanted: desired } = requireInstance(this.#deps.registry, uuid);
     const mustStop = leaves && desired === "up";
     if (mustStop) await this.#stop(uuid);
     const refusal = await this.#handOver(name, peer, signal);
@@ -206,17 +205,9 @@ export class RemoteSender {
   }
 
   async #submit(command: Command): Promise<void> {
-    const { result } = await this.#deps.registry.submit(command, {
-      by: "agent",
-      timeoutMs: QUORUM_TIMEOUT_MS,
-    });
+    const { registry } = this.#deps;
+    const { result } = await registry.submit(command, { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS });
     if (!result.ok) throw AppError.of(result.refusal);
-  }
-
-  #requireInstance(uuid: string): Instance {
-    const instance = this.#deps.registry.state.instances.get(uuid);
-    if (instance === undefined) throw new AppError("instance_not_found", { instance: uuid });
-    return instance;
   }
 }
 

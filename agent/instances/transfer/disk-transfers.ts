@@ -46,6 +46,7 @@ const ChunkRequest = Type.Intersect([
     piece: Type.Integer({ minimum: 0 }),
   }),
 ]);
+type ChunkRequest = Static<typeof ChunkRequest>;
 const ChunkResponse = Type.Object({ data: Type.String(), last: Type.Boolean() });
 const READ_CHUNK = defineRpc("instances.disks", "bulk", {
   request: ChunkRequest,
@@ -123,10 +124,7 @@ export class DiskTransfers implements Disposable {
     const unfinished = `${directory}${ARRIVING_SUFFIX}`;
     const check = (): void => {
       if (this.#deps.registry.state.instances.get(uuid)?.term !== term)
-        throw new AppError("change_refused", {
-          what: "fetch its disks",
-          reason: "it has another host by now",
-        });
+        throw refused("fetch its disks", "it has another host by now");
     };
     const owner = await this.#deps.ownerOf(system);
     const options = { into: unfinished, disks, owner, signal, check };
@@ -162,11 +160,7 @@ export class DiskTransfers implements Disposable {
     this.#idleTimer?.[Symbol.dispose]();
   }
 
-  async #requestChunk(
-    source: string,
-    body: Static<typeof ChunkRequest>,
-    signal: AbortSignal,
-  ): Promise<Chunk> {
+  async #requestChunk(source: string, body: ChunkRequest, signal: AbortSignal): Promise<Chunk> {
     const { transport, clock } = this.#deps;
     if (source === transport.self) return this.#serve(source, body);
     for (let tries = 1; ; tries += 1) {
@@ -180,24 +174,18 @@ export class DiskTransfers implements Disposable {
     }
   }
 
-  async #serve(from: string, body: Static<typeof ChunkRequest>): Promise<Chunk> {
+  async #serve(from: string, body: ChunkRequest): Promise<Chunk> {
     const { kind, of, transfer, piece } = body;
     // Only the authorized host gets the disks. Its registry may be ahead, so catch up before refusing.
     if (!this.#isAuthorized(from, body)) await this.#catchUp();
     if (!this.#isAuthorized(from, body))
-      throw new AppError("change_refused", {
-        what: "hand over its disks",
-        reason: "the registry names another host",
-      });
+      throw refused("hand over its disks", "the registry names another host");
     // Several hosts may read an export concurrently. Other transfers have a single receiver.
     const key = kind === "export" ? transfer : `${kind} ${of}`;
     const known = this.#outgoing.get(key);
     const current = known?.transfer === transfer ? known : piece === 0 ? this.#begin(key, body) : null;
     if (current === null || piece < current.piece || piece > current.piece + 1)
-      throw new AppError("change_refused", {
-        what: "go on with its disks",
-        reason: "they have to be sent anew",
-      });
+      throw refused("go on with its disks", "they have to be sent anew");
     current.isActive = true;
     if (piece > current.piece) {
       current.piece = piece;
@@ -231,20 +219,13 @@ export class DiskTransfers implements Disposable {
     });
   }
 
-  #begin(key: string, { kind, of, transfer }: Static<typeof ChunkRequest>): OutgoingTransfer {
+  #begin(key: string, { kind, of, transfer }: ChunkRequest): OutgoingTransfer {
     this.#drop(key);
     const controller = new AbortController();
     const archive = this.#open({ kind, of }, controller.signal);
     archive.catch(() => undefined); // Opening the archive may fail while no request is awaiting it.
     const lastResponse = Promise.resolve({ data: "", last: false });
-    const outgoing: OutgoingTransfer = {
-      transfer,
-      archive,
-      controller,
-      piece: -1,
-      lastResponse,
-      isActive: true,
-    };
+    const outgoing = { transfer, archive, controller, piece: -1, lastResponse, isActive: true };
     this.#outgoing.set(key, outgoing);
     this.#idleTimer ??= this.#deps.clock.every(IDLE_MS, () => this.#dropIdle());
     return outgoing;
@@ -282,6 +263,10 @@ export class DiskTransfers implements Disposable {
     this.#outgoing.get(key)?.controller.abort();
     this.#outgoing.delete(key);
   }
+}
+
+function refused(what: string, reason: string): AppError {
+  return new AppError("change_refused", { what, reason });
 }
 
 async function readChunk({ isComplete, chunks, end }: Archive): Promise<Chunk> {

@@ -18,7 +18,12 @@ import { EXPORTS_PER_HOST_MAX, INSTANCE_KINDS, InstanceExport } from "#shared/mo
 import { Peer } from "#shared/registry/records/fields.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { ARRIVING_SUFFIX } from "#agent/instances/storage/instance-storage.ts";
-import { parseOrBadRequest, PlainName, PlainUuid } from "#agent/instances/input-validation.ts";
+import {
+  parseOrBadRequest,
+  PlainName,
+  PlainUuid,
+  requireInstance,
+} from "#agent/instances/input-validation.ts";
 import { adoptDirectory, renameDisks } from "#agent/instances/storage/received-disks.ts";
 import type { DiskTransfers } from "./disk-transfers.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -81,7 +86,7 @@ export class Exports {
   /** Runs the export task on the host that will store the export. */
   async write({ params, signal }: HostTask): Promise<null> {
     const { uuid, from } = parseOrBadRequest(ExportParams, params);
-    const instance = this.#requireInstance(uuid);
+    const instance = requireInstance(this.#deps.registry, uuid);
     const directory = this.directoryOf(instance.name);
     const unfinished = join(this.#rootDirectory, `${UNFINISHED_PREFIX}${uuid}`);
     await this.#requireReplaceable(instance.name);
@@ -133,11 +138,11 @@ export class Exports {
     const unfinished = `${directory}${ARRIVING_SUFFIX}`;
     await using cleanup = new AsyncDisposableStack();
     cleanup.defer(() => WorkloadPath.entry(unfinished).remove());
-    const { disks, system } = this.#requireInstance(uuid);
+    const { disks, system } = requireInstance(registry, uuid);
     const arrival = { into: unfinished, disks, owner: await ownerOf(system), signal };
     await transfers.download({ kind: "export", of: name }, from, arrival);
     const { files, params: exportedParams, hvparams, settings } = await readManifest(unfinished);
-    const instance = this.#requireInstance(uuid);
+    const instance = requireInstance(registry, uuid);
     await new WorkloadPath(unfinished).below(MANIFEST).remove();
     await renameDisks(unfinished, instance.disks, files);
     await adoptDirectory(unfinished, directory, instance);
@@ -152,12 +157,6 @@ export class Exports {
     if (!result.ok) throw AppError.of(result.refusal);
     for (const line of importDifferences(settings, instance)) appendLog(line);
     return null;
-  }
-
-  #requireInstance(uuid: string): Instance {
-    const instance = this.#deps.registry.state.instances.get(uuid);
-    if (instance === undefined) throw new AppError("instance_not_found", { instance: uuid });
-    return instance;
   }
 }
 
@@ -179,11 +178,6 @@ async function readManifest(directory: string): Promise<Manifest> {
 function manifestOf(instance: Instance): Manifest {
   const files = instance.disks.map(({ uuid }) => uuid);
   const { params, hvparams } = instance;
-  return {
-    ...exportOf(instance),
-    files,
-    params,
-    settings: settingsNotImported(instance),
-    ...(hvparams && { hvparams }),
-  };
+  const settings = settingsNotImported(instance);
+  return { ...exportOf(instance), files, params, settings, ...(hvparams && { hvparams }) };
 }

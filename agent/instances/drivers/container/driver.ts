@@ -90,13 +90,7 @@ export class ContainerDriver implements Driver {
     const cards: ContainerNic[] = [];
     for (const nic of linked) {
       const { address = null, gateway = null } = fixedAddressOf(nic, linked) ?? {};
-      cards.push({
-        name: taps.nameOf(nic),
-        ...(await taps.bridgeOf(nic)),
-        mac: nic.mac,
-        address,
-        gateway,
-      });
+      cards.push({ name: taps.nameOf(nic), ...(await taps.bridgeOf(nic)), mac: nic.mac, address, gateway });
       await taps.remove(nic);
     }
     await this.#stateFiles.put(uuid, { disks, cards: linked.map((nic) => ({ uuid: nic.uuid })) });

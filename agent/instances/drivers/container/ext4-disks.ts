@@ -51,16 +51,8 @@ export async function prepareFileSystem(disk: string): Promise<void> {
   const { head, bytes } = await headOf(disk);
   try {
     if (head.every((byte) => byte === 0)) {
-      await runTool([
-        "/sbin/mke2fs",
-        "-q",
-        "-F",
-        "-t",
-        "ext4",
-        "-E",
-        `root_owner=${CONTAINER_IDS.first}:${CONTAINER_IDS.first}`,
-        disk,
-      ]);
+      const owner = `root_owner=${CONTAINER_IDS.first}:${CONTAINER_IDS.first}`;
+      await runTool(["/sbin/mke2fs", "-q", "-F", "-t", "ext4", "-E", owner, disk]);
     } else if (bytes - (ext4SizeOf(head) ?? bytes) >= UNUSED_BYTES_MIN) {
       await runTool(["/sbin/e2fsck", "-f", "-p", disk]).catch((error: unknown) => {
         if ((error as { readonly code?: unknown }).code !== E2FSCK_ERRORS_CORRECTED) throw error;

@@ -90,10 +90,8 @@ export class ImageCache implements Disposable {
     await makeDirectory(this.#directory, 0o700);
     const unfinished = `${path}.coming`;
     try {
-      requireChecksum(
-        image,
-        await computeChecksum(image.checksum ?? "", this.#download(image.source, unfinished)),
-      );
+      const chunks = this.#download(image.source, unfinished);
+      requireChecksum(image, await computeChecksum(image.checksum ?? "", chunks));
       await rename(unfinished, path);
       await syncDirectory(this.#directory);
       return path;

@@ -4,7 +4,7 @@ import { BLOCK_BYTES, type BlockRange } from "#shared/instances/block-ranges.ts"
 import { backendName, diskBackend, fileName, type VmDisk } from "#shared/instances/qemu-config.ts";
 import { dirtyBlocks } from "./disk-extents.ts";
 import type { QemuWorkDir } from "./working-directory.ts";
-import { statusOf } from "./migration.ts";
+import { loadKey, statusOf } from "./migration.ts";
 import type { QmpClient } from "./qmp-client.ts";
 
 // QMP commands that replicate every guest write to a second host. A two-vote quorum node sits between each disk and its
@@ -49,26 +49,17 @@ interface Deps {
 export async function serveDisks(
   monitor: QmpClient,
   disks: readonly VmDisk[],
-  {
-    host,
-    port,
-    keyDirectory,
-  }: { readonly host: string; readonly port: number; readonly keyDirectory: string },
+  at: { readonly host: string; readonly port: number; readonly keyDirectory: string },
 ): Promise<void> {
   await monitor.tryExecute("nbd-server-stop");
-  await useKey(monitor, keyDirectory, "server");
-  const addr = { type: "inet", data: { host, port: String(port) } };
+  await loadKey(monitor, KEY, at.keyDirectory, "server");
+  const addr = { type: "inet", data: { host: at.host, port: String(at.port) } };
   await monitor.execute("nbd-server-start", { addr, "tls-creds": KEY });
   // Acknowledged writes must survive a power loss, because a resync sends only later writes.
-  const exportOptions = { type: "nbd", writable: true, writethrough: true };
+  const options = { type: "nbd", writable: true, writethrough: true };
   for (const disk of disks) {
     const node = backendName(disk);
-    await monitor.execute("block-export-add", {
-      ...exportOptions,
-      id: node,
-      "node-name": node,
-      name: disk.uuid,
-    });
+    await monitor.execute("block-export-add", { ...options, id: node, "node-name": node, name: disk.uuid });
   }
 }
 
@@ -117,7 +108,7 @@ export class DiskMirror implements AsyncDisposable {
 
   async attach(to: Attachment & { readonly host: string; readonly key: string }): Promise<void> {
     const { monitor, writeKey } = this.#deps;
-    await useKey(monitor, await writeKey(to.key), "client");
+    await loadKey(monitor, KEY, await writeKey(to.key), "client");
     const server = { type: "inet", host: to.host, port: String(to.port) };
     for (const disk of await this.disks()) {
       const far = `far${disk.slot}-${to.epoch}-${to.port}`;
@@ -199,14 +190,14 @@ export class DiskMirror implements AsyncDisposable {
         bitmaps: [CHANGES],
       });
       await monitor.execute("nbd-server-start", { addr: { type: "unix", data: { path: socket } } });
-      const exportOptions = {
+      const options = {
         type: "nbd",
         id: CHANGES,
         name: CHANGES,
         "node-name": node,
         bitmaps: [CHANGES_SNAPSHOT],
       };
-      await monitor.execute("block-export-add", exportOptions);
+      await monitor.execute("block-export-add", options);
       await using found = await home.socket(socket);
       return await dirtyBlocks(found.fd, { name: CHANGES, bitmap: CHANGES_SNAPSHOT });
     } finally {
@@ -240,8 +231,3 @@ export class DiskMirror implements AsyncDisposable {
 
 const raw = (name: string, file: string | object) => ({ driver: "raw", "node-name": name, file });
 const nullDeviceFor = ({ size }: VmDisk) => ({ driver: "null-co", size: size * MIB });
-
-async function useKey(monitor: QmpClient, dir: string, endpoint: "client" | "server"): Promise<void> {
-  await monitor.tryExecute("object-del", { id: KEY });
-  await monitor.execute("object-add", { "qom-type": "tls-creds-psk", id: KEY, endpoint, dir });
-}

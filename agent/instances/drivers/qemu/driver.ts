@@ -82,13 +82,12 @@ export class QemuDriver implements Driver {
   }
 
   async inspect(uuid: string): Promise<DriverStatus> {
-    const observed = await this.#deps.runner.inspect(uuid);
-    if (observed.state === "ended")
-      return observed.code === 0 && observed.well
-        ? { ...observed, why: "its guest has powered off" }
-        : observed;
-    const vmState = observed.state === "up" ? await this.#vms.get(uuid) : null;
-    return observed.state === "up" && vmState !== null ? runningStatusOf(observed, vmState) : observed;
+    const status = await this.#deps.runner.inspect(uuid);
+    if (status.state === "ended" && status.code === 0 && status.well)
+      return { ...status, why: "its guest has powered off" };
+    if (status.state !== "up") return status;
+    const vmState = await this.#vms.get(uuid);
+    return vmState === null ? status : runningStatusOf(status, vmState);
   }
 
   async install(
@@ -202,11 +201,8 @@ export class QemuDriver implements Driver {
       const port = await ports.allocate(holder);
       await this.#vms.withMonitor(uuid, async (monitor, home) => {
         const keyDirectory = await writeKey(home, this.#vms.files["replica-key"], key);
-        await serveDisks(monitor, (await this.#vms.require(uuid)).machine.disks, {
-          host,
-          port,
-          keyDirectory,
-        });
+        const { machine } = await this.#vms.require(uuid);
+        await serveDisks(monitor, machine.disks, { host, port, keyDirectory });
       });
       return port;
     } finally {

@@ -1,6 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { backendName, type VmDisk } from "#shared/instances/qemu-config.ts";
+import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import type { QmpClient } from "./qmp-client.ts";
 
 // QMP commands that migrate a guest between two QEMU processes. The target never resumes the guest on its own, and the
@@ -43,6 +44,8 @@ const Jobs = Type.Array(
   }),
 );
 const Nodes = Type.Array(Type.Object({ "node-name": Type.String() }));
+
+type TlsRole = "client" | "server";
 
 interface MigrationChannel {
   readonly at: MigrationEndpoint;
@@ -162,16 +165,16 @@ async function cancelMigration(monitor: QmpClient): Promise<void> {
   await monitor.tryExecute("object-del", { id: KEY });
 }
 
-async function useKey(
-  monitor: QmpClient,
-  dir: string,
-  endpoint: "client" | "server",
-  extraCapabilities: readonly string[],
-): Promise<void> {
-  await monitor.tryExecute("object-del", { id: KEY });
-  await monitor.execute("object-add", { "qom-type": "tls-creds-psk", id: KEY, endpoint, dir });
+/** Creates or replaces the TLS key object `id` from the key file in `dir`. */
+export async function loadKey(monitor: QmpClient, id: string, dir: string, endpoint: TlsRole): Promise<void> {
+  await monitor.tryExecute("object-del", { id });
+  await monitor.execute("object-add", { "qom-type": "tls-creds-psk", id, endpoint, dir });
+}
+
+async function useKey(monitor: QmpClient, dir: string, role: TlsRole, features: string[]): Promise<void> {
+  await loadKey(monitor, KEY, dir, role);
   await monitor.execute("migrate-set-parameters", { "tls-creds": KEY });
-  const capabilities = ["events", "return-path", ...extraCapabilities].map((capability) => ({
+  const capabilities = ["events", "return-path", ...features].map((capability) => ({
     capability,
     state: true,
   }));
@@ -265,5 +268,4 @@ function createStallDetector(): (bytes: number) => void {
 const MIRROR = "mirror";
 const mirrorOf = ({ slot }: VmDisk): string => `${MIRROR}${slot}`;
 const addressOf = ({ host }: MigrationEndpoint, port: number) => ({ host, port: String(port) });
-const uriOf = ({ host, memory }: MigrationEndpoint): string =>
-  `tcp:${host.includes(":") ? `[${host}]` : host}:${memory}`;
+const uriOf = ({ host, memory }: MigrationEndpoint): string => `tcp:${hostInUrl(host)}:${memory}`;

@@ -95,10 +95,8 @@ export class VmLauncher {
     await this.#vms.put(uuid, { ...vmState, ...(isMirrored && { isMirrored }) });
     const home = new QemuWorkDir(launch.home);
     for (const file of Object.values(this.#vms.files)) await home.remove(file);
-    await home.write(
-      this.#vms.files.seed,
-      await seedDisk(seedFiles(launch), join(this.#options.directory, uuid, "seed")),
-    );
+    const seed = await seedDisk(seedFiles(launch), join(this.#options.directory, uuid, "seed"));
+    await home.write(this.#vms.files.seed, seed);
     for (const nic of machine.cards) await this.connect(launch, nic);
     const { root_path: root, kernel_args: extraArgs } = parametersOf(launch.hvparams);
     const append = ["console=ttyS0", boot.kernel?.args, root && `root=${root}`, extraArgs]
@@ -136,10 +134,8 @@ export class VmLauncher {
   async connect(launch: DesiredInstance & Pick<InstancePaths, "home">, { uuid, link }: VmNic): Promise<void> {
     const nic = launch.cards.find((one) => one.uuid === uuid);
     if (link === "" || nic === undefined) return;
-    await this.#deps.taps.create(
-      nic,
-      await this.#deps.runner.ownerOf(launch, this.systemOf(launch.system).user),
-    );
+    const { taps, runner } = this.#deps;
+    await taps.create(nic, await runner.ownerOf(launch, this.systemOf(launch.system).user));
   }
 
   connectionOf(nic: VmNic, forward: readonly [number, number] | null): NicConnection {

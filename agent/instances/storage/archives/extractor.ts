@@ -75,21 +75,8 @@ export class ArchiveExtractor implements AsyncDisposable {
     this.#input.end();
     await this.#completion;
     // Sync now, because the sender may delete its copy afterwards.
-    await runTool([
-      "find",
-      this.#directory,
-      "(",
-      "-type",
-      "f",
-      "-o",
-      "-type",
-      "d",
-      ")",
-      "-exec",
-      "sync",
-      "{}",
-      "+",
-    ]);
+    const filesAndDirectories = ["(", "-type", "f", "-o", "-type", "d", ")"];
+    await runTool(["find", this.#directory, ...filesAndDirectories, "-exec", "sync", "{}", "+"]);
     return this.#skippedLinks;
   }
 

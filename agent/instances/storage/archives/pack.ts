@@ -17,10 +17,7 @@ export interface ArchiveStream {
 export function pack(directory: string): ArchiveStream {
   const formatArgs = ["--format=gnu", "--numeric-owner", "--sparse"];
   const args = ["-C", directory, ...formatArgs, `--exclude=./${ARRIVAL_MARKER}`, "-cf", "-", "."];
-  const child = spawn("tar", args, {
-    stdio: ["ignore", "pipe", "ignore"],
-    env: childEnvironment("tool"),
-  });
+  const child = spawn("tar", args, { stdio: ["ignore", "pipe", "ignore"], env: childEnvironment("tool") });
   // Node discards a child process's output if the child exits before anything reads it.
   const content = pipeline(child.stdout, new PassThrough(), () => undefined);
   return { content, isComplete: exitsSuccessfully(child), stop: () => void child.kill("SIGKILL") };

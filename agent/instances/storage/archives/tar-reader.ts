@@ -118,12 +118,8 @@ export class TarReader {
         extents.push(readNumber(block, at, NUMBER_BYTES), readNumber(block, at + NUMBER_BYTES, NUMBER_BYTES));
       if (extents.length > 2 * DISK_EXTENTS_MAX) throw malformed("a file has too many holes");
       if (block[extendedFlagAt] === 0) break;
-      [block, first, count, extendedFlagAt] = [
-        await this.#readExactly(BLOCK_BYTES),
-        0,
-        EXTENTS_PER_BLOCK,
-        504,
-      ];
+      block = await this.#readExactly(BLOCK_BYTES);
+      [first, count, extendedFlagAt] = [0, EXTENTS_PER_BLOCK, 504];
     }
     let [end, sum] = [0, 0];
     for (let i = 0; i < extents.length; i += 2) {
@@ -188,6 +184,6 @@ function headerChecksum(header: Buffer): number {
   return header.reduce((sum, byte, at) => sum + (at >= 148 && at < 156 ? 0x20 : byte), 0);
 }
 
-function malformed(why: string): AppError {
-  return new AppError("change_refused", { what: "read the archive with its disks", reason: why });
+function malformed(reason: string): AppError {
+  return new AppError("change_refused", { what: "read the archive with its disks", reason });
 }

@@ -113,11 +113,8 @@ export class LvmVolumes implements DiskStore {
   ): Promise<void> {
     for (let output = "0"; output.trim() !== "done";) {
       signal.throwIfAborted();
-      output = await this.#deps.sendRequest({
-        ...this.#baseRequest(owner),
-        ...what,
-        from: parseCount(output),
-      });
+      const from = parseCount(output);
+      output = await this.#deps.sendRequest({ ...this.#baseRequest(owner), ...what, from });
     }
   }
 
