@@ -32,18 +32,14 @@ export function deletionHookHandler(
   const isAllowed = outboundAddressFilter(allowed);
 
   /** Retries until the webhook acknowledges the node or the node no longer waits. */
-  const notify = async (
-    url: URL,
-    { id, node }: PendingNodeRemoval,
-    { job, signal }: HostTask,
-  ): Promise<true> => {
+  const notify = async (url: URL, { id, node }: PendingNodeRemoval, { job, signal }: HostTask) => {
     const body = { lifecycle_action_token: id, node_id: node, lifecycle_transition_type: "termination" };
     for (let retry = 0; ; retry += 1) {
-      if (registry.state.departures.get(id)?.waits !== true) return true;
+      if (registry.state.departures.get(id)?.waits !== true) return;
       const call = AbortSignal.any([signal, AbortSignal.timeout(CALL_TIMEOUT_MS)]);
       try {
         const status = await postJson(url, body, { isAllowed, signal: call });
-        if (status >= 200 && status < 300) return true;
+        if (status >= 200 && status < 300) return;
         log.warn({ job, status }, "webhook rejected the notification");
       } catch (error) {
         signal.throwIfAborted();

@@ -27,7 +27,7 @@ export class HostTasks implements AsyncDisposable {
   readonly #runs = new Map<string, TaskRun>();
   /** Ids of jobs with a queued task for this host. */
   readonly #waiting = new Set<number>();
-  #subscriptions: readonly Disposable[] = [];
+  #subscription: Disposable | null = null;
 
   constructor(deps: Deps, options: { readonly self: MemberId; readonly handlers: readonly TaskHandler[] }) {
     this.#deps = deps;
@@ -36,18 +36,15 @@ export class HostTasks implements AsyncDisposable {
   }
 
   start(): void {
-    const { registry } = this.#deps;
-    this.#subscriptions = [
-      registry.watch(["jobs"], (changes) => {
-        if (changes === null) this.#reconcileAll();
-        else for (const { id } of changes) this.#reconcileJob(Number(id));
-      }),
-    ];
+    this.#subscription = this.#deps.registry.watch(["jobs"], (changes) => {
+      if (changes === null) this.#reconcileAll();
+      else for (const { id } of changes) this.#reconcileJob(Number(id));
+    });
     this.#reconcileAll();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const subscription of this.#subscriptions) subscription[Symbol.dispose]();
+    this.#subscription?.[Symbol.dispose]();
     const runs = [...this.#runs.values()];
     this.#runs.clear();
     for (const run of runs) run.abandon();

@@ -49,8 +49,10 @@ export function lvmTaskHandlers({ paths = PATHS, privileged = null }: Options = 
     if (!(await isInstalled(paths, program)))
       throw new AppError("change_refused", { what, reason: "lvm2 is not installed there" });
     try {
-      if (privileged === null) return await runProgram(program, args, { signal, path: paths.join(":") });
-      return (await privileged({ do: "lvm", command: [program, ...args] })).output ?? "";
+      if (privileged !== null)
+        return (await privileged({ do: "lvm", command: [program, ...args] })).output ?? "";
+      const env = { PATH: paths.join(":"), LVM_SUPPRESS_FD_WARNINGS: "1" };
+      return (await runTool([program, ...args], { signal, timeout: COMMAND_TIMEOUT_MS, env })).stdout;
     } catch (error) {
       signal.throwIfAborted();
       const { stderr = "", message } = error as Error & { readonly stderr?: string };
@@ -103,16 +105,9 @@ async function unitsOf(
   return parsed.report.flatMap((report) =>
     (report[key] ?? []).map((row) => {
       const [name = "", bytes, freeBytes, attributes = ""] = columns.map((column) => row[column]);
-      const [size, free] = [bytes, freeBytes].map((one) => Math.floor(Number(one) / MIB));
+      const [size = 0, free = 0] = [bytes, freeBytes].map((one) => Math.floor(Number(one) / MIB));
       const allocatable = kind === "lvm-vg" || attributes.startsWith("a");
-      return {
-        type: kind,
-        name,
-        size: size ?? 0,
-        free: free ?? 0,
-        used: (size ?? 0) - (free ?? 0),
-        allocatable,
-      };
+      return { type: kind, name, size, free, used: size - free, allocatable };
     }),
   );
 }
@@ -135,13 +130,4 @@ async function isInstalled(directories: readonly string[], program: string): Pro
     () => true,
     () => false,
   );
-}
-
-async function runProgram(
-  program: string,
-  args: readonly string[],
-  { signal, path }: { readonly signal: AbortSignal; readonly path: string },
-): Promise<string> {
-  const env = { PATH: path, LVM_SUPPRESS_FD_WARNINGS: "1" };
-  return (await runTool([program, ...args], { signal, timeout: COMMAND_TIMEOUT_MS, env })).stdout;
 }

@@ -84,26 +84,14 @@ export class TaskRun {
     if (signal.aborted) return STOPPED;
     try {
       if (this.#handler === null) throw new AppError("unknown_command", { type: work });
-      const result = await this.#handler.execute({
-        job: id,
-        params,
-        signal,
-        appendLog: (line) => this.#appendLog(line),
-      });
+      const appendLog = (line: string): void => this.#appendLog(line);
+      const result = await this.#handler.execute({ job: id, params, signal, appendLog });
       return withinSizeLimit({ ok: true, result: result ?? null }) ?? { ok: true, result: null };
     } catch (error) {
       if (signal.aborted) return STOPPED;
-      return (
-        withinSizeLimit({ ok: false, error: this.#refusalOf(error) }) ?? {
-          ok: false,
-          error: this.#incident(error),
-        }
-      );
+      const refusal = error instanceof AppError ? error.toRefusal() : this.#incident(error);
+      return withinSizeLimit({ ok: false, error: refusal }) ?? { ok: false, error: this.#incident(error) };
     }
-  }
-
-  #refusalOf(error: unknown): Refusal {
-    return error instanceof AppError ? error.toRefusal() : this.#incident(error);
   }
 
   #incident(error: unknown): Refusal {

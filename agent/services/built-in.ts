@@ -1,10 +1,9 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineReports } from "#agent/ports/database-engines.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { fail, pass, type Check } from "#agent/services/checks/check.ts";
+import { fail, pass, sharedQuery, type Check } from "#agent/services/checks/check.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
 import type { MonitoredService } from "./service-monitor.ts";
@@ -41,12 +40,12 @@ export function builtInServices(deps: Deps, engines: readonly DeclaredEngine[]):
       return halted === null ? pass(SOFTWARE_VERSION) : fail(halted);
     },
   };
-  const statuses = new SharedStatuses(deps);
+  const statuses = sharedQuery(deps.clock, () => deps.engines.of(deps.self));
   const databases = engines.map(({ uuid, name, engine }): BuiltInService => ({
     subject: { ...CHECK_DEFAULTS, name, binary: engine, cluster: () => replicaSetOf(registry, uuid) },
     check: async ({ begin }) => {
       begin();
-      const status = (await statuses.now()).find((one) => one.uuid === uuid);
+      const status = (await statuses()).find((one) => one.uuid === uuid);
       if (status === undefined || status.report === null) return fail(status?.error ?? "does not answer");
       if (status.error !== null) return { state: "warning", output: status.error };
       return pass(`${engine} ${status.report.version}`);
@@ -59,23 +58,3 @@ function replicaSetOf({ state }: Pick<Registry, "state">, uuid: string): string 
   const sets = appliedConfiguration(state)?.replicaSets ?? [];
   return sets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid))?.uuid ?? null;
 }
-
-/** Lets concurrent checks share one status query of all databases. */
-class SharedStatuses {
-  readonly #deps: Deps;
-  #last: { readonly atMs: number; readonly statuses: Promise<readonly EngineStatus[]> } | null = null;
-
-  constructor(deps: Deps) {
-    this.#deps = deps;
-  }
-
-  now(): Promise<readonly EngineStatus[]> {
-    const { clock, engines, self } = this.#deps;
-    const atMs = clock.monotonicMs();
-    if (this.#last === null || atMs - this.#last.atMs > CACHE_TTL_MS)
-      this.#last = { atMs, statuses: engines.of(self) };
-    return this.#last.statuses;
-  }
-}
-
-const CACHE_TTL_MS = 500;

@@ -110,11 +110,8 @@ export class Services implements LocalServices, AsyncDisposable {
     const subject = { ...setting, cluster: () => setting.cluster };
     if (setting.check.kind !== "heartbeat") {
       const check = checkOf(this.#checks, setting.check, setting);
-      return {
-        monitor: new ServiceMonitor(clock, { subject, check, health }),
-        heartbeat: null,
-        forgetAfterMs,
-      };
+      const monitor = new ServiceMonitor(clock, { subject, check, health });
+      return { monitor, heartbeat: null, forgetAfterMs };
     }
     const silentMs = setting.timeoutMs ?? this.#options.silentMs;
     const before = health.since === null ? fail("has not reported itself yet") : health;

@@ -107,18 +107,10 @@ export class ServiceMonitor {
 
   get report(): ServiceReport {
     const { name, binary, disabled, cluster } = this.subject;
-    const { state, since, wellAt, output } = this.#health;
+    const { state, since, output } = this.#health;
     // A healthy service reports a fixed timestamp, since its host's liveness implies that it still is healthy.
-    return {
-      name,
-      binary,
-      cluster: cluster(),
-      state,
-      since,
-      wellAt: state === "fail" ? wellAt : since,
-      output,
-      disabled,
-    };
+    const wellAt = state === "fail" ? this.#health.wellAt : since;
+    return { name, binary, cluster: cluster(), state, since, wellAt, output, disabled };
   }
 
   end(): void {

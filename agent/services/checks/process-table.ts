@@ -1,6 +1,7 @@
 import { access, readdir, readFile } from "node:fs/promises";
 
 import type { Clock } from "#agent/ports/clock.ts";
+import { sharedQuery } from "./check.ts";
 
 export interface ProcessState {
   readonly pid: number;
@@ -10,22 +11,11 @@ export interface ProcessState {
   readonly state: string;
 }
 
-/** Checks within this window share one scan of the process table. */
-const CACHE_TTL_MS = 500;
-
 export class ProcessTable {
-  readonly #clock: Clock;
-  #last: { readonly atMs: number; readonly processes: Promise<readonly ProcessState[]> } | null = null;
+  readonly all: () => Promise<readonly ProcessState[]>;
 
   constructor(clock: Clock) {
-    this.#clock = clock;
-  }
-
-  all(): Promise<readonly ProcessState[]> {
-    const atMs = this.#clock.monotonicMs();
-    if (this.#last === null || atMs - this.#last.atMs > CACHE_TTL_MS)
-      this.#last = { atMs, processes: readAll() };
-    return this.#last.processes;
+    this.all = sharedQuery(clock, readAll);
   }
 
   async seesOtherUsers(): Promise<boolean> {

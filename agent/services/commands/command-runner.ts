@@ -39,21 +39,15 @@ export class CommandRunner implements Disposable {
   async run(
     command: CommandLine,
     { signal, begin }: RunContext,
-    commandOptions: CommandOptions = {},
+    { user = null, memoryBytes = DEFAULT_MEMORY_BYTES, env = {}, keepsChildren = false }: CommandOptions = {},
   ): Promise<CommandExit> {
-    const {
-      user = null,
-      memoryBytes = DEFAULT_MEMORY_BYTES,
-      env = {},
-      keepsChildren = false,
-    } = commandOptions;
     using _slot = await this.#acquireSlot(signal);
     using mark = this.#reaper.mark();
     begin();
     const options = { signal, memoryBytes, mark: mark.text };
     const runsAs = await userOf(
       user,
-      async (lookupCommand) => (await run(lookupCommand, { ...options, user: null })).output,
+      async (lookup) => (await run(lookup, { ...options, user: null })).output,
     );
     return await run(command, { ...options, user: runsAs, env, mark: keepsChildren ? null : mark.text });
   }
