@@ -1,6 +1,5 @@
-import { callAndParse, type Target } from "./api-client.ts";
+import { callAndParse, parserOf, type Target } from "./api-client.ts";
 import { keyValueTable } from "./format-table.ts";
-import { validOrNull } from "#shared/contract/validate.ts";
 import type { OverdueBackupSet } from "#shared/contract/databases.ts";
 import type { HostRow } from "#shared/contract/issues.ts";
 import { AgentStatus } from "#shared/contract/native.ts";
@@ -11,7 +10,7 @@ import { formatOverdueBackup, listDatabases } from "./databases.ts";
 const PATH = "/muster/v1/status";
 
 export function readStatus(target: Target): Promise<AgentStatus> {
-  return callAndParse(target, "GET", PATH, (body) => validOrNull(AgentStatus, body));
+  return callAndParse(target, "GET", PATH, parserOf(AgentStatus));
 }
 
 export async function readStatusWithOverdueBackups(

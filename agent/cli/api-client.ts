@@ -69,7 +69,7 @@ export async function call(
   { timeoutMs = RESPONSE_MS_MAX, ...more }: CallOptions = {},
 ): Promise<ApiResponse> {
   try {
-    return await read(await request(target, method, path, { body, timeoutMs, ...more }));
+    return await read(await request(target, method, path, body, { timeoutMs, ...more }));
   } catch (error) {
     throw connectionError(target, error, timeoutMs);
   }
@@ -87,7 +87,7 @@ export async function download(
   const timeoutMs = DOWNLOAD_MS_MAX;
   let response: IncomingMessage;
   try {
-    response = await request(target, "GET", path, { timeoutMs });
+    response = await request(target, "GET", path, undefined, { timeoutMs });
     if (response.statusCode !== 200) return await read(response);
   } catch (error) {
     throw connectionError(target, error, timeoutMs);
@@ -115,12 +115,8 @@ function request(
   { url, credentials, token, insecure, ca, deadlineMs = Infinity }: Target,
   method: Method,
   path: string,
-  {
-    body,
-    timeoutMs,
-    ifMatch,
-    headers,
-  }: CallOptions & { readonly body?: unknown; readonly timeoutMs: number },
+  body: unknown,
+  { timeoutMs, ifMatch, headers }: CallOptions & { readonly timeoutMs: number },
 ): Promise<IncomingMessage> {
   const payload = body === undefined ? null : Buffer.from(JSON.stringify(body));
   const unixPath = url.startsWith("unix:") ? url.slice("unix:".length) : null;
@@ -150,6 +146,11 @@ function request(
     sent.once("error", reject);
     sent.end(payload ?? undefined);
   });
+}
+
+/** Returns a parser that accepts a response body if it matches the schema. */
+export function parserOf<T extends Parameters<typeof validOrNull>[0]>(schema: T) {
+  return (body: unknown) => validOrNull(schema, body);
 }
 
 /** Calls the API. Rejects with `CliError` unless the response is 2xx and `read` accepts its body. */
@@ -231,11 +232,10 @@ function connectionError(
 ): CliError {
   if (Date.now() >= deadlineMs)
     return new CommandTimeoutError("--timeout has run out; whatever was ordered goes on (muster jobs)");
-  return error instanceof CliError
-    ? error
-    : new CliError(
-        `${url} gives no answer: ${describeFailure(error, timeoutMs)}${connectionHint(url, error)}`,
-      );
+  if (error instanceof CliError) return error;
+  return new CliError(
+    `${url} gives no answer: ${describeFailure(error, timeoutMs)}${connectionHint(url, error)}`,
+  );
 }
 
 function connectionHint(url: string, error: unknown): string {

@@ -1,12 +1,10 @@
 import { InvalidArgumentError, type Command } from "commander";
 
 import { AuditList, type AuditEntry } from "#shared/contract/audit.ts";
-import { validOrNull } from "#shared/contract/validate.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
-import { callAndParse } from "./api-client.ts";
+import { callAndParse, parserOf } from "./api-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
-import { table } from "./format-table.ts";
+import { table, formatTime } from "./format-table.ts";
 import { parsePastTime } from "./revoke-user.ts";
 
 interface Options extends ConnectionOptions {
@@ -27,9 +25,7 @@ export function auditCommand(program: Command): void {
         value === undefined ? [] : [[key, String(value)]],
       );
       const path = `/muster/v1/audit?${new URLSearchParams(params).toString()}`;
-      const { entries } = await callAndParse(await targetOf(options), "GET", path, (body) =>
-        validOrNull(AuditList, body),
-      );
+      const { entries } = await callAndParse(await targetOf(options), "GET", path, parserOf(AuditList));
       print(options, entries, () => auditTable(entries));
     });
 }
@@ -38,7 +34,7 @@ function auditTable(entries: readonly AuditEntry[]): string {
   return table(
     ["TIME", "USER", "HOST", "API", "REQUEST", "ACTION", "OBJECTS"],
     entries.map(({ at_ms, user, token, host, api, request, action, objects }) => [
-      isoSeconds(epochMs(at_ms)),
+      formatTime(at_ms),
       token === null ? user : `${user} (token ${token})`,
       host,
       api ?? "-",

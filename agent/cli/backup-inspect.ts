@@ -3,7 +3,7 @@ import { open } from "node:fs/promises";
 
 import { codeOf, sha256 } from "./backup-file.ts";
 import { CliError } from "./api-client.ts";
-import { bytes as size, table, keyValueTable } from "./format-table.ts";
+import { bytes, table, keyValueTable, formatTime } from "./format-table.ts";
 import {
   BACKUP_BYTES_MAX,
   openBackup,
@@ -11,7 +11,6 @@ import {
   type BackupHeader,
 } from "#shared/contract/backup.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
 /** A backup's contents, excluding secrets. */
 interface BackupSummary {
@@ -50,12 +49,7 @@ export async function inspectBackup(path: string): Promise<BackupSummary> {
     // Decode the backup the same way that cluster recovery does.
     return { file: path, problem: null, head, content: contentOf(decodeBackupState(opened)) };
   } catch (error) {
-    return {
-      file: path,
-      problem: errorMessage(error),
-      head,
-      content: null,
-    };
+    return { file: path, problem: errorMessage(error), head, content: null };
   }
 }
 
@@ -88,18 +82,17 @@ function headRows(head: BackupHeader): (readonly [string, string])[] {
     ["cluster", `${head.cluster_name} (${head.cluster_id})`],
     ["incarnation", String(head.incarnation)],
     ["index, term", `${head.index}, ${head.term}`],
-    ["taken", `${isoSeconds(epochMs(head.taken_at_ms))} on ${head.host}, muster ${head.software_version}`],
-    ["size", size(head.bytes)],
+    ["taken", `${formatTime(head.taken_at_ms)} on ${head.host}, muster ${head.software_version}`],
+    ["size", bytes(head.bytes)],
   ];
 }
 
 function contentRows(content: Content): (readonly [string, string])[] {
   const { at_ms, created_at_ms, recovered_at_ms, rack_aware, licensed, settings, counts } = content;
-  const when = (at: number): string => isoSeconds(epochMs(at));
   return [
-    ["last change", when(at_ms)],
-    ["created", when(created_at_ms)],
-    ...(recovered_at_ms === null ? [] : [["recovered", when(recovered_at_ms)] as const]),
+    ["last change", formatTime(at_ms)],
+    ["created", formatTime(created_at_ms)],
+    ...(recovered_at_ms === null ? [] : [["recovered", formatTime(recovered_at_ms)] as const]),
     ["rack-aware", rack_aware ? "yes" : "no"],
     ["license", licensed ? "there is one" : "none"],
     [
@@ -115,15 +108,8 @@ function contentRows(content: Content): (readonly [string, string])[] {
 }
 
 /** Copies the fields to display one by one, so that no secret can leak into the summary. */
-function contentOf({
-  at,
-  cluster,
-  members,
-  zones,
-  nodes,
-  users,
-  tokens,
-}: ReturnType<typeof decodeBackupState>): Content {
+function contentOf(state: ReturnType<typeof decodeBackupState>): Content {
+  const { at, cluster, members, zones, nodes, users, tokens } = state;
   if (cluster === null) throw new Error("holds no cluster");
   return {
     at_ms: at,

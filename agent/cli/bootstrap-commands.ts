@@ -13,7 +13,7 @@ import {
   stepText,
   type BootstrapProgress,
 } from "./bootstrap-client.ts";
-import { CliError, type Target } from "./api-client.ts";
+import { CliError, type Credentials, type Target } from "./api-client.ts";
 import {
   readCredentials,
   print,
@@ -21,6 +21,7 @@ import {
   splitList,
   targetOf,
   wholeNumber,
+  fetchAndPrint,
   type ConnectionOptions,
   clientCommand,
 } from "./connection-options.ts";
@@ -32,9 +33,9 @@ export interface AdminOptions {
   readonly adminPasswordFile?: string;
 }
 
-type BootstrapAuth = { readonly username: string; readonly password: string } | { readonly token: string };
+type BootstrapAuth = Credentials | { readonly token: string };
 
-interface IdentityOptions {
+interface BootstrapOptions extends ConnectionOptions, AdminOptions {
   readonly uid?: number;
   readonly rackId?: string;
   readonly overrideRackId?: true;
@@ -47,20 +48,15 @@ export function bootstrapCommands(program: Command): void {
     .argument("<name>", "the cluster's name, such as my.cluster")
     .option("--rack-id <rack>", "the rack or zone that this host is in")
     .option("--rack-aware", "every host of the cluster has to name its rack")
-    .action(
-      async (
-        name: string,
-        options: ConnectionOptions & AdminOptions & IdentityOptions & { rackAware?: true },
-      ) => {
-        const credentials = await credentialsOf(options);
-        if (credentials === null) {
-          throw new CliError("a cluster needs an administrator: give --admin and --admin-password-file");
-        }
-        const policy = options.rackAware === true ? { policy: { rack_aware: true } } : {};
-        const body = { cluster: { name }, node: nodeOf(options), ...policy };
-        await run(options, "create_cluster", credentials, body);
-      },
-    );
+    .action(async (name: string, options: BootstrapOptions & { rackAware?: true }) => {
+      const credentials = await credentialsOf(options);
+      if (credentials === null) {
+        throw new CliError("a cluster needs an administrator: give --admin and --admin-password-file");
+      }
+      const policy = options.rackAware === true ? { policy: { rack_aware: true } } : {};
+      const body = { cluster: { name }, node: nodeOf(options), ...policy };
+      await run(options, "create_cluster", credentials, body);
+    });
 
   withAdminOptions(clientCommand(program, "join", "bring this host into a cluster"))
     .argument("[token or node...]", "a join token, or members to ask: HOST or HOST:PORT")
@@ -68,24 +64,19 @@ export function bootstrapCommands(program: Command): void {
     .option("--uid <n>", "take the place of the failed host with this uid", wholeNumber(1, UID_MAX))
     .option("--rack-id <rack>", "the rack or zone that this host is in")
     .option("--override-rack-id", "take the place of a host in another rack")
-    .action(
-      async (
-        args: readonly string[],
-        options: ConnectionOptions & AdminOptions & IdentityOptions & { tokenFile?: string },
-      ) => {
-        const nodes = args.filter((text) => !text.startsWith(JOIN_TOKEN_PREFIX)).flatMap(splitList);
-        const token = await tokenOf(args, options.tokenFile);
-        const login = await credentialsOf(options);
-        if ((token === null) === (login === null)) {
-          throw new CliError(
-            "give either a join token (muster token create on a member), or --admin and --admin-password-file",
-          );
-        }
-        if (token === null && nodes.length === 0) throw new CliError("name a member of the cluster to ask");
-        const auth = token === null ? login : { token };
-        await run(options, "join_cluster", auth, { cluster: { nodes }, node: nodeOf(options) });
-      },
-    );
+    .action(async (args: readonly string[], options: BootstrapOptions & { tokenFile?: string }) => {
+      const nodes = args.filter((text) => !text.startsWith(JOIN_TOKEN_PREFIX)).flatMap(splitList);
+      const token = await tokenOf(args, options.tokenFile);
+      const login = await credentialsOf(options);
+      if ((token === null) === (login === null)) {
+        throw new CliError(
+          "give either a join token (muster token create on a member), or --admin and --admin-password-file",
+        );
+      }
+      if (token === null && nodes.length === 0) throw new CliError("name a member of the cluster to ask");
+      const auth = token === null ? login : { token };
+      await run(options, "join_cluster", auth, { cluster: { nodes }, node: nodeOf(options) });
+    });
 
   withAdminOptions(clientCommand(program, "recover", "restart a lost cluster from a copy of its registry"))
     .argument("[node...]", "agents that may hold a newer copy: HOST or HOST:PORT")
@@ -98,10 +89,7 @@ export function bootstrapCommands(program: Command): void {
     .option("--override-rack-id", "this host is in another rack than that node was")
     .option("--dry-run", "change nothing; tell which copies there are and what may be lost")
     .action(
-      async (
-        nodes: readonly string[],
-        options: ConnectionOptions & AdminOptions & IdentityOptions & { file?: string; dryRun?: true },
-      ) => {
+      async (nodes: readonly string[], options: BootstrapOptions & { file?: string; dryRun?: true }) => {
         const credentials = await credentialsOf(options);
         const file = options.file === undefined ? {} : { recovery_filename: options.file };
         const body = { cluster: { nodes: nodes.flatMap(splitList) }, ...file, node: nodeOf(options) };
@@ -112,10 +100,7 @@ export function bootstrapCommands(program: Command): void {
     );
 
   clientCommand(program, "bootstrap", "tell how far this host's bootstrap is").action(
-    async (options: ConnectionOptions) => {
-      const status = await readBootstrap(await targetOf(options));
-      print(options, status, () => formatBootstrapProgress(status));
-    },
+    fetchAndPrint(readBootstrap, formatBootstrapProgress),
   );
 }
 
@@ -136,20 +121,12 @@ export function withAdminOptions(command: Command): Command {
     );
 }
 
-export async function credentialsOf({
-  admin,
-  adminPasswordFile,
-}: AdminOptions): Promise<Extract<BootstrapAuth, { username: string }> | null> {
+export async function credentialsOf({ admin, adminPasswordFile }: AdminOptions): Promise<Credentials | null> {
   return readCredentials(admin, adminPasswordFile, "--admin and --admin-password-file");
 }
 
-function nodeOf({ uid, rackId, overrideRackId }: IdentityOptions): object {
-  const identity = {
-    ...(uid === undefined ? {} : { uid }),
-    ...(rackId === undefined ? {} : { rack_id: rackId }),
-    ...(overrideRackId === undefined ? {} : { override_rack_id: true }),
-  };
-  return { identity };
+function nodeOf({ uid, rackId, overrideRackId }: BootstrapOptions): object {
+  return { identity: { uid, rack_id: rackId, override_rack_id: overrideRackId } };
 }
 
 function withAuth(body: object, auth: BootstrapAuth | null): object {

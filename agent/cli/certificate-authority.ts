@@ -3,9 +3,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
 
 import { Authority } from "#shared/contract/certificate-authority.ts";
-import { validOrNull } from "#shared/contract/validate.ts";
 
-import { callAndParse, CliError, type Method, type Target } from "./api-client.ts";
+import { callAndParse, CliError, parserOf, type Method, type Target } from "./api-client.ts";
 import {
   print,
   targetOf,
@@ -47,12 +46,8 @@ export function authorityCommands(program: Command): void {
     .argument("<key>", "file in PEM; - reads it from the input")
     .action(async (certificateFile: string, keyFile: string, options: ConnectionOptions) => {
       const certificate = await readText(certificateFile, FILE_BYTES_MAX);
-      await change(
-        options,
-        "PUT",
-        { certificate, key: await readText(keyFile, FILE_BYTES_MAX) },
-        REPLACED_MESSAGE,
-      );
+      const key = await readText(keyFile, FILE_BYTES_MAX);
+      await change(options, "PUT", { certificate, key }, REPLACED_MESSAGE);
     });
 
   clientCommand(
@@ -83,5 +78,5 @@ async function waitForAuthority(target: Target) {
 }
 
 function requestAuthority(target: Target, method: Method, body?: object) {
-  return callAndParse(target, method, "/muster/v1/authority", (json) => validOrNull(Authority, json), body);
+  return callAndParse(target, method, "/muster/v1/authority", parserOf(Authority), body);
 }

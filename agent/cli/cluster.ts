@@ -1,45 +1,31 @@
-import { callAndParse, type Target } from "./api-client.ts";
-import { table } from "./format-table.ts";
-import { validOrNull } from "#shared/contract/validate.ts";
+import { callAndParse, parserOf, type Target } from "./api-client.ts";
+import { table, formatTime, keyValueTable } from "./format-table.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { Cluster, Leader, Left, YieldedCluster, type ClusterPatch } from "#shared/contract/native.ts";
 
 export function readCluster(target: Target): Promise<Cluster> {
-  return callAndParse(target, "GET", "/muster/v1/cluster", (body) => validOrNull(Cluster, body));
+  return callAndParse(target, "GET", "/muster/v1/cluster", parserOf(Cluster));
 }
 
 export function changeCluster(
   target: Target,
   settings: NonNullable<ClusterPatch["settings"]>,
 ): Promise<Cluster> {
-  return callAndParse(target, "PATCH", "/muster/v1/cluster", (body) => validOrNull(Cluster, body), {
-    settings,
-  });
+  return callAndParse(target, "PATCH", "/muster/v1/cluster", parserOf(Cluster), { settings });
 }
 
 /** Transfers leadership to the named host, or else to the best voter, and returns the new leader. */
 export function transferLeadership(target: Target, to: string | undefined): Promise<Leader> {
-  return callAndParse(
-    target,
-    "POST",
-    "/muster/v1/leader",
-    (body) => validOrNull(Leader, body),
-    to === undefined ? {} : { to },
-  );
+  return callAndParse(target, "POST", "/muster/v1/leader", parserOf(Leader), { to });
 }
 
 export function leaveCluster(target: Target, force: boolean): Promise<Left> {
-  return callAndParse(target, "POST", `/muster/v1/leave${force ? "?force=true" : ""}`, (body) =>
-    validOrNull(Left, body),
-  );
+  return callAndParse(target, "POST", `/muster/v1/leave${force ? "?force=true" : ""}`, parserOf(Left));
 }
 
 /** Resolves a split cluster: all hosts of the target agent's incarnation abandon it for the other one. */
 export function yieldCluster(target: Target): Promise<YieldedCluster> {
-  return callAndParse(target, "POST", "/muster/v1/cluster/yield", (body) =>
-    validOrNull(YieldedCluster, body),
-  );
+  return callAndParse(target, "POST", "/muster/v1/cluster/yield", parserOf(YieldedCluster));
 }
 
 export function yieldResultTable({ cluster, incarnation, hosts, not_reached }: YieldedCluster): string {
@@ -62,7 +48,7 @@ export function yieldResultTable({ cluster, incarnation, hosts, not_reached }: Y
 
 export function clusterTable(cluster: Cluster): string {
   const { id, name, rack_aware, incarnation, recovered_at_ms, settings } = cluster;
-  const recovered = recovered_at_ms === null ? "" : `, recovered ${isoSeconds(epochMs(recovered_at_ms))}`;
+  const recovered = recovered_at_ms === null ? "" : `, recovered ${formatTime(recovered_at_ms)}`;
   const rows: (readonly [string, string])[] = [
     ["name", name],
     ["id", id],
@@ -76,5 +62,5 @@ export function clusterTable(cluster: Cluster): string {
       ? []
       : [["copies made anew after", `${settings.copy_after_ms} ms`] as const]),
   ];
-  return table(["", ""], rows).split("\n").slice(1).join("\n");
+  return keyValueTable(rows);
 }

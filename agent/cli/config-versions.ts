@@ -1,6 +1,5 @@
 import type { Command, Option } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import {
   ConfigurationVersion,
   RollbackResponse,
@@ -10,7 +9,7 @@ import {
 } from "#shared/contract/orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { CliError, type Target } from "./api-client.ts";
+import { CliError, parserOf, type Target } from "./api-client.ts";
 import {
   listOption,
   print,
@@ -53,7 +52,8 @@ export function versionCommands(program: Command): void {
     .argument("[version]", "its number; the applied one when left out", wholeNumber(1, VERSIONS_MAX))
     .action(async (number: number | undefined, options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const selected = number ?? (await callOrchestrator(target, "GET", "version", asNumber)).version;
+      const selected =
+        number ?? (await callOrchestrator(target, "GET", "version", parserOf(VersionNumber))).version;
       if (selected === 0)
         throw new CliError("no version is applied yet; muster version apply makes the first");
       const found = await readVersion(target, selected);
@@ -95,9 +95,7 @@ export function versionCommands(program: Command): void {
     .action(async (options: ConnectionOptions & Scope & { nodes?: true }) => {
       const target = await targetOf(options);
       const path = `${options.nodes === true ? "clean/all" : "clean/cfg"}${queryOf(options)}`;
-      const unchanged = await callOrchestrator(target, "POST", path, (data) =>
-        validOrNull(UnchangedDatabases, data),
-      );
+      const unchanged = await callOrchestrator(target, "POST", path, parserOf(UnchangedDatabases));
       const { version: applied } = await readDiff(target);
       const back = applied === 0 ? "" : `; muster version rollback ${applied} --force brings it back`;
       print(
@@ -126,13 +124,11 @@ function unchangedDatabasesText({ unchanged_databases: names }: UnchangedDatabas
 }
 
 function readDiff(target: Target): Promise<VersionDiff> {
-  return callOrchestrator(target, "GET", "version/diff", (data) => validOrNull(VersionDiff, data));
+  return callOrchestrator(target, "GET", "version/diff", parserOf(VersionDiff));
 }
 
 function readVersion(target: Target, number: number): Promise<ConfigurationVersion> {
-  return callOrchestrator(target, "GET", `version/${number}`, (data) =>
-    validOrNull(ConfigurationVersion, data),
-  );
+  return callOrchestrator(target, "GET", `version/${number}`, parserOf(ConfigurationVersion));
 }
 
 async function post(
@@ -140,18 +136,9 @@ async function post(
   options: ConnectionOptions & Scope,
   path: string,
 ): Promise<VersionNumber & UnchangedDatabases> {
-  const isAccepted = await reviewLosses(target, options, {
-    method: "POST",
-    path: `/api/v1/${path}`,
-    force: options.force,
-  });
-  return callOrchestrator(target, "POST", forcedIf(isAccepted, path), (data) =>
-    validOrNull(RollbackResponse, data),
-  );
-}
-
-function asNumber(data: unknown): VersionNumber | null {
-  return validOrNull(VersionNumber, data);
+  const { force } = options;
+  const isAccepted = await reviewLosses(target, options, { method: "POST", path: `/api/v1/${path}`, force });
+  return callOrchestrator(target, "POST", forcedIf(isAccepted, path), parserOf(RollbackResponse));
 }
 
 /** Returns the display names of configuration records, keyed by collection and id. */

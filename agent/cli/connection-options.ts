@@ -163,6 +163,14 @@ export function print(
   printLine(json === true ? JSON.stringify(value, null, 2) : readable());
 }
 
+/** Returns the action of a command that only reads a value from the agent and prints it. */
+export function fetchAndPrint<T>(read: (target: Target) => Promise<T>, format: (value: T) => string) {
+  return async (options: ConnectionOptions): Promise<void> => {
+    const value = await read(await targetOf(options));
+    print(options, value, () => format(value));
+  };
+}
+
 /** Creates a list option that may be comma-separated or repeated. Values cannot contain commas. */
 export function listOption(flags: string, description: string): Option {
   const read = (text: string, before: readonly string[] = []): readonly string[] => [

@@ -2,13 +2,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { DatabaseAccess } from "#shared/contract/databases.ts";
 import { parseSizeMib } from "#shared/lib/sizes.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { readSetting } from "./engine-options.ts";
-import { callAndParse, CliError, type Target } from "./api-client.ts";
+import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { formatDatabase } from "./format-database.ts";
 import { runJob } from "./jobs.ts";
@@ -17,6 +16,8 @@ import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
 const PATH = "/muster/v1/databases";
 const SETTLE_POLLS_MAX = 20;
 const POLL_INTERVAL_MS = 300;
+const DATABASE_HELP = "what applications call it, or the uuid of its replica set";
+const pathOf = (database: string): string => `${PATH}/sets/${encodeURIComponent(database)}`;
 
 interface CreateOptions {
   readonly engine?: string;
@@ -63,11 +64,11 @@ export function databaseLifecycleCommands(databases: Command): void {
       const { engine, copies, memory, promise, port, from } = options;
       const body = {
         name,
-        ...(engine === undefined ? {} : { engine }),
-        ...(from === undefined ? {} : { from }),
+        engine,
+        from,
         ...(copies === undefined ? {} : { copies: Number(copies) }),
         ...(memory === undefined ? {} : { memory_mb: mebibytes(memory) }),
-        ...(promise === undefined ? {} : { promise }),
+        promise,
         ...(port === undefined ? {} : { port: Number(port) }),
       };
       const { log } = await runJob(target, "POST", PATH, body);
@@ -77,27 +78,23 @@ export function databaseLifecycleCommands(databases: Command): void {
     });
 
   clientCommand(databases, "show", "tell who takes the writes of a database, and how to connect")
-    .argument("<name>", "what applications call it, or the uuid of its replica set")
+    .argument("<name>", DATABASE_HELP)
     .action(async (name: string, options: ConnectionOptions) => {
       const access = await fetchDatabaseAccess(await targetOf(options), name);
       print(options, access, () => formatDatabase(access, Date.now()));
     });
 
   clientCommand(databases, "scale", "give a replicated database more copies, or fewer")
-    .argument("<name>", "what applications call it, or the uuid of its replica set")
+    .argument("<name>", DATABASE_HELP)
     .argument("<copies>", "on as many hosts")
     .option("--force", "also when a staged memory limit evicts data")
     .action(
       async (name: string, copies: string, options: ConnectionOptions & Pick<ChangeOptions, "force">) => {
         const target = await targetOf(options);
-        const path = `${PATH}/sets/${encodeURIComponent(name)}/scale`;
+        const path = `${pathOf(name)}/scale`;
         const body = { copies: Number(copies) };
-        const isAccepted = await reviewLosses(target, options, {
-          method: "POST",
-          path,
-          body,
-          force: options.force,
-        });
+        const { force } = options;
+        const isAccepted = await reviewLosses(target, options, { method: "POST", path, body, force });
         await runJob(target, "POST", forcedIf(isAccepted, path), body);
         const access = await waitUntilSettled(target, name);
         print(options, access, () => formatDatabase(access, Date.now()));
@@ -105,13 +102,13 @@ export function databaseLifecycleCommands(databases: Command): void {
     );
 
   clientCommand(databases, "switch", "let another copy of a database take the writes, without losing any")
-    .argument("<name>", "what applications call it, or the uuid of its replica set")
+    .argument("<name>", DATABASE_HELP)
     .option("--to <host>", "the host that has that copy; whichever is best when left out")
     .option("--force", "where nobody takes the writes: go on with what that copy has, and lose what it lacks")
     .action(async (name: string, { to, force, ...options }: ConnectionOptions & SwitchoverOptions) => {
       const target = await targetOf(options);
-      const path = `${PATH}/sets/${encodeURIComponent(name)}/switch`;
-      const body = { ...(to !== undefined && { to }), ...(force === true && { force }) };
+      const path = `${pathOf(name)}/switch`;
+      const body = { to, force };
       await reviewLosses(target, options, { method: "POST", path, body });
       await runJob(target, "POST", path, body);
       const access = await waitUntilSettled(target, name);
@@ -123,13 +120,13 @@ export function databaseLifecycleCommands(databases: Command): void {
     "upgrade",
     "restart the copies of a database one by one with the program that is installed now",
   )
-    .argument("<name>", "what applications call it, or the uuid of its replica set")
+    .argument("<name>", DATABASE_HELP)
     .option("--restart", "also those that run the newest one already")
     .action(
       async (name: string, { restart, ...options }: ConnectionOptions & { readonly restart?: true }) => {
         const target = await targetOf(options);
-        const path = `${PATH}/sets/${encodeURIComponent(name)}/upgrade`;
-        const body = restart === true ? { restart } : {};
+        const path = `${pathOf(name)}/upgrade`;
+        const body = { restart };
         await reviewLosses(target, options, { method: "POST", path, body, warns: true });
         const { log } = await runJob(target, "POST", path, body);
         const done =
@@ -146,7 +143,7 @@ export function databaseLifecycleCommands(databases: Command): void {
     "change",
     "change a database on all its hosts while it serves, or give one its name",
   )
-    .argument("<name>", "what applications call it, or the uuid of its replica set")
+    .argument("<name>", DATABASE_HELP)
     .argument("[settings...]", "more of what --option takes")
     .option("--name <name>", "what applications call it from now on")
     .option("--memory <size>", "what its data may use, such as 512M or 2G; none: as much as its engine takes")
@@ -167,21 +164,13 @@ export function databaseLifecycleCommands(databases: Command): void {
         throw new CliError("nothing is to change; muster databases change --help lists what can be");
       const target = await targetOf(options);
       const { replicaset } = await fetchDatabaseAccess(target, name);
-      const path = `${PATH}/sets/${encodeURIComponent(replicaset)}`;
-      const isAccepted = await reviewLosses(target, options, {
-        method: "PATCH",
-        path,
-        body,
-        force: options.force,
-      });
+      const path = pathOf(replicaset);
+      const { force } = options;
+      const isAccepted = await reviewLosses(target, options, { method: "PATCH", path, body, force });
       const { log } = await runJob(target, "PATCH", forcedIf(isAccepted, path), body);
       const access = await waitUntilSettled(target, replicaset);
-      print(options, access, () =>
-        withNotes(
-          log.map(({ text }) => text),
-          access,
-        ),
-      );
+      const notes = log.map(({ text }) => text);
+      print(options, access, () => withNotes(notes, access));
     });
 
   clientCommand(
@@ -189,21 +178,16 @@ export function databaseLifecycleCommands(databases: Command): void {
     "delete",
     "back up the data of a database for the last time, and end it on all its hosts",
   )
-    .argument("<name>", "what applications call it, or the uuid of its replica set")
+    .argument("<name>", DATABASE_HELP)
     .option("--no-backup", "its data goes for good")
     .option("--force", "do it: without this, it is only told what would be done")
     .action(async (name: string, options: ConnectionOptions & DeleteOptions) => {
       const target = await targetOf(options);
       const { nodes, replicaset, copies } = await fetchDatabaseAccess(target, name);
       const hosts = nodes.map(({ host }) => host).join(", ");
-      const path = `${PATH}/sets/${encodeURIComponent(replicaset)}?backup=${options.backup}`;
-      if (
-        !(await reviewLosses(target, options, {
-          method: "DELETE",
-          path,
-          force: options.force ?? options.yes,
-        }))
-      )
+      const path = `${pathOf(replicaset)}?backup=${options.backup}`;
+      const force = options.force ?? options.yes;
+      if (!(await reviewLosses(target, options, { method: "DELETE", path, force })))
         throw new CliError(
           `${name} would end on ${hosts}, and its data would go there${options.backup ? "; a last backup stays" : ""}${copies === null ? "; copies that the settings of their hosts declare go on by themselves, each alone" : ""}; --force does it`,
         );
@@ -212,16 +196,8 @@ export function databaseLifecycleCommands(databases: Command): void {
     });
 }
 
-function buildChangeRequest({
-  name,
-  memory,
-  promise,
-  copies,
-  port,
-  readPort,
-  option = [],
-  newPassword,
-}: ChangeOptions): object {
+function buildChangeRequest(options: ChangeOptions): object {
+  const { name, memory, promise, copies, port, readPort, option = [], newPassword } = options;
   const settings = option.map((text) => {
     const [key, value] = readSetting(text, "NAME= gives an option its default again");
     return [key, value === "" ? null : value] as const;
@@ -258,8 +234,7 @@ async function waitUntilSettled(target: Target, name: string): Promise<DatabaseA
 }
 
 export function fetchDatabaseAccess(target: Target, name: string): Promise<DatabaseAccess> {
-  const path = `${PATH}/sets/${encodeURIComponent(name)}`;
-  return callAndParse(target, "GET", path, (json) => validOrNull(DatabaseAccess, json));
+  return callAndParse(target, "GET", pathOf(name), parserOf(DatabaseAccess));
 }
 
 function mebibytes(text: string): number {

@@ -5,11 +5,12 @@ import { DetectedNodes, RegisteredNodes } from "#shared/contract/orchestrator.ts
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { cfgRows, parseCfgChange, withCfgOptions, type CfgFlags } from "./engine-options.ts";
-import { CliError, type Target } from "./api-client.ts";
+import { CliError, parserOf, type Target } from "./api-client.ts";
 import {
   print,
   readSecret,
   targetOf,
+  fetchAndPrint,
   type ConnectionOptions,
   clientCommand,
   defaultCommand,
@@ -45,10 +46,7 @@ export function nodeCommands(program: Command): void {
   const nodes = program.command("nodes").description("list, register and change the database nodes");
 
   defaultCommand(nodes, "list", "list the detected and the registered nodes").action(
-    async (options: ConnectionOptions) => {
-      const found = await listNodes(await targetOf(options));
-      print(options, found, () => nodesTable(found));
-    },
+    fetchAndPrint(listNodes, nodesTable),
   );
 
   clientCommand(nodes, "register", "register a detected node, so that it can be used")
@@ -147,8 +145,8 @@ async function registrationFields(
 export async function listNodes(target: Target): Promise<readonly Node[]> {
   const [zones, detected, registered] = [
     await listZones(target),
-    await callOrchestrator(target, "GET", "registry/nodes/new", (data) => validOrNull(DetectedNodes, data)),
-    await callOrchestrator(target, "GET", "registry/node", (data) => validOrNull(RegisteredNodes, data)),
+    await callOrchestrator(target, "GET", "registry/nodes/new", parserOf(DetectedNodes)),
+    await callOrchestrator(target, "GET", "registry/node", parserOf(RegisteredNodes)),
   ];
   const names = new Map(zones.map(({ id, name }) => [id, name]));
   return [

@@ -1,15 +1,14 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { BackupList, DatabaseList, type OverdueBackupSet } from "#shared/contract/databases.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/format.ts";
 
-import { callAndParse, CliError, type Target } from "./api-client.ts";
+import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
 import {
   print,
   targetOf,
+  fetchAndPrint,
   type ConnectionOptions,
   clientCommand,
   defaultCommand,
@@ -17,7 +16,7 @@ import {
 import { fetchDatabaseAccess, databaseLifecycleCommands } from "./database-lifecycle.ts";
 import { runJob } from "./jobs.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
-import { bytes, table } from "./format-table.ts";
+import { bytes, table, formatTime } from "./format-table.ts";
 import { findRegistered, listNodes, NODE_HELP } from "./database-nodes.ts";
 
 const PATH = "/muster/v1/databases";
@@ -29,18 +28,11 @@ export function databaseCommands(program: Command): void {
     .description("list the databases of all hosts, and care for their data");
 
   defaultCommand(databases, "list", "list the databases, and what their operator should know").action(
-    async (options: ConnectionOptions) => {
-      const found = await listDatabases(await targetOf(options));
-      print(options, found, () => databasesTable(found));
-    },
+    fetchAndPrint(listDatabases, databasesTable),
   );
 
   clientCommand(databases, "backups", "list the backups of the data, and where there is none in time").action(
-    async (options: ConnectionOptions) => {
-      const target = await targetOf(options);
-      const found = await listBackups(target);
-      print(options, found, () => backupsTable(found));
-    },
+    fetchAndPrint(listBackups, backupsTable),
   );
 
   clientCommand(databases, "backup", "back up the data of a database, at a replica if there is one")
@@ -87,18 +79,11 @@ export function databaseCommands(program: Command): void {
         const listed = await listBackups(target);
         const backup = selectBackup(listed, id, database);
         const warnings = id === undefined ? unreachableHostWarnings(listed) : [];
-        const from = `the backup ${backup.id}, of ${isoSeconds(epochMs(backup.at_ms))}`;
+        const from = `the backup ${backup.id}, of ${formatTime(backup.at_ms)}`;
         const path = `${PATH}/${encodeURIComponent(uuid)}/restore`;
         const body = { backup: backup.id };
-        if (
-          !(await reviewLosses(target, options, {
-            method: "POST",
-            path,
-            body,
-            force: options.force ?? options.yes,
-            notes: warnings,
-          }))
-        )
+        const force = options.force ?? options.yes;
+        if (!(await reviewLosses(target, options, { method: "POST", path, body, force, notes: warnings })))
           throw new CliError(
             [
               ...warnings,
@@ -151,22 +136,17 @@ async function resolveDatabaseOrNode(
 }
 
 export function listDatabases(target: Target): Promise<DatabaseList> {
-  return callAndParse(target, "GET", PATH, (json) => validOrNull(DatabaseList, json));
+  return callAndParse(target, "GET", PATH, parserOf(DatabaseList));
 }
 
 function listBackups(target: Target): Promise<BackupList> {
-  return callAndParse(target, "GET", `${PATH}/backups`, (json) => validOrNull(BackupList, json));
+  return callAndParse(target, "GET", `${PATH}/backups`, parserOf(BackupList));
 }
 
-export function formatOverdueBackup({
-  replicaset,
-  name,
-  nodes = [],
-  newest_ms: newest,
-  error,
-}: OverdueBackupSet): string {
+export function formatOverdueBackup(set: OverdueBackupSet): string {
+  const { replicaset, name, nodes = [], newest_ms: newest, error } = set;
   const [node = replicaset] = name === undefined ? nodes : [name];
-  const last = newest === null ? "has no backup" : `was backed up on ${isoSeconds(epochMs(newest))} last`;
+  const last = newest === null ? "has no backup" : `was backed up on ${formatTime(newest)} last`;
   const reason = error === null ? "" : `: ${error}`;
   return escapeControls(
     `the data of ${name ?? (nodes.join(", ") || replicaset)} ${last}${reason}; muster databases backup ${node} tries again`,
@@ -229,7 +209,7 @@ function backupsTable(listed: BackupList): string {
     one.id,
     one.called ?? one.replicaset,
     `${one.engine} ${one.engine_version}`,
-    isoSeconds(epochMs(one.at_ms)),
+    formatTime(one.at_ms),
     bytes(one.bytes),
     one.checked,
     one.found_at,

@@ -6,7 +6,6 @@ import type { Command } from "commander";
 
 import { errorCode } from "#shared/lib/error-code.ts";
 import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
@@ -14,6 +13,7 @@ import { tryParseJson } from "#shared/lib/json.ts";
 import { call, CliError, responseError, CommandTimeoutError, type Target } from "./api-client.ts";
 import { loadEffectiveSettings } from "./config-check.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
+import { formatTime } from "./format-table.ts";
 
 /**
  * The only endpoints in a debug bundle. Logins, users, tokens, job and instance parameters, and program output are
@@ -47,7 +47,7 @@ export function debugCommands(program: Command): void {
     .option("--config <file>", "the agent's settings; /etc/muster/muster.json when left out")
     .action(async (given: string | undefined, options: ConnectionOptions & { readonly config?: string }) => {
       const target = await targetOf(options);
-      const at = isoSeconds(epochMs(Date.now()));
+      const at = formatTime(Date.now());
       const isLocal = target.url.startsWith("unix:");
       const sources: (readonly [string, Promise<unknown>])[] = [
         ...ENDPOINTS.map((name) => [name, fetchEndpoint(target, name)] as const),

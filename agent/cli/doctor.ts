@@ -1,10 +1,9 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { Findings, type Finding } from "#shared/contract/issues.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, CommandTimeoutError, type Target } from "./api-client.ts";
+import { callAndParse, CliError, CommandTimeoutError, parserOf, type Target } from "./api-client.ts";
 import { checkSettings } from "./config-check.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { EXIT } from "./exit-codes.ts";
@@ -38,9 +37,7 @@ export function doctorCommand(program: Command): void {
  */
 async function agentFindings(target: Target, isLocal: boolean): Promise<readonly Finding[]> {
   try {
-    const { host, findings } = await callAndParse(target, "GET", "/muster/v1/doctor", (body) =>
-      validOrNull(Findings, body),
-    );
+    const { host, findings } = await callAndParse(target, "GET", "/muster/v1/doctor", parserOf(Findings));
     return [{ check: "agent", text: `that of ${host} answers`, remedy: null }, ...findings];
   } catch (error) {
     if (!isLocal || !(error instanceof CliError) || error instanceof CommandTimeoutError) throw error;

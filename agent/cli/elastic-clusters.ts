@@ -7,7 +7,15 @@ import * as Senlin from "#shared/contract/ganeti-senlin.ts";
 import { parseSizeMib } from "#shared/lib/sizes.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { call, CliError, responseError, type ApiResponse, type Method, type Target } from "./api-client.ts";
+import {
+  call,
+  CliError,
+  responseError,
+  parserOf,
+  type ApiResponse,
+  type Method,
+  type Target,
+} from "./api-client.ts";
 import {
   print,
   targetOf,
@@ -41,9 +49,7 @@ export function elasticCommands(program: Command): void {
   const elastic = program.command("elastic").description("run as many equal instances as are wanted");
 
   defaultCommand(elastic, "list", "list the elastic clusters").action(async (options: ConnectionOptions) => {
-    const { clusters } = await read(await targetOf(options), "/clusters", (body) =>
-      validOrNull(Senlin.ElasticClusters, body),
-    );
+    const { clusters } = await read(await targetOf(options), "/clusters", parserOf(Senlin.ElasticClusters));
     const rows = clusters.map((one) => [
       one.name,
       one.status,
@@ -116,7 +122,7 @@ async function create(target: Target, name: string, options: CreateOptions): Pro
   const memory = options.memory === undefined ? undefined : parseSizeMib(options.memory);
   if (memory === null) throw new CliError(`'${options.memory}' is no size such as 512M or 2G`);
   // The Senlin API accepts duplicate cluster names, after which neither cluster can be addressed by name.
-  const { clusters } = await read(target, "/clusters", (body) => validOrNull(Senlin.ElasticClusters, body));
+  const { clusters } = await read(target, "/clusters", parserOf(Senlin.ElasticClusters));
   if (clusters.some((one) => one.name === name))
     throw new CliError(`the elastic cluster ${name} already exists`);
   const spec = {
@@ -158,21 +164,12 @@ async function runAction(cluster: string, action: object, options: ConnectionOpt
 
 async function show(target: Target, text: string, options: ConnectionOptions): Promise<void> {
   const cluster = await fetchCluster(target, text);
-  const { nodes } = await read(target, `/nodes?cluster_id=${cluster.id}`, (body) =>
-    validOrNull(Senlin.ElasticNodes, body),
-  );
-  const {
-    name,
-    status,
-    status_reason: why,
-    desired_capacity: desired,
-    min_size: min,
-    max_size: max,
-  } = cluster;
+  const { nodes } = await read(target, `/nodes?cluster_id=${cluster.id}`, parserOf(Senlin.ElasticNodes));
+  const { name, status, status_reason, desired_capacity, min_size: min, max_size: max } = cluster;
   const head = keyValueTable([
     ["cluster", name],
-    ["status", `${status}: ${why}`],
-    ["nodes", `${nodes.length} of ${desired}; at least ${min}${max < 0 ? "" : `, at most ${max}`}`],
+    ["status", `${status}: ${status_reason}`],
+    ["nodes", `${nodes.length} of ${desired_capacity}; at least ${min}${max < 0 ? "" : `, at most ${max}`}`],
   ]);
   const rows = nodes.map((node) => [node.name, node.status, node.physical_id ?? "-", node.status_reason]);
   print(options, { ...cluster, nodes }, () =>
@@ -181,8 +178,7 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
 }
 
 async function fetchCluster(target: Target, text: string) {
-  return (await read(target, pathOf(text), (body) => validOrNull(Senlin.ElasticClusterResponse, body)))
-    .cluster;
+  return (await read(target, pathOf(text), parserOf(Senlin.ElasticClusterResponse))).cluster;
 }
 
 async function waitForAction(target: Target, { location }: ApiResponse): Promise<void> {
@@ -190,9 +186,7 @@ async function waitForAction(target: Target, { location }: ApiResponse): Promise
   if (target.waitsForJobs === false)
     throw new NoWaitExit({ action: id }, "it is ordered; muster elastic tells how far it is");
   for (; ; await sleep(POLL_INTERVAL_MS)) {
-    const { action } = await read(target, `/actions/${id}`, (body) =>
-      validOrNull(Senlin.ActionResponse, body),
-    );
+    const { action } = await read(target, `/actions/${id}`, parserOf(Senlin.ActionResponse));
     if (action.status === "SUCCEEDED") return;
     if (action.status === "FAILED" || action.status === "CANCELLED") throw new CliError(action.status_reason);
   }

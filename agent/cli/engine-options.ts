@@ -1,6 +1,6 @@
 import type { Command } from "commander";
 
-import { tryParseJson } from "#shared/lib/json.ts";
+import { tryParseJson, isRecord } from "#shared/lib/json.ts";
 import { parseLenientJson } from "#shared/lib/lenient-json.ts";
 
 import { CliError } from "./api-client.ts";
@@ -60,7 +60,6 @@ async function readCfg(file: string): Promise<Cfg> {
   const source = file === "-" ? "the input" : file;
   const saved = parseLenientJson(await readText(file, FILE_BYTES_MAX));
   if ("fault" in saved) throw new CliError(`${source}: ${saved.fault}`);
-  const cfg = saved.value;
-  if (typeof cfg === "object" && cfg !== null && !Array.isArray(cfg)) return cfg as Cfg;
+  if (isRecord(saved.value)) return saved.value;
   throw new CliError(`${source} holds no JSON object such as {"readahead": 32640}`);
 }

@@ -3,15 +3,14 @@ import { stripVTControlCharacters } from "node:util";
 
 import { Option, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { LogPiece, RecentEvents } from "#shared/contract/issues.ts";
 import { EVENT_QUEUE_MAX, LOG_LINES_MAX } from "#shared/lib/limits.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { escapeControls, escapeControlsInLines } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, type Target } from "./api-client.ts";
+import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
 import { withConnection, targetOf, wholeNumber, type ConnectionOptions } from "./connection-options.ts";
 import { printError, printLine } from "./terminal-output.ts";
+import { formatTime } from "./format-table.ts";
 
 const POLL_INTERVAL_MS = 1000;
 /** A log chunk of at least this length may have more data waiting after it. */
@@ -31,9 +30,7 @@ export function eventAndLogCommands(program: Command): void {
     let last = "";
     await repeat(options, async (target) => {
       const path = `/muster/v1/events/recent?${query}`;
-      const { index, events } = await callAndParse(target, "GET", path, (body) =>
-        validOrNull(RecentEvents, body),
-      );
+      const { index, events } = await callAndParse(target, "GET", path, parserOf(RecentEvents));
       query = `limit=${EVENT_QUEUE_MAX}&after=${index}`;
       for (const event of events) {
         const line = options.json === true ? JSON.stringify(event) : eventText(event);
@@ -68,7 +65,7 @@ export function eventAndLogCommands(program: Command): void {
         });
         await repeat(options, async (target) => {
           const path = `/muster/v1/logs/${encodeURIComponent(name)}?${query.toString()}`;
-          const chunk = await callAndParse(target, "GET", path, (body) => validOrNull(LogPiece, body));
+          const chunk = await callAndParse(target, "GET", path, parserOf(LogPiece));
           const isFirst = !query.has("cursor");
           query.set("cursor", chunk.cursor);
           query.set("kind", chunk.kind);
@@ -113,7 +110,7 @@ async function repeat(options: FollowOptions, poll: (target: Target) => Promise<
 function eventText({ at_ms, topic, op, id, name }: RecentEvents["events"][number]): string {
   const what = topic.replaceAll(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
   const how = op === "delete" ? "deleted" : "changed";
-  return escapeControls(`${isoSeconds(epochMs(at_ms))}  ${how}  ${what.padEnd(16)}  ${name ?? id}`).trimEnd();
+  return escapeControls(`${formatTime(at_ms)}  ${how}  ${what.padEnd(16)}  ${name ?? id}`).trimEnd();
 }
 
 /** Strips colour codes and escapes all other terminal control characters. */

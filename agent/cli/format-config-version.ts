@@ -1,8 +1,7 @@
 import type { ConfigurationVersion } from "#shared/contract/orchestrator.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
 import { cfgRows } from "./engine-options.ts";
-import { table } from "./format-table.ts";
+import { table, formatTime } from "./format-table.ts";
 
 export function configVersionTable(config: ConfigurationVersion): string {
   const { version, created_at_ms: atMs, restores, bucket_count: buckets } = config;
@@ -13,7 +12,7 @@ export function configVersionTable(config: ConfigurationVersion): string {
     rows.length === 0
       ? "no node is registered"
       : table(["REPLICASET", "NODE", "HOST", "ROLE", "ZONE", "URI", "OPTIONS"], rows);
-  return [`version ${version} of ${isoSeconds(epochMs(atMs))}${again}`, ...sharding, nodes].join("\n");
+  return [`version ${version} of ${formatTime(atMs)}${again}`, ...sharding, nodes].join("\n");
 }
 
 /** Returns node rows grouped by replica set, with unassigned nodes last. */

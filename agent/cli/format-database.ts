@@ -1,8 +1,7 @@
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { bytes, table } from "./format-table.ts";
+import { bytes, table, formatTime } from "./format-table.ts";
 
 type DatabaseNode = DatabaseAccess["nodes"][number];
 
@@ -94,8 +93,7 @@ function riskOf(
 function backupText({ backup }: DatabaseAccess, nowMs: number): string {
   if (backup === null) return "none yet";
   const { newest_ms: newest, error, late } = backup;
-  const lastBackup =
-    newest === null ? "none yet" : `${isoSeconds(epochMs(newest))}, ${agoText(nowMs - newest)}`;
+  const lastBackup = newest === null ? "none yet" : `${formatTime(newest)}, ${agoText(nowMs - newest)}`;
   return [lastBackup, ...(late ? ["LATE"] : []), ...(error === null ? [] : [error])].join(": ");
 }
 

@@ -2,7 +2,7 @@ import { validOrNull } from "#shared/contract/validate.ts";
 import { GanetiInstance, GanetiErrorBody } from "#shared/contract/instances.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 
-import { call, CliError, responseError, type Method, type Target } from "./api-client.ts";
+import { call, CliError, responseError, parserOf, type Method, type Target } from "./api-client.ts";
 import type { ConnectionOptions } from "./connection-options.ts";
 import { waitForJobSuccess } from "./jobs.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
@@ -66,8 +66,8 @@ function unescapeHtml(text: string): string {
   return ENTITIES.reduce((result, [entity, char]) => result.replaceAll(entity, char), text);
 }
 
-export function asInstance(body: unknown): GanetiInstance | null {
-  return validOrNull(GanetiInstance, body);
+export function fetchInstance(target: Target, instance: string): Promise<GanetiInstance> {
+  return callGaneti(target, "GET", instancePath(instance), parserOf(GanetiInstance));
 }
 
 export function instancePath(instance: string): string {

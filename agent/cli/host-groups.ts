@@ -1,10 +1,9 @@
 import { type Command, Option } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { Group, GroupList } from "#shared/contract/native.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, callOrThrow, type Target } from "./api-client.ts";
+import { callAndParse, callOrThrow, parserOf, type Target } from "./api-client.ts";
 import {
   withConnection,
   listOption,
@@ -17,6 +16,7 @@ import {
 import { table } from "./format-table.ts";
 
 const PATH = "/muster/v1/groups";
+const asGroup = parserOf(Group);
 
 interface GroupOptions {
   readonly tag?: readonly string[];
@@ -27,9 +27,7 @@ export function groupCommands(program: Command): void {
   const groups = program.command("groups").description("list and change groups of hosts");
 
   defaultCommand(groups, "list", "list the groups").action(async (options: ConnectionOptions) => {
-    const { groups: found } = await callAndParse(await targetOf(options), "GET", PATH, (body) =>
-      validOrNull(GroupList, body),
-    );
+    const { groups: found } = await callAndParse(await targetOf(options), "GET", PATH, parserOf(GroupList));
     print(options, found, () => groupsTable(found));
   });
 
@@ -47,8 +45,7 @@ export function groupCommands(program: Command): void {
     .argument("<group>", "by name or uuid")
     .option("--name <name>", "another name")
     .action(async (group: string, options: ConnectionOptions & GroupOptions & { readonly name?: string }) => {
-      const { name } = options;
-      const body = { ...(name === undefined ? {} : { name }), ...detailsOf(options) };
+      const body = { name: options.name, ...detailsOf(options) };
       const changed = await callAndParse(await targetOf(options), "PATCH", pathOf(group), asGroup, body);
       print(options, changed, () => `the group ${escapeControls(changed.name)} is changed`);
     });
@@ -93,10 +90,7 @@ function withGroupOptions(command: Command): Command {
 }
 
 function detailsOf({ tag, allocPolicy }: GroupOptions) {
-  return {
-    ...(tag === undefined ? {} : { tags: [...tag] }),
-    ...(allocPolicy === undefined ? {} : { alloc_policy: allocPolicy }),
-  };
+  return { tags: tag, alloc_policy: allocPolicy };
 }
 
 async function assignHosts(target: Target, hosts: readonly string[], group: string | null): Promise<void> {
@@ -115,10 +109,6 @@ function groupsTable(groups: readonly Group[]): string {
       alloc_policy,
     ]),
   );
-}
-
-function asGroup(body: unknown): Group | null {
-  return validOrNull(Group, body);
 }
 
 function pathOf(group: string): string {

@@ -7,7 +7,7 @@ import { Host } from "#shared/contract/native.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatDuration, formatNameList, cliNameOrId } from "#shared/lib/format.ts";
 
-import { callAndParse, CliError, CommandTimeoutError, type Target } from "./api-client.ts";
+import { callAndParse, CliError, CommandTimeoutError, parserOf, type Target } from "./api-client.ts";
 import { transferLeadership } from "./cluster.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { runGanetiJob } from "./ganeti-client.ts";
@@ -86,9 +86,7 @@ export function hostCommands(program: Command): void {
 }
 
 function readHost(target: Target, text: string): Promise<Host> {
-  return callAndParse(target, "GET", `/muster/v1/hosts/${encodeURIComponent(text)}`, (body) =>
-    validOrNull(Host, body),
-  );
+  return callAndParse(target, "GET", `/muster/v1/hosts/${encodeURIComponent(text)}`, parserOf(Host));
 }
 
 async function inspectHost(
@@ -124,12 +122,8 @@ async function drain(target: Target, host: Host, row: HostRow, keepsInstances: b
   if (row.out_of_service === null) await setRole(target, host, "drained");
   for (const { name, replicaset, takes_writes: writes } of row.databases) {
     if (!writes || replicaset === null) continue;
-    const switched = runJob(
-      target,
-      "POST",
-      `/muster/v1/databases/sets/${encodeURIComponent(replicaset)}/switch`,
-      {},
-    );
+    const path = `/muster/v1/databases/sets/${encodeURIComponent(replicaset)}/switch`;
+    const switched = runJob(target, "POST", path, {});
     await attempt(
       `it takes the writes of ${name}`,
       switched.then(() => `another copy takes the writes of ${name}`),

@@ -4,11 +4,10 @@ import { PassThrough, type Readable, type Writable } from "node:stream";
 
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { CONSOLE_INPUT_BYTES_MAX, ConsolePiece, OpenedConsole } from "#shared/contract/instances.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, callOrThrow, type Target } from "./api-client.ts";
+import { callAndParse, CliError, callOrThrow, parserOf, type Target } from "./api-client.ts";
 import { targetOf, wholeNumber, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { printError } from "./terminal-output.ts";
 
@@ -82,9 +81,7 @@ async function proxyVnc(target: Target, instance: string, port: number): Promise
 
 async function open(target: Target, instance: string, kind: "serial" | "vnc") {
   const path = `/muster/v1/instances/${encodeURIComponent(instance)}/console`;
-  const opened = await callAndParse(target, "POST", path, (body) => validOrNull(OpenedConsole, body), {
-    kind,
-  });
+  const opened = await callAndParse(target, "POST", path, parserOf(OpenedConsole), { kind });
   return { path: `/muster/v1/consoles/${opened.session}`, isReadOnly: opened.read_only === true };
 }
 
@@ -117,9 +114,8 @@ async function relay(
   };
   const forwardOutput = async (): Promise<void> => {
     for (let from = 0; ;) {
-      const { data, next, ended } = await callAndParse(target, "GET", `${path}?from=${from}`, (body) =>
-        validOrNull(ConsolePiece, body),
-      );
+      const url = `${path}?from=${from}`;
+      const { data, next, ended } = await callAndParse(target, "GET", url, parserOf(ConsolePiece));
       if (hasLeft) return;
       if (ended !== null) throw new CliError(`the console is closed: ${escapeControls(ended)}`);
       await new Promise((resolve) => output.write(Buffer.from(data, "base64"), resolve));

@@ -1,14 +1,13 @@
 import { Argument, Option, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { DISK_TEMPLATE_NAMES, GanetiInfo } from "#shared/contract/instances.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { CliError, type Target } from "./api-client.ts";
+import { CliError, parserOf, type Target } from "./api-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import {
   callGaneti,
-  asInstance,
+  fetchInstance,
   runGanetiJob,
   runRiskyGanetiJob,
   INSTANCE_HELP,
@@ -42,14 +41,9 @@ export function diskCommands(instances: Command): void {
     .option("--anew", "make it anew where it is")
     .action(async (instance: string, options: ConnectionOptions & ReplaceOptions) => {
       const target = await targetOf(options);
-      const job = await runRiskyGanetiJob(
-        target,
-        options,
-        "POST",
-        `${instancePath(instance)}/replace-disks`,
-        bodyOf(options),
-      );
-      const { snodes = [] } = await callGaneti(target, "GET", instancePath(instance), asInstance);
+      const path = `${instancePath(instance)}/replace-disks`;
+      const job = await runRiskyGanetiJob(target, options, "POST", path, bodyOf(options));
+      const { snodes = [] } = await fetchInstance(target, instance);
       print(
         options,
         job,
@@ -67,8 +61,7 @@ export async function requireAllowedTemplate(target: Target, template: string): 
 }
 
 async function allowedTemplates(target: Target): Promise<readonly string[]> {
-  return (await callGaneti(target, "GET", "/2/info", (body) => validOrNull(GanetiInfo, body)))
-    .enabled_disk_templates;
+  return (await callGaneti(target, "GET", "/2/info", parserOf(GanetiInfo))).enabled_disk_templates;
 }
 
 function bodyOf({ to, elsewhere, anew: recreate }: ReplaceOptions): object {

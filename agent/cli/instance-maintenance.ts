@@ -18,12 +18,8 @@ export function instanceMaintenanceCommands(instances: Command): void {
   )
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
-      const job = await runRiskyGanetiJob(
-        await targetOf(options),
-        options,
-        "POST",
-        `${instancePath(instance)}/reboot`,
-      );
+      const path = `${instancePath(instance)}/reboot`;
+      const job = await runRiskyGanetiJob(await targetOf(options), options, "POST", path);
       const lines = [`the instance ${instance} is started anew`, ...job.log.map(({ text }) => text)];
       print(options, job, () => lines.map(escapeControls).join("\n"));
     });
@@ -48,13 +44,8 @@ export function instanceMaintenanceCommands(instances: Command): void {
     .requiredOption("--to <host>", "in whose exports_path")
     .action(async (instance: string, options: ConnectionOptions & { readonly to: string }) => {
       const body = { mode: "local", destination: options.to, shutdown: true };
-      const job = await runRiskyGanetiJob(
-        await targetOf(options),
-        options,
-        "PUT",
-        `${instancePath(instance)}/export`,
-        body,
-      );
+      const path = `${instancePath(instance)}/export`;
+      const job = await runRiskyGanetiJob(await targetOf(options), options, "PUT", path, body);
       print(options, job, () => escapeControls(`${options.to} has a copy of ${instance}`));
     });
 }

@@ -1,6 +1,5 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import {
   DISK_TEMPLATE_NAMES,
   type GanetiInstance,
@@ -11,7 +10,7 @@ import {
 import type { Job } from "#shared/contract/jobs.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { CliError, type Target } from "./api-client.ts";
+import { CliError, parserOf, type Target } from "./api-client.ts";
 import {
   listOption,
   print,
@@ -25,7 +24,7 @@ import { consoleCommand } from "./instance-console.ts";
 import { readPublicKeys, readUserData } from "./cloud-init-files.ts";
 import {
   callGaneti,
-  asInstance,
+  fetchInstance,
   runGanetiJob,
   runRiskyGanetiJob,
   INSTANCE_HELP,
@@ -35,7 +34,7 @@ import {
 import { requireAllowedTemplate, diskCommands } from "./instance-disks.ts";
 import { USAGE_HEAD, usageCells, fetchAllUsage, fetchInstanceUsage, usageRows } from "./instance-usage.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
-import { bytes, table } from "./format-table.ts";
+import { bytes, table, keyValueTable } from "./format-table.ts";
 import { printError } from "./terminal-output.ts";
 
 const MIB = 1024 * 1024;
@@ -66,7 +65,7 @@ export function instanceCommands(program: Command): void {
 
   defaultCommand(instances, "list", "list the instances").action(async (options: ConnectionOptions) => {
     const target = await targetOf(options);
-    const all = await callGaneti(target, "GET", `${INSTANCES_PATH}?bulk=1`, asInstances);
+    const all = await callGaneti(target, "GET", `${INSTANCES_PATH}?bulk=1`, parserOf(GanetiInstances));
     const used = await fetchAllUsage(target);
     const found = all.map((one) => ({ ...one, usage: used.get(one.uuid) ?? null }));
     print(options, found, () => instancesTable(found));
@@ -76,7 +75,7 @@ export function instanceCommands(program: Command): void {
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const found = await callGaneti(target, "GET", instancePath(instance), asInstance);
+      const found = await fetchInstance(target, instance);
       const usageReport = found.status === "running" ? await fetchInstanceUsage(target, found.uuid) : null;
       print(options, { ...found, usage: usageReport?.usage ?? null }, () =>
         instanceTable(found, usageReport),
@@ -106,12 +105,8 @@ export function instanceCommands(program: Command): void {
     .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
       const target = await targetOf(options);
       if (options.diskTemplate !== undefined) await requireAllowedTemplate(target, options.diskTemplate);
-      const job = await runGanetiJob(
-        target,
-        "POST",
-        INSTANCES_PATH,
-        toBody(name, { ...options, param: await readOsParams(options) }),
-      );
+      const body = toBody(name, { ...options, param: await readOsParams(options) });
+      const job = await runGanetiJob(target, "POST", INSTANCES_PATH, body);
       const exitNote = await earlyExitNote(target, name);
       print(
         options,
@@ -132,12 +127,8 @@ export function instanceCommands(program: Command): void {
   clientCommand(instances, "stop", "stop an instance; it stays down")
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
-      const job = await runRiskyGanetiJob(
-        await targetOf(options),
-        options,
-        "PUT",
-        `${instancePath(instance)}/shutdown`,
-      );
+      const path = `${instancePath(instance)}/shutdown`;
+      const job = await runRiskyGanetiJob(await targetOf(options), options, "PUT", path);
       print(options, job, () => `the instance ${escapeControls(instance)} is stopped`);
     });
 
@@ -147,7 +138,7 @@ export function instanceCommands(program: Command): void {
     .action(async (instance: string, options: ConnectionOptions & { readonly force?: true }) => {
       const { force = false } = options;
       const target = await targetOf(options);
-      const { pnode, status } = await callGaneti(target, "GET", instancePath(instance), asInstance);
+      const { pnode, status } = await fetchInstance(target, instance);
       if (isHostDown(status) && !force)
         throw new CliError(
           `its host ${escapeControls(pnode ?? "")} does not answer; --force deletes it all the same`,
@@ -169,7 +160,7 @@ export function instanceCommands(program: Command): void {
       const { to } = options;
       const target = await targetOf(options);
       const path = instancePath(instance);
-      const { status, admin_state: desired } = await callGaneti(target, "GET", path, asInstance);
+      const { status, admin_state: desired } = await fetchInstance(target, instance);
       if (status === "running") throw new CliError("it runs: none of its disks is lost");
       const elsewhere = isHostDown(status) ? { iallocator: "." } : {};
       const body = to === undefined ? elsewhere : { nodes: [to] };
@@ -178,40 +169,24 @@ export function instanceCommands(program: Command): void {
       if (desired === "up") await runGanetiJob(target, "PUT", `${path}/shutdown`).catch(() => undefined);
       const job = await runGanetiJob(target, "POST", `${path}/recreate-disks`, body);
       if (desired === "up") await runGanetiJob(target, "PUT", `${path}/startup`);
-      const { pnode } = await callGaneti(target, "GET", path, asInstance);
-      print(
-        options,
-        job,
-        () => `the instance ${escapeControls(instance)} is on ${escapeControls(pnode ?? "no host")}`,
-      );
+      const location = await locationText(target, instance);
+      print(options, job, () => location);
     });
 
-  for (const [name, path, description] of MOVES) {
+  for (const [name, action, description] of MOVES) {
     const command = clientCommand(instances, name, description)
       .argument("<instance>", INSTANCE_HELP)
       .option("--to <host>", "which one; the one with most room when left out")
       .action(async (instance: string, options: ConnectionOptions & MoveOptions) => {
         const { to, evenIfBehind } = options;
         const target = await targetOf(options);
-        const body = {
-          ...(to !== undefined && { target_node: to }),
-          ...(evenIfBehind && { ignore_consistency: true }),
-        };
-        const job = await runRiskyGanetiJob(
-          target,
-          options,
-          "PUT",
-          `${instancePath(instance)}/${path}`,
-          body,
-        );
-        const { pnode } = await callGaneti(target, "GET", instancePath(instance), asInstance);
-        print(
-          options,
-          job,
-          () => `the instance ${escapeControls(instance)} is on ${escapeControls(pnode ?? "no host")}`,
-        );
+        const body = { target_node: to, ignore_consistency: evenIfBehind };
+        const path = `${instancePath(instance)}/${action}`;
+        const job = await runRiskyGanetiJob(target, options, "PUT", path, body);
+        const location = await locationText(target, instance);
+        print(options, job, () => location);
       });
-    if (path === "failover")
+    if (action === "failover")
       command.option("--even-if-behind", "when its host does not answer: give up what its replica lacks");
   }
 
@@ -239,40 +214,22 @@ async function readOsParams({ param, sshKey, userData }: CreateOptions): Promise
 }
 
 function toBody(name: string, details: CreateOptions): object {
-  const {
-    system,
-    memory,
-    vcpus,
-    disk = [],
-    diskTemplate,
-    on,
-    network,
-    bridge,
-    param = {},
-    hvparam,
-    tag,
-    stopped,
-  } = details;
+  const { system, memory, vcpus, disk = [], network, bridge, param = {}, stopped } = details;
   return {
     __version__: 1,
     mode: "create",
     name,
     os: system,
     disks: disk.map((size) => ({ size })),
-    nics: [
-      {
-        ...(network !== undefined && { network, ip: "pool" }),
-        ...(bridge !== undefined && { link: bridge }),
-      },
-    ],
-    beparams: { ...(memory === undefined ? {} : { memory }), ...(vcpus === undefined ? {} : { vcpus }) },
-    ...(diskTemplate === undefined ? {} : { disk_template: diskTemplate }),
+    nics: [{ ...(network !== undefined && { network, ip: "pool" }), link: bridge }],
+    beparams: { memory, vcpus },
+    disk_template: details.diskTemplate,
     ...(details.diskFormat === "qcow2" && { file_driver: "qcow2" }),
-    ...(on === undefined ? {} : { pnode: on }),
-    ...(details.replicaOn !== undefined && { snode: details.replicaOn }),
+    pnode: details.on,
+    snode: details.replicaOn,
     ...(Object.keys(param).length === 0 ? {} : { osparams: param }),
-    ...(hvparam === undefined ? {} : { hvparams: hvparam }),
-    ...(tag === undefined ? {} : { tags: tag }),
+    hvparams: details.hvparam,
+    tags: details.tag,
     ...(stopped ? { start: false } : {}),
   };
 }
@@ -283,8 +240,13 @@ function readParam(text: string, before: Readonly<Record<string, string>> = {}):
   return { ...before, [text.slice(0, at)]: text.slice(at + 1) };
 }
 
+async function locationText(target: Target, instance: string): Promise<string> {
+  const { pnode } = await fetchInstance(target, instance);
+  return `the instance ${escapeControls(instance)} is on ${escapeControls(pnode ?? "no host")}`;
+}
+
 async function earlyExitNote(target: Target, instance: string): Promise<string> {
-  const { status, last_end: end } = await callGaneti(target, "GET", instancePath(instance), asInstance);
+  const { status, last_end: end } = await fetchInstance(target, instance);
   if (status === "running" || end === undefined) return "";
   return `, but runs no more: ${escapeControls([end.reason, ...end.output.slice(-1)].join(": "))}`;
 }
@@ -338,7 +300,7 @@ function instanceTable(one: GanetiInstance, usageReport: UsageOfInstance | null)
     ...usageRows(usageReport),
     ...lastExitRows(one),
   ];
-  return table(["", ""], rows).split("\n").slice(1).join("\n");
+  return keyValueTable(rows);
 }
 
 function lastExitRows({ last_end: end }: GanetiInstance): readonly (readonly [string, string])[] {
@@ -349,8 +311,4 @@ function lastExitRows({ last_end: end }: GanetiInstance): readonly (readonly [st
 
 function isHostDown(status: string): boolean {
   return status === "ERROR_nodedown" || status === "ERROR_nodeoffline";
-}
-
-function asInstances(body: unknown): readonly GanetiInstance[] | null {
-  return validOrNull(GanetiInstances, body);
 }

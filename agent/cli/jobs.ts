@@ -1,13 +1,11 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { StartedJob } from "#shared/contract/databases.ts";
 import { Job, JobList, type JobHead } from "#shared/contract/jobs.ts";
 import { formatSeconds } from "#shared/lib/duration.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, type Target } from "./api-client.ts";
+import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
 import {
   print,
   targetOf,
@@ -16,7 +14,7 @@ import {
   clientCommand,
   defaultCommand,
 } from "./connection-options.ts";
-import { table } from "./format-table.ts";
+import { table, formatTime, keyValueTable } from "./format-table.ts";
 
 const STEPS_HELP = `
 Its steps:
@@ -52,9 +50,7 @@ export function jobCommands(program: Command): void {
 
   defaultCommand(jobs, "list", "list the jobs under way and the newest that have ended").action(
     async (options: ConnectionOptions) => {
-      const found = (
-        await callAndParse(await targetOf(options), "GET", PATH, (body) => validOrNull(JobList, body))
-      ).jobs;
+      const found = (await callAndParse(await targetOf(options), "GET", PATH, parserOf(JobList))).jobs;
       print(options, found, () => jobsTable(found));
     },
   );
@@ -78,9 +74,7 @@ export function jobCommands(program: Command): void {
   clientCommand(jobs, "cancel", "cancel a job; hosts that are at work on it are told to stop")
     .argument("<id>", ID_HELP, jobId)
     .action(async (id: number, options: ConnectionOptions) => {
-      const job = await callAndParse(await targetOf(options), "DELETE", `${PATH}/${id}`, (body) =>
-        validOrNull(Job, body),
-      );
+      const job = await callAndParse(await targetOf(options), "DELETE", `${PATH}/${id}`, parserOf(Job));
       print(options, job, () => `job ${id}: ${job.status}`);
     });
 }
@@ -100,7 +94,7 @@ export async function runJob(
   path: string,
   body?: object,
 ): Promise<Job> {
-  const { job: id } = await callAndParse(target, method, path, (json) => validOrNull(StartedJob, json), body);
+  const { job: id } = await callAndParse(target, method, path, parserOf(StartedJob), body);
   return waitForJobSuccess(target, id);
 }
 
@@ -112,7 +106,7 @@ async function waitForJobEnd(target: Target, id: number): Promise<Job> {
 }
 
 function readJob(target: Target, id: number, query = ""): Promise<Job> {
-  return callAndParse(target, "GET", `${PATH}/${id}${query}`, (body) => validOrNull(Job, body));
+  return callAndParse(target, "GET", `${PATH}/${id}${query}`, parserOf(Job));
 }
 
 function jobsTable(jobs: readonly JobHead[]): string {
@@ -142,7 +136,7 @@ function jobTable(job: Job): string {
     ["ended", formatTime(ended_at_ms)],
     ...(ended_at_ms === null ? [] : [["took", formatSeconds(ended_at_ms - received_at_ms)]]),
   ];
-  const head = table(["", ""], rows).split("\n").slice(1).join("\n");
+  const head = keyValueTable(rows);
   const done = table(
     ["OPERATION", "STATUS", "RESULT"],
     operations.map(({ name, status: state, result, error }) => [
@@ -172,8 +166,4 @@ function timesTable({ received_at_ms }: Job, times: NonNullable<Job["times"]>): 
       ];
     }),
   );
-}
-
-function formatTime(ms: number | null): string {
-  return ms === null ? "-" : isoSeconds(epochMs(ms));
 }

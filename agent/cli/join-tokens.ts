@@ -1,12 +1,16 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { callAndParse, callOrThrow, type Target } from "./api-client.ts";
-import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
-import { table } from "./format-table.ts";
-import { validOrNull } from "#shared/contract/validate.ts";
+import { callAndParse, callOrThrow, parserOf, type Target } from "./api-client.ts";
+import {
+  print,
+  targetOf,
+  fetchAndPrint,
+  type ConnectionOptions,
+  clientCommand,
+} from "./connection-options.ts";
+import { table, formatTime } from "./format-table.ts";
 import { JoinTokenList, NewJoinToken, TOKEN_TTL_S_MAX, type JoinToken } from "#shared/contract/native.ts";
 import { durationMs } from "#shared/lib/duration.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
 const PATH = "/muster/v1/tokens";
 
@@ -23,10 +27,7 @@ export function tokenCommands(program: Command): void {
     });
 
   clientCommand(token, "list", "list the tokens and what became of them").action(
-    async (options: ConnectionOptions) => {
-      const tokens = await listTokens(await targetOf(options));
-      print(options, tokens, () => tokensTable(tokens));
-    },
+    fetchAndPrint(listTokens, tokensTable),
   );
 
   clientCommand(token, "revoke", "take a token back: nobody can join with it any more")
@@ -42,14 +43,11 @@ export function createToken(
   target: Target,
   { ttl, note }: { readonly ttl?: number; readonly note?: string },
 ): Promise<NewJoinToken> {
-  return callAndParse(target, "POST", PATH, (body) => validOrNull(NewJoinToken, body), {
-    ...(ttl === undefined ? {} : { ttl_s: ttl }),
-    ...(note === undefined ? {} : { note }),
-  });
+  return callAndParse(target, "POST", PATH, parserOf(NewJoinToken), { ttl_s: ttl, note });
 }
 
 async function listTokens(target: Target): Promise<readonly JoinToken[]> {
-  return (await callAndParse(target, "GET", PATH, (body) => validOrNull(JoinTokenList, body))).tokens;
+  return (await callAndParse(target, "GET", PATH, parserOf(JoinTokenList))).tokens;
 }
 
 function tokensTable(tokens: readonly JoinToken[]): string {
@@ -58,7 +56,7 @@ function tokensTable(tokens: readonly JoinToken[]): string {
     tokens.map(({ id, state, expires_at_ms, created_by, used_by, note }) => [
       id,
       state,
-      isoSeconds(epochMs(expires_at_ms)),
+      formatTime(expires_at_ms),
       created_by,
       used_by === null ? "-" : (used_by.name ?? used_by.peer),
       note,

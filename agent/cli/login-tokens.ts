@@ -1,11 +1,9 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { LOGIN_TOKEN_TTL_S_MAX, LoginTokenList, NewLoginToken } from "#shared/contract/login-tokens.ts";
 import { durationMs } from "#shared/lib/duration.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
-import { callAndParse, callOrThrow } from "./api-client.ts";
+import { callAndParse, callOrThrow, parserOf } from "./api-client.ts";
 import {
   print,
   targetOf,
@@ -13,7 +11,7 @@ import {
   clientCommand,
   defaultCommand,
 } from "./connection-options.ts";
-import { table } from "./format-table.ts";
+import { table, formatTime } from "./format-table.ts";
 
 const PATH = "/muster/v1/login-tokens";
 
@@ -24,9 +22,7 @@ export function loginTokenCommands(users: Command): void {
 
   defaultCommand(tokens, "list", "list the tokens that are valid").action(
     async (options: ConnectionOptions) => {
-      const found = await callAndParse(await targetOf(options), "GET", PATH, (body) =>
-        validOrNull(LoginTokenList, body),
-      );
+      const found = await callAndParse(await targetOf(options), "GET", PATH, parserOf(LoginTokenList));
       print(options, found.tokens, () => tokensTable(found));
     },
   );
@@ -38,13 +34,8 @@ export function loginTokenCommands(users: Command): void {
     .action(
       async (user: string, options: ConnectionOptions & { readonly note: string; readonly ttl?: number }) => {
         const request = { user, note: options.note, ttl_s: options.ttl };
-        const created = await callAndParse(
-          await targetOf(options),
-          "POST",
-          PATH,
-          (body) => validOrNull(NewLoginToken, body),
-          request,
-        );
+        const target = await targetOf(options);
+        const created = await callAndParse(target, "POST", PATH, parserOf(NewLoginToken), request);
         // Print only the token, so that the output can be redirected to a file.
         print(options, created, () => created.token);
       },
@@ -61,7 +52,7 @@ export function loginTokenCommands(users: Command): void {
 function tokensTable({ tokens }: LoginTokenList): string {
   return table(
     ["ID", "USER", "EXPIRES", "NOTE"],
-    tokens.map(({ id, user, expires_at_ms, note }) => [id, user, isoSeconds(epochMs(expires_at_ms)), note]),
+    tokens.map(({ id, user, expires_at_ms, note }) => [id, user, formatTime(expires_at_ms), note]),
   );
 }
 

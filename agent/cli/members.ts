@@ -1,12 +1,11 @@
-import { callAndParse, callOrThrow, type Target } from "./api-client.ts";
+import { callAndParse, callOrThrow, parserOf, type Target } from "./api-client.ts";
 import { bytes, table } from "./format-table.ts";
-import { validOrNull } from "#shared/contract/validate.ts";
 import { MemberList, type Member } from "#shared/contract/native.ts";
 
 const PATH = "/muster/v1/members";
 
 export async function listMembers(target: Target): Promise<readonly Member[]> {
-  return (await callAndParse(target, "GET", PATH, (body) => validOrNull(MemberList, body))).members;
+  return (await callAndParse(target, "GET", PATH, parserOf(MemberList))).members;
 }
 
 /** Removes a member permanently. Removing a live member requires `force`. */

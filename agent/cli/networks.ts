@@ -1,6 +1,5 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { GanetiNetworks } from "#shared/contract/ganeti-senlin.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
@@ -14,6 +13,7 @@ import {
 } from "./connection-options.ts";
 import { callGaneti, runGanetiJob } from "./ganeti-client.ts";
 import { table } from "./format-table.ts";
+import { parserOf } from "./api-client.ts";
 
 const PATH = "/2/networks";
 const pathOf = (name: string): string => `${PATH}/${encodeURIComponent(name)}`;
@@ -30,9 +30,8 @@ export function networkCommands(program: Command): void {
     .description("list and change the networks of which instances get addresses");
 
   defaultCommand(networks, "list", "list the networks").action(async (options: ConnectionOptions) => {
-    const found = await callGaneti(await targetOf(options), "GET", `${PATH}?bulk=1`, (body) =>
-      validOrNull(GanetiNetworks, body),
-    );
+    const target = await targetOf(options);
+    const found = await callGaneti(target, "GET", `${PATH}?bulk=1`, parserOf(GanetiNetworks));
     const rows = found.map((one) => [
       one.name,
       one.network,

@@ -29,13 +29,8 @@ export async function callOrchestrator<T>(
   read: (data: unknown) => T | null,
   body?: unknown,
 ): Promise<T> {
-  return dataOf(
-    target,
-    method,
-    path,
-    read,
-    await call(target, method, `/api/v1/${withoutLogins(method, path)}`, body),
-  );
+  const response = await call(target, method, `/api/v1/${withoutLogins(method, path)}`, body);
+  return dataOf(target, method, path, read, response);
 }
 
 export async function writeOrchestrator(
@@ -66,13 +61,8 @@ export async function readModifyWrite<T>(
   for (let tries = 1; ; tries += 1) {
     const found = await call(target, "GET", masked);
     const body = make(dataOf(target, "GET", path, read, found));
-    const response = await call(
-      target,
-      method,
-      full,
-      body,
-      found.etag === null ? {} : { ifMatch: found.etag },
-    );
+    const condition = found.etag === null ? {} : { ifMatch: found.etag };
+    const response = await call(target, method, full, body, condition);
     if (response.status === 412 && tries < CONFLICT_ATTEMPTS_MAX) continue;
     dataOf(target, method, path, () => true, response);
     return;

@@ -5,9 +5,9 @@ import { NewReplicaSet, ReplicaSets } from "#shared/contract/orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { cfgRows, parseCfgChange, withCfgOptions, type CfgFlags } from "./engine-options.ts";
-import { CliError, type Target } from "./api-client.ts";
+import { CliError, parserOf, type Target } from "./api-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
-import { changeCfg, findNode, findRegistered, listNodes, type Node } from "./database-nodes.ts";
+import { changeCfg, findNode, findRegistered, listNodes, NODE_HELP, type Node } from "./database-nodes.ts";
 import { readModifyWrite, callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator-client.ts";
 import { table } from "./format-table.ts";
 
@@ -21,7 +21,6 @@ interface Topology {
   readonly sets: Sets;
 }
 
-const NODE_HELP = "its name, HOSTNAME:NAME or uuid";
 const SET_HELP = "its uuid, or one of its nodes";
 
 /** Registers the `muster replicasets` subcommands that stage changes. */
@@ -66,10 +65,7 @@ export function replicaSetChangeCommands(sets: Command): void {
     .argument("<node>", NODE_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const { node, set, target } = await memberOf(options, text);
-      await readModifyWrite(target, pathOf(set), {
-        read: (data) => validOrNull(ReplicaSets, data)?.[set] ?? null,
-        make: (now) => ({ replicaset: without(node, now) }),
-      });
+      await updateSet(target, set, (now) => ({ replicaset: without(node, now) }));
       printStaged(options, set, `${node.name} is taken out of ${set}`);
     });
 
@@ -96,10 +92,7 @@ export function replicaSetChangeCommands(sets: Command): void {
     .action(async (text: string, promise: string, options: ConnectionOptions) => {
       const found = await loadTopology(options);
       const set = findSet(found, text);
-      await readModifyWrite(found.target, pathOf(set), {
-        read: (data) => validOrNull(ReplicaSets, data)?.[set] ?? null,
-        make: (now) => ({ replicaset: nodesOf(now), promise }),
-      });
+      await updateSet(found.target, set, (now) => ({ replicaset: nodesOf(now), promise }));
       printStaged(options, set, `the writes of ${set} are ${promise}`);
     });
 
@@ -109,10 +102,7 @@ export function replicaSetChangeCommands(sets: Command): void {
     .action(async (text: string, name: string, options: ConnectionOptions) => {
       const found = await loadTopology(options);
       const set = findSet(found, text);
-      await readModifyWrite(found.target, pathOf(set), {
-        read: (data) => validOrNull(ReplicaSets, data)?.[set] ?? null,
-        make: (now) => ({ replicaset: nodesOf(now), name }),
-      });
+      await updateSet(found.target, set, (now) => ({ replicaset: nodesOf(now), name }));
       printStaged(options, set, `${set} is called ${name}`);
     });
 
@@ -166,17 +156,19 @@ async function createSet(
     throw new CliError(`the master ${primaryName} must be one of the nodes`);
   }
   const replicaset = nodes.map((node) => ({ uuid: node.uuid, master: node === primary }));
-  const read = (data: unknown) => validOrNull(NewReplicaSet, data);
-  const { replicaset_uuid: uuid } = await callOrchestrator(target, "POST", "replicaset", read, {
-    replicaset,
-    ...(name !== undefined && { name }),
-  });
-  return { uuid, master: primary.name };
+  const body = { replicaset, name };
+  const created = await callOrchestrator(target, "POST", "replicaset", parserOf(NewReplicaSet), body);
+  return { uuid: created.replicaset_uuid, master: primary.name };
+}
+
+function updateSet(target: Target, set: string, make: (now: Sets[string]) => object): Promise<void> {
+  const read = (data: unknown): Sets[string] | null => validOrNull(ReplicaSets, data)?.[set] ?? null;
+  return readModifyWrite(target, pathOf(set), { read, make });
 }
 
 async function loadTopology(options: ConnectionOptions): Promise<Topology> {
   const target = await targetOf(options);
-  const sets = await callOrchestrator(target, "GET", "replicaset", (data) => validOrNull(ReplicaSets, data));
+  const sets = await callOrchestrator(target, "GET", "replicaset", parserOf(ReplicaSets));
   return { target, sets, nodes: await listNodes(target) };
 }
 

@@ -1,6 +1,5 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import {
   ReplicaSets,
   ReplicaSetStatus,
@@ -8,14 +7,13 @@ import {
   type SetBackup,
   type DurabilityStatus,
 } from "#shared/contract/orchestrator.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import type { Target } from "./api-client.ts";
-import { print, targetOf, type ConnectionOptions, defaultCommand } from "./connection-options.ts";
+import { parserOf, type Target } from "./api-client.ts";
+import { fetchAndPrint, defaultCommand } from "./connection-options.ts";
 import { formatOverdueBackup } from "./databases.ts";
 import { callOrchestrator } from "./orchestrator-client.ts";
-import { bytes, table } from "./format-table.ts";
+import { bytes, table, formatTime } from "./format-table.ts";
 import { replicaSetChangeCommands } from "./replica-set-changes.ts";
 
 interface Replica {
@@ -53,20 +51,15 @@ export function replicaSetCommands(program: Command): void {
     );
 
   defaultCommand(sets, "list", "list the replica sets and how their nodes are").action(
-    async (options: ConnectionOptions) => {
-      const found = await listReplicas(await targetOf(options));
-      print(options, found, () => replicasTable(found));
-    },
+    fetchAndPrint(listReplicas, replicasTable),
   );
 
   replicaSetChangeCommands(sets);
 }
 
 async function listReplicas(target: Target): Promise<readonly Replica[]> {
-  const sets = await callOrchestrator(target, "GET", "replicaset", (data) => validOrNull(ReplicaSets, data));
-  const { cluster } = await callOrchestrator(target, "GET", "replicaset/status", (data) =>
-    validOrNull(ReplicaSetStatus, data),
-  );
+  const sets = await callOrchestrator(target, "GET", "replicaset", parserOf(ReplicaSets));
+  const { cluster } = await callOrchestrator(target, "GET", "replicaset/status", parserOf(ReplicaSetStatus));
   const all = cluster.storages.flatMap((storage) => [storage, ...storage.replicas]);
   const byUuid = new Map(all.map((node) => [node.uuid, node]));
   const primaries = new Set(cluster.storages.map(({ uuid }) => uuid));
@@ -145,7 +138,7 @@ function replicasTable(replicas: readonly Replica[]): string {
   const copies = replicas.flatMap(({ hostname, name, copies: retained }) =>
     retained.map(({ path, at_ms, bytes: size, reason }) =>
       escapeControls(
-        `${name} was made anew on ${isoSeconds(epochMs(at_ms))} (${reason}); the data from before is on ${hostname} in ${path}, ${bytes(size)}`,
+        `${name} was made anew on ${formatTime(at_ms)} (${reason}); the data from before is on ${hostname} in ${path}, ${bytes(size)}`,
       ),
     ),
   );

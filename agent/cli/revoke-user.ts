@@ -1,12 +1,10 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { Deeds, Revoked, type UserArtifact } from "#shared/contract/revocation.ts";
 import { durationMs } from "#shared/lib/duration.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse } from "./api-client.ts";
+import { callAndParse, parserOf } from "./api-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import {
   readOrGeneratePassword,
@@ -14,7 +12,7 @@ import {
   withNewPasswordOption,
   type NewPassword,
 } from "./new-password.ts";
-import { table } from "./format-table.ts";
+import { table, formatTime } from "./format-table.ts";
 
 const KINDS: Readonly<Record<UserArtifact["kind"], string>> = {
   user: "user",
@@ -45,23 +43,16 @@ export function revokeCommand(users: Command): void {
       async (name: string, options: ConnectionOptions & NewPassword & { since: number; yes?: true }) => {
         const target = await targetOf(options);
         const path = `/muster/v1/users/${encodeURIComponent(name)}`;
-        const found = await callAndParse(target, "GET", `${path}/made?since_ms=${options.since}`, (body) =>
-          validOrNull(Deeds, body),
-        );
+        const url = `${path}/made?since_ms=${options.since}`;
+        const found = await callAndParse(target, "GET", url, parserOf(Deeds));
         if (options.yes !== true) {
           print(options, found, () => previewText(found));
           return;
         }
         const { password, shown: generated } =
           found.role === null ? { shown: {} } : await readOrGeneratePassword(options);
-        const body = { since_ms: options.since, ...(password === undefined ? {} : { password }) };
-        const done = await callAndParse(
-          target,
-          "POST",
-          `${path}/revoke`,
-          (response) => validOrNull(Revoked, response),
-          body,
-        );
+        const body = { since_ms: options.since, password };
+        const done = await callAndParse(target, "POST", `${path}/revoke`, parserOf(Revoked), body);
         print(options, { ...done, ...generated }, () =>
           [
             done.taken_back.length === 0
@@ -91,7 +82,7 @@ function createdObjectsTable(all: readonly UserArtifact[]): string {
   return table(
     ["WHEN", "WHAT", "NAME", "BY"],
     all.map(({ kind, id, name, by, at_ms }) => [
-      isoSeconds(epochMs(at_ms)),
+      formatTime(at_ms),
       KINDS[kind],
       name === "" ? id : name,
       by ?? "nobody knows",

@@ -25,6 +25,7 @@ import {
   targetOf,
   addWaitFlags,
   wholeNumber,
+  fetchAndPrint,
   type ConnectionOptions,
   clientCommand,
 } from "./connection-options.ts";
@@ -101,10 +102,7 @@ export function musterCommand(): Command {
   hostCommands(program);
 
   clientCommand(program, "members", "list the members of the cluster").action(
-    async (options: ConnectionOptions) => {
-      const members = await listMembers(await targetOf(options));
-      print(options, members, () => membersTable(members));
-    },
+    fetchAndPrint(listMembers, membersTable),
   );
 
   clientCommand(program, "remove", "take a host that is gone out of the cluster for good")
@@ -142,10 +140,7 @@ export function musterCommand(): Command {
   const cluster = program.command("cluster").description("show or change what holds for the whole cluster");
 
   clientCommand(cluster, "get", "show the cluster and its settings").action(
-    async (options: ConnectionOptions) => {
-      const found = await readCluster(await targetOf(options));
-      print(options, found, () => clusterTable(found));
-    },
+    fetchAndPrint(readCluster, clusterTable),
   );
 
   clientCommand(cluster, "set", "change settings of the cluster")

@@ -1,13 +1,13 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { ReplicaSetStatus } from "#shared/contract/orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import type { Target } from "./api-client.ts";
+import { parserOf, type Target } from "./api-client.ts";
 import {
   print,
   targetOf,
+  fetchAndPrint,
   type ConnectionOptions,
   clientCommand,
   defaultCommand,
@@ -21,37 +21,30 @@ type Router = Node & { readonly status: string | null; readonly total_rps: numbe
 export function routerCommands(program: Command): void {
   const routers = program.command("routers").description("list, add or remove the nodes that route");
 
-  defaultCommand(routers, "list", "list the routers").action(async (options: ConnectionOptions) => {
-    const found = await listRouters(await targetOf(options));
-    print(options, found, () => routersTable(found));
-  });
+  defaultCommand(routers, "list", "list the routers").action(fetchAndPrint(listRouters, routersTable));
 
   clientCommand(routers, "add", "make registered nodes routers")
     .argument("<nodes...>", "by name, HOSTNAME:NAME or uuid")
     .action((texts: readonly string[], options: ConnectionOptions) =>
-      change(options, texts, {
-        send: (target, uuid) => writeOrchestrator(target, "POST", "routers", { uuid }),
-        message: "is a router",
-      }),
+      change(options, texts, "is a router", (target, uuid) =>
+        writeOrchestrator(target, "POST", "routers", { uuid }),
+      ),
     );
 
   clientCommand(routers, "remove", "let nodes route no more; they stay registered")
     .argument("<nodes...>", "by name, HOSTNAME:NAME or uuid")
     .action((texts: readonly string[], options: ConnectionOptions) =>
-      change(options, texts, {
-        send: (target, uuid) => writeOrchestrator(target, "DELETE", `routers/${encodeURIComponent(uuid)}`),
-        message: "is no router",
-      }),
+      change(options, texts, "is no router", (target, uuid) =>
+        writeOrchestrator(target, "DELETE", `routers/${encodeURIComponent(uuid)}`),
+      ),
     );
 }
 
 async function change(
   options: ConnectionOptions,
   texts: readonly string[],
-  {
-    send,
-    message,
-  }: { readonly send: (target: Target, uuid: string) => Promise<void>; readonly message: string },
+  message: string,
+  send: (target: Target, uuid: string) => Promise<void>,
 ): Promise<void> {
   const target = await targetOf(options);
   const known = await listNodes(target);
@@ -63,9 +56,7 @@ async function change(
 }
 
 async function listRouters(target: Target): Promise<readonly Router[]> {
-  const { cluster } = await callOrchestrator(target, "GET", "replicaset/status", (data) =>
-    validOrNull(ReplicaSetStatus, data),
-  );
+  const { cluster } = await callOrchestrator(target, "GET", "replicaset/status", parserOf(ReplicaSetStatus));
   const nodes = await listNodes(target);
   return cluster.routers.flatMap(({ uuid, status, total_rps }) => {
     const node = nodes.find((one) => one.uuid === uuid);

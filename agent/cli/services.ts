@@ -1,19 +1,18 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { ServiceCluster, ServiceClusterList, ServiceList, type Service } from "#shared/contract/services.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, CliError, type Target } from "./api-client.ts";
+import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
 import {
   print,
   targetOf,
+  fetchAndPrint,
   type ConnectionOptions,
   clientCommand,
   defaultCommand,
 } from "./connection-options.ts";
-import { table } from "./format-table.ts";
+import { table, formatTime } from "./format-table.ts";
 
 const CLUSTERS = "/muster/v1/service-clusters";
 
@@ -26,16 +25,10 @@ export function serviceCommands(program: Command): void {
     .command("services")
     .description("list the services of all hosts, or take some out of use");
 
-  defaultCommand(services, "list", "list the services").action(async (options: ConnectionOptions) => {
-    const found = await listServices(await targetOf(options));
-    print(options, found, () => servicesTable(found));
-  });
+  defaultCommand(services, "list", "list the services").action(fetchAndPrint(listServices, servicesTable));
 
   clientCommand(services, "clusters", "list the clusters of services").action(
-    async (options: ConnectionOptions) => {
-      const found = await listClusters(await targetOf(options));
-      print(options, found, () => clustersTable(found));
-    },
+    fetchAndPrint(listClusters, clustersTable),
   );
 
   addClusterCommand(services, "disable", "place nothing new on the services of a cluster")
@@ -59,13 +52,7 @@ function addClusterCommand(services: Command, name: string, about: string): Comm
 async function changeCluster(name: string, options: ClusterSelector, body: object): Promise<void> {
   const target = await targetOf(options);
   const { id } = await findCluster(target, name, options.binary);
-  const changed = await callAndParse(
-    target,
-    "PATCH",
-    `${CLUSTERS}/${id}`,
-    (json) => validOrNull(ServiceCluster, json),
-    body,
-  );
+  const changed = await callAndParse(target, "PATCH", `${CLUSTERS}/${id}`, parserOf(ServiceCluster), body);
   const state = changed.disabled ? "disabled" : "enabled";
   print(
     options,
@@ -87,13 +74,11 @@ async function findCluster(target: Target, name: string, binary?: string): Promi
 }
 
 async function listServices(target: Target): Promise<readonly Service[]> {
-  return (await callAndParse(target, "GET", "/muster/v1/services", (body) => validOrNull(ServiceList, body)))
-    .services;
+  return (await callAndParse(target, "GET", "/muster/v1/services", parserOf(ServiceList))).services;
 }
 
 async function listClusters(target: Target): Promise<readonly ServiceCluster[]> {
-  return (await callAndParse(target, "GET", CLUSTERS, (body) => validOrNull(ServiceClusterList, body)))
-    .clusters;
+  return (await callAndParse(target, "GET", CLUSTERS, parserOf(ServiceClusterList))).clusters;
 }
 
 function servicesTable(services: readonly Service[]): string {
@@ -105,7 +90,7 @@ function servicesTable(services: readonly Service[]): string {
       service.name,
       service.cluster ?? "-",
       stateOf(service),
-      timeOf(service.since_ms),
+      formatTime(service.since_ms),
       service.output,
     ]),
   );
@@ -126,13 +111,9 @@ function clustersTable(clusters: readonly ServiceCluster[]): string {
       cluster.state,
       String(cluster.num_hosts),
       String(cluster.num_down_hosts),
-      timeOf(cluster.last_heartbeat_ms),
+      formatTime(cluster.last_heartbeat_ms),
       cluster.disabled ? "disabled" : "enabled",
       cluster.disabled_reason ?? "",
     ]),
   );
-}
-
-function timeOf(at: number | null): string {
-  return at === null ? "-" : isoSeconds(epochMs(at));
 }

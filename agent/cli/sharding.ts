@@ -1,9 +1,8 @@
 import { Option, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { ShardingConfig, type Zone } from "#shared/contract/orchestrator.ts";
 
-import { CliError, type Target } from "./api-client.ts";
+import { CliError, parserOf, type Target } from "./api-client.ts";
 import {
   print,
   targetOf,
@@ -39,12 +38,8 @@ export function shardingCommands(program: Command): void {
     .option("--node <node>", "the router that it is for, by name, HOSTNAME:NAME or uuid")
     .action(async (options: ConnectionOptions & ShowOptions) => {
       const target = await targetOf(options);
-      const config = await callOrchestrator(
-        target,
-        "GET",
-        `sharding/cfg${await queryOf(target, options)}`,
-        (data) => validOrNull(ShardingConfig, data),
-      );
+      const path = `sharding/cfg${await queryOf(target, options)}`;
+      const config = await callOrchestrator(target, "GET", path, parserOf(ShardingConfig));
       const zones = options.role === undefined && options.json !== true ? await listZones(target) : [];
       // With `--role` the output is a vshard configuration, so it is always JSON.
       const form: Pick<ConnectionOptions, "json"> = options.role === undefined ? options : { json: true };
@@ -58,8 +53,11 @@ export function shardingCommands(program: Command): void {
       const target = await targetOf(options);
       const { buckets: bucket_count, force } = options;
       await writeOrchestrator(target, "POST", "sharding/cfg", { bucket_count, force });
-      const { bucket_count: staged } = await callOrchestrator(target, "GET", "sharding/cfg", (data) =>
-        validOrNull(ShardingConfig, data),
+      const { bucket_count: staged } = await callOrchestrator(
+        target,
+        "GET",
+        "sharding/cfg",
+        parserOf(ShardingConfig),
       );
       print(options, { bucket_count: staged }, () => `data is spread over ${staged} buckets; ${APPLY_HINT}`);
     });

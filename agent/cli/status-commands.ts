@@ -5,7 +5,6 @@ import type { Command } from "commander";
 import { validOrNull } from "#shared/contract/validate.ts";
 import { Overview } from "#shared/contract/issues.ts";
 import type { AgentStatus } from "#shared/contract/native.ts";
-import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { call, CliError, responseError, type Target } from "./api-client.ts";
@@ -14,6 +13,7 @@ import { EXIT } from "./exit-codes.ts";
 import { hostsText, issuesText, formatHostState } from "./format-issues.ts";
 import { agentTable, readStatus, readStatusWithOverdueBackups, statusTable } from "./agent-status.ts";
 import { printLine } from "./terminal-output.ts";
+import { formatTime } from "./format-table.ts";
 
 const PATH = "/muster/v1/overview";
 const WATCH_INTERVAL_MS = 2000;
@@ -93,7 +93,7 @@ async function watch(target: Target, asJson: boolean): Promise<void> {
     });
     if (!redraws && frame.changeKey === before) continue;
     before = frame.changeKey;
-    const text = `${isoSeconds(epochMs(Date.now()))}\n${frame.text}`;
+    const text = `${formatTime(Date.now())}\n${frame.text}`;
     if (redraws) process.stdout.write(CLEAR);
     printLine(asJson ? JSON.stringify(frame.value) : redraws ? truncateToTerminal(text) : `${text}\n`);
   }

@@ -1,11 +1,11 @@
 import { Option, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { Tags } from "#shared/contract/ganeti-senlin.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
 import { callGaneti, runGanetiJob } from "./ganeti-client.ts";
+import { parserOf } from "./api-client.ts";
 
 /** Taggable resources other than the cluster: maps each CLI flag to its Ganeti API collection. */
 const COLLECTION_BY_FLAG = {
@@ -25,9 +25,7 @@ export function tagCommands(program: Command): void {
 
   withResourceFlags(tags.command("list", { isDefault: true }).description("list tags")).action(
     async (options: Options) => {
-      const found = await callGaneti(await targetOf(options), "GET", pathOf(options), (body) =>
-        validOrNull(Tags, body),
-      );
+      const found = await callGaneti(await targetOf(options), "GET", pathOf(options), parserOf(Tags));
       print(options, found, () => found.map(escapeControls).join("\n") || "there is no tag");
     },
   );

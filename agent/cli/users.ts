@@ -1,10 +1,9 @@
 import { Option, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { User, UserList } from "#shared/contract/users.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { callAndParse, callOrThrow } from "./api-client.ts";
+import { callAndParse, callOrThrow, parserOf } from "./api-client.ts";
 import {
   print,
   targetOf,
@@ -23,15 +22,14 @@ import { table } from "./format-table.ts";
 import { revokeCommand } from "./revoke-user.ts";
 
 const PATH = "/v1/users";
+const asUser = parserOf(User);
 const ROLES = ["admin", "operator", "viewer"] as const;
 
 export function userCommands(program: Command): void {
   const users = program.command("users").description("list and change who may log in");
 
   defaultCommand(users, "list", "list the users").action(async (options: ConnectionOptions) => {
-    const found = await callAndParse(await targetOf(options), "GET", PATH, (body) =>
-      validOrNull(UserList, body),
-    );
+    const found = await callAndParse(await targetOf(options), "GET", PATH, parserOf(UserList));
     print(options, found, () => usersTable(found));
   });
 
@@ -89,10 +87,6 @@ function usersTable(users: readonly User[]): string {
     ["USER", "ROLE", "PASSWORD SINCE"],
     users.map(({ email, role, password_issue_date }) => [email, role, password_issue_date]),
   );
-}
-
-function asUser(body: unknown): User | null {
-  return validOrNull(User, body);
 }
 
 function pathOf(name: string): string {

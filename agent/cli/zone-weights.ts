@@ -1,6 +1,5 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { WarningsResponse, ZoneWeights, type Zone } from "#shared/contract/orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
@@ -16,6 +15,7 @@ import { table } from "./format-table.ts";
 import { readText } from "./read-text-file.ts";
 import { parseZoneWeights } from "./parse-zone-weights.ts";
 import { findZone, listZones } from "./zones.ts";
+import { parserOf } from "./api-client.ts";
 
 const PATH = "zones/weights";
 const FILE_BYTES_MAX = 1024 * 1024;
@@ -25,7 +25,7 @@ export function weightCommands(zones: Command): void {
 
   defaultCommand(weights, "show", "show the weights").action(async (options: ConnectionOptions) => {
     const target = await targetOf(options);
-    const found = await callOrchestrator(target, "GET", PATH, (data) => validOrNull(ZoneWeights, data));
+    const found = await callOrchestrator(target, "GET", PATH, parserOf(ZoneWeights));
     const known = options.json === true ? [] : await listZones(target);
     print(options, found, () => weightsTable(found, known));
   });
@@ -41,7 +41,7 @@ export function weightCommands(zones: Command): void {
         const [from, to] = [await findZone(target, one), await findZone(target, other)];
         await readModifyWrite(target, PATH, {
           method: "POST",
-          read: (data) => validOrNull(ZoneWeights, data),
+          read: parserOf(ZoneWeights),
           make: (now) => {
             const put = (all: ZoneWeights, row: number, column: number): ZoneWeights => ({
               ...all,
@@ -69,15 +69,9 @@ export function weightCommands(zones: Command): void {
       const target = await targetOf(options);
       const known = await listZones(target);
       const read = parseZoneWeights(await readText(file, FILE_BYTES_MAX), known);
-      const { warnings = [] } = await callOrchestrator(
-        target,
-        "POST",
-        PATH,
-        (data) => validOrNull(WarningsResponse, data),
-        {
-          weights: read,
-        },
-      );
+      const { warnings = [] } = await callOrchestrator(target, "POST", PATH, parserOf(WarningsResponse), {
+        weights: read,
+      });
       print(options, { weights: read, warnings }, () =>
         [
           ...warnings.map((text) => `warning: ${escapeControls(text)}`),

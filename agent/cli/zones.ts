@@ -1,13 +1,13 @@
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
 import { NewZone, ZoneList, type Zone } from "#shared/contract/orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { CliError, type Target } from "./api-client.ts";
+import { CliError, parserOf, type Target } from "./api-client.ts";
 import {
   print,
   targetOf,
+  fetchAndPrint,
   type ConnectionOptions,
   clientCommand,
   defaultCommand,
@@ -18,18 +18,13 @@ import { table } from "./format-table.ts";
 export function zoneCommands(program: Command): Command {
   const zones = program.command("zones").description("list and change the zones that database nodes are in");
 
-  defaultCommand(zones, "list", "list the zones").action(async (options: ConnectionOptions) => {
-    const found = await listZones(await targetOf(options));
-    print(options, found, () => zonesTable(found));
-  });
+  defaultCommand(zones, "list", "list the zones").action(fetchAndPrint(listZones, zonesTable));
 
   clientCommand(zones, "create", "create a zone")
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const created = await callOrchestrator(target, "POST", "zone", (data) => validOrNull(NewZone, data), {
-        name,
-      });
+      const created = await callOrchestrator(target, "POST", "zone", parserOf(NewZone), { name });
       print(options, created, () => `${escapeControls(created.name)} is zone ${created.id}`);
     });
 
@@ -55,7 +50,7 @@ export function zoneCommands(program: Command): Command {
 }
 
 export function listZones(target: Target): Promise<readonly Zone[]> {
-  return callOrchestrator(target, "GET", "zone", (data) => validOrNull(ZoneList, data));
+  return callOrchestrator(target, "GET", "zone", parserOf(ZoneList));
 }
 
 export function matchZone(zones: readonly Zone[], text: string): Zone | undefined {

@@ -4,7 +4,7 @@ import { createServer } from "node:net";
 import { join, resolve } from "node:path";
 
 import type { Credentials } from "#agent/cli/api-client.ts";
-import { tryParseJson } from "#shared/lib/json.ts";
+import { tryParseJson, isRecord } from "#shared/lib/json.ts";
 import { UNIX_PATH_BYTES_MAX } from "#shared/lib/limits.ts";
 
 /** One agent of the development cluster, with its own address, directory and ports. */
@@ -96,13 +96,9 @@ export async function loadCredentials(dir: string): Promise<Credentials> {
     return generated;
   }
   await chmod(file, 0o600);
-  const read = parse(text);
-  if (typeof read?.["username"] === "string" && typeof read["password"] === "string") {
+  const read = tryParseJson(text);
+  if (isRecord(read) && typeof read["username"] === "string" && typeof read["password"] === "string") {
     return { username: read["username"], password: read["password"] };
   }
   throw new DevClusterError(`${file} is damaged; remove ${resolve(dir)} to start anew`);
-}
-
-function parse(text: string): Record<string, unknown> | null {
-  return (tryParseJson(text) ?? null) as Record<string, unknown> | null;
 }
