@@ -137,24 +137,33 @@ export class AgentMetrics implements Metrics {
     );
   }
 
+  /** Registers a gauge with one label. `fill` sets all its series at each scrape. */
+  #gaugeBy(label: string, name: string, help: string, fill: (gauge: Gauge) => void): void {
+    const gauge: Gauge = new Gauge({ name, help, labelNames: [label], registers: [this.#all], collect });
+    function collect(): void {
+      gauge.reset();
+      fill(gauge);
+    }
+  }
+
+  #counter(name: string, help: string, total: () => number): void {
+    const counter: Counter = new Counter({ name, help, registers: [this.#all], collect });
+    function collect(): void {
+      counter.reset();
+      counter.inc(total());
+    }
+  }
+
   #process(): void {
     this.#gauge("process_resident_memory_bytes", "Resident memory of the agent.", () =>
       process.memoryUsage.rss(),
     );
     const startedAt = Date.now() / 1000 - process.uptime();
     this.#gauge("process_start_time_seconds", "When the agent started, since the epoch.", () => startedAt);
-    this.#all.registerMetric(
-      new Counter({
-        name: "process_cpu_seconds_total",
-        help: "CPU time of the agent, user and system.",
-        registers: [],
-        collect() {
-          const { user, system } = process.cpuUsage();
-          this.reset();
-          this.inc((user + system) / 1e6);
-        },
-      }),
-    );
+    this.#counter("process_cpu_seconds_total", "CPU time of the agent, user and system.", () => {
+      const { user, system } = process.cpuUsage();
+      return (user + system) / 1e6;
+    });
     const { membership } = this.#deps;
     this.#gauge(
       "muster_event_loop_delay_seconds",
@@ -170,16 +179,13 @@ export class AgentMetrics implements Metrics {
 
   #bootstrap(): void {
     const { bootstrap } = this.#deps;
-    this.#all.registerMetric(
-      new Gauge({
-        name: "muster_bootstrap_state",
-        help: "1 for the state that this host's bootstrap is in.",
-        labelNames: ["state"],
-        registers: [],
-        collect() {
-          for (const state of BOOTSTRAP_STATES) this.set({ state }, bootstrap.state.name === state ? 1 : 0);
-        },
-      }),
+    this.#gaugeBy(
+      "state",
+      "muster_bootstrap_state",
+      "1 for the state that this host's bootstrap is in.",
+      (gauge) => {
+        for (const state of BOOTSTRAP_STATES) gauge.set({ state }, bootstrap.state.name === state ? 1 : 0);
+      },
     );
   }
 
@@ -226,20 +232,16 @@ export class AgentMetrics implements Metrics {
 
   #heldBack(): void {
     const { registry } = this.#deps;
-    this.#all.registerMetric(
-      new Gauge({
-        name: "muster_registry_level_held_back",
-        help: "1 for each member whose program does not know the next level.",
-        labelNames: ["member"],
-        registers: [],
-        collect() {
-          this.reset();
-          const { state } = registry;
-          if (state.level >= SUPPORTED_LEVEL) return;
-          for (const { name } of membersBlockingLevel(state, state.level + 1, state.at))
-            this.set({ member: name }, 1);
-        },
-      }),
+    this.#gaugeBy(
+      "member",
+      "muster_registry_level_held_back",
+      "1 for each member whose program does not know the next level.",
+      (gauge) => {
+        const { state } = registry;
+        if (state.level >= SUPPORTED_LEVEL) return;
+        for (const { name } of membersBlockingLevel(state, state.level + 1, state.at))
+          gauge.set({ member: name }, 1);
+      },
     );
   }
 
@@ -250,37 +252,22 @@ export class AgentMetrics implements Metrics {
       "When a good backup last held all that this agent did, since the epoch; absent while there is none.",
       () => (backups.lastSuccessAt === null ? null : backups.lastSuccessAt / 1000),
     );
-    this.#all.registerMetric(
-      new Counter({
-        name: "muster_backup_failures_total",
-        help: "Backups that could not be written since the agent started.",
-        registers: [],
-        collect() {
-          this.reset();
-          this.inc(backups.failures);
-        },
-      }),
+    this.#counter(
+      "muster_backup_failures_total",
+      "Backups that could not be written since the agent started.",
+      () => backups.failures,
     );
   }
 
   #databaseBackups(): void {
     const { databaseBackups } = this.#deps;
     const each = (name: string, help: string, value: (status: SetBackupStatus) => number | null): void =>
-      this.#all.registerMetric(
-        new Gauge({
-          name: `muster_database_backup_${name}`,
-          help,
-          labelNames: ["replicaset"],
-          registers: [],
-          collect() {
-            this.reset();
-            for (const [replicaset, status] of databaseBackups.statuses) {
-              const now = value(status);
-              if (now !== null) this.set({ replicaset }, now);
-            }
-          },
-        }),
-      );
+      this.#gaugeBy("replicaset", `muster_database_backup_${name}`, help, (gauge) => {
+        for (const [replicaset, status] of databaseBackups.statuses) {
+          const now = value(status);
+          if (now !== null) gauge.set({ replicaset }, now);
+        }
+      });
     each(
       "last_success_timestamp_seconds",
       "When the newest good backup of a replica set's data was made, since the epoch; absent while there is none.",
@@ -298,18 +285,10 @@ export class AgentMetrics implements Metrics {
 
   #jobs(): void {
     const { registry } = this.#deps;
-    this.#all.registerMetric(
-      new Gauge({
-        name: "muster_jobs",
-        help: "Jobs of the cluster that have not ended, by status.",
-        labelNames: ["status"],
-        registers: [],
-        collect() {
-          const live = Map.groupBy(liveJobs(registry.state), ({ status }) => status);
-          for (const status of JOB_STATUSES) this.set({ status }, live.get(status)?.length ?? 0);
-        },
-      }),
-    );
+    this.#gaugeBy("status", "muster_jobs", "Jobs of the cluster that have not ended, by status.", (gauge) => {
+      const live = Map.groupBy(liveJobs(registry.state), ({ status }) => status);
+      for (const status of JOB_STATUSES) gauge.set({ status }, live.get(status)?.length ?? 0);
+    });
   }
 
   #certificate(): void {
@@ -323,21 +302,18 @@ export class AgentMetrics implements Metrics {
 
   #members(): void {
     const { registry, membership, transport } = this.#deps;
-    this.#all.registerMetric(
-      new Gauge({
-        name: "muster_members",
-        help: "Members of the cluster by liveness, as seen from here.",
-        labelNames: ["liveness"],
-        registers: [],
-        collect() {
-          const counts = new Map<string, number>(LIVENESS.map((liveness) => [liveness, 0]));
-          for (const peer of registry.state.members.keys()) {
-            const { liveness } = membership.view(peer);
-            counts.set(liveness, (counts.get(liveness) ?? 0) + 1);
-          }
-          for (const [liveness, count] of counts) this.set({ liveness }, count);
-        },
-      }),
+    this.#gaugeBy(
+      "liveness",
+      "muster_members",
+      "Members of the cluster by liveness, as seen from here.",
+      (gauge) => {
+        const counts = new Map<string, number>(LIVENESS.map((liveness) => [liveness, 0]));
+        for (const peer of registry.state.members.keys()) {
+          const { liveness } = membership.view(peer);
+          counts.set(liveness, (counts.get(liveness) ?? 0) + 1);
+        }
+        for (const [liveness, count] of counts) gauge.set({ liveness }, count);
+      },
     );
     const { split } = this.#deps;
     this.#gauge("muster_cluster_split", "1 while another incarnation of the cluster lives as well.", () =>
@@ -358,21 +334,12 @@ export class AgentMetrics implements Metrics {
   #peers(): void {
     const each = (name: string, help: string, value: (peer: MemberId) => number | null): void => {
       const { registry, transport } = this.#deps;
-      this.#all.registerMetric(
-        new Gauge({
-          name: `muster_peer_${name}`,
-          help,
-          labelNames: ["host"],
-          registers: [],
-          collect() {
-            this.reset();
-            for (const { peer, name: host } of membersByUid(registry.state)) {
-              const now = peer === transport.self ? null : value(peer);
-              if (now !== null) this.set({ host }, now);
-            }
-          },
-        }),
-      );
+      this.#gaugeBy("host", `muster_peer_${name}`, help, (gauge) => {
+        for (const { peer, name: host } of membersByUid(registry.state)) {
+          const now = peer === transport.self ? null : value(peer);
+          if (now !== null) gauge.set({ host }, now);
+        }
+      });
     };
     const { membership } = this.#deps;
     const seconds = (ms: number | null): number | null => (ms === null ? null : ms / 1000);
