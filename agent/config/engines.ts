@@ -6,6 +6,7 @@ import type { EngineSetting, RedisFiles } from "#agent/ports/database-engines.ts
 import { EngineKind, ENGINES } from "#shared/model/engine-kinds.ts";
 import { REDIS_FILES } from "#shared/lib/redis-access-files.ts";
 import { fieldErrors, normalizeFields, type Fields } from "#shared/model/field-validation.ts";
+import { isRecord } from "#shared/lib/json.ts";
 import { parseSocketAddress } from "./address.ts";
 
 const Text = Type.String({ minLength: 1, maxLength: 4096 });
@@ -48,10 +49,10 @@ interface EngineEntry extends RedisFiles {
 
 /** Parses the `number`th entry of the `engines` setting, or returns its validation errors. */
 export function parseEngine(item: unknown, number: number): EngineSetting | readonly string[] {
-  if (typeof item !== "object" || item === null || Array.isArray(item)) {
+  if (!isRecord(item)) {
     return [`entry ${number} is no object like {"engine": "tarantool", "name": "tnt1", …}`];
   }
-  const given = normalizeFields(item as Readonly<Record<string, unknown>>, FIELDS);
+  const given = normalizeFields(item, FIELDS);
   const name = typeof given["name"] === "string" ? ` (${given["name"]})` : "";
   const errors = [...validateEntry(given)];
   if (errors.length > 0) return errors.map((rule) => `entry ${number}${name}: ${rule}`);

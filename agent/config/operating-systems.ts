@@ -3,6 +3,7 @@ import { Type } from "typebox";
 import type { Boot, SystemSetting } from "#agent/ports/instances.ts";
 import { fieldErrors, normalizeFields, type Fields } from "#shared/model/field-validation.ts";
 import { INSTANCE_KINDS, InstanceKind } from "#shared/model/instances.ts";
+import { isRecord } from "#shared/lib/json.ts";
 
 const FILE = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "is no absolute path" };
 
@@ -79,9 +80,9 @@ type SystemEntry = Partial<Pick<SystemSetting, "command" | "user">> &
 
 /** Parses the `number`th entry of the `systems` setting, or returns its validation errors. */
 export function parseSystem(item: unknown, number: number): SystemSetting | readonly string[] {
-  if (typeof item !== "object" || item === null || Array.isArray(item))
+  if (!isRecord(item))
     return [`entry ${number} is no object like {"name": "web", "command": ["/usr/bin/nginx"]}`];
-  const given = normalizeFields(item as Readonly<Record<string, unknown>>, FIELDS);
+  const given = normalizeFields(item, FIELDS);
   const name = typeof given["name"] === "string" ? ` (${given["name"]})` : "";
   const kind = InstanceKind.enum.find((one) => one === given["kind"]) ?? impliedKind(given);
   const errors = [...fieldErrors(given, FIELDS, KINDS[kind].required), ...findFieldConflicts(given, kind)];

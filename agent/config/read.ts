@@ -72,34 +72,25 @@ class Source {
 
 function readFile(path: string, optional: boolean): Source {
   const source = new Source();
+  const invalid = (problem: string): Source => {
+    source.problems.push(`${path}: ${problem}`);
+    return source;
+  };
   let text: string;
   try {
     text = decodeTextFile(readFileSync(path));
   } catch (error) {
-    if (error instanceof TextEncodingError) {
-      source.problems.push(`${path}: ${error.message}`);
-      return source;
-    }
+    if (error instanceof TextEncodingError) return invalid(error.message);
     const code = errorCode(error);
     if (optional && (code === "ENOENT" || code === "ENOTDIR")) return source;
-    source.problems.push(`${path}: cannot be read (${code})`);
-    return source;
+    return invalid(`cannot be read (${code})`);
   }
-  if (text.length > CONFIG_FILE_BYTES_MAX) {
-    source.problems.push(`${path}: is larger than ${CONFIG_FILE_BYTES_MAX} bytes`);
-    return source;
-  }
+  if (text.length > CONFIG_FILE_BYTES_MAX) return invalid(`is larger than ${CONFIG_FILE_BYTES_MAX} bytes`);
   if (text.trim() === "") return source;
   const saved = parseLenientJson(text);
-  if ("fault" in saved) {
-    source.problems.push(`${path}: ${saved.fault}`);
-    return source;
-  }
+  if ("fault" in saved) return invalid(saved.fault);
   const parsed = saved.value;
-  if (!isRecord(parsed)) {
-    source.problems.push(`${path}: must hold one JSON object`);
-    return source;
-  }
+  if (!isRecord(parsed)) return invalid("must hold one JSON object");
   for (const [key, value] of flatten(parsed)) {
     if (value === null || (value === "" && isSetting(key) && !isList(key))) continue; // Treat an unfilled template value as unset.
     const origin = `${path}: \`${key}\``;

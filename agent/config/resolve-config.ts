@@ -155,20 +155,13 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
       webhooksTo: parseList("senlin.webhooks_to", network),
       deletesInUse: values["senlin.delete_in_use"] === "detach",
     },
-    ganeti: {
-      users: optionalPath("ganeti.users"),
-      domainSecret: optionalPath("ganeti.domain_secret"),
-    },
+    ganeti: { users: optionalPath("ganeti.users"), domainSecret: optionalPath("ganeti.domain_secret") },
     openstack: { identity: values["openstack.identity"] === "on" },
   };
   if (problems.length > 0) return { problems };
   for (const [key, rule] of findConflicts(config)) addProblem(key, rule);
-  return problems.length > 0
-    ? { problems }
-    : {
-        config: withDefaultListeners(config, values),
-        effective: effectiveSettings(values, config),
-      };
+  if (problems.length > 0) return { problems };
+  return { config: withDefaultListeners(config, values), effective: effectiveSettings(values, config) };
 }
 
 function firstSchemaError(schema: TSchema, value: unknown): string | null {
@@ -189,7 +182,7 @@ function isErrorList(parsed: object): parsed is readonly string[] {
 }
 
 function parseUrl(item: string): URL | string {
-  const url = URL.canParse(item) ? new URL(item) : null;
+  const url = URL.parse(item);
   const plain = url !== null && /^https?:$/.test(url.protocol) && url.pathname === "/" && url.search === "";
   // Check the raw host, because the URL parser reads 010 as octal 8.
   const host = /^https?:\/\/([^/:?#]+)/i.exec(item)?.[1] ?? "";

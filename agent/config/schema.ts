@@ -28,6 +28,14 @@ function list(description: string, fallback: readonly string[] = []): Setting {
   return { kind: "list", schema: LIST, description, fallback };
 }
 
+function jsonList(description: string, maxItems: number): Setting {
+  return { kind: "json", schema: Type.Array(Type.Unknown(), { maxItems }), description, fallback: [] };
+}
+
+function optionalText(description: string, schema: TSchema): Setting {
+  return { kind: "text", schema, description, defaultText: "none" };
+}
+
 function choice(description: string, values: readonly string[], fallback: string): Setting {
   return { kind: "choice", schema: Type.Enum([...values]), description, fallback };
 }
@@ -69,29 +77,19 @@ const TABLE = {
   persistent_path: path("folder for data that must last", "persist in the data folder"),
   ephemeral_path: path("folder for data that may go", "tmp in the data folder"),
   bigstore_path: path("folder on flash for large data", "none"),
-  engines: {
-    kind: "json",
-    schema: Type.Array(Type.Unknown(), { maxItems: ENGINES_PER_HOST_MAX }),
-    description: "databases on this host, as a list in JSON: docs/DATABASES.md",
-    fallback: [],
-  },
+  engines: jsonList("databases on this host, as a list in JSON: docs/DATABASES.md", ENGINES_PER_HOST_MAX),
   "database.backup_path": path(
     "folder for backups of the databases' data, which may be a mounted one",
     "databases in the persistent path",
   ),
-  "database.backup_s3_endpoint": {
-    kind: "text",
-    schema: Type.String({ minLength: 1, maxLength: 512 }),
-    description:
-      "URL of an object store (S3) that gets these backups instead of the folder: docs/DATABASES.md",
-    defaultText: "none",
-  },
-  "database.backup_s3_bucket": {
-    kind: "text",
-    schema: Type.String({ pattern: "^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$" }),
-    description: "its bucket, which is there",
-    defaultText: "none",
-  },
+  "database.backup_s3_endpoint": optionalText(
+    "URL of an object store (S3) that gets these backups instead of the folder: docs/DATABASES.md",
+    Type.String({ minLength: 1, maxLength: 512 }),
+  ),
+  "database.backup_s3_bucket": optionalText(
+    "its bucket, which is there",
+    Type.String({ pattern: "^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$" }),
+  ),
   "database.backup_s3_key_file": path(
     "file with ACCESS_KEY:SECRET_KEY for it, and any session token on the next line",
     "none",
@@ -153,19 +151,14 @@ const TABLE = {
     600,
     30,
   ),
-  services: {
-    kind: "json",
-    schema: Type.Array(Type.Unknown(), { maxItems: SERVICES_PER_HOST_MAX }),
-    description: "services to watch on this host, as a list in JSON: docs/SERVICES.md",
-    fallback: [],
-  },
-  systems: {
-    kind: "json",
-    schema: Type.Array(Type.Unknown(), { maxItems: SYSTEMS_PER_HOST_MAX }),
-    description:
-      "programs, and images of virtual machines and containers, that instances may run on this host, as a list in JSON: docs/INSTANCES.md",
-    fallback: [],
-  },
+  services: jsonList(
+    "services to watch on this host, as a list in JSON: docs/SERVICES.md",
+    SERVICES_PER_HOST_MAX,
+  ),
+  systems: jsonList(
+    "programs, and images of virtual machines and containers, that instances may run on this host, as a list in JSON: docs/INSTANCES.md",
+    SYSTEMS_PER_HOST_MAX,
+  ),
   instances_path: path("folder for the disks of instances", "instances in the persistent path"),
   instances_home_mb: integer(
     "MiB that an instance may keep beside its disks; 0: as much as there is. Needs a file system with quotas for users",
@@ -178,19 +171,14 @@ const TABLE = {
     "exports in the persistent path",
   ),
   shared_path: path("folder for disks of instances that other hosts have, too, as by NFS", "none"),
-  volume_group: {
-    kind: "text",
-    schema: Type.String({ pattern: String.raw`^[\w+][\w+.-]{0,63}$` }),
-    description: "volume group of LVM for disks of virtual machines (disk template plain): docs/VOLUMES.md",
-    defaultText: "none",
-  },
-  balancer_listen: {
-    kind: "text",
-    schema: Type.String({ minLength: 1, maxLength: 45 }),
-    description:
-      "address where this host balances the load of elastic clusters, 0.0.0.0 for all: docs/INSTANCES.md",
-    defaultText: "none",
-  },
+  volume_group: optionalText(
+    "volume group of LVM for disks of virtual machines (disk template plain): docs/VOLUMES.md",
+    Type.String({ pattern: String.raw`^[\w+][\w+.-]{0,63}$` }),
+  ),
+  balancer_listen: optionalText(
+    "address where this host balances the load of elastic clusters, 0.0.0.0 for all: docs/INSTANCES.md",
+    Type.String({ minLength: 1, maxLength: 45 }),
+  ),
   service_down_s: integer(
     "seconds after which a service that reports itself counts as down when it is silent",
     1,

@@ -1,14 +1,15 @@
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
 import { parseService, type ServiceSetting } from "#shared/services/service-config.ts";
+import { isRecord } from "#shared/lib/json.ts";
 
 /** Parses the `number`th entry of the `services` setting, or returns its validation errors. */
 export function parseServiceEntry(item: unknown, number: number): ServiceSetting | readonly string[] {
-  if (typeof item !== "object" || item === null || Array.isArray(item)) {
+  if (!isRecord(item)) {
     return [`entry ${number} is no object like {"binary": "nginx", "check": {"http": "http://127.0.0.1/"}}`];
   }
-  const parsed = parseService(item as Readonly<Record<string, unknown>>);
+  const parsed = parseService(item);
   if (!isErrorList(parsed)) return parsed;
-  const nameCandidates = ["name", "binary"].map((key) => (item as Readonly<Record<string, unknown>>)[key]);
+  const nameCandidates = ["name", "binary"].map((key) => item[key]);
   const name = nameCandidates.find((value) => typeof value === "string");
   return parsed.map((rule) => `entry ${number}${name === undefined ? "" : ` (${name})`}: ${rule}`);
 }

@@ -50,12 +50,8 @@ export class FailedMemberController implements Controller {
       if (member.status !== "active") continue;
       const isAlive = alive.has(member.peer);
       const absent = accumulateDuration(this.#absentMs, member.peer, !isAlive, elapsedMs);
-      const back = accumulateDuration(
-        this.#recoveredMs,
-        member.peer,
-        isAlive && member.failedAt !== null,
-        elapsedMs,
-      );
+      const isBack = isAlive && member.failedAt !== null;
+      const back = accumulateDuration(this.#recoveredMs, member.peer, isBack, elapsedMs);
       if (member.failedAt === null && absent >= failedAfterMs) this.#mark(member, true);
       if (member.failedAt !== null && back >= RECOVERY_MS) this.#mark(member, false);
     }
@@ -98,5 +94,5 @@ function accumulateDuration(
   const before = durations.get(peer);
   const held = before === undefined ? 0 : before + elapsedMs;
   durations.set(peer, held);
-  return before === undefined ? 0 : held;
+  return held;
 }

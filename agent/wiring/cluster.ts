@@ -17,13 +17,7 @@ export async function startClusterComponents(
 ) {
   const mesh = new Mesh(
     { log: part("mesh"), clock, identity: key },
-    {
-      listen: config.mesh.listen,
-      advertise: config.mesh.advertise,
-      seeds: config.mesh.seeds,
-      beacon: config.mesh.beacon,
-      software: SOFTWARE_VERSION,
-    },
+    { ...config.mesh, software: SOFTWARE_VERSION },
   );
   const engines = new MeshEngineReports({ transport: mesh });
   const failsafeLeases = new FailsafeLeaseRpc({ transport: mesh });
@@ -51,16 +45,7 @@ export async function startClusterComponents(
   stack.use(keys.exchange).start(member.replica);
   const leaseManager = new LeaseManager({ registry: member.replica, uptimeMs });
   const logins = keys.loginsIn(member.replica);
-  return {
-    ...member,
-    mesh,
-    leaseManager,
-    failsafeLeases,
-    databaseBackups,
-    engines,
-    logins,
-    deps,
-  };
+  return { ...member, mesh, leaseManager, failsafeLeases, databaseBackups, engines, logins, deps };
 }
 
 export type ClusterComponents = Awaited<ReturnType<typeof startClusterComponents>>;

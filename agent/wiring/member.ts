@@ -91,7 +91,7 @@ export function buildMemberComponents(
   const { starts, joiningMs } = options;
   const membership = new MembershipDriver({ ...shared, log: part("membership") }, { starts });
   const log = part("registry");
-  const placementLock = new PlacementLock();
+  const placing = new PlacementLock();
   const controllers = (untimed: Registry): readonly Controller[] => {
     const controller = (name: string, make: (registry: Registry) => Controller): Controller =>
       timedController({ ...deps, registry: untimed, log }, name, make);
@@ -115,16 +115,13 @@ export function buildMemberComponents(
       // Runs before the planner, so that instances from lost hosts are placed first.
       controller(
         "instance_hosts",
-        (registry) => new InstanceFailoverController({ registry, membership, log, placing: placementLock }),
+        (registry) => new InstanceFailoverController({ registry, membership, log, placing }),
       ),
       controller(
         "copies",
         (registry) => new ReplicaReplacementController({ registry, membership, clock, log }),
       ),
-      controller(
-        "planner",
-        (registry) => new Planner({ registry, membership, clock, log, placing: placementLock }),
-      ),
+      controller("planner", (registry) => new Planner({ registry, membership, clock, log, placing })),
       ...(engines === undefined
         ? []
         : [
@@ -295,20 +292,8 @@ export function publishHostState(
   components: MemberComponents,
   bootstrap: BootstrapDriver,
 ): AsyncDisposable {
-  const {
-    clock,
-    part,
-    inventory,
-    self,
-    departure,
-    declared = () => [],
-    services,
-    instances,
-    sentinel,
-    proxy,
-    installed,
-    hostIssues,
-  } = deps;
+  const { clock, part, inventory, self, departure, declared = () => [] } = deps;
+  const { services, instances, sentinel, proxy, installed, hostIssues } = deps;
   const { membership, replica } = components;
   const log = part("bootstrap");
   const sockets = deps.socketDirectory === undefined ? {} : { socketDirectory: deps.socketDirectory };
@@ -340,25 +325,15 @@ export function publishHostState(
     };
     membership.publish({ peer, name, facts: inventory.current(), apiUrls, meshAddrs, ...optionalFields });
   };
+  const publishAndUpdate = (): void => {
+    publish();
+    updater.check();
+  };
   publish();
-  if (services !== undefined) stack.use(services.onChange(publish));
-  if (instances !== undefined) stack.use(instances.onChange(publish));
-  if (sentinel !== undefined) stack.use(sentinel.onChange(publish));
-  if (proxy !== undefined) stack.use(proxy.onChange(publish));
-  if (hostIssues !== undefined) stack.use(hostIssues.onChange(publish));
-  if (installed !== undefined)
-    stack.use(
-      installed.onChange(() => {
-        publish();
-        updater.check();
-      }),
-    );
-  stack.use(
-    inventory.onChange(() => {
-      publish();
-      updater.check();
-    }),
-  );
+  for (const source of [services, instances, sentinel, proxy, hostIssues])
+    if (source !== undefined) stack.use(source.onChange(publish));
+  if (installed !== undefined) stack.use(installed.onChange(publishAndUpdate));
+  stack.use(inventory.onChange(publishAndUpdate));
   stack.use(bootstrap.onChange(() => updater.check()));
   stack.use(departure).start();
   return stack;

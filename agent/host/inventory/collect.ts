@@ -12,7 +12,7 @@ import { LinuxMachine, type Machine } from "./system-reader.ts";
 import { FactsChangeFilter } from "./change-filter.ts";
 import { Probe } from "./probe.ts";
 import { readCpu } from "./probes/cpu.ts";
-import { readMemory } from "./probes/memory.ts";
+import { readMemory, type Memory } from "./probes/memory.ts";
 import { NetworkProbe, type Network } from "./probes/network.ts";
 import { readActivity, readOs } from "./probes/os.ts";
 import { StorageProbe } from "./probes/storage.ts";
@@ -52,7 +52,7 @@ export class HostInventory implements Inventory {
   readonly #livePeriodMs: number;
   readonly #deadlineMs: number;
   readonly #cpu: Probe<StaticFacts["cpu"]>;
-  readonly #memory: Probe<{ readonly total: number; readonly free: number }>;
+  readonly #memory: Probe<Memory>;
   readonly #os: Probe<StaticFacts["os"]>;
   readonly #activity: Probe<Pick<LiveFacts, "load" | "uptime_s">>;
   readonly #network: Probe<Network>;

@@ -31,28 +31,19 @@ const UNMEASURED: Measured = {
   rotational: null,
 };
 
+type Deps = { readonly clock: Clock; readonly log: Log; readonly machine: Machine };
+
 /** Measures the storage directories. Uses one probe per mount, so a dead mount cannot delay or hide the others. */
 export class StorageProbe {
-  readonly #deps: { readonly clock: Clock; readonly log: Log; readonly machine: Machine };
+  readonly #deps: Deps;
   readonly #byMount = new Map<string, Probe<ReadonlyMap<string, Measured>>>();
-  #paths: StoragePaths;
+  paths: StoragePaths;
   #mounts: readonly Mount[] = [];
   #stale = true;
 
-  constructor(
-    deps: { readonly clock: Clock; readonly log: Log; readonly machine: Machine },
-    options: { readonly paths: StoragePaths },
-  ) {
+  constructor(deps: Deps, options: { readonly paths: StoragePaths }) {
     this.#deps = deps;
-    this.#paths = options.paths;
-  }
-
-  get paths(): StoragePaths {
-    return this.#paths;
-  }
-
-  set paths(paths: StoragePaths) {
-    this.#paths = paths;
+    this.paths = options.paths;
   }
 
   get stale(): boolean {
@@ -88,7 +79,7 @@ export class StorageProbe {
   }
 
   #directories(): readonly { readonly kind: StoragePath["kind"]; readonly path: string }[] {
-    const { persistent, ephemeral, bigstore } = this.#paths;
+    const { persistent, ephemeral, bigstore } = this.paths;
     return [
       { kind: "persistent", path: persistent },
       { kind: "ephemeral", path: ephemeral },
