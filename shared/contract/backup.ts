@@ -39,11 +39,8 @@ export const BACKUP_BYTES_MAX = SNAPSHOT_BYTES_MAX + BACKUP_HEADER_BYTES_MAX;
 export const BACKUP_NAME = /^muster-[A-Za-z0-9._-]{0,64}-\d{8}T\d{6}Z-\d{1,16}\.backup$/;
 
 /** Returns a file name such as `muster-my.cluster-20261121T193000Z-4711.backup`. */
-export function backupName({
-  cluster_name,
-  taken_at_ms,
-  index,
-}: Pick<BackupHeader, "cluster_name" | "taken_at_ms" | "index">): string {
+export function backupName(head: Pick<BackupHeader, "cluster_name" | "taken_at_ms" | "index">): string {
+  const { cluster_name, taken_at_ms, index } = head;
   const name = cluster_name.replaceAll(/[^A-Za-z0-9._-]/g, "_");
   const when = isoSeconds(epochMs(taken_at_ms)).replaceAll(/[-:]/g, "");
   return `muster-${name}-${when}-${index}.backup`;
@@ -108,9 +105,7 @@ export function decodeBackupState({ head, body }: Extract<OpenedBackup, { proble
   try {
     state = decodeState(new TextDecoder().decode(body));
   } catch (error) {
-    throw new Error(`cannot be used: ${errorMessage(error)}`, {
-      cause: error,
-    });
+    throw new Error(`cannot be used: ${errorMessage(error)}`, { cause: error });
   }
   const { cluster } = state;
   if (cluster === null) throw new Error("cannot be used: it holds no cluster");

@@ -4,10 +4,10 @@ import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 
 import { HostRow, IssueList } from "./issues.ts";
+import { Nullable } from "#shared/model/nullable.ts";
 
 // Native API schemas specific to the dashboard: sessions, the live stream and the last day's history.
 
-const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 const Samples = Type.Array(Nullable(Type.Number()));
 
 export const SessionRequest = Type.Object({

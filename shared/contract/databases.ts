@@ -1,11 +1,10 @@
 import { Type } from "typebox";
 
 import { REPLICA_SET_NODES_MAX, SET_NAME } from "#shared/registry/limits.ts";
+import { Nullable } from "#shared/model/nullable.ts";
 
 /** Response to an asynchronous request; follow its progress with GET jobs/{id}. */
 export const StartedJob = Type.Object({ job: Type.Integer() });
-
-const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 
 /** Replica sets whose backups are too old, missing or failing. */
 const OverdueBackupSets = Type.Array(
@@ -188,9 +187,7 @@ export type DatabaseAccess = Type.Static<typeof DatabaseAccess>;
 /** POST databases/{node}/renew. */
 export const ReinitializeRequest = Type.Union([
   Type.Null(),
-  Type.Object({
-    keep_copy: Type.Optional(Type.Boolean()),
-  }),
+  Type.Object({ keep_copy: Type.Optional(Type.Boolean()) }),
 ]);
 
 /** POST databases/{node}/restore. */

@@ -1,9 +1,9 @@
 import { Type } from "typebox";
+import { Nullable } from "#shared/model/nullable.ts";
 
 // The parts of Ganeti's network and tag responses, and of Senlin's clusters API, that the CLI reads.
 
 const Text = Type.String();
-const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
 export const Tags = Type.Array(Text);
 
@@ -11,7 +11,7 @@ export const GanetiNetworks = Type.Array(
   Type.Object({
     name: Text,
     network: Text,
-    gateway: OrNull(Text),
+    gateway: Nullable(Text),
     free_count: Type.Number(),
     /** Connected node groups, each as name, mode, link and VLAN. */
     group_list: Type.Array(Type.Array(Text)),
@@ -35,7 +35,7 @@ const ElasticCluster = Type.Object({
 export const ElasticClusters = Type.Object({ clusters: Type.Array(ElasticCluster) });
 export const ElasticClusterResponse = Type.Object({ cluster: ElasticCluster });
 export const ElasticNodes = Type.Object({
-  nodes: Type.Array(Type.Object({ name: Text, ...Status, physical_id: OrNull(Text) })),
+  nodes: Type.Array(Type.Object({ name: Text, ...Status, physical_id: Nullable(Text) })),
 });
 export const CreatedProfile = Type.Object({ profile: Type.Object({ id: Text }) });
 export const ActionResponse = Type.Object({ action: Type.Object(Status) });

@@ -1,12 +1,11 @@
 import { Type, type Static } from "typebox";
 
 import { DiskTemplate } from "#shared/model/instances.ts";
+import { Nullable } from "#shared/model/nullable.ts";
 
 // The parts of Ganeti remote API responses (docs/api/ganeti.md) that the CLI reads.
 
 export const DISK_TEMPLATE_NAMES: readonly string[] = DiskTemplate.enum;
-
-const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
 /** An instance as Ganeti's API reports it. Sizes are in MiB. */
 export const GanetiInstance = Type.Object({
@@ -14,14 +13,14 @@ export const GanetiInstance = Type.Object({
   status: Type.String(),
   /** Desired state: `up`, `down` or `offline`. */
   admin_state: Type.String(),
-  pnode: OrNull(Type.String()),
+  pnode: Nullable(Type.String()),
   snodes: Type.Optional(Type.Array(Type.String())),
   /** Status of the instance's replica. Only in single-instance responses. */
   replica: Type.Optional(Type.String()),
   os: Type.String(),
   disk_template: Type.String(),
   "disk.sizes": Type.Array(Type.Number()),
-  "nic.ips": Type.Array(OrNull(Type.String())),
+  "nic.ips": Type.Array(Nullable(Type.String())),
   "nic.macs": Type.Array(Type.String()),
   beparams: Type.Object({ minmem: Type.Number(), maxmem: Type.Number(), vcpus: Type.Number() }),
   custom_osparams: Type.Record(Type.String(), Type.String()),
@@ -47,7 +46,7 @@ export const GanetiErrorBody = Type.Object({ code: Type.Number(), message: Type.
 
 // Resource usage of instances, in the native API (docs/api/native.md).
 
-const Measurement = OrNull(Type.Number({ minimum: 0 }));
+const Measurement = Nullable(Type.Number({ minimum: 0 }));
 
 /** Resource usage; null means unknown. CPU seconds and I/O are cumulative since the instance started. */
 export const Usage = Type.Object({
@@ -67,10 +66,10 @@ export type Usage = Readonly<Static<typeof Usage>>;
 export const UsageOfInstance = Type.Object({
   name: Type.String(),
   uuid: Type.String(),
-  host: OrNull(Type.String()),
-  usage: OrNull(Usage),
+  host: Nullable(Type.String()),
+  usage: Nullable(Usage),
   /** Why `usage` is null. */
-  reason: OrNull(Type.String()),
+  reason: Nullable(Type.String()),
 });
 export type UsageOfInstance = Readonly<Static<typeof UsageOfInstance>>;
 
@@ -99,5 +98,5 @@ export const ConsolePiece = Type.Object({
   /** Offset for the next read. */
   next: Type.Integer(),
   /** Why the console session ended; null while it is open. */
-  ended: OrNull(Type.String()),
+  ended: Nullable(Type.String()),
 });

@@ -2,10 +2,10 @@ import { Type, type Static } from "typebox";
 
 import { LOG_LINES_MAX } from "#shared/lib/limits.ts";
 import { Finding as OneFinding, Issue as OneIssue } from "#shared/model/issues.ts";
+import { Nullable } from "#shared/model/nullable.ts";
 
 // Diagnostic endpoints of the native API (docs/api/native.md).
 
-const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 const Texts = Type.Array(Type.String());
 
 /** GET issues: critical ones first, and causes before their effects. `more`: how many are left out. */

@@ -1,8 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { JobEnd, JobStatus } from "#shared/registry/records/job.ts";
-
-const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
+import { Nullable } from "#shared/model/nullable.ts";
 
 const SummaryFields = {
   id: Type.Integer(),

@@ -2,13 +2,13 @@ import { Type, type Static } from "typebox";
 
 import { MEMBERS_MAX, TOKEN_NOTE_CHARS_MAX, TOKEN_TTL_MS_MAX } from "#shared/registry/limits.ts";
 import { HostFacts } from "#shared/model/hardware.ts";
+import { Nullable } from "#shared/model/nullable.ts";
 
 // Schemas of muster's native API (/muster/v1), used by agents, the CLI and health probes. Fields are only ever added.
 // Times are epoch milliseconds and sizes are bytes; unknown values are null, never omitted.
 
 export const TOKEN_TTL_S_MAX = TOKEN_TTL_MS_MAX / 1000;
 
-const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 const Texts = Type.Array(Type.String());
 const Liveness = Type.Enum(["alive", "suspect", "dead", "left", "unknown"]);
 

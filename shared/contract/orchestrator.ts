@@ -1,4 +1,5 @@
 import { Type, type Static } from "typebox";
+import { Nullable } from "#shared/model/nullable.ts";
 
 // What the CLI reads of orchestrator API responses (docs/api/orchestrator.md): `data`, without logins.
 
@@ -59,23 +60,18 @@ export const ReplicaSets = Type.Record(
 const NodeStatus = Type.Object({
   uuid: Type.String(),
   /** Null if the node is unreachable. */
-  status: Type.Union([Type.String(), Type.Null()]),
+  status: Nullable(Type.String()),
   /** Requests per second. Null: not known. */
-  total_rps: Type.Union([Type.Number(), Type.Null()]),
+  total_rps: Nullable(Type.Number()),
   /** The configuration version that a database has applied; `error` explains why it is not the latest. */
-  applied_version: Type.Optional(Type.Union([Type.Integer(), Type.Null()])),
-  error: Type.Optional(Type.Union([Type.String(), Type.Null()])),
+  applied_version: Type.Optional(Nullable(Type.Integer())),
+  error: Type.Optional(Nullable(Type.String())),
   /** A problem that does not stop the node from serving. */
   warning: Type.Optional(Type.String()),
   /** Copies of the node's data retained from before it was reinitialized. */
   copies: Type.Optional(
     Type.Array(
-      Type.Object({
-        path: Type.String(),
-        at_ms: Type.Number(),
-        bytes: Type.Number(),
-        reason: Type.String(),
-      }),
+      Type.Object({ path: Type.String(), at_ms: Type.Number(), bytes: Type.Number(), reason: Type.String() }),
     ),
   ),
 });
@@ -85,7 +81,7 @@ export type NodeStatus = Static<typeof NodeStatus>;
 export const DurabilityStatus = Type.Object({
   wanted: Type.String(),
   holds: Type.String(),
-  may_lose: Type.Union([Type.Number(), Type.Null()]),
+  may_lose: Nullable(Type.Number()),
   unit: Type.String(),
   /** If set, the `safe` guarantee covers only writes through this proxy port. */
   port: Type.Optional(Type.Integer()),
@@ -94,9 +90,9 @@ export type DurabilityStatus = Static<typeof DurabilityStatus>;
 
 /** Backup status of a replica set. `late` means that it needs an operator's attention. */
 export const SetBackup = Type.Object({
-  newest_ms: Type.Union([Type.Number(), Type.Null()]),
+  newest_ms: Nullable(Type.Number()),
   late: Type.Boolean(),
-  error: Type.Union([Type.String(), Type.Null()]),
+  error: Nullable(Type.String()),
 });
 export type SetBackup = Static<typeof SetBackup>;
 
@@ -163,7 +159,7 @@ export const ConfigurationVersion = Type.Object({
   nodes: RegisteredNodes,
   replicasets: ReplicaSets,
   routers: Type.Array(Type.String()),
-  bucket_count: Type.Union([Type.Integer(), Type.Null()]),
+  bucket_count: Nullable(Type.Integer()),
 });
 export type ConfigurationVersion = Static<typeof ConfigurationVersion>;
 

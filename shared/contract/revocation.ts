@@ -1,11 +1,11 @@
 import { Type, type Static } from "typebox";
 
 import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
+import { Nullable } from "#shared/model/nullable.ts";
 
 // Schemas for listing and revoking what a user created, under /muster/v1/users/{name}.
 
 const Since = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
-const Nullable = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
 const UserArtifact = Type.Object({
   /** `password`: an existing account that this user gave a password or admin role. `token`: unused join token. */

@@ -1,15 +1,15 @@
 import { Type, type Static } from "typebox";
+import { Nullable } from "#shared/model/nullable.ts";
 
-const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 const Text = (maxLength: number) => Type.String({ maxLength });
 const State = Type.Enum(["pass", "warning", "fail"]);
 
 const CommonFields = {
   name: Type.String(),
   binary: Type.String(),
-  cluster: OrNull(Type.String()),
+  cluster: Nullable(Type.String()),
   state: State,
-  since_ms: OrNull(Type.Number()),
+  since_ms: Nullable(Type.Number()),
   output: Type.String(),
 };
 
@@ -19,7 +19,7 @@ const Service = Type.Object({
   ...CommonFields,
   /** Whether the service is working and its host is alive. */
   up: Type.Boolean(),
-  last_heartbeat_ms: OrNull(Type.Number()),
+  last_heartbeat_ms: Nullable(Type.Number()),
   /** Whether the service accepts new placements: it is up, and neither it nor its cluster is disabled or frozen. */
   open: Type.Boolean(),
 });
@@ -35,16 +35,16 @@ export const ServiceCluster = Type.Object({
   binary: Type.String(),
   state: Type.Enum(["up", "down"]),
   disabled: Type.Boolean(),
-  disabled_reason: OrNull(Type.String()),
+  disabled_reason: Nullable(Type.String()),
   num_hosts: Type.Integer(),
   num_down_hosts: Type.Integer(),
-  last_heartbeat_ms: OrNull(Type.Number()),
+  last_heartbeat_ms: Nullable(Type.Number()),
   created_at_ms: Type.Integer(),
-  updated_at_ms: OrNull(Type.Integer()),
-  replication_status: OrNull(Type.String()),
+  updated_at_ms: Nullable(Type.Integer()),
+  replication_status: Nullable(Type.String()),
   frozen: Type.Boolean(),
-  active_backend_id: OrNull(Type.String()),
-  etag: OrNull(Type.String()),
+  active_backend_id: Nullable(Type.String()),
+  etag: Nullable(Type.String()),
 });
 export type ServiceCluster = Static<typeof ServiceCluster>;
 
@@ -55,10 +55,10 @@ export const ServiceClusterList = Type.Object({ clusters: Type.Array(ServiceClus
 export const ServiceClusterPatch = Type.Object(
   {
     disabled: Type.Optional(Type.Boolean()),
-    disabled_reason: Type.Optional(OrNull(Text(255))),
-    replication_status: Type.Optional(OrNull(Text(255))),
+    disabled_reason: Type.Optional(Nullable(Text(255))),
+    replication_status: Type.Optional(Nullable(Text(255))),
     frozen: Type.Optional(Type.Boolean()),
-    active_backend_id: Type.Optional(OrNull(Text(255))),
+    active_backend_id: Type.Optional(Nullable(Text(255))),
   },
   { additionalProperties: false },
 );

@@ -83,12 +83,8 @@ function checkPorts(measured: DoctorMeasurements): Finding[] {
   if (closed.length > 0 || others.length === 0) return closed;
   const untried = others.filter(({ back }) => back === null).map(({ host }) => host);
   const caveat = untried.length === 0 ? "" : `; the way back was not tried from ${formatNameList(untried)}`;
-  return [
-    passed(
-      "ports",
-      `API and mesh are open between this host and ${formatNameList(others.map(({ host }) => host))}${caveat}`,
-    ),
-  ];
+  const hosts = formatNameList(others.map(({ host }) => host));
+  return [passed("ports", `API and mesh are open between this host and ${hosts}${caveat}`)];
 }
 
 function checkDns(measured: DoctorMeasurements): Finding[] {
@@ -116,14 +112,10 @@ function checkMesh({ others }: DoctorMeasurements): Finding[] {
 }
 
 function checkDisk({ directory, syncMs }: DoctorMeasurements): Finding[] {
-  if (typeof syncMs === "string")
-    return [
-      {
-        check: "disk",
-        text: `${directory} cannot be written (${syncMs})`,
-        remedy: "make room there, or mend the disk",
-      },
-    ];
+  if (typeof syncMs === "string") {
+    const text = `${directory} cannot be written (${syncMs})`;
+    return [{ check: "disk", text, remedy: "make room there, or mend the disk" }];
+  }
   const remedy = "move what keeps that disk busy elsewhere, or data_dir to a faster local disk";
   const text = `a synced write in ${directory} takes ${syncMs.toFixed(1)} ms`;
   return [{ check: "disk", text, remedy: syncMs > SYNC_MS_MAX ? remedy : null }];

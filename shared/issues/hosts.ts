@@ -39,14 +39,10 @@ export function hostIssues(context: IssueContext): DetectedIssue[] {
 }
 
 /** Returns hosts with skewed clocks (positive means ahead). If most peers are skewed, blames this host instead. */
-export function clocksOff({
-  self,
-  membership,
-  registry,
-}: Pick<IssueContext, "self" | "membership" | "registry">): {
-  readonly host: string;
-  readonly offsetMs: number;
-}[] {
+export function clocksOff(
+  context: Pick<IssueContext, "self" | "membership" | "registry">,
+): { readonly host: string; readonly offsetMs: number }[] {
+  const { self, membership, registry } = context;
   const others = [...registry.members.values()].flatMap(({ peer, name }) => {
     const { clockOffsetMs, clockAlarm } = membership.view(peer);
     return peer === self || clockOffsetMs === null
@@ -81,10 +77,7 @@ function hostDownIssues(
         ? []
         : [`the ${instances.length === 1 ? "instance" : "instances"} ${formatNameList(instances)}`]),
     ];
-    const times = [
-      ...(lastSeenMsAgo === null ? [] : [now - lastSeenMsAgo]),
-      ...(failedAt === null ? [] : [failedAt]),
-    ];
+    const times = [lastSeenMsAgo === null ? null : now - lastSeenMsAgo, failedAt].filter((ms) => ms !== null);
     return {
       kind: "host_down",
       subject: name,

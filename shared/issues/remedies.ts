@@ -170,10 +170,6 @@ export function enableServices(
   return remedy(
     `services enable ${which}${name.startsWith("-") ? "-- " : ""}${shellQuote(name)}`,
     { label: "Put back in use", done: `${name} is back in use` },
-    {
-      method: "PATCH",
-      path: `${NATIVE}/service-clusters/${id}`,
-      body: { disabled: false },
-    },
+    { method: "PATCH", path: `${NATIVE}/service-clusters/${id}`, body: { disabled: false } },
   );
 }

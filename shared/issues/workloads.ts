@@ -43,10 +43,7 @@ function instanceIssues(context: IssueContext, { peer, name: host }: Member): De
                     "Mount or restore them, and it starts by itself. If they are lost for good, give it EMPTY ones:",
                   ...recreateDisks(instance),
                 }
-              : {
-                  remedy: "Its replica has all of them. Let it run there:",
-                  ...moveToReplica(instance),
-                }),
+              : { remedy: "Its replica has all of them. Let it run there:", ...moveToReplica(instance) }),
           },
         ];
       if (report?.troubles === undefined ? state !== "failed" : since === null) return [];

@@ -42,12 +42,8 @@ export const issuedValidityFrom = (now: EpochMs): Validity => validityFrom(now, 
 export const authorityValidityFrom = (now: EpochMs): Validity => validityFrom(now, AUTHORITY_MS);
 
 /** Returns whether an agent generated the certificate and may therefore replace it. */
-export function isAgentGenerated({
-  selfSigned,
-  marked = false,
-  notBefore,
-  notAfter,
-}: ApiCertificate): boolean {
+export function isAgentGenerated(certificate: ApiCertificate): boolean {
+  const { selfSigned, marked = false, notBefore, notAfter } = certificate;
   return notAfter - notBefore === (marked && !selfSigned ? ISSUED_MS : selfSigned ? VALID_MS : NaN);
 }
 

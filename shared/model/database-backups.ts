@@ -1,5 +1,6 @@
 import { EngineKind } from "./engine-kinds.ts";
 import { Type, type Static } from "typebox";
+import { Nullable } from "./nullable.ts";
 
 const Text = Type.String({ maxLength: 4096 });
 const Bytes = Type.Integer({ minimum: 0 });
@@ -7,11 +8,11 @@ const Bytes = Type.Integer({ minimum: 0 });
 /** A backup id, which is also used as a directory name. */
 const BackupId = Type.String({ pattern: "^[A-Za-z0-9][A-Za-z0-9._-]{0,400}$" });
 
-const Limit = Type.Union([Type.Number(), Type.Null()]);
+const Limit = Nullable(Type.Number());
 
 /** A replica set's configuration at backup time, without logins. Null fields were not set. */
 const BackupSettings = Type.Object({
-  name: Type.Union([Text, Type.Null()]),
+  name: Nullable(Text),
   promise: Type.Enum(["fast", "safe"]),
   copies: Type.Integer({ minimum: 1 }),
   /** Memory limit in bytes. */
@@ -58,7 +59,7 @@ export const DatabaseBackup = Type.Object({
   /** How the backup was verified: `opened` by an engine, or only `read` record by record for lack of memory. */
   checked: Type.Enum(["opened", "read"]),
   /** The job that requested the backup, or null for a scheduled one. */
-  job: Type.Union([Type.Integer(), Type.Null()]),
+  job: Nullable(Type.Integer()),
   /** Absent in backups from before 0.4; those versions ignore the field. */
   settings: Type.Optional(BackupSettings),
 });

@@ -1,21 +1,20 @@
 import { Type, type Static } from "typebox";
+import { Nullable } from "./nullable.ts";
 
 /** A database's replication position, as an engine-specific string. */
 export type Position = string;
 
 const Text = Type.String({ maxLength: 4096 });
-const OrNull = <S extends Parameters<typeof Type.Union>[0][number]>(schema: S) =>
-  Type.Union([schema, Type.Null()]);
 
 const ReplicationLink = Type.Object({
-  uuid: OrNull(Text),
-  address: OrNull(Text),
+  uuid: Nullable(Text),
+  address: Nullable(Text),
   /** Engine-specific link state, such as `follow`, `disconnected` or `online`. */
   state: Text,
   /** Replication lag, or null if the engine does not report it. */
-  lagS: OrNull(Type.Number()),
+  lagS: Nullable(Type.Number()),
   /** The engine's error message, or null if the link is healthy. */
-  error: OrNull(Text),
+  error: Nullable(Text),
 });
 export type ReplicationLink = Readonly<Static<typeof ReplicationLink>>;
 
@@ -30,7 +29,7 @@ export type Generation = Readonly<Static<typeof Generation>>;
 
 /** A database's self-reported status. */
 const EngineReport = Type.Object({
-  uuid: OrNull(Text),
+  uuid: Nullable(Text),
   version: Text,
   /** False until the database has been configured once. */
   configured: Type.Boolean(),
@@ -112,11 +111,11 @@ export type RetainedDataCopy = Readonly<Static<typeof RetainedDataCopy>>;
 export const EngineStatus = Type.Object({
   uuid: Text,
   /** The configuration version that the node has applied. Null if none, or if it is not registered. */
-  applied: OrNull(Type.Integer({ minimum: 0 })),
+  applied: Nullable(Type.Integer({ minimum: 0 })),
   /** Why the node has not applied the newest configuration version. */
-  error: OrNull(Text),
+  error: Nullable(Text),
   /** Null while the database is unresponsive. */
-  report: OrNull(EngineReport),
+  report: Nullable(EngineReport),
   /** The installed engine version, if it differs from the running one. */
   installed: Type.Optional(Text),
   /** Set if the process runs as the agent's user but could be isolated. See agent/databases/data/isolate-legacy.ts. */
@@ -127,11 +126,11 @@ export const EngineStatus = Type.Object({
   backup: Type.Optional(
     Type.Object({
       /** Times of the newest known backup and of the newest that this host can access, in epoch milliseconds. */
-      newestMs: OrNull(Type.Number()),
-      ownMs: OrNull(Type.Number()),
+      newestMs: Nullable(Type.Number()),
+      ownMs: Nullable(Type.Number()),
       isLate: Type.Boolean(),
       /** Cause and time (epoch milliseconds) of the last backup failure. */
-      error: OrNull(Text),
+      error: Nullable(Text),
       failedMs: Type.Optional(Type.Number()),
     }),
   ),

@@ -1,12 +1,12 @@
 import { Type, type Static } from "typebox";
 
 import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
+import { Nullable } from "./nullable.ts";
 
 // Host inventory facts, written only by the host's own agent and gossiped to all. Sizes are in bytes.
 
 const Text = Type.String({ maxLength: 1024 });
 const Bytes = Type.Number({ minimum: 0 });
-const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 
 /** One address of one interface. Loopback and link-local are left out, unless there is nothing else. */
 export const HostAddress = Type.Object({

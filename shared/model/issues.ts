@@ -1,6 +1,5 @@
 import { Type, type Static } from "typebox";
-
-const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
+import { Nullable } from "./nullable.ts";
 
 /** `critical`: an outage or imminent data loss. `warning`: not urgent. */
 const Severity = Type.Enum(["critical", "warning"]);

@@ -1,4 +1,5 @@
 import { Type, type Static } from "typebox";
+import { Nullable } from "./nullable.ts";
 
 /** Longest name of a service, a binary or a cluster of services. */
 const SERVICE_NAME_CHARS_MAX = 255;
@@ -6,7 +7,6 @@ export const SERVICES_PER_HOST_MAX = 256;
 export const SERVICE_OUTPUT_CHARS_MAX = 200;
 
 const Name = Type.String({ minLength: 1, maxLength: SERVICE_NAME_CHARS_MAX });
-const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
 /** Both `pass` and `warning` mean that the service works. */
 const ServiceState = Type.Enum(["pass", "warning", "fail"]);
@@ -20,14 +20,14 @@ export const ServiceReport = Type.Object({
   name: Name,
   /** The program that the service runs. Together with `cluster`, identifies its service cluster. */
   binary: Name,
-  cluster: OrNull(Name),
+  cluster: Nullable(Name),
   state: ServiceState,
   /**
    * Times of the last state change (null if never checked) and of last being healthy (null if never), in epoch
    * milliseconds by the host's clock.
    */
-  since: OrNull(Type.Number()),
-  wellAt: OrNull(Type.Number()),
+  since: Nullable(Type.Number()),
+  wellAt: Nullable(Type.Number()),
   /** The check's output at the last state change. */
   output: Type.String({ maxLength: SERVICE_OUTPUT_CHARS_MAX }),
   /** Whether the host's configuration disables the service, regardless of its service cluster. */
