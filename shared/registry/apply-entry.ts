@@ -59,8 +59,7 @@ function decodeAndApply(state: RegistryState, entry: LogEntry): Applied {
   }
   advance(state, entry);
   if (decoded.kind === "bad_envelope") {
-    const result: CommandResult = { ok: false, refusal: { kind: "bad_request", facts: decoded.bad } };
-    return { ...NO_EFFECT, result, effectIndex: entry.index };
+    return { ...NO_EFFECT, result: refuse("bad_request", decoded.bad), effectIndex: entry.index };
   }
   const { envelope } = decoded;
   const passedMs = Math.max(0, envelope.at - state.at);
@@ -69,9 +68,7 @@ function decodeAndApply(state: RegistryState, entry: LogEntry): Applied {
   const base = { ...NO_EFFECT, envelope, effectIndex: entry.index };
 
   const check = checkSession(state, envelope);
-  if (check.kind === "expired") {
-    return { ...base, result: { ok: false, refusal: { kind: "request_expired", facts: {} } } };
-  }
+  if (check.kind === "expired") return { ...base, result: refuse("request_expired", {}) };
   if (check.kind === "repeated") {
     const { index, result } = check.response;
     return { ...base, result, effectIndex: index, repeated: true };
@@ -79,7 +76,7 @@ function decodeAndApply(state: RegistryState, entry: LogEntry): Applied {
 
   const effect: Effect =
     decoded.kind === "bad_command"
-      ? { result: { ok: false, refusal: { kind: "bad_request", facts: decoded.bad } } }
+      ? { result: refuse("bad_request", decoded.bad) }
       : runIfAuthorized(state, decoded);
   const applied = { ...base, ...effect };
   check.session.results.set(envelope.seq, { index: applied.effectIndex, result: effect.result });
@@ -107,22 +104,13 @@ function runIdempotently(state: RegistryState, decoded: Extract<Decoded, { kind:
   const { envelope, command, rule } = decoded;
   if (envelope.key === undefined) return run(state, envelope, command, rule);
   const scoped = scopedKey(envelope.by, envelope.key);
-  const { expect, command: rawCommand } = envelope;
-  const requestDigest = digestOfRequest(rawCommand, expect);
+  const digest = digestOfRequest(envelope.command, envelope.expect);
   const stored = lookupIdempotencyKey(state, scoped);
-  if (stored?.digest === requestDigest)
-    return { result: stored.result, repeated: true, effectIndex: stored.index };
-  if (stored !== undefined) {
-    const facts = { key: envelope.key };
-    return { result: { ok: false, refusal: { kind: "idempotency_key_reused", facts } } };
-  }
+  if (stored?.digest === digest) return { result: stored.result, repeated: true, effectIndex: stored.index };
+  if (stored !== undefined) return { result: refuse("idempotency_key_reused", { key: envelope.key }) };
   const effect = run(state, envelope, command, rule);
-  storeIdempotencyKey(state, scoped, {
-    digest: requestDigest,
-    index: state.index,
-    elapsedMs: state.elapsedMs,
-    result: effect.result,
-  });
+  const { index, elapsedMs } = state;
+  storeIdempotencyKey(state, scoped, { digest, index, elapsedMs, result: effect.result });
   return effect;
 }
 
@@ -130,8 +118,7 @@ function run(state: RegistryState, envelope: Envelope, command: Command, { reduc
   const { expect, by } = envelope;
   const { index, at } = state;
   if (expect !== undefined && versionOf(state, expect.topic, expect.id) !== expect.version) {
-    const { refusal } = refuse("precondition_failed", { what: `${expect.topic} ${expect.id}`.trimEnd() });
-    return { result: { ok: false, refusal } };
+    return { result: refuse("precondition_failed", { what: `${expect.topic} ${expect.id}`.trimEnd() }) };
   }
   const outcome = reduce(state, command, { index, at, by });
   if (!outcome.ok) return { result: outcome };

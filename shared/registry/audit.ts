@@ -126,12 +126,8 @@ function nameOf(state: Readonly<RegistryState>, { topic, id }: Touched): string 
 }
 
 /** Returns an audit entry's log fields. The logger batches only flat fields and would mask one named `token`. */
-export function journalFields({
-  by,
-  via,
-  action,
-  objects,
-}: Pick<AuditEntry, "by" | "via" | "action" | "objects">) {
+export function journalFields(entry: Pick<AuditEntry, "by" | "via" | "action" | "objects">) {
+  const { by, via, action, objects } = entry;
   return {
     user: by,
     action,

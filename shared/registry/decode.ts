@@ -48,30 +48,19 @@ export function decodeCommand(data: string, level: number): Decoded {
     return { kind: "bad_envelope", bad: firstError(envelopeValidator, raw, "envelope") };
   }
   const envelope: Envelope = raw;
+  const badCommand = (bad: BadField): Decoded => ({ kind: "bad_command", envelope, bad });
   const type = typeOf(envelope.command);
-  if (type === null) {
-    return { kind: "bad_command", envelope, bad: { field: "command.type", rule: "must be a text" } };
-  }
+  if (type === null) return badCommand({ field: "command.type", rule: "must be a text" });
   const rule = ruleOf(type);
   if (rule === undefined) return { kind: "unknown", envelope, name: `the command ${JSON.stringify(type)}` };
-  if (rule.since > level) {
-    return {
-      kind: "bad_command",
-      envelope,
-      bad: { field: "command.type", rule: `needs level ${rule.since}` },
-    };
-  }
-  if (nestsDeeperThan(envelope.command, COMMAND_DEPTH_MAX)) {
-    const bad = { field: "command", rule: `must not nest deeper than ${COMMAND_DEPTH_MAX} levels` };
-    return { kind: "bad_command", envelope, bad };
-  }
+  if (rule.since > level) return badCommand({ field: "command.type", rule: `needs level ${rule.since}` });
+  if (nestsDeeperThan(envelope.command, COMMAND_DEPTH_MAX))
+    return badCommand({ field: "command", rule: `must not nest deeper than ${COMMAND_DEPTH_MAX} levels` });
   const command = dropUnsupportedFields(type, envelope.command as Command, level);
   const validator = validatorOf(type, rule);
-  if (!validator.Check(command)) {
-    return { kind: "bad_command", envelope, bad: firstError(validator, command, "command") };
-  }
+  if (!validator.Check(command)) return badCommand(firstError(validator, command, "command"));
   const bad = findUnsupportedValue(command, level, "command") ?? validateInnerCommands(command, level);
-  if (bad !== null) return { kind: "bad_command", envelope, bad };
+  if (bad !== null) return badCommand(bad);
   if (command.type === "level.raise" && command.to > SUPPORTED_LEVEL) {
     return { kind: "unknown", envelope, name: `the step to level ${command.to}` };
   }

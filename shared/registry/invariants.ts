@@ -111,22 +111,15 @@ function checkElasticClusters(state: Readonly<RegistryState>, out: string[]): vo
   const { elasticClusters, elasticNodes, profiles, policies, receivers } = state;
   const taken = new Set<string>();
   const open = [...state.departures.values()].filter(({ waits }) => waits);
-  for (const {
-    id,
-    profile,
-    minSize,
-    maxSize,
-    desired,
-    policies: bound,
-    ...cluster
-  } of elasticClusters.values()) {
+  for (const cluster of elasticClusters.values()) {
+    const { id, profile, minSize, maxSize, desired } = cluster;
     const departing = open.filter(({ action }) => action === cluster.action).length;
     if (departing !== cluster.waiting)
       out.push(`the elastic cluster ${id} waits for ${cluster.waiting} nodes to go, not for ${departing}`);
     if (!profiles.has(profile)) out.push(`the elastic cluster ${id} has the missing profile ${profile}`);
     if (desired < minSize || (maxSize >= 0 && desired > maxSize))
       out.push(`the elastic cluster ${id} is to have ${desired} nodes, from ${minSize} to ${maxSize}`);
-    for (const { policy } of bound)
+    for (const { policy } of cluster.policies)
       if (!policies.has(policy)) out.push(`the elastic cluster ${id} has the missing policy ${policy}`);
   }
   for (const { id, cluster, index, profile } of elasticNodes.values()) {

@@ -25,18 +25,10 @@ export function checkRulesLevel(
   const inner = commandsIn(command).map((one) => checkRulesLevel(state, one, undefined, now));
   const unsupported = inner.find((refusal) => refusal !== null);
   if (unsupported !== undefined) return unsupported;
-  const fields = laterFieldsOf(command).map(([field, since]) => ({
-    needs: `${command.type} with ${field}`,
-    since,
-  }));
-  const values = laterValuesOf(command).map(([value, since]) => ({
-    needs: `${command.type} with ${value}`,
-    since,
-  }));
+  const gated = [...laterFieldsOf(command), ...laterValuesOf(command)];
   const needed = [
     { needs: command.type, since: ruleOf(command.type)?.since ?? 1 },
-    ...fields,
-    ...values,
+    ...gated.map(([part, since]) => ({ needs: `${command.type} with ${part}`, since })),
     ...(expect === undefined
       ? []
       : [{ needs: `a version of ${expect.topic}`, since: levelOfTopic(expect.topic) }]),

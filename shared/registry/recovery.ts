@@ -15,11 +15,12 @@ import {
   type NewMember,
 } from "#shared/registry/records/member.ts";
 import { rackOf, sharedSettings, findDuplicateMember } from "#shared/registry/reducers/join-admission.ts";
-import type { Touched } from "#shared/registry/reducers/outcome.ts";
+import { recordSet, recordDeleted, type Touched } from "#shared/registry/reducers/outcome.ts";
 import { vacateMemberSlot } from "#shared/registry/reducers/member-replacement.ts";
 import type { RegistryState } from "./state.ts";
 import { COLLECTIONS, collectionsAt, type Collections } from "./tables.ts";
 import { updateRecordVersions } from "./record-versions.ts";
+import { deleteJoinTokens } from "#shared/registry/reducers/token.ts";
 
 /** Default uid of a recovering host, as in Redis Enterprise's bootstrap requests. */
 const FIRST_UID = 1;
@@ -60,7 +61,7 @@ export function recoverState(copy: Readonly<RegistryState>, recovery: Recovery):
   state.sessions.delete(record.peer);
   state.cluster = { ...cluster, incarnation: recovery.incarnation, recoveredAt: state.at };
   const touched: readonly Touched[] = [
-    { topic: "cluster", op: "set", id: "" },
+    recordSet("cluster", ""),
     ...takeSlot(state, slot, record),
     ...failOthers(state, record),
     ...dropTokens(state),
@@ -159,7 +160,7 @@ function findSlot(
 function takeSlot(state: RegistryState, slot: Member, record: Member): Touched[] {
   const cleared = slot.peer === record.peer ? [] : vacateMemberSlot(state, slot, record, state.index);
   state.members.set(record.peer, record);
-  return [...cleared, { topic: "members", op: "set", id: record.peer }];
+  return [...cleared, recordSet("members", record.peer)];
 }
 
 /** Marks all other members failed; those already failed keep their `failedAt`. */
@@ -169,18 +170,17 @@ function failOthers(state: RegistryState, own: Member): Touched[] {
     const { peer } = other;
     if (ownsMemberSlot(other)) {
       state.members.set(peer, { ...other, failedAt: state.at });
-      return { topic: "members", op: "set", id: peer };
+      return recordSet("members", peer);
     }
     state.members.delete(peer);
     state.tombstones.set(peer, state.index);
-    return { topic: "members", op: "delete", id: peer };
+    return recordDeleted("members", peer);
   });
 }
 
 function dropTokens(state: RegistryState): Touched[] {
   const unused = tokensById(state).filter(({ usedBy }) => usedBy === null);
-  for (const { id } of unused) state.tokens.delete(id);
-  return unused.map(({ id }) => ({ topic: "tokens", op: "delete", id }));
+  return deleteJoinTokens(state, unused);
 }
 
 /** Clears all primaries. Their terms jump with the index, which invalidates reports about earlier terms. */
@@ -192,7 +192,7 @@ function resetPrimaries(state: RegistryState): Touched[] {
     const free = { node: null, former, next: null, released: false, position: null };
     state.masters.set(existing.replicaset, { ...existing, ...free, term: state.index });
   }
-  return primaries.map(({ replicaset }) => ({ topic: "masters", op: "set", id: replicaset }));
+  return primaries.map(({ replicaset }) => recordSet("masters", replicaset));
 }
 
 /**
@@ -217,7 +217,7 @@ function unassignInstances(state: RegistryState): Touched[] {
     state.instances.set(existing.uuid, { ...existing, replica, next: existing.former });
   }
   const uuids = new Set([...held, ...mirrored].map(({ uuid }) => uuid));
-  return [...uuids].map((uuid) => ({ topic: "instances", op: "set", id: uuid }));
+  return [...uuids].map((uuid) => recordSet("instances", uuid));
 }
 
 function invalidUidError(rule: string): AppError {

@@ -237,10 +237,9 @@ export function* decodeInSteps(text: string): Steps<RegistryState> {
     if (hashed % LINES_PER_STEP === 0) yield;
   }
   const [violation] = yield* invariantViolationsInSteps(state);
-  if (violation !== undefined) throw new Error(`the snapshot is damaged: ${violation}`);
-  if (head["hash"] !== "" && head["hash"] !== stateHash(state)) {
-    throw new Error("the snapshot is damaged: what it holds does not give its hash");
-  }
+  if (violation !== undefined) throw damaged(violation);
+  if (head["hash"] !== "" && head["hash"] !== stateHash(state))
+    throw damaged("what it holds does not give its hash");
   return state;
 }
 
@@ -257,7 +256,7 @@ function requireSupportedFormat(value: unknown): void {
     );
   }
   const level = format === FORMAT ? (value as { readonly level?: unknown }).level : 1;
-  if (level === undefined) throw new Error("the snapshot is damaged: it has no level");
+  if (level === undefined) throw damaged("it has no level");
   if (typeof level === "number" && level > SUPPORTED_LEVEL) {
     throw new SnapshotTooNewError(
       `the cluster is at level ${level}, this version knows ${SUPPORTED_LEVEL}; upgrade this agent`,
@@ -289,11 +288,11 @@ function* readCollection(
 ): Steps<undefined> {
   if (counter !== null) {
     const next = snapshot[counter];
-    if (!Number.isSafeInteger(next)) throw new Error(`the snapshot is damaged: /${counter} must be integer`);
+    if (!Number.isSafeInteger(next)) throw damaged(`/${counter} must be integer`);
     state[counter] = Number(next);
   }
   const records = snapshot[name];
-  if (!Array.isArray(records)) throw new Error(`the snapshot is damaged: /${name} must be array`);
+  if (!Array.isArray(records)) throw damaged(`/${name} must be array`);
   const validator = RECORD_VALIDATORS.get(name) ?? lazyValidator(table.record);
   RECORD_VALIDATORS.set(name, validator);
   const into = recordsOf(state, name);
@@ -302,22 +301,20 @@ function* readCollection(
     into.set((record as AnyRecord)[table.key] as AnyKey, record as AnyRecord);
     if (i % LINES_PER_STEP === 0) yield;
   }
-  if (into.size !== records.length) throw new Error(`the snapshot is damaged: two ${name} have the same key`);
+  if (into.size !== records.length) throw damaged(`two ${name} have the same key`);
   return undefined;
 }
 
 function* readVersions(state: RegistryState, versions: unknown): Steps<undefined> {
   const isPair = (one: unknown): one is [string, number] =>
     Array.isArray(one) && typeof one[0] === "string" && Number.isSafeInteger(one[1]);
-  if (!Array.isArray(versions)) throw new Error("the snapshot is damaged: /versions must be array");
+  if (!Array.isArray(versions)) throw damaged("/versions must be array");
   for (const [i, pair] of versions.entries()) {
-    if (!isPair(pair)) throw new Error(`the snapshot is damaged: /versions/${i} is no version`);
+    if (!isPair(pair)) throw damaged(`/versions/${i} is no version`);
     state.versions.set(pair[0], pair[1]);
     if (i % LINES_PER_STEP === 0) yield;
   }
-  if (state.versions.size !== versions.length) {
-    throw new Error("the snapshot is damaged: two versions have the same key");
-  }
+  if (state.versions.size !== versions.length) throw damaged("two versions have the same key");
   return undefined;
 }
 
@@ -326,7 +323,7 @@ function* parseJson(text: string): Steps<unknown> {
   try {
     return text.startsWith('{\n"format":') ? yield* parseByLine(text) : (JSON.parse(text) as unknown);
   } catch {
-    throw new Error("the snapshot is damaged: it is no JSON");
+    throw damaged("it is no JSON");
   }
 }
 
@@ -360,15 +357,17 @@ function* parseByLine(text: string): Steps<unknown> {
 
 const COMMA = ",".charCodeAt(0);
 
+function damaged(reason: string): Error {
+  return new Error(`the snapshot is damaged: ${reason}`);
+}
+
 function corruptionError(validator: LazyValidator, value: unknown, root: string): Error {
   const error = validator.Errors(value)[0];
   const where = `${root}${error?.instancePath ?? ""}`;
-  return new Error(
-    `the snapshot is damaged: ${where === "" ? "its root" : where} ${error?.message ?? "is not valid"}`,
-  );
+  return damaged(`${where === "" ? "its root" : where} ${error?.message ?? "is not valid"}`);
 }
 
 function fill<I, K, V>(into: Map<K, V>, items: readonly I[], what: string, pair: (item: I) => [K, V]): void {
   for (const item of items) into.set(...pair(item));
-  if (into.size !== items.length) throw new Error(`the snapshot is damaged: two ${what} have the same key`);
+  if (into.size !== items.length) throw damaged(`two ${what} have the same key`);
 }

@@ -37,14 +37,7 @@ function defaultGroup({ cluster, groups }: State): NodeGroup | undefined {
   const stored = groups.get(uuid) ?? groups.values().find(({ name }) => name === DEFAULT_NAME);
   if (stored !== undefined) return stored;
   const { createdAt } = cluster;
-  return {
-    uuid,
-    name: DEFAULT_NAME,
-    allocPolicy: "preferred",
-    tags: [],
-    createdAt,
-    changedAt: createdAt,
-  };
+  return { uuid, name: DEFAULT_NAME, allocPolicy: "preferred", tags: [], createdAt, changedAt: createdAt };
 }
 
 function hasUngrouped({ members }: Pick<RegistryState, "members">): boolean {

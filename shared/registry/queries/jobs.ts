@@ -47,6 +47,10 @@ export function isJobRunning({ status }: Pick<Job, "status">): boolean {
   return status === "running" || status === "canceling";
 }
 
+export function currentOpIndex({ ops }: Job): number {
+  return ops.findIndex((op) => !hasEnded(op));
+}
+
 /** The step for whose hosts or conditions the job waits; null when it waits for none. */
 export function awaitedStep(job: Job): JobStep | null {
   if (!isJobRunning(job) || !job.waits) return null;

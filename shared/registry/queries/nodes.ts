@@ -27,11 +27,8 @@ export function detectedNodes(state: Readonly<RegistryState>): DetectedNode[] {
     .filter(({ uuid }) => !state.nodes.has(uuid));
 }
 
-function nodesOfHost({
-  uuid,
-  name: hostname,
-  engines = [],
-}: Member): readonly [agent: DetectedNode, ...engines: DetectedNode[]] {
+function nodesOfHost(member: Member): readonly [agent: DetectedNode, ...engines: DetectedNode[]] {
+  const { uuid, name: hostname, engines = [] } = member;
   const own = { uuid, hostname, name: instanceName(hostname) };
   return [own, ...engines.map((engine) => ({ uuid: engine.uuid, hostname, name: engine.name }))];
 }

@@ -10,12 +10,8 @@ export const SERVICE_CLUSTER_DEFAULTS = {
   activeBackendId: null,
 } as const;
 
-export function hasOperatorSettings({
-  disabled,
-  replicationStatus,
-  frozen,
-  activeBackendId,
-}: ServiceCluster): boolean {
+export function hasOperatorSettings(cluster: ServiceCluster): boolean {
+  const { disabled, replicationStatus, frozen, activeBackendId } = cluster;
   const isReplicated =
     replicationStatus !== SERVICE_CLUSTER_DEFAULTS.replicationStatus || activeBackendId !== null;
   return disabled || frozen || isReplicated;

@@ -27,15 +27,10 @@ interface ShardingConfig {
  * their own zone. A null role gets everything but an own zone. Disabled nodes are omitted.
  */
 export function shardingConfig(
-  {
-    zones,
-    weights,
-    nodes,
-    replicaSets,
-    shardings,
-  }: Omit<Configuration, "nodes"> & { readonly nodes: readonly DecryptedNode[] },
+  config: Omit<Configuration, "nodes"> & { readonly nodes: readonly DecryptedNode[] },
   { role, uuid }: { readonly role: "storage" | "router" | null; readonly uuid: string | null },
 ): ShardingConfig | object {
+  const { zones, weights, nodes, replicaSets, shardings } = config;
   const [sharding] = shardings;
   if (sharding === undefined) return {};
   const byUuid = new Map(nodes.map((node) => [node.uuid, node]));

@@ -2,8 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { Address, Timestamp, Count, Id } from "./fields.ts";
 import { FreeForm } from "./profile.ts";
-
-const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
+import { Nullable } from "#shared/model/nullable.ts";
 
 const IN_PROGRESS = [
   "creating",
@@ -25,7 +24,7 @@ export const Binding = Type.Object({
   policy: Id,
   enabled: Type.Boolean(),
   /** When the policy last took part in resizing the cluster. */
-  lastOp: OrNull(Timestamp),
+  lastOp: Nullable(Timestamp),
   /** The load balancer's address, for a load balancing policy. */
   address: Type.Optional(Address),
 });
@@ -50,11 +49,11 @@ export const ElasticCluster = Type.Object({
   status: ElasticClusterStatus,
   reason: Type.String(),
   /** The running action, which locks the cluster; null if there is none. */
-  action: OrNull(Id),
+  action: Nullable(Id),
   /** Name of the current or last action, such as `CLUSTER_RESIZE`. */
   actionName: Type.String(),
   /** Why the current or last action failed in whole or in part; null if it did not. */
-  failure: OrNull(Type.String()),
+  failure: Nullable(Type.String()),
   /** Number of nodes that the current action is still working on. */
   working: Count,
   /** Number of nodes whose removal by the current action awaits a deletion hook (see `Departure`). */
@@ -62,7 +61,7 @@ export const ElasticCluster = Type.Object({
   by: Id,
   initAt: Timestamp,
   /** When the cluster first became active. */
-  createdAt: OrNull(Timestamp),
-  updatedAt: OrNull(Timestamp),
+  createdAt: Nullable(Timestamp),
+  updatedAt: Nullable(Timestamp),
 });
 export type ElasticCluster = Readonly<Static<typeof ElasticCluster>>;

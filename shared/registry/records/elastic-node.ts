@@ -4,8 +4,7 @@ import { INSTANCE_DISKS_MAX, INSTANCE_MIB_MAX } from "#shared/registry/limits.ts
 import { Timestamp, Count, Id } from "./fields.ts";
 import { INSTANCE_FIELDS, GatedInstanceKind } from "./instance.ts";
 import { FreeForm } from "./profile.ts";
-
-const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
+import { Nullable } from "#shared/model/nullable.ts";
 
 /** Template for the instances of elastic nodes; see `Instance` for the fields. */
 export const NodeTemplate = Type.Object({
@@ -35,7 +34,7 @@ export type ElasticNodeStatus = Static<typeof ElasticNodeStatus>;
 export const ElasticNode = Type.Object({
   id: Id,
   name: Type.String(),
-  cluster: OrNull(Id),
+  cluster: Nullable(Id),
   /** The node's index in its cluster; -1 if standalone. */
   index: Type.Integer({ minimum: -1 }),
   role: Type.String(),
@@ -45,26 +44,26 @@ export const ElasticNode = Type.Object({
   /** Number of instances that the node has had. */
   lives: Count,
   /** Region chosen by the cluster's policies; null means any. */
-  region: OrNull(Id),
+  region: Nullable(Id),
   /** Node group chosen by the cluster's policies; null means any. */
-  zone: OrNull(Id),
+  zone: Nullable(Id),
   /** Host port on which the node's instance listens; null until known. */
-  port: OrNull(Count),
+  port: Nullable(Count),
   /** The action about to remove this node. While it holds the cluster, the node gets no new requests. */
-  leaving: OrNull(Id),
+  leaving: Nullable(Id),
   status: ElasticNodeStatus,
   reason: Type.String(),
   /** The operation in progress on the node's instance; null if idle. */
-  work: OrNull(NodeWork),
+  work: Nullable(NodeWork),
   /** Name of the operation, when `work` is `operate` or `recover`. */
-  operation: OrNull(Type.String()),
+  operation: Nullable(Type.String()),
   /** The action that requested the node's current or last work. */
   action: Id,
   metadata: FreeForm,
   tainted: Type.Boolean(),
   by: Id,
   initAt: Timestamp,
-  createdAt: OrNull(Timestamp),
-  updatedAt: OrNull(Timestamp),
+  createdAt: Nullable(Timestamp),
+  updatedAt: Nullable(Timestamp),
 });
 export type ElasticNode = Readonly<Static<typeof ElasticNode>>;

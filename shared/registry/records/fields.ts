@@ -1,7 +1,8 @@
 import { Type } from "typebox";
 
 import type { EpochMs } from "#shared/lib/time.ts";
-import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
+import { USER_NAME_CHARS_MAX, TAG_CHARS_MAX, TAGS_MAX } from "#shared/registry/limits.ts";
+import { byText } from "#shared/lib/canonical-order.ts";
 
 // Fields that several records and commands have.
 
@@ -12,6 +13,14 @@ export const Uuid = Type.String({ minLength: 1, maxLength: 128 });
 export const PLAIN_UUID = /^[\w-]{1,128}$/;
 export const Address = Type.String({ minLength: 1, maxLength: 256 });
 export const UserName = Type.String({ minLength: 1, maxLength: USER_NAME_CHARS_MAX });
+
+/** Tags follow Ganeti's rules. */
+const Tag = Type.String({ minLength: 1, maxLength: TAG_CHARS_MAX, pattern: "^[\\w.+*/:@-]+$" });
+export const Tags = Type.Array(Tag, { maxItems: TAGS_MAX });
+
+export function sortedTags(tags: readonly string[]): string[] {
+  return [...new Set(tags)].toSorted(byText);
+}
 
 // Stored data is validated more loosely than input, since a limit may have been higher when it was written.
 

@@ -12,26 +12,26 @@ import {
 } from "#shared/registry/limits.ts";
 import { Timestamp, Count, Id, Uuid } from "./fields.ts";
 import { longerSince, valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
+import { Nullable } from "#shared/model/nullable.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 
 const Mib = Type.Integer({ minimum: 0, maximum: INSTANCE_MIB_MAX });
 const Text = Type.String({ maxLength: INSTANCE_TEXT_CHARS_MAX });
-const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
-const InstanceDisk = Type.Object({ uuid: Uuid, name: OrNull(Text), size: Mib });
+const InstanceDisk = Type.Object({ uuid: Uuid, name: Nullable(Text), size: Mib });
 
 /** A NIC as requested; null fields were not specified. */
 export const InstanceNic = Type.Object({
   uuid: Uuid,
-  name: OrNull(Text),
+  name: Nullable(Text),
   mac: Type.String({ pattern: "^[0-9a-f]{2}(:[0-9a-f]{2}){5}$" }),
-  ip: OrNull(Text),
-  mode: OrNull(Text),
-  link: OrNull(Text),
-  vlan: OrNull(Text),
+  ip: Nullable(Text),
+  mode: Nullable(Text),
+  link: Nullable(Text),
+  vlan: Nullable(Text),
   /** Uuid or name of a network. */
-  network: OrNull(Text),
+  network: Nullable(Text),
 });
 export type InstanceNic = Readonly<Static<typeof InstanceNic>>;
 
@@ -64,7 +64,7 @@ export const INSTANCE_FIELDS = {
 export const GatedInstanceKind = valuesSince({ vm: 3, container: 3 }, Type.Enum([...InstanceKind.enum]));
 export const GatedDiskTemplate = valuesSince({ drbd: 3, plain: 3 }, Type.Enum([...DiskTemplate.enum]));
 
-const Host = OrNull(Id);
+const Host = Nullable(Id);
 
 /** The mirror of an instance's disks on a second host; see reducers/instance-replica.ts. */
 const Replica = Type.Object({

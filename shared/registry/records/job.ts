@@ -9,6 +9,7 @@ import {
 } from "#shared/registry/limits.ts";
 import { Timestamp, Count, Id, Peer } from "./fields.ts";
 import { valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
+import { Nullable } from "#shared/model/nullable.ts";
 
 /** A stored error; its `facts` are not validated. */
 const RefusalRecord = Type.Unsafe<Refusal>(
@@ -106,13 +107,13 @@ export const HostsStep = Type.Object({
 /** A host's task result. A failure with a null error means that the task was canceled. */
 export const TaskOutcome = Type.Union([
   Type.Object({ ok: Type.Literal(true), result: Type.Unknown() }),
-  Type.Object({ ok: Type.Literal(false), error: Type.Union([RefusalRecord, Type.Null()]) }),
+  Type.Object({ ok: Type.Literal(false), error: Nullable(RefusalRecord) }),
 ]);
 export type TaskOutcome = Readonly<Static<typeof TaskOutcome>>;
 
 const RunningHostsStep = Type.Object({
   ...Hosts,
-  tasks: Type.Array(Type.Object({ ...Task, outcome: Type.Union([TaskOutcome, Type.Null()]) })),
+  tasks: Type.Array(Type.Object({ ...Task, outcome: Nullable(TaskOutcome) })),
 });
 
 const JobStep = Type.Union([
@@ -152,7 +153,7 @@ export const JobOp = Type.Object({
   /** After success, the result of the last step that returned one; null before. */
   result: Type.Unknown(),
   /** Set with status `error`, unless an earlier operation's failure was the cause. */
-  error: Type.Union([RefusalRecord, Type.Null()]),
+  error: Nullable(RefusalRecord),
   /** Remaining steps; the first is in progress. */
   steps: Type.Array(JobStep),
 });
@@ -218,7 +219,7 @@ export const Job = Type.Object({
    * job's commands.
    */
   by: Id,
-  uid: Type.Union([Count, Type.Null()]),
+  uid: Nullable(Count),
   ops: Type.Array(JobOp),
   /** Priority from -20 (most urgent) to 19. */
   priority: Type.Integer(),
@@ -243,8 +244,8 @@ export const Job = Type.Object({
   /** Whether the first remaining step is currently waiting. */
   waits: Type.Boolean(),
   receivedAt: Timestamp,
-  startedAt: Type.Union([Timestamp, Type.Null()]),
-  endedAt: Type.Union([Timestamp, Type.Null()]),
+  startedAt: Nullable(Timestamp),
+  endedAt: Nullable(Timestamp),
   /** The job's timeline. Absent for jobs submitted before rules level 3. */
   times: Type.Optional(Type.Array(JobTime)),
   /** Approximate serialized size of this record, in characters. */

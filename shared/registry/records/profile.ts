@@ -1,11 +1,10 @@
 import { Type, type Static } from "typebox";
 
 import { Timestamp, Id } from "./fields.ts";
+import { Nullable } from "#shared/model/nullable.ts";
 
 export const FreeForm = Type.Record(Type.String(), Type.Unknown());
 export type FreeForm = Readonly<Static<typeof FreeForm>>;
-
-const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 
 /** A template for the nodes of elastic clusters (Senlin clusters API). */
 export const Profile = Type.Object({
@@ -18,7 +17,7 @@ export const Profile = Type.Object({
   metadata: FreeForm,
   by: Id,
   createdAt: Timestamp,
-  updatedAt: OrNull(Timestamp),
+  updatedAt: Nullable(Timestamp),
 });
 export type Profile = Readonly<Static<typeof Profile>>;
 
@@ -32,6 +31,6 @@ export const Policy = Type.Object({
   spec: FreeForm,
   by: Id,
   createdAt: Timestamp,
-  updatedAt: OrNull(Timestamp),
+  updatedAt: Nullable(Timestamp),
 });
 export type Policy = Readonly<Static<typeof Policy>>;

@@ -2,6 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { Timestamp, Count, Id } from "./fields.ts";
 import { FreeForm } from "./profile.ts";
+import { Nullable } from "#shared/model/nullable.ts";
 
 export const ReceiverKind = Type.Enum(["webhook", "message"]);
 
@@ -17,17 +18,17 @@ export const Receiver = Type.Object({
   name: Type.String(),
   kind: ReceiverKind,
   /** Target cluster. For message receivers, `cluster` and `action` are defaults. */
-  cluster: Type.Union([Id, Type.Null()]),
+  cluster: Nullable(Id),
   /** Action name, such as `CLUSTER_SCALE_OUT`. */
-  action: Type.Union([Id, Type.Null()]),
+  action: Nullable(Id),
   params: FreeForm,
   /**
    * The user that the receiver acts as, and their uid (null if no login was needed). They must still be an
    * administrator when it fires.
    */
   by: Id,
-  uid: Type.Union([Count, Type.Null()]),
+  uid: Nullable(Count),
   createdAt: Timestamp,
-  updatedAt: Type.Union([Timestamp, Type.Null()]),
+  updatedAt: Nullable(Timestamp),
 });
 export type Receiver = Readonly<Static<typeof Receiver>>;

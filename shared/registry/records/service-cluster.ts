@@ -1,8 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { Timestamp, Count, Id } from "./fields.ts";
-
-const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
+import { Nullable } from "#shared/model/nullable.ts";
 
 /** Interchangeable services on several hosts (Cinder clusters API). Hosts report their health separately. */
 export const ServiceCluster = Type.Object({
@@ -15,13 +14,13 @@ export const ServiceCluster = Type.Object({
   hosts: Type.Array(Count),
   /** Whether new placements on these services are blocked. */
   disabled: Type.Boolean(),
-  disabledReason: OrNull(Type.String()),
+  disabledReason: Nullable(Type.String()),
   /** Stored and reported as given. */
-  replicationStatus: OrNull(Type.String()),
+  replicationStatus: Nullable(Type.String()),
   frozen: Type.Boolean(),
-  activeBackendId: OrNull(Type.String()),
+  activeBackendId: Nullable(Type.String()),
   createdAt: Timestamp,
   /** Time of the last change to a field other than `hosts`; null if never. */
-  changedAt: OrNull(Timestamp),
+  changedAt: Nullable(Timestamp),
 });
 export type ServiceCluster = Readonly<Static<typeof ServiceCluster>>;

@@ -1,7 +1,7 @@
 import { Type } from "typebox";
 
 import { Authority } from "#shared/registry/records/cluster.ts";
-import { done, refuse } from "./outcome.ts";
+import { done, refuse, recordSet } from "./outcome.ts";
 import { ruleSince } from "./command-rule.ts";
 
 /**
@@ -18,7 +18,7 @@ const set = ruleSince(
       return refuse("change_refused", { what: "change the authority", reason: "it has changed meanwhile" });
     const isForAll = forAll ?? cluster.authority?.forAll;
     state.cluster = { ...cluster, authority: { certificate, key, ...(isForAll && { forAll: isForAll }) } };
-    return done([{ topic: "cluster", op: "set", id: "" }]);
+    return done([recordSet("cluster", "")]);
   },
 );
 

@@ -27,7 +27,7 @@ import {
 } from "#shared/registry/records/instance-policy.ts";
 import { NewMember, pickMemberFields } from "#shared/registry/records/member.ts";
 import { PasswordVerifier } from "#shared/registry/records/user.ts";
-import { done, refuse } from "./outcome.ts";
+import { done, refuse, recordSet } from "./outcome.ts";
 import { newSince, rule } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -114,14 +114,12 @@ const createCluster = rule(NewCluster, (state, command, { at }) => {
     displayName: "Administrator",
     emailAlerts: false,
   });
-  return done(
-    [
-      { topic: "cluster", op: "set", id: "" },
-      { topic: "members", op: "set", id: member.peer },
-      { topic: "users", op: "set", id: admin.name },
-    ],
-    { uid },
-  );
+  const touched = [
+    recordSet("cluster", ""),
+    recordSet("members", member.peer),
+    recordSet("users", admin.name),
+  ];
+  return done(touched, { uid });
 });
 
 const configureCluster = rule(Configuration, (state, command) => {
@@ -159,7 +157,7 @@ const configureCluster = rule(Configuration, (state, command) => {
   };
   if (canonicalJson(changed) === canonicalJson(cluster)) return done([]);
   state.cluster = changed;
-  return done([{ topic: "cluster", op: "set", id: "" }]);
+  return done([recordSet("cluster", "")]);
 });
 
 /** Replica placement relies on racks, so every member needs one. Source: Redis Enterprise's documentation. */
@@ -170,7 +168,4 @@ function validateRackAwareChange(state: RegistryState, desired: boolean): string
   return names.length === 0 ? null : `these members have no rack_id: ${names.join(", ")}`;
 }
 
-export const clusterRules = {
-  "cluster.create": createCluster,
-  "cluster.configure": configureCluster,
-};
+export const clusterRules = { "cluster.create": createCluster, "cluster.configure": configureCluster };

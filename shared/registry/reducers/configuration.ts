@@ -22,7 +22,7 @@ import { encryptionOverhead } from "#shared/registry/queries/logins.ts";
 import { Count, Uuid } from "#shared/registry/records/fields.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/config-version.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { done, refuse, type Refused, type Touched } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted, type Refused, type Touched } from "./outcome.ts";
 import { newSince, ruleSince } from "./command-rule.ts";
 import { withUids } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -51,7 +51,7 @@ const setSharding = ruleSince(
       bucketCount,
       ...(replaces === undefined ? {} : { replaces }),
     });
-    return done([{ topic: "shardings", op: "set", id: SHARDING }]);
+    return done([recordSet("shardings", SHARDING)]);
   },
 );
 
@@ -162,22 +162,18 @@ function addVersion(
   const carried = unaffectedSets.flatMap(({ uuid }) => carryOver(state, uuid, version));
   const buckets = bucketsAfter(content) ?? appliedConfiguration(state)?.buckets;
   state.nextConfigVersion += 1;
-  state.configVersions.set(version, {
-    version,
-    ...content,
-    ...(buckets === undefined ? {} : { buckets }),
-  });
-  const touched: Touched[] = [{ topic: "configVersions", op: "set", id: String(version) }, ...carried];
+  state.configVersions.set(version, { version, ...content, ...(buckets === undefined ? {} : { buckets }) });
+  const touched: Touched[] = [recordSet("configVersions", String(version)), ...carried];
   const newestFirst = [...state.configVersions.keys()].toSorted((a, b) => b - a);
   for (const old of newestFirst.slice(CONFIG_VERSIONS_MAX)) {
     state.configVersions.delete(old);
-    touched.push({ topic: "configVersions", op: "delete", id: String(old) });
+    touched.push(recordDeleted("configVersions", String(old)));
   }
   const sets = new Set(content.replicaSets.map(({ uuid }) => uuid));
   const gone = [...state.masters.keys()].filter((uuid) => !sets.has(uuid));
   for (const replicaset of gone.toSorted(byText)) {
     state.masters.delete(replicaset);
-    touched.push({ topic: "masters", op: "delete", id: replicaset });
+    touched.push(recordDeleted("masters", replicaset));
   }
   return done(touched, { version });
 }
@@ -197,7 +193,7 @@ function carryOver(state: RegistryState, replicaset: string, version: number): T
   };
   if (Object.keys(followed).length === 0) return [];
   state.masters.set(replicaset, { ...primary, ...followed });
-  return [{ topic: "masters", op: "set", id: replicaset }];
+  return [recordSet("masters", replicaset)];
 }
 
 /** Returns the bucket count that storages will use; undefined if there are none. */

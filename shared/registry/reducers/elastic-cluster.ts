@@ -19,8 +19,9 @@ import {
   putNode,
   refreshClusterStatus,
   createNodeInstance,
+  existingNodes,
 } from "./elastic-helpers.ts";
-import { done, refuse, type Refused, type Touched } from "./outcome.ts";
+import { done, refuse, recordDeleted, type Refused } from "./outcome.ts";
 import { ElasticName, checkFreeFormSize } from "./profile.ts";
 import { newSince, ruleSince } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -224,7 +225,7 @@ const join = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { a
   const ids = [...new Set(nodes)];
   const error = checkNodeLimits(state, id, ids.length);
   if (error !== null) return error;
-  const joining = ids.flatMap((node) => state.elasticNodes.get(node) ?? []);
+  const joining = existingNodes(state, ids);
   if (joining.length < ids.length || joining.some(({ cluster, work }) => cluster !== null || work !== null))
     return stalePlan(id);
   const touched = joining.map((node, i) =>
@@ -236,7 +237,7 @@ const join = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { a
 
 /** Detaches nodes from an elastic cluster; they keep running standalone. */
 const leave = ruleSince(2, { id: Uuid, nodes: Nodes }, (state, { id, nodes }, { at }) => {
-  const leaving = [...new Set(nodes)].flatMap((node) => state.elasticNodes.get(node) ?? []);
+  const leaving = existingNodes(state, nodes);
   if (leaving.length === 0 || leaving.some(({ cluster }) => cluster !== id)) return stalePlan(id);
   const touched = leaving.map((node) => putNode(state, { ...node, cluster: null, index: -1, updatedAt: at }));
   return done([...touched, ...refreshClusterStatus(state, id, at)]);
@@ -252,9 +253,9 @@ const remove = ruleSince(2, { id: Uuid }, (state, { id }) => {
   const departures = [...state.departures.values()].filter(({ cluster }) => cluster === id);
   for (const departure of departures) state.departures.delete(departure.id);
   return done([
-    { topic: "elasticClusters", op: "delete", id },
-    ...receivers.map(({ key }): Touched => ({ topic: "receivers", op: "delete", id: key })),
-    ...departures.map((one): Touched => ({ topic: "departures", op: "delete", id: one.id })),
+    recordDeleted("elasticClusters", id),
+    ...receivers.map(({ key }) => recordDeleted("receivers", key)),
+    ...departures.map((one) => recordDeleted("departures", one.id)),
   ]);
 });
 
@@ -269,11 +270,8 @@ const attach = ruleSince(
     if (policies.some((one) => one.policy === policy)) return done([]);
     if (policies.length >= ELASTIC_BINDINGS_MAX)
       return refuse("limit_reached", { what: "policies of one cluster", limit: ELASTIC_BINDINGS_MAX });
-    const next = [
-      ...policies,
-      { id: binding, policy, enabled, lastOp: null, ...(address === undefined ? {} : { address }) },
-    ];
-    return done([putCluster(state, { ...existing, policies: next, updatedAt: at })]);
+    const added = { id: binding, policy, enabled, lastOp: null, ...(address !== undefined && { address }) };
+    return done([putCluster(state, { ...existing, policies: [...policies, added], updatedAt: at })]);
   },
 );
 
@@ -287,12 +285,7 @@ const detach = ruleSince(2, { id: Uuid, policy: Uuid }, (state, { id, policy }, 
 /** Enables or disables an attached policy, or records that it just took part in a resize. */
 const setPolicy = ruleSince(
   2,
-  {
-    id: Uuid,
-    policy: Uuid,
-    enabled: Type.Optional(Type.Boolean()),
-    acted: Type.Optional(Type.Boolean()),
-  },
+  { id: Uuid, policy: Uuid, enabled: Type.Optional(Type.Boolean()), acted: Type.Optional(Type.Boolean()) },
   (state, { id, policy, enabled, acted = false }, { at }) => {
     const existing = state.elasticClusters.get(id);
     if (existing === undefined) return clusterNotFound(id);

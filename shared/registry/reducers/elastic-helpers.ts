@@ -13,7 +13,7 @@ import type {
 } from "#shared/registry/records/elastic-node.ts";
 import { Count, Peer } from "#shared/registry/records/fields.ts";
 import { instanceRules } from "./instance.ts";
-import type { Outcome, Touched } from "./outcome.ts";
+import { recordSet, type Outcome, type Touched } from "./outcome.ts";
 import type { EntryContext } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -111,21 +111,23 @@ export function runInstanceCommand<T extends keyof typeof instanceRules>(
 ): readonly Touched[] {
   // The cast is safe: the signature ties `body` to the rule for `type`.
   const { reduce } = instanceRules[type] as { reduce: (...all: unknown[]) => Outcome };
-  return touchedBy(reduce(state, body, entry));
+  const outcome = reduce(state, body, entry);
+  return outcome.ok ? outcome.touched : [];
 }
 
-function touchedBy(outcome: Outcome): readonly Touched[] {
-  return outcome.ok ? outcome.touched : [];
+/** Looks up nodes, skipping those deleted since planning. */
+export function existingNodes({ elasticNodes }: RegistryState, ids: readonly string[]): ElasticNode[] {
+  return [...new Set(ids)].flatMap((id) => elasticNodes.get(id) ?? []);
 }
 
 export function putNode(state: RegistryState, node: ElasticNode): Touched {
   state.elasticNodes.set(node.id, node);
-  return { topic: "elasticNodes", op: "set", id: node.id };
+  return recordSet("elasticNodes", node.id);
 }
 
 export function putCluster(state: RegistryState, cluster: ElasticCluster): Touched {
   state.elasticClusters.set(cluster.id, cluster);
-  return { topic: "elasticClusters", op: "set", id: cluster.id };
+  return recordSet("elasticClusters", cluster.id);
 }
 
 /** Recomputes an elastic cluster's status and count of busy nodes after its nodes change. */
@@ -152,9 +154,6 @@ export function refreshClusterStatus(
 }
 
 function failureMessageOf({ status }: ElasticCluster): string {
-  if (status === "updating") return WORK_LABELS.update.failure;
-  if (status === "deleting") return WORK_LABELS.delete.failure;
-  if (status === "recovering") return WORK_LABELS.recover.failure;
-  if (status === "operating") return WORK_LABELS.operate.failure;
-  return WORK_LABELS.create.failure;
+  const work = Object.values(WORK_LABELS).find((labels) => labels.status === status);
+  return (work ?? WORK_LABELS.create).failure;
 }

@@ -19,8 +19,9 @@ import {
   refreshClusterStatus,
   createNodeInstance,
   WORK_LABELS,
+  existingNodes,
 } from "./elastic-helpers.ts";
-import { done, refuse, type Touched } from "./outcome.ts";
+import { done, refuse, recordDeleted, type Touched } from "./outcome.ts";
 import { ElasticName, checkFreeFormSize } from "./profile.ts";
 import { ruleSince, type EntryContext } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -321,14 +322,9 @@ function deleteInstance(
   ];
 }
 
-/** Looks up nodes, skipping those deleted since planning. */
-function existingNodes({ elasticNodes }: RegistryState, ids: readonly string[]): readonly ElasticNode[] {
-  return [...new Set(ids)].flatMap((id) => elasticNodes.get(id) ?? []);
-}
-
 function removeNode(state: RegistryState, { id }: ElasticNode): Touched {
   state.elasticNodes.delete(id);
-  return { topic: "elasticNodes", op: "delete", id };
+  return recordDeleted("elasticNodes", id);
 }
 
 function refreshClusters(

@@ -1,18 +1,11 @@
 import { Type } from "typebox";
 
-import { byText, canonicalJson } from "#shared/lib/canonical-order.ts";
-import {
-  GROUP_NAME_CHARS_MAX,
-  GROUPS_MAX,
-  MEMBERS_MAX,
-  REFUSAL_NAMES_MAX,
-  TAG_CHARS_MAX,
-  TAGS_MAX,
-} from "#shared/registry/limits.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { GROUP_NAME_CHARS_MAX, GROUPS_MAX, MEMBERS_MAX, REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { groupByUuid, groupOf } from "#shared/registry/queries/groups.ts";
 import { validateInstancePolicies } from "#shared/registry/queries/instance-policy.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { Peer, Uuid } from "#shared/registry/records/fields.ts";
+import { Peer, Uuid, Tags, sortedTags } from "#shared/registry/records/fields.ts";
 import { AllocPolicy, type NodeGroup } from "#shared/registry/records/group.ts";
 import {
   HostParameterOverrides,
@@ -20,13 +13,11 @@ import {
   omitEmpty,
 } from "#shared/registry/records/instance-policy.ts";
 import { disconnectGroup } from "./network.ts";
-import { done, refuse, type Refused, type Touched } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted, type Refused } from "./outcome.ts";
 import { ruleSince } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Tags follow Ganeti's rules. Group names are stricter because they appear in URL paths. */
-const Tag = Type.String({ minLength: 1, maxLength: TAG_CHARS_MAX, pattern: "^[\\w.+*/:@-]+$" });
-const Tags = Type.Array(Tag, { maxItems: TAGS_MAX });
+/** Group names are stricter than tags because they appear in URL paths. */
 const GroupName = Type.String({ minLength: 1, maxLength: GROUP_NAME_CHARS_MAX, pattern: "^[\\w.-]+$" });
 
 const Details = {
@@ -53,12 +44,12 @@ const createGroup = ruleSince(
       uuid,
       name,
       allocPolicy: alloc_policy,
-      tags: sortedUnique(tags),
+      tags: sortedTags(tags),
       createdAt: at,
       changedAt: at,
       ...omitEmpty({ instancePolicy: own.instance_policy, hostParameters: own.host_parameters }),
     });
-    return done([set(uuid)]);
+    return done([recordSet("groups", uuid)]);
   },
 );
 
@@ -78,7 +69,7 @@ const updateGroup = ruleSince(
       ...existing,
       name: name ?? existing.name,
       allocPolicy: alloc_policy ?? existing.allocPolicy,
-      tags: tags === undefined ? existing.tags : sortedUnique(tags),
+      tags: tags === undefined ? existing.tags : sortedTags(tags),
       ...omitEmpty({
         instancePolicy: own.instance_policy ?? instancePolicy,
         hostParameters: own.host_parameters ?? hostParameters,
@@ -86,7 +77,7 @@ const updateGroup = ruleSince(
     };
     if (canonicalJson(changed) === canonicalJson(found)) return done([]);
     state.groups.set(uuid, { ...changed, changedAt: at });
-    return done([set(uuid)]);
+    return done([recordSet("groups", uuid)]);
   },
 );
 
@@ -100,7 +91,7 @@ const deleteGroup = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
   }
   const networks = disconnectGroup(state, uuid);
   if (!state.groups.delete(uuid)) return done(networks);
-  return done([{ topic: "groups", op: "delete", id: uuid }, ...networks]);
+  return done([recordDeleted("groups", uuid), ...networks]);
 });
 
 /** Moves members into a group atomically. */
@@ -120,7 +111,7 @@ const assignMembers = ruleSince(
       state.members.set(peer, state.groups.has(uuid) ? { ...others, group: uuid } : others);
       return [peer];
     });
-    return done(moved.map((peer) => ({ topic: "members", op: "set", id: peer })));
+    return done(moved.map((peer) => recordSet("members", peer)));
   },
 );
 
@@ -132,26 +123,12 @@ export const groupRules = {
 };
 
 function groupNamed(state: RegistryState, name: string): NodeGroup | undefined {
-  for (const group of state.groups.values()) if (group.name === name) return group;
-  return undefined;
+  return state.groups.values().find((group) => group.name === name);
 }
 
-function validateGroupPolicy(
-  { cluster, groups }: RegistryState,
-  policy?: InstancePolicyOverrides,
-): Refused | null {
+function validateGroupPolicy(state: RegistryState, policy?: InstancePolicyOverrides): Refused | null {
   if (policy === undefined) return null;
-  const reason = validateInstancePolicies(
-    { cluster, groups },
-    { cluster: cluster?.instancePolicy ?? {}, group: policy },
-  );
+  const cluster = state.cluster?.instancePolicy ?? {};
+  const reason = validateInstancePolicies(state, { cluster, group: policy });
   return reason === null ? null : refuse("policy_refused", { reason });
-}
-
-function sortedUnique(tags: readonly string[]): string[] {
-  return [...new Set(tags)].toSorted(byText);
-}
-
-function set(uuid: string): Touched {
-  return { topic: "groups", op: "set", id: uuid };
 }

@@ -1,6 +1,6 @@
 import { Count, Peer, Uuid } from "#shared/registry/records/fields.ts";
 import { INSTANCE_KINDS } from "#shared/model/instances.ts";
-import { done, refuse } from "./outcome.ts";
+import { refuse } from "./outcome.ts";
 import { ruleSince } from "./command-rule.ts";
 import {
   instanceNotFound,
@@ -28,7 +28,7 @@ const migrate = ruleSince(3, { uuid: Uuid, to: Peer }, (state, { uuid, to }, ent
   if (migration !== undefined) return refused("it is being migrated");
   if (host === to) return refused("it is there already");
   const migrating = { ...existing, migration: { to, index: entry.index } };
-  return checkCanMoveTo(state, existing, to) ?? done([putInstance(state, migrating, entry)]);
+  return checkCanMoveTo(state, existing, to) ?? putInstance(state, migrating, entry);
 });
 
 /** Submitted by the target host once it has the full state and the VM is paused on both hosts. */
@@ -44,7 +44,7 @@ const migrated = ruleSince(3, MigrationRef, (state, { uuid, migration: index }, 
   };
   // The VM resumes on the target immediately; the source's disks are resynced afterwards.
   const replica = moved.replica && { replica: { ...moved.replica, state: "behind" as const } };
-  return done([putInstance(state, { ...withoutMigration(existing), ...moved, ...replica }, entry)]);
+  return putInstance(state, { ...withoutMigration(existing), ...moved, ...replica }, entry);
 });
 
 /** Submitted by the source host or the leader to abort a migration; the VM continues on the source. */
@@ -52,7 +52,7 @@ const abortMigration = ruleSince(3, MigrationRef, (state, { uuid, migration: ind
   const existing = state.instances.get(uuid);
   if (existing?.migration?.index !== index) return staleInstance(uuid);
   const { migration: _over, ...staying } = existing;
-  return done([putInstance(state, staying, entry)]);
+  return putInstance(state, staying, entry);
 });
 
 export const instanceMigrationRules = {

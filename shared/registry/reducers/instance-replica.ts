@@ -23,11 +23,11 @@ const mirror = ruleSince(3, { uuid: Uuid, to: Type.Union([Peer, Type.Null()]) },
   if (!DISK_TEMPLATES[diskTemplate].isMirrored) return refused(`its disk template is ${diskTemplate}`);
   if (migration !== undefined) return refused("it is being migrated");
   const { replica: _before, ...unmirrored } = { ...existing, next: null };
-  if (to === null) return done([putInstance(state, unmirrored, entry)]);
+  if (to === null) return putInstance(state, unmirrored, entry);
   if (existing.host === null) return refused("it is changing its host");
   if (existing.host === to) return refused(`it is on ${nameOf(state, to)} itself`);
   const mirrored = { ...unmirrored, replica: newReplica(to, entry) };
-  return checkHostInService(state, name, to) ?? done([putInstance(state, mirrored, entry)]);
+  return checkHostInService(state, name, to) ?? putInstance(state, mirrored, entry);
 });
 
 /** Submitted by the instance's host before it writes unmirrored. `epoch` is the last one it saw, or 0. */
@@ -39,7 +39,7 @@ const behind = ruleSince(3, { uuid: Uuid, host: Peer, epoch: Count }, (state, co
   if (existing.replica === undefined) return done([]);
   const replica = { ...existing.replica, state: "behind", epoch: entry.index } as const;
   const next = existing.next === replica.host ? null : existing.next;
-  return done([putInstance(state, { ...existing, replica, next }, entry)]);
+  return putInstance(state, { ...existing, replica, next }, entry);
 });
 
 /** Submitted by the instance's host once the disk replica is in sync. */
@@ -50,7 +50,7 @@ const caughtUp = ruleSince(
     const existing = state.instances.get(uuid);
     if (existing?.replica?.epoch !== epoch) return staleInstance(uuid);
     const replica = { host: existing.replica.host, epoch, state: now };
-    return done([putInstance(state, { ...existing, replica, made: true }, entry)]);
+    return putInstance(state, { ...existing, replica, made: true }, entry);
   },
 );
 
@@ -65,7 +65,7 @@ const trust = ruleSince(3, { uuid: Uuid }, (state, { uuid }, entry) => {
   }
   if (replica.state !== "behind") return done([]);
   const trusted = { ...replica, state: "mirrored", epoch: entry.index } as const;
-  return done([putInstance(state, { ...existing, replica: trusted }, entry)]);
+  return putInstance(state, { ...existing, replica: trusted }, entry);
 });
 
 export const instanceReplicaRules = {

@@ -1,15 +1,9 @@
 import { Type } from "typebox";
 
 import type { MemberId } from "#shared/lib/ids.ts";
-import { byText, canonicalJson } from "#shared/lib/canonical-order.ts";
+import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import { DISK_TEMPLATES, DiskFormat, INSTANCE_KINDS } from "#shared/model/instances.ts";
-import {
-  INSTANCE_GRACE_S_MAX,
-  INSTANCE_NAME_CHARS_MAX,
-  INSTANCES_MAX,
-  TAG_CHARS_MAX,
-  TAGS_MAX,
-} from "#shared/registry/limits.ts";
+import { INSTANCE_GRACE_S_MAX, INSTANCE_NAME_CHARS_MAX, INSTANCES_MAX } from "#shared/registry/limits.ts";
 import {
   diskOwnerOf,
   instanceNamed,
@@ -20,7 +14,7 @@ import {
 import { validateDiskOptions, withRoundedDiskSizes } from "#shared/registry/queries/disks.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { validateNicAddresses } from "#shared/registry/queries/networks.ts";
-import { Count, Peer, PLAIN_UUID, Uuid } from "#shared/registry/records/fields.ts";
+import { Count, Peer, PLAIN_UUID, Uuid, Tags, sortedTags } from "#shared/registry/records/fields.ts";
 import {
   INSTANCE_FIELDS,
   InstanceTexts,
@@ -29,14 +23,11 @@ import {
   type Instance,
   type Replica,
 } from "#shared/registry/records/instance.ts";
-import { done, refuse, type Refused, type Touched } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted, type Refused, type Done } from "./outcome.ts";
 import { newSince, ruleSince, type EntryContext } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
-const Tags = Type.Array(Type.String({ minLength: 1, maxLength: TAG_CHARS_MAX, pattern: "^[\\w.+*/:@-]+$" }), {
-  maxItems: TAGS_MAX,
-});
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
 const GRACE_S_DEFAULT = 120;
 const { system, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
@@ -95,7 +86,7 @@ const create = ruleSince(
       kind,
       ...spec,
       autoBalance: auto_balance,
-      tags: [...new Set(command.tags)].toSorted(byText),
+      tags: sortedTags(command.tags),
       wanted: desired,
       started: index,
       restarted: 0,
@@ -112,7 +103,7 @@ const create = ruleSince(
       createdAt: at,
       changedAt: at,
     });
-    return done([{ topic: "instances", op: "set", id: uuid }]);
+    return done([recordSet("instances", uuid)]);
   },
 );
 
@@ -136,12 +127,8 @@ const change = ruleSince(
     const { uuid, auto_balance } = command;
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
-    const { autoBalance } = existing;
-    const next: Instance = withRoundedDiskSizes({
-      ...existing,
-      ...fieldsOf(command),
-      autoBalance: auto_balance ?? autoBalance,
-    });
+    const autoBalance = auto_balance ?? existing.autoBalance;
+    const next: Instance = withRoundedDiskSizes({ ...existing, ...fieldsOf(command), autoBalance });
     const error =
       validateInstance(state, next) ?? (command.nics === undefined ? null : checkAddresses(state, next));
     if (error !== null) return error;
@@ -156,7 +143,7 @@ const change = ruleSince(
         });
     }
     if (canonicalJson(next) === canonicalJson(existing)) return done([]);
-    return done([putInstance(state, next, entry)]);
+    return putInstance(state, next, entry);
   },
 );
 
@@ -167,7 +154,7 @@ const rename = ruleSince(2, { uuid: Uuid, name: Name }, (state, { uuid, name }, 
   const holder = instanceNamed(state, name);
   if (holder !== undefined && holder.uuid !== uuid)
     return refuse("instance_exists", { instance: holder.name });
-  return done(name === existing.name ? [] : [putInstance(state, { ...existing, name }, entry)]);
+  return name === existing.name ? done([]) : putInstance(state, { ...existing, name }, entry);
 });
 
 /** Starts an instance, including one that exited by itself. A running instance is unaffected. */
@@ -176,7 +163,7 @@ const start = ruleSince(2, { uuid: Uuid }, (state, { uuid }, entry) => {
   if (existing === undefined) return instanceNotFound(uuid);
   if (existing.deleting) return refuse("instance_not_found", { instance: existing.name });
   if (existing.wanted === "offline") return desiredStateConflict(existing, "start");
-  return done([putInstance(state, { ...existing, wanted: "up", started: entry.index }, entry)]);
+  return putInstance(state, { ...existing, wanted: "up", started: entry.index }, entry);
 });
 
 /** Sets the desired state to `offline` if requested, else to `down`, even from `offline`. */
@@ -187,13 +174,8 @@ const stop = ruleSince(
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
     if (offline && existing.wanted === "up") return desiredStateConflict(existing, "take offline");
-    return done([
-      putInstance(
-        state,
-        { ...withoutMigration(existing), wanted: offline ? "offline" : "down", graceS },
-        entry,
-      ),
-    ]);
+    const desired = offline ? "offline" : "down";
+    return putInstance(state, { ...withoutMigration(existing), wanted: desired, graceS }, entry);
   },
 );
 
@@ -204,9 +186,7 @@ const restart = ruleSince(
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
     if (existing.wanted !== "up") return desiredStateConflict(existing, "restart");
-    return done([
-      putInstance(state, { ...withoutMigration(existing), restarted: entry.index, graceS }, entry),
-    ]);
+    return putInstance(state, { ...withoutMigration(existing), restarted: entry.index, graceS }, entry);
   },
 );
 
@@ -230,9 +210,7 @@ const reinstall = ruleSince(
     const emptied = keepsData && existing.disks.length > 1 ? {} : { made: false, source: null };
     const reinstalled = { installed: entry.index, ...emptied, ...replica };
     const { system: newSystem = existing.system, params: newParams = existing.params } = changes;
-    return done([
-      putInstance(state, { ...existing, system: newSystem, params: newParams, ...reinstalled }, entry),
-    ]);
+    return putInstance(state, { ...existing, system: newSystem, params: newParams, ...reinstalled }, entry);
   },
 );
 
@@ -240,7 +218,7 @@ const reinstall = ruleSince(
 const markDisksCreated = ruleSince(2, { uuid: Uuid }, (state, { uuid }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
-  return done(existing.made ? [] : [putInstance(state, { ...existing, made: true }, entry)]);
+  return existing.made ? done([]) : putInstance(state, { ...existing, made: true }, entry);
 });
 
 /**
@@ -252,19 +230,18 @@ const drop = ruleSince(2, { uuid: Uuid, force: Type.Optional(Type.Boolean()) }, 
   const existing = state.instances.get(uuid);
   if (existing === undefined) return instanceNotFound(uuid);
   const holder = existing.host ?? (existing.released ? null : existing.former);
-  if (force || holder === null || !state.members.has(holder)) return done([remove(state, uuid)]);
+  if (force || holder === null || !state.members.has(holder)) return remove(state, uuid);
   if (existing.deleting) return done([]);
   const stays = existing.host === null ? hostAssignment(existing, holder, entry) : {};
-  return done([
-    putInstance(state, { ...withoutMigration(existing), ...stays, wanted: "down", deleting: true }, entry),
-  ]);
+  const deleting: Instance = { ...withoutMigration(existing), ...stays, wanted: "down", deleting: true };
+  return putInstance(state, deleting, entry);
 });
 
 /** Submitted by the instance's host once it has removed all of the instance's data. */
 const deleted = ruleSince(2, InstanceTerm, (state, { uuid, term }) => {
   const existing = state.instances.get(uuid);
   if (existing?.term !== term || existing.deleting === undefined) return staleInstance(uuid);
-  return done([remove(state, uuid)]);
+  return remove(state, uuid);
 });
 
 /**
@@ -282,11 +259,11 @@ const release = ruleSince(
     if (hostError !== null) return hostError;
     if (existing.host === null) {
       const now = existing.released && next !== null ? hostAssignment(existing, next, entry) : { next };
-      return done([putInstance(state, { ...existing, ...now }, entry)]);
+      return putInstance(state, { ...existing, ...now }, entry);
     }
     if (existing.host === next) return done([]);
     const releasing = { host: null, former: existing.host, next, released: false, term: entry.index };
-    return done([putInstance(state, { ...withoutMigration(existing), ...releasing }, entry)]);
+    return putInstance(state, { ...withoutMigration(existing), ...releasing }, entry);
   },
 );
 
@@ -298,19 +275,14 @@ const released = ruleSince(2, InstanceTerm, (state, { uuid, term }, entry) => {
   const { next } = existing;
   if (next === null && !isPinned(existing)) {
     const free = { host: null, former, next, released: true, term: entry.index };
-    return done([putInstance(state, { ...withoutMigration(existing), ...free }, entry)]);
+    return putInstance(state, { ...withoutMigration(existing), ...free }, entry);
   }
   // If the next host can no longer take the instance, it stays on the previous one.
   const newHost = next !== null && checkCanMoveTo(state, existing, next) === null ? next : former;
   const diskHost = existing.source ?? former;
   const source = isPinned(existing) && existing.made && diskHost !== newHost ? diskHost : null;
-  return done([
-    putInstance(
-      state,
-      { ...withoutMigration(existing), ...hostAssignment(existing, newHost, entry), former, source },
-      entry,
-    ),
-  ]);
+  const assigned = hostAssignment(existing, newHost, entry);
+  return putInstance(state, { ...withoutMigration(existing), ...assigned, former, source }, entry);
 });
 
 /** Submitted by the leader to assign a host, once no host can still be running the instance. */
@@ -324,16 +296,14 @@ const place = ruleSince(2, { ...InstanceTerm, host: Peer }, (state, { uuid, term
     const reason = `its disks are on ${nameOf(state, diskHost)}`;
     return refuse("change_refused", { what: `start ${existing.name} on ${nameOf(state, host)}`, reason });
   }
-  return done([
-    putInstance(state, { ...existing, ...hostAssignment(existing, host, entry), source: null }, entry),
-  ]);
+  return putInstance(state, { ...existing, ...hostAssignment(existing, host, entry), source: null }, entry);
 });
 
 /** Submitted by the new host once all disks have arrived; the source may then delete its copies. */
 const arrived = ruleSince(2, InstanceTerm, (state, { uuid, term }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing?.term !== term || existing.host === null) return staleInstance(uuid);
-  return done([putInstance(state, { ...existing, source: null }, entry)]);
+  return putInstance(state, { ...existing, source: null }, entry);
 });
 
 export const instanceRules = {
@@ -441,14 +411,14 @@ function memoryOn({ instances }: RegistryState, host: MemberId): number {
   return sum;
 }
 
-export function putInstance(state: RegistryState, instance: Instance, { at }: EntryContext): Touched {
+export function putInstance(state: RegistryState, instance: Instance, { at }: EntryContext): Done {
   state.instances.set(instance.uuid, { ...instance, changedAt: at });
-  return { topic: "instances", op: "set", id: instance.uuid };
+  return done([recordSet("instances", instance.uuid)]);
 }
 
-function remove(state: RegistryState, uuid: string): Touched {
+function remove(state: RegistryState, uuid: string): Done {
   state.instances.delete(uuid);
-  return { topic: "instances", op: "delete", id: uuid };
+  return done([recordDeleted("instances", uuid)]);
 }
 
 export function instanceNotFound(instance: string): Refused {

@@ -5,7 +5,7 @@ import { validateJobPredicates } from "#shared/registry/queries/job-filters.ts";
 import { Count, Uuid } from "#shared/registry/records/fields.ts";
 import { FilterAction, JobPredicate } from "#shared/registry/records/job-filter.ts";
 import { Reason } from "#shared/registry/records/job.ts";
-import { done, refuse } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted } from "./outcome.ts";
 import { ruleSince } from "./command-rule.ts";
 
 /** Creates or replaces a job filter. Jobs that this unblocks advance in a separate log entry. */
@@ -28,13 +28,13 @@ const setFilter = ruleSince(
       return refuse("limit_reached", { what: "filters", limit: JOB_FILTERS_MAX });
     const watermark = state.nextJobId - 1;
     state.jobFilters.set(uuid, { uuid, watermark, priority, predicates, action, most, reason });
-    return done([{ topic: "jobFilters", op: "set", id: uuid }]);
+    return done([recordSet("jobFilters", uuid)]);
   },
 );
 
 const deleteFilter = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
   if (!state.jobFilters.delete(uuid)) return refuse("not_found", { what: `the filter ${uuid}` });
-  return done([{ topic: "jobFilters", op: "delete", id: uuid }]);
+  return done([recordDeleted("jobFilters", uuid)]);
 });
 
 export const jobFilterRules = { "job_filter.set": setFilter, "job_filter.delete": deleteFilter };

@@ -5,6 +5,7 @@ import { nextJobTransition, type JobTransition } from "#shared/registry/queries/
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import { endJob, failJob, jobAbandonedError, appendJobLog, advanceJob, type JobContext } from "./job-run.ts";
 import { startPhase, endPhase } from "./job-timeline.ts";
+import { recordSet, recordDeleted } from "./outcome.ts";
 
 /** Advances all jobs in queue order, as far as one log entry's budget allows. */
 export function advanceJobs(context: JobContext): void {
@@ -40,7 +41,7 @@ export function putJob({ state, touched }: Pick<JobContext, "state" | "touched">
   const text = canonicalJson(job);
   const record = JSON.parse(text) as Job;
   setJob(state.jobs, { ...record, size: text.length });
-  touched.push({ topic: "jobs", op: "set", id: String(job.id) });
+  touched.push(recordSet("jobs", String(job.id)));
 }
 
 /** Evicts the oldest finished jobs until one more fits. */
@@ -51,6 +52,6 @@ export function evictFinishedJobs({ state, touched }: JobContext): void {
     if (jobs.size < JOBS_MAX && jobIndex(jobs).chars <= JOBS_CHARS_MAX) return;
     if (!hasEnded(job)) continue;
     dropJob(jobs, job);
-    touched.push({ topic: "jobs", op: "delete", id: String(job.id) });
+    touched.push(recordDeleted("jobs", String(job.id)));
   }
 }

@@ -2,7 +2,12 @@ import type { Refusal } from "#shared/errors/kinds.ts";
 import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { JOB_LOG_CHARS_MAX, JOB_LOG_LINES_MAX, JOB_RESULT_CHARS_MAX } from "#shared/registry/limits.ts";
-import { isConditionMet, isAwaited, unsatisfiableReason } from "#shared/registry/queries/jobs.ts";
+import {
+  isConditionMet,
+  isAwaited,
+  unsatisfiableReason,
+  currentOpIndex,
+} from "#shared/registry/queries/jobs.ts";
 import {
   hasEnded,
   type HostsStep,
@@ -47,7 +52,7 @@ function runSteps(context: JobContext, initial: Job): Job {
   let job = initial;
   for (;;) {
     const { at } = context.entry;
-    const opIndex = job.ops.findIndex((op) => !hasEnded(op));
+    const opIndex = currentOpIndex(job);
     const op = job.ops[opIndex];
     if (op === undefined) return endJob(job, "success", at);
     const [step, ...rest] = op.steps;

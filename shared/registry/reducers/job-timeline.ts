@@ -48,12 +48,9 @@ export function recordTaskOutcome(
   state: Readonly<RegistryState>,
   job: Job,
   { tasks, lenient }: HostsStep,
-  {
-    task,
-    outcome,
-    ran,
-  }: { readonly task: number; readonly outcome: TaskOutcome; readonly ran?: number | undefined },
+  report: { readonly task: number; readonly outcome: TaskOutcome; readonly ran?: number | undefined },
 ): Job {
+  const { task, outcome, ran } = report;
   const last = openPhase(job);
   const firstFailed = tasks.findIndex((one) => one.outcome?.ok === false);
   if (last === null || (firstFailed !== -1 && (outcome.ok || firstFailed < task))) return job;

@@ -19,7 +19,12 @@ import {
   MEMBERS_MAX,
 } from "#shared/registry/limits.ts";
 import { Expectation } from "#shared/registry/envelope.ts";
-import { awaitedStep, finishesOnSubmit, isJobRunning } from "#shared/registry/queries/jobs.ts";
+import {
+  awaitedStep,
+  finishesOnSubmit,
+  isJobRunning,
+  currentOpIndex,
+} from "#shared/registry/queries/jobs.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { Count, Peer, UserName } from "#shared/registry/records/fields.ts";
 import {
@@ -91,6 +96,13 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
     return done(dedupeTouched(context.touched), value);
   };
 
+  /** Stores a changed job, then advances all jobs that can proceed. */
+  const updateJob = (state: RegistryState, entry: EntryContext, job: Job): Outcome<EmptyResult> =>
+    withJobContext(state, entry, (context) => {
+      putJob(context, job);
+      return NOTHING;
+    });
+
   /** Creates a job and returns its ID. Steps that need no waiting run in the same log entry. */
   const submit = ruleSince(2, NewJob, (state, command, entry): Outcome<{ readonly id: number }> => {
     const { ops } = command;
@@ -148,17 +160,14 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
       const job = state.jobs.get(id);
       const step = job?.turn === turn ? awaitedStep(job) : null;
       if (job === undefined || step?.do !== "hosts" || step.tasks[task]?.outcome !== null) return done([]);
-      const opIndex = job.ops.findIndex((op) => !hasEnded(op));
+      const opIndex = currentOpIndex(job);
       const withLog = appendJobLog(job, opIndex, log, entry.at);
       const updated =
         outcome === undefined ? withLog : recordTaskOutcome(state, withLog, step, { task, outcome, ran });
-      return withJobContext(state, entry, (context) => {
-        const tasks = step.tasks.map((one, i) =>
-          i === task && outcome !== undefined ? { ...one, outcome } : one,
-        );
-        putJob(context, withStep(updated, opIndex, { ...step, tasks }));
-        return NOTHING;
-      });
+      const tasks = step.tasks.map((one, i) =>
+        i === task && outcome !== undefined ? { ...one, outcome } : one,
+      );
+      return updateJob(state, entry, withStep(updated, opIndex, { ...step, tasks }));
     },
   );
 
@@ -185,12 +194,9 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
         outcome === null && from.includes(peer);
       const tasks = step.tasks.map((task) => (isMoved(task) ? { ...task, peer: to } : task));
       const gone = step.tasks.find(isMoved)?.peer ?? to;
-      const opIndex = job.ops.findIndex((op) => !hasEnded(op));
-      return withJobContext(state, entry, (context) => {
-        const moved = withStep(job, opIndex, { ...step, tasks });
-        putJob(context, { ...recordTakeover(state, moved, gone, entry.at), turn: turn + 1 });
-        return NOTHING;
-      });
+      const opIndex = currentOpIndex(job);
+      const moved = withStep(job, opIndex, { ...step, tasks });
+      return updateJob(state, entry, { ...recordTakeover(state, moved, gone, entry.at), turn: turn + 1 });
     },
   );
 
@@ -204,10 +210,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
       if (job === undefined || step?.do !== "plan") return done([]);
       const refused = checkPlannedSteps(steps);
       if (refused !== null) return refused;
-      return withJobContext(state, entry, (context) => {
-        putJob(context, withoutStep(endPhase(job, entry.at), steps.map(stepOf)));
-        return NOTHING;
-      });
+      return updateJob(state, entry, withoutStep(endPhase(job, entry.at), steps.map(stepOf)));
     },
   );
 
@@ -228,7 +231,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
         for (const { id, turn, steps, log = [] } of all) {
           const job = state.jobs.get(id);
           if (job?.turn !== turn || awaitedStep(job)?.do !== "plan") continue;
-          const opIndex = job.ops.findIndex((op) => !hasEnded(op));
+          const opIndex = currentOpIndex(job);
           const updated = appendJobLog(job, opIndex, log, entry.at);
           const error = checkPlannedSteps(steps);
           putJob(
@@ -321,16 +324,13 @@ function checkPlannedSteps(steps: Static<typeof NewSteps>): Refused | null {
 function handleTimeout(context: JobContext, initial: Job, step: JobStep): Job {
   const { state, entry } = context;
   const job = recordNodeWaits(state, initial, step, entry.at);
-  const opIndex = job.ops.findIndex((op) => !hasEnded(op));
+  const opIndex = currentOpIndex(job);
   if (step.do === "pause" || (step.do === "until" && step.lenient === true))
     return withoutStep(endPhase(job, entry.at));
-  if (step.do !== "hosts")
-    return abort(
-      context,
-      job,
-      opIndex,
-      jobAbandonedError(job, "what it waited for has not come about in time"),
-    );
+  if (step.do !== "hosts") {
+    const error = jobAbandonedError(job, "what it waited for has not come about in time");
+    return abort(context, job, opIndex, error);
+  }
   const timeoutOutcome = (peer: MemberId): TaskOutcome => {
     const error: Refusal = { kind: "peer_timeout", facts: { peer: nameOf(state, peer) } };
     return { ok: false, error };
@@ -339,16 +339,14 @@ function handleTimeout(context: JobContext, initial: Job, step: JobStep): Job {
     task.outcome === null ? { ...task, outcome: timeoutOutcome(task.peer) } : task,
   );
   const task = step.tasks.findIndex(({ outcome }) => outcome === null);
-  const updated = recordTaskOutcome(state, job, step, {
-    task,
-    outcome: timeoutOutcome(step.tasks[task]?.peer ?? ""),
-  });
+  const outcome = timeoutOutcome(step.tasks[task]?.peer ?? "");
+  const updated = recordTaskOutcome(state, job, step, { task, outcome });
   return withStep(updated, opIndex, { ...step, tasks });
 }
 
 /** Completes the job's current step and inserts `others` in its place. */
 function withoutStep(job: Job, others: readonly JobStep[] = []): Job {
-  const opIndex = job.ops.findIndex((op) => !hasEnded(op));
+  const opIndex = currentOpIndex(job);
   const ops = job.ops.map((op, i) =>
     i === opIndex ? { ...op, steps: [...others, ...op.steps.slice(1)] } : op,
   );

@@ -4,7 +4,7 @@ import { ENCRYPT_BATCH_NODES_MAX } from "#shared/registry/limits.ts";
 import { LOGINS_LEVEL, loginKeyOf } from "#shared/registry/queries/logins.ts";
 import { Count, Id, Uuid } from "#shared/registry/records/fields.ts";
 import { EncryptedLogin, type RegisteredNode } from "#shared/registry/records/node.ts";
-import { done, refuse, type Touched } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted, type Touched } from "./outcome.ts";
 import { ruleSince } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
@@ -21,9 +21,8 @@ const useKey = ruleSince(
     const hadNodes = state.topicVersions.nodes > 0;
     state.loginKeys.clear();
     state.loginKeys.set(id, { id, asOf: as_of, clearUntil: existing?.clearUntil ?? (hadNodes ? index : 0) });
-    const gone: Touched[] =
-      existing === null || existing.id === id ? [] : [{ ...set(existing.id), op: "delete" }];
-    return done([...gone, set(id)]);
+    const gone = existing === null || existing.id === id ? [] : [recordDeleted("loginKeys", existing.id)];
+    return done([...gone, recordSet("loginKeys", id)]);
   },
 );
 
@@ -46,7 +45,7 @@ const encryptLogins = ruleSince(
     const existing = loginKeyOf(state);
     if (existing === null || !result.wereClear) return { ...done([]), rewritten: result.rewritten };
     state.loginKeys.set(existing.id, { ...existing, clearUntil: index });
-    return { ...done([set(existing.id)]), rewritten: result.rewritten };
+    return { ...done([recordSet("loginKeys", existing.id)]), rewritten: result.rewritten };
   },
 );
 
@@ -64,7 +63,7 @@ function encryptStaged(state: RegistryState, nodes: readonly EncryptedNode[]): R
     if (existing === undefined || versionOf(state, "nodes", uuid) !== as_of) continue;
     wereClear ||= isClear(existing, encrypted);
     state.nodes.set(uuid, withEncryptedLogins(existing, encrypted));
-    rewritten.push({ topic: "nodes", op: "set", id: uuid });
+    rewritten.push(recordSet("nodes", uuid));
   }
   return { rewritten, wereClear };
 }
@@ -85,7 +84,7 @@ function encryptInVersion(
     return withEncryptedLogins(node, encrypted);
   });
   state.configVersions.set(version, { ...existing, nodes: rewritten });
-  return { rewritten: [{ topic: "configVersions", op: "set", id: String(version) }], wereClear };
+  return { rewritten: [recordSet("configVersions", String(version))], wereClear };
 }
 
 function isClear({ user, replUser }: RegisteredNode, encrypted: EncryptedNode): boolean {
@@ -104,11 +103,4 @@ function withEncryptedLogins(node: RegisteredNode, { user, repl_user }: Encrypte
   };
 }
 
-function set(id: string): Touched {
-  return { topic: "loginKeys", op: "set", id };
-}
-
-export const loginRules = {
-  "login_key.use": useKey,
-  "logins.seal": encryptLogins,
-};
+export const loginRules = { "login_key.use": useKey, "logins.seal": encryptLogins };

@@ -12,11 +12,13 @@ import {
 import { UserName } from "#shared/registry/records/fields.ts";
 import { TokenKeys } from "#shared/registry/records/token.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
-import { done, refuse, type Touched } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted, type Touched } from "./outcome.ts";
 import { newSince, ruleSince } from "./command-rule.ts";
 import { TokenId } from "./token.ts";
 import { Login } from "#shared/registry/records/user.ts";
 import { isLoginValid } from "#shared/registry/permissions.ts";
+
+const TokenFields = { id: TokenId, keys: TokenKeys, user: UserName, login: Login };
 
 /**
  * Creates a login token. Evicts long-expired tokens and, at the limit, the user's oldest, whose holders must log in
@@ -25,10 +27,7 @@ import { isLoginValid } from "#shared/registry/permissions.ts";
 const create = ruleSince(
   2,
   {
-    id: TokenId,
-    keys: TokenKeys,
-    user: UserName,
-    login: Login,
+    ...TokenFields,
     ttl_ms: Type.Integer({ minimum: 1, maximum: LOGIN_TOKEN_TTL_MS_MAX }),
     parent: newSince(3, Type.Optional(TokenId)),
   },
@@ -53,7 +52,7 @@ const create = ruleSince(
     const expiresAt = epochMs(Math.min(at + ttl_ms, from?.expiresAt ?? Infinity));
     const created = { id, keys, user, login, createdAt: at, expiresAt };
     loginTokens.set(id, parent === undefined ? created : { ...created, parent });
-    return done([...gone, { topic: "loginTokens", op: "set", id }]);
+    return done([...gone, recordSet("loginTokens", id)]);
   },
 );
 
@@ -61,10 +60,7 @@ const create = ruleSince(
 const issue = ruleSince(
   3,
   {
-    id: TokenId,
-    keys: TokenKeys,
-    user: UserName,
-    login: Login,
+    ...TokenFields,
     ttl_ms: Type.Integer({ minimum: 1, maximum: SCRIPT_TOKEN_TTL_MS_MAX }),
     note: Type.String({ minLength: 1, maxLength: 128 }),
   },
@@ -80,7 +76,7 @@ const issue = ruleSince(
     const gone = deleteLoginTokens(loginTokens, ended);
     const expiresAt = epochMs(at + ttl_ms);
     loginTokens.set(id, { id, keys, user, login, createdAt: at, expiresAt, note });
-    return done([{ topic: "loginTokens", op: "set", id }, ...gone], { expires_at: expiresAt });
+    return done([recordSet("loginTokens", id), ...gone], { expires_at: expiresAt });
   },
 );
 
@@ -100,7 +96,7 @@ export function deleteLoginTokens(tokens: Tokens, ended: readonly LoginToken[]):
   for (const { id } of gone) for (const child of children.get(id) ?? []) gone.add(child);
   const ids = [...gone].map(({ id }) => id).toSorted(byText);
   for (const id of ids) tokens.delete(id);
-  return ids.map((id) => ({ topic: "loginTokens", op: "delete", id }));
+  return ids.map((id) => recordDeleted("loginTokens", id));
 }
 
 const revoke = ruleSince(2, { id: TokenId }, ({ loginTokens }, { id }) => {

@@ -2,7 +2,7 @@ import { instanceName } from "#shared/registry/queries/nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { ENGINES_INHERITED_SINCE, type Member } from "#shared/registry/records/member.ts";
 import { LOGIN_FIELDS, type RegisteredNode, type EncryptedLogin } from "#shared/registry/records/node.ts";
-import type { Touched } from "./outcome.ts";
+import { recordSet, recordDeleted, type Touched } from "./outcome.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /**
@@ -18,7 +18,7 @@ export function vacateMemberSlot(
   state.members.delete(replaced.peer);
   state.tombstones.set(replaced.peer, index);
   return [
-    { topic: "members", op: "delete", id: replaced.peer },
+    recordDeleted("members", replaced.peer),
     ...moveRegistration(state, replaced.uuid, to),
     ...(state.level < ENGINES_INHERITED_SINCE ? [] : renameEngines(state, replaced, to.name)),
   ];
@@ -35,9 +35,9 @@ function moveRegistration(
   state.nodes.delete(from);
   const moved = from === uuid ? node : { ...node, ...movedLogins(node) };
   state.nodes.set(uuid, { ...moved, uuid, hostname: name, name: instanceName(name) });
-  const set: Touched = { topic: "nodes", op: "set", id: uuid };
+  const set = recordSet("nodes", uuid);
   if (from === uuid) return [set];
-  return [{ topic: "nodes", op: "delete", id: from }, set, ...moveRoles(state, from, uuid)];
+  return [recordDeleted("nodes", from), set, ...moveRoles(state, from, uuid)];
 }
 
 export function renameNodes(state: RegistryState, host: Member, hostname: string): Touched[] {
@@ -61,7 +61,7 @@ function renameNode(
   const node = state.nodes.get(uuid);
   if (node?.hostname !== before || changes.hostname === before) return [];
   state.nodes.set(uuid, { ...node, ...changes });
-  return [{ topic: "nodes", op: "set", id: uuid }];
+  return [recordSet("nodes", uuid)];
 }
 
 /** Encrypted logins are bound to their original node, so its UUID is stored with them when they move. */
@@ -84,11 +84,11 @@ function moveRoles(state: RegistryState, from: string, to: string): Touched[] {
     const moved = (uuid: string): string => (uuid === from ? to : uuid);
     const nodes = set.nodes.map((node) => ({ ...node, uuid: moved(node.uuid) }));
     state.replicaSets.set(set.uuid, { ...set, master: moved(set.master), nodes });
-    touched.push({ topic: "replicaSets", op: "set", id: set.uuid });
+    touched.push(recordSet("replicaSets", set.uuid));
   }
   if (state.routers.delete(from)) {
     state.routers.set(to, { uuid: to });
-    touched.push({ topic: "routers", op: "delete", id: from }, { topic: "routers", op: "set", id: to });
+    touched.push(recordDeleted("routers", from), recordSet("routers", to));
   }
   return touched;
 }

@@ -5,7 +5,7 @@ import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 import { Peer } from "#shared/registry/records/fields.ts";
 import { HostParameterOverrides, omitEmpty } from "#shared/registry/records/instance-policy.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { done, refuse } from "./outcome.ts";
+import { done, refuse, recordSet } from "./outcome.ts";
 import { ruleSince } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -59,7 +59,7 @@ const assignRole = ruleSince(2, NewRole, (state, command) => {
     was === is ? [] : [`${flag}=${is ? "True" : "False"}`],
   );
   return done(
-    [peer, ...promoted.map((other) => other.peer)].map((id) => ({ topic: "members", op: "set", id })),
+    [peer, ...promoted.map((other) => other.peer)].map((id) => recordSet("members", id)),
     { changed: changed.join(), promoted: promoted.map(({ name }) => name).join() },
   );
 });
@@ -67,13 +67,12 @@ const assignRole = ruleSince(2, NewRole, (state, command) => {
 const configureHost = ruleSince(
   2,
   { peer: Peer, host_parameters: HostParameterOverrides },
-  (state, command) => {
-    const { peer, host_parameters } = command;
+  (state, { peer, host_parameters }) => {
     const member = state.members.get(peer);
     if (member === undefined) return refuse("member_not_found", { peer });
     const { hostParameters: _before, ...existing } = member;
     state.members.set(peer, { ...existing, ...omitEmpty({ hostParameters: host_parameters }) });
-    return done([{ topic: "members", op: "set", id: peer }]);
+    return done([recordSet("members", peer)]);
   },
 );
 

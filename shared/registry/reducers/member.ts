@@ -13,7 +13,7 @@ import {
   type Member,
 } from "#shared/registry/records/member.ts";
 import { checkAdmission, Candidate } from "./join-admission.ts";
-import { done, refuse, type Refused, type Touched } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted, type Refused, type Touched } from "./outcome.ts";
 import { vacateMemberSlot, renameNodes } from "./member-replacement.ts";
 import { newSince, rule } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -75,11 +75,11 @@ const addMember = rule(Candidate, (state, command, { index, at, by }) => {
     ...inheritedMemberFields(replaced ?? existing, state.level),
     ...(state.level < ORIGINS_SINCE ? {} : { from: originOf(state, by, at) }),
   });
-  touched.push(set(peer));
+  touched.push(recordSet("members", peer));
   const token = command.token === undefined ? undefined : state.tokens.get(command.token);
   if (token?.usedBy === null) {
     state.tokens.set(token.id, { ...token, usedBy: peer, usedAt: at });
-    touched.push({ topic: "tokens", op: "set", id: token.id });
+    touched.push(recordSet("tokens", token.id));
   }
   return done(touched, { uid });
 });
@@ -90,7 +90,7 @@ const activateMember = rule({ peer: Peer }, (state, { peer }) => {
   if (existing === undefined) return refuseAbsent(state, peer);
   if (existing.status === "active") return done([]);
   state.members.set(peer, { ...existing, status: "active", failedAt: null });
-  return done([set(peer)]);
+  return done([recordSet("members", peer)]);
 });
 
 /**
@@ -102,7 +102,7 @@ const setFailed = rule({ peer: Peer, failed: Type.Boolean() }, (state, { peer, f
   if (existing === undefined) return refuseAbsent(state, peer);
   if ((existing.failedAt !== null) === failed || !ownsMemberSlot(existing)) return done([]);
   state.members.set(peer, { ...existing, failedAt: failed ? at : null });
-  return done([set(peer)]);
+  return done([recordSet("members", peer)]);
 });
 
 const updateMember = rule(Update, (state, command) => {
@@ -126,7 +126,7 @@ const updateMember = rule(Update, (state, command) => {
     ...(flash_bytes === undefined ? {} : { flash_bytes }),
     ...(engines.length === 0 ? {} : { engines }),
   });
-  return done([set(peer), ...renameNodes(state, existing, name)]);
+  return done([recordSet("members", peer), ...renameNodes(state, existing, name)]);
 });
 
 /** A member's rack cannot change once set, since placements depend on it (Redis Enterprise documentation). */
@@ -154,7 +154,7 @@ const configureMember = rule(Configuration, (state, command) => {
   };
   if (canonicalJson(changed) === canonicalJson(before)) return done([]);
   state.members.set(peer, changed);
-  return done([set(peer)]);
+  return done([recordSet("members", peer)]);
 });
 
 /**
@@ -168,17 +168,13 @@ const removeMember = rule({ peer: Peer }, (state, { peer }, { index }) => {
   }
   state.members.delete(peer);
   state.tombstones.set(peer, index);
-  return done([{ topic: "members", op: "delete", id: peer }]);
+  return done([recordDeleted("members", peer)]);
 });
 
 function refuseAbsent(state: RegistryState, peer: string): Refused {
   return state.tombstones.has(peer)
     ? refuse("member_removed", { peer })
     : refuse("member_not_found", { peer });
-}
-
-function set(peer: string): Touched {
-  return { topic: "members", op: "set", id: peer };
 }
 
 export const memberRules = {

@@ -7,21 +7,18 @@ import {
   NETWORK_ADDRESSES_MAX,
   NETWORKS_MAX,
   REFUSAL_NAMES_MAX,
-  TAG_CHARS_MAX,
-  TAGS_MAX,
 } from "#shared/registry/limits.ts";
 import { groupByUuid, groupOf } from "#shared/registry/queries/groups.ts";
 import { sortedAddresses, instancesIn, validateNetwork } from "#shared/registry/queries/networks.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
-import { Address, Uuid } from "#shared/registry/records/fields.ts";
+import { Address, Uuid, Tags, sortedTags } from "#shared/registry/records/fields.ts";
 import { LinkMode, type Network } from "#shared/registry/records/network.ts";
-import { done, refuse, type Touched } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted, type Touched } from "./outcome.ts";
 import { ruleSince } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Network names appear in URL paths. */
 const Name = Type.String({ minLength: 1, maxLength: GROUP_NAME_CHARS_MAX, pattern: "^[\\w.-]+$" });
-const Tag = Type.String({ minLength: 1, maxLength: TAG_CHARS_MAX, pattern: "^[\\w.+*/:@-]+$" });
 const Addresses = Type.Optional(Type.Array(Address, { maxItems: NETWORK_ADDRESSES_MAX }));
 /** Null clears the value. */
 const OptionalAddress = Type.Optional(Type.Union([Address, Type.Null()]));
@@ -35,14 +32,7 @@ const Details = {
 
 const createNetwork = ruleSince(
   2,
-  {
-    uuid: Uuid,
-    name: Name,
-    subnet: Address,
-    ...Details,
-    reserve: Addresses,
-    tags: Type.Optional(Type.Array(Tag, { maxItems: TAGS_MAX })),
-  },
+  { uuid: Uuid, name: Name, subnet: Address, ...Details, reserve: Addresses, tags: Type.Optional(Tags) },
   (state, command, { at }) => {
     const { uuid, name, subnet, reserve = [], tags = [] } = command;
     const { gateway = null, subnet6 = null, gateway6 = null, mac_prefix: macPrefix = null } = command;
@@ -54,9 +44,8 @@ const createNetwork = ruleSince(
     const reason = validateNetwork({ ...own, reserved: reserve });
     if (reason !== null) return refuse("network_refused", { reason });
     const reserved = sortedAddresses(numbersOf(reserve));
-    const sorted = [...new Set(tags)].toSorted(byText);
-    state.networks.set(uuid, { ...own, reserved, tags: sorted, createdAt: at, changedAt: at });
-    return done([set(uuid)]);
+    state.networks.set(uuid, { ...own, reserved, tags: sortedTags(tags), createdAt: at, changedAt: at });
+    return done([recordSet("networks", uuid)]);
   },
 );
 
@@ -92,7 +81,7 @@ const deleteNetwork = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
     return refuse("network_in_use", { network: existing.name, by: groups.slice(0, REFUSAL_NAMES_MAX) });
   }
   state.networks.delete(uuid);
-  return done([{ topic: "networks", op: "delete", id: uuid }]);
+  return done([recordDeleted("networks", uuid)]);
 });
 
 /** Connects a node group to a network, or updates the existing connection. */
@@ -110,12 +99,8 @@ const connect = ruleSince(
     if (existing === undefined) return refuse("network_not_found", { network: uuid });
     if (groupByUuid(state, group) === undefined) return refuse("group_not_found", { group });
     const links = [...existing.links.filter((one) => one.group !== group), { group, mode, link, vlan }];
-    return put(
-      state,
-      existing,
-      { ...existing, links: links.toSorted((a, b) => byText(a.group, b.group)) },
-      at,
-    );
+    links.sort((a, b) => byText(a.group, b.group));
+    return put(state, existing, { ...existing, links }, at);
   },
 );
 
@@ -131,12 +116,7 @@ const disconnect = ruleSince(2, { uuid: Uuid, group: Uuid }, (state, { uuid, gro
     const names = users.slice(0, REFUSAL_NAMES_MAX).map(({ name }) => name);
     return refuse("network_in_use", { network: existing.name, by: names });
   }
-  return put(
-    state,
-    existing,
-    { ...existing, links: existing.links.filter((one) => one.group !== group) },
-    at,
-  );
+  return put(state, existing, withoutLink(existing, group), at);
 });
 
 export const networkRules = {
@@ -151,15 +131,18 @@ export function disconnectGroup(state: RegistryState, group: string): Touched[] 
   const connected = [...state.networks.values()].filter(({ links }) =>
     links.some((one) => one.group === group),
   );
-  for (const one of connected)
-    state.networks.set(one.uuid, { ...one, links: one.links.filter((link) => link.group !== group) });
-  return connected.map(({ uuid }) => set(uuid)).toSorted((a, b) => byText(a.id, b.id));
+  for (const one of connected) state.networks.set(one.uuid, withoutLink(one, group));
+  return connected.map(({ uuid }) => recordSet("networks", uuid)).toSorted((a, b) => byText(a.id, b.id));
+}
+
+function withoutLink(network: Network, group: string): Network {
+  return { ...network, links: network.links.filter((link) => link.group !== group) };
 }
 
 function put(state: RegistryState, existing: Network, changed: Network, at: Network["changedAt"]) {
   if (canonicalJson(changed) === canonicalJson(existing)) return done([]);
   state.networks.set(existing.uuid, { ...changed, changedAt: at });
-  return done([set(existing.uuid)]);
+  return done([recordSet("networks", existing.uuid)]);
 }
 
 function networkNamed({ networks }: RegistryState, name: string): Network | undefined {
@@ -168,8 +151,4 @@ function networkNamed({ networks }: RegistryState, name: string): Network | unde
 
 function numbersOf(addresses: readonly string[]): number[] {
   return addresses.map(parseIpv4).filter((one) => one !== null);
-}
-
-function set(uuid: string): Touched {
-  return { topic: "networks", op: "set", id: uuid };
 }

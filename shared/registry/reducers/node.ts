@@ -1,13 +1,12 @@
 import { Type } from "typebox";
 
-import type { Refusal } from "#shared/errors/kinds.ts";
 import { canonicalJson } from "#shared/lib/canonical-order.ts";
 import { LOGIN_CHARS_MAX, NODES_MAX, NODE_CFG_BYTES_MAX } from "#shared/registry/limits.ts";
 import { detectedNode } from "#shared/registry/queries/nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
 import { EncryptedLogin, type RegisteredNode } from "#shared/registry/records/node.ts";
-import { done, refuse, type Touched } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted } from "./outcome.ts";
 import { newSince, rule } from "./command-rule.ts";
 
 type Cfg = RegisteredNode["cfg"];
@@ -31,13 +30,9 @@ const Registration = {
   cfg: NodeCfg,
 };
 const Update = {
-  uuid: Uuid,
+  ...Registration,
   zone_id: Type.Optional(Type.Integer()),
   uri: Type.Optional(Uri),
-  user: Type.Optional(Login),
-  repl_user: Type.Optional(Login),
-  sealed_user: encryptedLogin(),
-  sealed_repl_user: encryptedLogin(),
   cfg: Type.Optional(NodeCfg),
 };
 
@@ -54,7 +49,7 @@ const registerNode = rule(Registration, (state, command) => {
   if (!state.zones.has(zone_id)) return refuse("zone_not_found", { zone: String(zone_id) });
   if (state.nodes.size >= NODES_MAX) return refuse("limit_reached", { what: "nodes", limit: NODES_MAX });
   const cfg = canonicalCfg(command.cfg);
-  if (cfg === null) return { ok: false, refusal: CFG_TOO_LARGE };
+  if (cfg === null) return CFG_TOO_LARGE;
   // Keep the keys sorted, as in a snapshot, so this record and its updates take the `canonicalJson` fast path.
   state.nodes.set(uuid, {
     cfg,
@@ -66,7 +61,7 @@ const registerNode = rule(Registration, (state, command) => {
     uuid,
     zoneId: zone_id,
   });
-  return done([set(uuid)]);
+  return done([recordSet("nodes", uuid)]);
 });
 
 /** Updates the given fields of a node (Orchestrator API reference, PUT); `cfg` is replaced as a whole. */
@@ -79,7 +74,7 @@ const updateNode = rule(Update, (state, command) => {
     return refuse("zone_not_found", { zone: String(zone_id) });
   }
   const cfg = command.cfg === undefined ? existing.cfg : canonicalCfg(command.cfg);
-  if (cfg === null) return { ok: false, refusal: CFG_TOO_LARGE };
+  if (cfg === null) return CFG_TOO_LARGE;
   state.nodes.set(uuid, {
     ...existing,
     zoneId: zone_id ?? existing.zoneId,
@@ -88,7 +83,7 @@ const updateNode = rule(Update, (state, command) => {
     ...(replUser === undefined ? {} : { replUser }),
     cfg,
   });
-  return done([set(uuid)]);
+  return done([recordSet("nodes", uuid)]);
 });
 
 /**
@@ -100,14 +95,11 @@ const unregisterNode = rule({ uuid: Uuid }, (state, { uuid }) => {
   const replicaset = setOfNode(state, uuid)?.uuid;
   if (replicaset !== undefined) return refuse("node_in_use", { node: uuid, replicaset });
   state.nodes.delete(uuid);
-  const gone: Touched = { topic: "nodes", op: "delete", id: uuid };
-  return done(state.routers.delete(uuid) ? [gone, { topic: "routers", op: "delete", id: uuid }] : [gone]);
+  const gone = recordDeleted("nodes", uuid);
+  return done(state.routers.delete(uuid) ? [gone, recordDeleted("routers", uuid)] : [gone]);
 });
 
-const CFG_TOO_LARGE: Refusal = {
-  kind: "too_large",
-  facts: { what: "cfg", limit_bytes: NODE_CFG_BYTES_MAX },
-};
+const CFG_TOO_LARGE = refuse("too_large", { what: "cfg", limit_bytes: NODE_CFG_BYTES_MAX });
 
 /**
  * Returns `cfg` after a canonical JSON round trip, or null if too large. Agents thus serve the same bytes whether they
@@ -119,10 +111,6 @@ function canonicalCfg(cfg: Cfg): Cfg | null {
   const mayBeTooLarge = text.length * 3 > NODE_CFG_BYTES_MAX;
   if (mayBeTooLarge && new TextEncoder().encode(text).byteLength > NODE_CFG_BYTES_MAX) return null;
   return JSON.parse(text) as Cfg;
-}
-
-function set(uuid: string): Touched {
-  return { topic: "nodes", op: "set", id: uuid };
 }
 
 export const nodeRules = {

@@ -3,12 +3,15 @@ import type { ResultValue, Change } from "#shared/registry/state.ts";
 
 export type Touched = Pick<Change, "topic" | "op" | "id">;
 
+export const recordSet = (topic: Change["topic"], id: string): Touched => ({ topic, op: "set", id });
+export const recordDeleted = (topic: Change["topic"], id: string): Touched => ({ topic, op: "delete", id });
+
 export interface Refused {
   readonly ok: false;
   readonly refusal: Refusal;
 }
 
-interface Done<A> {
+export interface Done<A = EmptyResult> {
   readonly ok: true;
   readonly value: A;
   readonly touched: readonly Touched[];
@@ -25,7 +28,7 @@ export function refuse<K extends ErrorKind>(kind: K, facts: ErrorFacts[K]): Refu
   return { ok: false, refusal: { kind, facts } as Refusal };
 }
 
-export function done(touched: readonly Touched[]): Done<EmptyResult>;
+export function done(touched: readonly Touched[]): Done;
 export function done<A extends ResultValue>(touched: readonly Touched[], value: A): Done<A>;
 export function done(touched: readonly Touched[], value: ResultValue = {}): Done<ResultValue> {
   return { ok: true, value, touched };

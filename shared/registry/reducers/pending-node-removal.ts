@@ -6,8 +6,8 @@ import type { PendingNodeRemoval } from "#shared/registry/records/pending-node-r
 import { Uuid } from "#shared/registry/records/fields.ts";
 import { elasticClusterRules } from "./elastic-cluster.ts";
 import { elasticNodeRules } from "./elastic-node.ts";
-import { putCluster } from "./elastic-helpers.ts";
-import { done, type Outcome, type Touched } from "./outcome.ts";
+import { putCluster, existingNodes } from "./elastic-helpers.ts";
+import { done, recordSet, recordDeleted, type Outcome, type Touched } from "./outcome.ts";
 import { ruleSince, type EntryContext } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -20,14 +20,13 @@ const hold = ruleSince(
   (state, { id, action, nodes, destroys }) => {
     const cluster = state.elasticClusters.get(id);
     if (cluster?.action !== action) return done([]);
-    const departing = [...new Set(nodes)].flatMap((node) => state.elasticNodes.get(node) ?? []);
-    const own = departing.filter((node) => node.cluster === id);
+    const own = existingNodes(state, nodes).filter((node) => node.cluster === id);
     const pruned = pruneRemovals(state, id, own.length);
     const touched = own.map(({ id: node, name }): Touched => {
       const departure = deterministicId("departure", `${action} ${node}`, 0);
       const all = { id: departure, node, name, cluster: id, action, destroys, waits: true };
       state.departures.set(departure, all);
-      return { topic: "departures", op: "set", id: departure };
+      return recordSet("departures", departure);
     });
     return done([...pruned, ...touched, putCluster(state, { ...cluster, waiting: own.length })]);
   },
@@ -44,15 +43,12 @@ const release = ruleSince(
     const departing = [...state.departures.values()].filter(isSelected);
     const touched = departing.map((one): Touched => {
       state.departures.set(one.id, { ...one, waits: false });
-      return { topic: "departures", op: "set", id: one.id };
+      return recordSet("departures", one.id);
     });
-    const gone = [true, false].flatMap((destroys) =>
-      removeNodes(
-        state,
-        departing.filter((one) => one.destroys === destroys),
-        entry,
-      ),
-    );
+    const gone = [true, false].flatMap((destroys) => {
+      const alike = departing.filter((one) => one.destroys === destroys);
+      return removeNodes(state, alike, entry);
+    });
     const cluster = state.elasticClusters.get(id);
     if (cluster === undefined || departing.length === 0) return done([...touched, ...gone]);
     const waiting = cluster.waiting - departing.length;
@@ -67,7 +63,7 @@ function pruneRemovals({ departures }: RegistryState, cluster: string, more: num
   const isFull = departures.size + more > ELASTIC_NODES_MAX;
   const old = [...departures.values()].filter((one) => one.cluster === cluster || (isFull && !one.waits));
   for (const { id } of old) departures.delete(id);
-  return old.map(({ id }) => ({ topic: "departures", op: "delete", id }));
+  return old.map(({ id }) => recordDeleted("departures", id));
 }
 
 /** Deletes or detaches the nodes. All `departures` must have the same `destroys` value. */

@@ -5,11 +5,12 @@ import { appliedConfiguration } from "#shared/registry/queries/configuration.ts"
 import { detectedNode } from "#shared/registry/queries/nodes.ts";
 import { Count, Uuid } from "#shared/registry/records/fields.ts";
 import type { Primary } from "#shared/registry/records/primary.ts";
-import { done, refuse, type Refused, type Touched } from "./outcome.ts";
+import { done, refuse, recordSet, type Refused, type Touched } from "./outcome.ts";
 import { ruleSince } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { Nullable } from "#shared/model/nullable.ts";
 
-const Position = Type.Union([Type.String({ maxLength: POSITION_CHARS_MAX }), Type.Null()]);
+const Position = Nullable(Type.String({ maxLength: POSITION_CHARS_MAX }));
 const LeaseMs = Type.Integer({ minimum: 1, maximum: PRIMARY_LEASE_MS_MAX });
 const Nodes = Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX });
 const SetTerm = { replicaset: Uuid, term: Count };
@@ -17,7 +18,7 @@ const SetTerm = { replicaset: Uuid, term: Count };
 /** Requests that the primary stop accepting writes. `next` is promoted as soon as `master.released` arrives. */
 const release = ruleSince(
   2,
-  { ...SetTerm, next: Type.Union([Uuid, Type.Null()]), version: Count },
+  { ...SetTerm, next: Nullable(Uuid), version: Count },
   (state, { replicaset, term, next, version }, { index }) => {
     const existing = state.masters.get(replicaset);
     if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
@@ -100,7 +101,7 @@ const grant = ruleSince(
  */
 const serve = ruleSince(
   2,
-  { ...SetTerm, lease_ms: Type.Union([LeaseMs, Type.Null()]) },
+  { ...SetTerm, lease_ms: Nullable(LeaseMs) },
   (state, { replicaset, term, lease_ms: leaseMs }) => {
     const existing = state.masters.get(replicaset);
     if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
@@ -206,7 +207,7 @@ function stageNewPrimary(
   const replicates = staged?.nodes.some(({ uuid, off }) => uuid === node && !off) ?? false;
   if (staged === undefined || !replicates || staged.master !== former || former === node) return [];
   state.replicaSets.set(replicaset, { ...staged, master: node });
-  return [{ topic: "replicaSets", op: "set", id: replicaset }];
+  return [recordSet("replicaSets", replicaset)];
 }
 
 function isEnabledMember(state: RegistryState, replicaset: string, node: string): boolean {
@@ -220,7 +221,7 @@ function hostOf(state: RegistryState, node: string): string | null {
 
 function put(state: RegistryState, primary: Primary): Touched {
   state.masters.set(primary.replicaset, primary);
-  return { topic: "masters", op: "set", id: primary.replicaset };
+  return recordSet("masters", primary.replicaset);
 }
 
 function staleTerm(replicaset: string): Refused {

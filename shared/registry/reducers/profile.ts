@@ -9,7 +9,7 @@ import {
 } from "#shared/registry/limits.ts";
 import { UserName, Uuid } from "#shared/registry/records/fields.ts";
 import { FreeForm } from "#shared/registry/records/profile.ts";
-import { done, refuse, type Refused } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted, type Refused } from "./outcome.ts";
 import { ruleSince } from "./command-rule.ts";
 
 export const ElasticName = Type.String({ minLength: 1, maxLength: ELASTIC_NAME_CHARS_MAX });
@@ -33,7 +33,7 @@ const createProfile = ruleSince(
     if (profiles.size >= PROFILES_MAX)
       return refuse("limit_reached", { what: "profiles", limit: PROFILES_MAX });
     profiles.set(id, { id, name, type: kind, spec, metadata, by, createdAt: at, updatedAt: null });
-    return done([{ topic: "profiles", op: "set", id }]);
+    return done([recordSet("profiles", id)]);
   },
 );
 
@@ -51,7 +51,7 @@ const updateProfile = ruleSince(
       metadata: metadata ?? existing.metadata,
       updatedAt: at,
     });
-    return done([{ topic: "profiles", op: "set", id }]);
+    return done([recordSet("profiles", id)]);
   },
 );
 
@@ -60,7 +60,7 @@ const deleteProfile = ruleSince(2, { id: Uuid }, ({ profiles, elasticClusters, e
   if (users.some(({ profile }) => profile === id))
     return refuse("elastic_in_use", { what: `the profile ${id}`, by: "some clusters and/or nodes" });
   if (!profiles.delete(id)) return refuse("not_found", { what: `the profile ${id}` });
-  return done([{ topic: "profiles", op: "delete", id }]);
+  return done([recordDeleted("profiles", id)]);
 });
 
 const createPolicy = ruleSince(2, CreateFields, ({ policies }, { id, name, kind, spec, by }, { at }) => {
@@ -70,14 +70,14 @@ const createPolicy = ruleSince(2, CreateFields, ({ policies }, { id, name, kind,
   if (policies.size >= POLICIES_MAX)
     return refuse("limit_reached", { what: "policies", limit: POLICIES_MAX });
   policies.set(id, { id, name, type: kind, spec, by, createdAt: at, updatedAt: null });
-  return done([{ topic: "policies", op: "set", id }]);
+  return done([recordSet("policies", id)]);
 });
 
 const renamePolicy = ruleSince(2, { id: Uuid, name: ElasticName }, ({ policies }, { id, name }, { at }) => {
   const existing = policies.get(id);
   if (existing === undefined) return refuse("not_found", { what: `the policy ${id}` });
   policies.set(id, { ...existing, name, updatedAt: at });
-  return done([{ topic: "policies", op: "set", id }]);
+  return done([recordSet("policies", id)]);
 });
 
 const deletePolicy = ruleSince(2, { id: Uuid }, ({ policies, elasticClusters }, { id }) => {
@@ -86,7 +86,7 @@ const deletePolicy = ruleSince(2, { id: Uuid }, ({ policies, elasticClusters }, 
       return refuse("elastic_in_use", { what: `the policy ${id}`, by: "some clusters" });
   }
   if (!policies.delete(id)) return refuse("not_found", { what: `the policy ${id}` });
-  return done([{ topic: "policies", op: "delete", id }]);
+  return done([recordDeleted("policies", id)]);
 });
 
 export const profileRules = {

@@ -4,9 +4,10 @@ import { RECEIVERS_MAX } from "#shared/registry/limits.ts";
 import { Count, UserName, Uuid } from "#shared/registry/records/fields.ts";
 import { FreeForm } from "#shared/registry/records/profile.ts";
 import { ReceiverKind } from "#shared/registry/records/receiver.ts";
-import { done, refuse } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted } from "./outcome.ts";
 import { ElasticName, checkFreeFormSize } from "./profile.ts";
 import { ruleSince } from "./command-rule.ts";
+import { Nullable } from "#shared/model/nullable.ts";
 
 const ActionName = Type.String({ pattern: "^CLUSTER_[A-Z_]{1,64}$" });
 
@@ -17,11 +18,11 @@ const create = ruleSince(
     id: Uuid,
     name: ElasticName,
     kind: ReceiverKind,
-    cluster: Type.Union([Uuid, Type.Null()]),
-    action: Type.Union([ActionName, Type.Null()]),
+    cluster: Nullable(Uuid),
+    action: Nullable(ActionName),
     params: FreeForm,
     by: UserName,
-    uid: Type.Union([Count, Type.Null()]),
+    uid: Nullable(Count),
   },
   ({ receivers, elasticClusters }, { key, id, name, ...own }, { at }) => {
     const { params, cluster } = own;
@@ -34,7 +35,7 @@ const create = ruleSince(
     if (receivers.size >= RECEIVERS_MAX)
       return refuse("limit_reached", { what: "receivers", limit: RECEIVERS_MAX });
     receivers.set(key, { key, id, name, ...own, createdAt: at, updatedAt: null });
-    return done([{ topic: "receivers", op: "set", id: key }]);
+    return done([recordSet("receivers", key)]);
   },
 );
 
@@ -58,13 +59,13 @@ const update = ruleSince(
       params: params ?? existing.params,
       updatedAt: at,
     });
-    return done([{ topic: "receivers", op: "set", id: key }]);
+    return done([recordSet("receivers", key)]);
   },
 );
 
 const remove = ruleSince(2, { key: Uuid }, ({ receivers }, { key }) => {
   if (!receivers.delete(key)) return refuse("not_found", { what: `the receiver ${key}` });
-  return done([{ topic: "receivers", op: "delete", id: key }]);
+  return done([recordDeleted("receivers", key)]);
 });
 
 export const receiverRules = {

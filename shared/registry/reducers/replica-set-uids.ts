@@ -1,6 +1,6 @@
 import { replicaSetsByUuid } from "#shared/registry/queries/replica-sets.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import type { Touched } from "./outcome.ts";
+import { recordSet, type Touched } from "./outcome.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** The first rules level at which replica sets have uids. */
@@ -26,5 +26,5 @@ export function withUids(state: RegistryState, sets: readonly ReplicaSet[]): Rep
 export function backfillSetUids(state: RegistryState): readonly Touched[] {
   if (state.level !== SINCE) return [];
   for (const set of withUids(state, replicaSetsByUuid(state))) state.replicaSets.set(set.uuid, set);
-  return [...state.replicaSets.keys()].map((id) => ({ topic: "replicaSets", op: "set", id }));
+  return [...state.replicaSets.keys()].map((id) => recordSet("replicaSets", id));
 }

@@ -5,7 +5,15 @@ import { findNodeByName } from "#shared/registry/queries/nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { Uuid } from "#shared/registry/records/fields.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { done, refuse, type EmptyResult, type Outcome, type Refused, type Touched } from "./outcome.ts";
+import {
+  done,
+  refuse,
+  recordSet,
+  recordDeleted,
+  type EmptyResult,
+  type Outcome,
+  type Refused,
+} from "./outcome.ts";
 import { newSince, ruleSince } from "./command-rule.ts";
 import { nextUid } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
@@ -69,7 +77,7 @@ const reserveUid = ruleSince(
 
 const deleteSet = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
   if (!state.replicaSets.delete(uuid)) return refuse("replicaset_not_found", { replicaset: uuid });
-  return done([{ topic: "replicaSets", op: "delete", id: uuid }]);
+  return done([recordDeleted("replicaSets", uuid)]);
 });
 
 /** Stages a node as its replica set's primary, re-enabling it if it was `off`. */
@@ -83,7 +91,7 @@ const switchPrimary = ruleSince(2, { uuid: Uuid, node: NodeName }, (state, comma
   }
   const nodes = existing.nodes.map((one) => (one.uuid === node ? { uuid: node, off: false } : one));
   state.replicaSets.set(uuid, { ...existing, master: node, nodes });
-  return done([set(uuid)]);
+  return done([recordSet("replicaSets", uuid)]);
 });
 
 /** Adds a node to a replica set, or updates its role if already present. `master` makes it the new primary. */
@@ -157,7 +165,7 @@ function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcom
     ...(readPort === undefined ? {} : { readPort }),
   };
   state.replicaSets.set(uuid, changed);
-  return done([set(uuid)]);
+  return done([recordSet("replicaSets", uuid)]);
 }
 
 /** Resolves a node name to its UUID. An unknown name is returned unchanged, for the error message. */
@@ -167,10 +175,6 @@ function uuidOf(state: RegistryState, node: string): string {
 
 function invalidSet(rule: string): Refused {
   return refuse("bad_request", { field: "replicaset", rule });
-}
-
-function set(uuid: string): Touched {
-  return { topic: "replicaSets", op: "set", id: uuid };
 }
 
 export const replicaSetRules = {

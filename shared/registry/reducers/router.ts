@@ -1,5 +1,5 @@
 import { Uuid } from "#shared/registry/records/fields.ts";
-import { done, refuse } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted } from "./outcome.ts";
 import { ruleSince } from "./command-rule.ts";
 
 // Assigning and releasing a router are idempotent: the Orchestrator API reference defines no error for repeats.
@@ -8,11 +8,11 @@ const assignRouter = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
   if (!state.nodes.has(uuid)) return refuse("node_not_registered", { node: uuid });
   if (state.routers.has(uuid)) return done([]);
   state.routers.set(uuid, { uuid });
-  return done([{ topic: "routers", op: "set", id: uuid }]);
+  return done([recordSet("routers", uuid)]);
 });
 
 const releaseRouter = ruleSince(2, { uuid: Uuid }, (state, { uuid }) =>
-  done(state.routers.delete(uuid) ? [{ topic: "routers", op: "delete", id: uuid }] : []),
+  done(state.routers.delete(uuid) ? [recordDeleted("routers", uuid)] : []),
 );
 
 export const routerRules = { "router.assign": assignRouter, "router.release": releaseRouter };

@@ -1,7 +1,7 @@
 import { Type } from "typebox";
 
 import { membersBlockingLevel } from "#shared/registry/queries/level-blockers.ts";
-import { done, refuse } from "./outcome.ts";
+import { done, refuse, recordSet } from "./outcome.ts";
 import { rule } from "./command-rule.ts";
 import { backfillSetUids } from "./replica-set-uids.ts";
 
@@ -19,7 +19,7 @@ const raiseLevel = rule({ to: Type.Integer({ minimum: 2 }) }, (state, { to }, { 
   const members = membersBlockingLevel(state, to, at).map(({ name }) => name);
   if (members.length > 0) return refuse("upgrade_required", { needs: `level ${to}`, members });
   state.level = to;
-  return { ...done([{ topic: "cluster", op: "set", id: "" }]), rewritten: backfillSetUids(state) };
+  return { ...done([recordSet("cluster", "")]), rewritten: backfillSetUids(state) };
 });
 
 export const levelRules = { "level.raise": raiseLevel };

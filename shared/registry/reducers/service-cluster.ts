@@ -14,7 +14,15 @@ import {
 } from "#shared/registry/queries/service-clusters.ts";
 import { Count } from "#shared/registry/records/fields.ts";
 import type { ServiceCluster } from "#shared/registry/records/service-cluster.ts";
-import { done, refuse, type EmptyResult, type Outcome, type Touched } from "./outcome.ts";
+import {
+  done,
+  refuse,
+  recordSet,
+  recordDeleted,
+  type EmptyResult,
+  type Outcome,
+  type Touched,
+} from "./outcome.ts";
 import { ruleSince } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -49,17 +57,8 @@ const report = ruleSince(
       } else if (existing === undefined) {
         const id = state.nextServiceClusterId;
         state.nextServiceClusterId += 1;
-        touched.push(
-          put(state, {
-            ...SERVICE_CLUSTER_DEFAULTS,
-            id,
-            name,
-            binary,
-            hosts,
-            createdAt: at,
-            changedAt: null,
-          }),
-        );
+        const created = { id, name, binary, hosts, createdAt: at, changedAt: null };
+        touched.push(put(state, { ...SERVICE_CLUSTER_DEFAULTS, ...created }));
       } else if (canonicalJson(existing.hosts) !== canonicalJson(hosts)) {
         touched.push(put(state, { ...existing, hosts }));
       }
@@ -111,10 +110,10 @@ function change(state: RegistryState, id: number, changed: Partial<ServiceCluste
 
 function put(state: RegistryState, cluster: ServiceCluster): Touched {
   state.serviceClusters.set(cluster.id, cluster);
-  return { topic: "serviceClusters", op: "set", id: String(cluster.id) };
+  return recordSet("serviceClusters", String(cluster.id));
 }
 
 function remove(state: RegistryState, id: number): Touched {
   state.serviceClusters.delete(id);
-  return { topic: "serviceClusters", op: "delete", id: String(id) };
+  return recordDeleted("serviceClusters", String(id));
 }

@@ -10,8 +10,9 @@ import {
 import { tokensById } from "#shared/registry/queries/tokens.ts";
 import { UserName } from "#shared/registry/records/fields.ts";
 import { TokenKeys, type JoinToken } from "#shared/registry/records/token.ts";
-import { done, refuse, type Touched } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted, type Touched } from "./outcome.ts";
 import { rule } from "./command-rule.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
 
 export const TokenId = Type.String({ minLength: 1, maxLength: 64 });
 
@@ -31,33 +32,24 @@ const createToken = rule(NewToken, (state, command, { at }) => {
   if (state.tokens.size - old.length >= TOKENS_MAX) {
     return refuse("limit_reached", { what: "join tokens", limit: TOKENS_MAX });
   }
-  for (const token of old) state.tokens.delete(token.id);
+  const gone = deleteJoinTokens(state, old);
   const expiresAt = epochMs(at + ttl_ms);
-  const token: JoinToken = {
-    id,
-    keys,
-    note,
-    createdBy,
-    createdAt: at,
-    expiresAt,
-    usedBy: null,
-    usedAt: null,
-  };
-  state.tokens.set(id, token);
-  const gone = old.map((one): Touched => ({ topic: "tokens", op: "delete", id: one.id }));
-  return done([...gone, { topic: "tokens", op: "set", id }], { expires_at: expiresAt });
+  state.tokens.set(id, { id, keys, note, createdBy, createdAt: at, expiresAt, usedBy: null, usedAt: null });
+  return done([...gone, recordSet("tokens", id)], { expires_at: expiresAt });
 });
 
 const revokeToken = rule({ id: TokenId }, (state, { id }) => {
   if (!state.tokens.delete(id)) return refuse("token_not_found", { token: id });
-  return done([{ topic: "tokens", op: "delete", id }]);
+  return done([recordDeleted("tokens", id)]);
 });
+
+export function deleteJoinTokens(state: RegistryState, tokens: readonly JoinToken[]): Touched[] {
+  for (const { id } of tokens) state.tokens.delete(id);
+  return tokens.map(({ id }) => recordDeleted("tokens", id));
+}
 
 function isPastRetention({ expiresAt, usedAt }: JoinToken, at: EpochMs): boolean {
   return Math.min(expiresAt, usedAt ?? expiresAt) + TOKEN_RETENTION_MS <= at;
 }
 
-export const tokenRules = {
-  "token.create": createToken,
-  "token.revoke": revokeToken,
-};
+export const tokenRules = { "token.create": createToken, "token.revoke": revokeToken };

@@ -7,8 +7,9 @@ import { tokensById } from "#shared/registry/queries/tokens.ts";
 import { Count, UserName } from "#shared/registry/records/fields.ts";
 import { PasswordVerifier, type User } from "#shared/registry/records/user.ts";
 import { deleteLoginTokens } from "./login-token.ts";
-import { done, refuse, type Touched } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted, type Touched } from "./outcome.ts";
 import { ruleSince } from "./command-rule.ts";
+import { deleteJoinTokens } from "./token.ts";
 
 /**
  * Handles a stolen password: sets a new one, ends the user's logins and revokes what they created from `since` on, in
@@ -38,27 +39,24 @@ const revoke = ruleSince(
     const touched: Touched[] = [];
     const set = (user: User): void => {
       state.users.set(user.name, user);
-      touched.push({ topic: "users", op: "set", id: user.name });
+      touched.push(recordSet("users", user.name));
     };
     if (existing !== undefined && verifier !== undefined) set({ ...existing, verifier, passwordAt: at });
     for (const user of changed)
       set({ ...user, role: "viewer", verifier: lockedVerifier(user.verifier, index), passwordAt: at });
     for (const user of users) {
       state.users.delete(user.name);
-      touched.push({ topic: "users", op: "delete", id: user.name });
+      touched.push(recordDeleted("users", user.name));
     }
     for (const { key } of receivers.toSorted((a, b) => byText(a.key, b.key))) {
       state.receivers.delete(key);
-      touched.push({ topic: "receivers", op: "delete", id: key });
+      touched.push(recordDeleted("receivers", key));
     }
     // Also delete the unused join tokens of deleted and demoted users.
     const unused = tokensById(state).filter(
       ({ usedBy, createdBy }) => usedBy === null && revoked.has(createdBy),
     );
-    for (const { id } of new Set([...tokens, ...unused])) {
-      state.tokens.delete(id);
-      touched.push({ topic: "tokens", op: "delete", id });
-    }
+    touched.push(...deleteJoinTokens(state, [...new Set([...tokens, ...unused])]));
     const logins = [...state.loginTokens.values()].filter(({ user }) => user === name || revoked.has(user));
     return done([...touched, ...deleteLoginTokens(state.loginTokens, logins)]);
   },

@@ -8,9 +8,10 @@ import { tokensById } from "#shared/registry/queries/tokens.ts";
 import { UserName } from "#shared/registry/records/fields.ts";
 import { OPERATORS_SINCE, PasswordVerifier, UserRole, type User } from "#shared/registry/records/user.ts";
 import { valuesSince } from "./level-gated-values.ts";
-import { done, refuse, type Touched } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted, type Touched } from "./outcome.ts";
 import { rule } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { deleteJoinTokens } from "./token.ts";
 
 const DisplayName = Type.String({ maxLength: USER_NAME_CHARS_MAX });
 
@@ -23,13 +24,7 @@ const NewUser = {
   display_name: Type.Optional(DisplayName),
   email_alerts: Type.Optional(Type.Boolean()),
 };
-const Update = {
-  name: UserName,
-  role: Type.Optional(Role),
-  verifier: Type.Optional(PasswordVerifier),
-  display_name: Type.Optional(DisplayName),
-  email_alerts: Type.Optional(Type.Boolean()),
-};
+const Update = { ...NewUser, role: Type.Optional(Role), verifier: Type.Optional(PasswordVerifier) };
 
 const createUser = rule(NewUser, (state, command, { at, by }) => {
   const { name, role, verifier, display_name = "", email_alerts = false } = command;
@@ -52,7 +47,7 @@ const createUser = rule(NewUser, (state, command, { at, by }) => {
     emailAlerts: email_alerts,
     ...(state.level < ORIGINS_SINCE ? {} : { from: originOf(state, by, at) }),
   });
-  return done([set(name)], { uid });
+  return done([recordSet("users", name)], { uid });
 });
 
 const updateUser = rule(Update, (state, command, { at, by }) => {
@@ -76,21 +71,20 @@ const updateUser = rule(Update, (state, command, { at, by }) => {
   state.users.set(name, changed);
   const gone =
     existing.role === "admin" && changed.role !== "admin" ? revokeUnusedJoinTokens(state, name) : [];
-  return done([set(name), ...gone], { uid: existing.uid });
+  return done([recordSet("users", name), ...gone], { uid: existing.uid });
 });
 
 const deleteUser = rule({ name: UserName }, (state, { name }) => {
   if (!state.users.has(name)) return refuse("user_not_found", { name });
   if (isLastAdmin(state, name)) return refuseLast("delete", name);
   state.users.delete(name);
-  return done([{ topic: "users", op: "delete", id: name }, ...revokeUnusedJoinTokens(state, name)]);
+  return done([recordDeleted("users", name), ...revokeUnusedJoinTokens(state, name)]);
 });
 
 /** Deletes the unused join tokens of a user who is no longer an administrator. */
 function revokeUnusedJoinTokens(state: RegistryState, name: string): Touched[] {
   const unused = tokensById(state).filter(({ createdBy, usedBy }) => createdBy === name && usedBy === null);
-  for (const { id } of unused) state.tokens.delete(id);
-  return unused.map(({ id }) => ({ topic: "tokens", op: "delete", id }));
+  return deleteJoinTokens(state, unused);
 }
 
 /** The last administrator must stay, because only an administrator can create another. */
@@ -103,12 +97,4 @@ function refuseLast(verb: string, name: string) {
   return refuse("change_refused", { what: `${verb} ${name}`, reason: "it is the last administrator" });
 }
 
-function set(name: string): Touched {
-  return { topic: "users", op: "set", id: name };
-}
-
-export const userRules = {
-  "user.create": createUser,
-  "user.update": updateUser,
-  "user.delete": deleteUser,
-};
+export const userRules = { "user.create": createUser, "user.update": updateUser, "user.delete": deleteUser };

@@ -3,12 +3,12 @@ import { Type } from "typebox";
 import { byText } from "#shared/lib/canonical-order.ts";
 import { REFUSAL_NAMES_MAX, ZONE_NAME_CHARS_MAX, ZONES_MAX } from "#shared/registry/limits.ts";
 import { Weights } from "#shared/registry/records/zone.ts";
-import { done, refuse, type Touched } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted, type Touched } from "./outcome.ts";
 import { rule } from "./command-rule.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const ZoneName = Type.String({ minLength: 1, maxLength: ZONE_NAME_CHARS_MAX });
-const WEIGHTS: Touched = { topic: "weights", op: "set", id: "" };
+const WEIGHTS = recordSet("weights", "");
 
 /** Creates a zone and returns `{ id }`. IDs are sequential from 1 and never reused. */
 const createZone = rule({ name: ZoneName }, (state, { name }) => {
@@ -17,7 +17,7 @@ const createZone = rule({ name: ZoneName }, (state, { name }) => {
   const id = state.nextZoneId;
   state.nextZoneId += 1;
   state.zones.set(id, { id, name });
-  return done([{ topic: "zones", op: "set", id: String(id) }], { id });
+  return done([recordSet("zones", String(id))], { id });
 });
 
 const renameZone = rule({ id: Type.Integer(), name: ZoneName }, (state, { id, name }) => {
@@ -26,7 +26,7 @@ const renameZone = rule({ id: Type.Integer(), name: ZoneName }, (state, { id, na
   if (holder !== undefined && holder !== id) return refuse("zone_exists", { name });
   if (holder === id) return done([]);
   state.zones.set(id, { id, name });
-  return done([{ topic: "zones", op: "set", id: String(id) }]);
+  return done([recordSet("zones", String(id))]);
 });
 
 const deleteZone = rule({ id: Type.Integer() }, (state, { id }) => {
@@ -37,7 +37,7 @@ const deleteZone = rule({ id: Type.Integer() }, (state, { id }) => {
     return refuse("zone_in_use", { zone, nodes: nodes.toSorted(byText).slice(0, REFUSAL_NAMES_MAX) });
   }
   state.zones.delete(id);
-  const touched: Touched[] = [{ topic: "zones", op: "delete", id: zone }];
+  const touched: Touched[] = [recordDeleted("zones", zone)];
   if (Object.entries(state.weights).some(([from, row]) => from === zone || Object.hasOwn(row, zone))) {
     state.weights = Object.fromEntries(
       Object.entries(state.weights)
@@ -71,8 +71,7 @@ const setWeights = rule({ weights: Weights }, (state, { weights }) => {
 });
 
 function idOfName(state: RegistryState, name: string): number | undefined {
-  for (const zone of state.zones.values()) if (zone.name === name) return zone.id;
-  return undefined;
+  return state.zones.values().find((zone) => zone.name === name)?.id;
 }
 
 /** Accepts only canonical decimal zone IDs (`1`, not `01`), so that no zone appears twice in the matrix. */
