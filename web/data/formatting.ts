@@ -50,8 +50,8 @@ export function memoryUsed({ total_memory: total, free_memory: free }: LiveHost)
 
 /** Summarizes cluster health as a headline and a plain-language description of the quorum. */
 export function summarizeHealth({ hosts, voters, quorum, leader, issues, more }: LiveSnapshot) {
-  const unresponsive = hosts.filter(({ liveness }) => liveness !== "alive").map(({ name }) => name);
-  const reachable = voters.filter((name) => !unresponsive.includes(name)).length;
+  const silent = hosts.filter(({ liveness }) => liveness !== "alive").map(({ name }) => name);
+  const reachable = voters.filter((name) => !silent.includes(name)).length;
   const needed = Math.floor(voters.length / 2) + 1;
   const votes = `${reachable} of ${count(voters.length, "voter")} ${reachable === 1 ? "answers" : "answer"}`;
   const summary = (tone: Tone, title: string, text: string) => ({ tone, title, text });
@@ -69,19 +69,15 @@ export function summarizeHealth({ hosts, voters, quorum, leader, issues, more }:
   const hasLeader = quorum && leader !== null;
   const text = `${votes}, and ${hasLeader ? `${leader} leads` : "they are electing a leader"}. ${margin}`;
   const tone = issues.some(({ severity }) => severity === "critical") ? "bad" : "warn";
-  if (unresponsive.length > NAMED_MAX) {
+  if (silent.length > NAMED_MAX) {
     const [zone, ...others] = new Set(
       hosts.flatMap((host) => (host.liveness === "alive" ? [] : [host.zone])),
     );
     const where = zone && others.length === 0 ? ` in ${zone}` : "";
-    return summary(tone, `${count(unresponsive.length, "host")}${where} do not answer`, text);
+    return summary(tone, `${count(silent.length, "host")}${where} do not answer`, text);
   }
-  if (unresponsive.length > 0)
-    return summary(
-      tone,
-      `${formatList(unresponsive)} ${unresponsive.length === 1 ? "does" : "do"} not answer`,
-      text,
-    );
+  if (silent.length > 0)
+    return summary(tone, `${formatList(silent)} ${silent.length === 1 ? "does" : "do"} not answer`, text);
   const issueCount = issues.length + more;
   if (issueCount > 0)
     return summary(tone, `${count(issueCount, "thing needs", "things need")} attention`, text);

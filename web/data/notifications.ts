@@ -36,13 +36,16 @@ export async function notifyOutcome(response: unknown, label: string, done: stri
   const busy = notify("busy", `${label}…`);
   try {
     const { status, operations } = await waitForJob(job);
-    const why = operations.find(({ error }) => error !== null)?.error?.message ?? "the job was canceled";
     if (status === "success") notify("good", done);
-    else notify("bad", `${label} has failed: ${why}`);
+    else notify("bad", `${label} has failed: ${failureOf(operations)}`);
   } catch (error) {
     if (appStage.value === "inside") notify("bad", `Job ${job} may still run: ${errorMessage(error)}`);
   }
   dismiss(busy);
+}
+
+export function failureOf(operations: Job["operations"]): string {
+  return operations.find(({ error }) => error !== null)?.error?.message ?? "the job was canceled";
 }
 
 export function hasEnded({ status }: Pick<Job, "status">): boolean {

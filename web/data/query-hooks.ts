@@ -16,27 +16,20 @@ export interface QueryResult<T> {
  * decides which paths can be watched and when it polls them.
  */
 export function useWatched<T>(url: string | null): QueryResult<T> {
-  const [result, setResult] = useState<QueryResult<T> & { url: string | null }>({
-    url,
-    value: null,
-    error: null,
-  });
+  const [result, update] = useResultOf<T>(url);
   useEffect(() => {
     if (url === null) return undefined;
     return whileVisible((signal) => {
       onBroadcast(signal, (message) => {
         if (message.type !== "answer" || message.response.url !== url) return;
         const { status, body } = message.response;
-        const next =
-          status === 200
-            ? { value: body as T, error: null }
-            : { error: toApiError(status, body as ErrorBody).message };
-        setResult((last) => ({ url, value: last.url === url ? last.value : null, ...next }));
+        if (status === 200) update({ value: body as T, error: null });
+        else update({ error: toApiError(status, body as ErrorBody).message });
       });
       watchPath(url, signal);
     });
   }, [url]);
-  return result.url === url ? result : { value: null, error: null };
+  return result;
 }
 
 /**
@@ -44,11 +37,7 @@ export function useWatched<T>(url: string | null): QueryResult<T> {
  * stream heartbeat or change. At most one request is in flight.
  */
 export function useQuery<T>(url: string | null, topics: readonly string[]): QueryResult<T> {
-  const [result, setResult] = useState<QueryResult<T> & { url: string | null }>({
-    url,
-    value: null,
-    error: null,
-  });
+  const [result, update] = useResultOf<T>(url);
   useEffect(() => {
     if (url === null) return undefined;
     const state = { isOver: false, isBusy: false, isStale: false, hasFailed: false };
@@ -66,8 +55,7 @@ export function useQuery<T>(url: string | null, topics: readonly string[]): Quer
             return { error: errorMessage(error) };
           },
         );
-        if (!state.isOver)
-          setResult((last) => ({ url, value: last.url === url ? last.value : null, ...next }));
+        if (!state.isOver) update(next);
       }
       state.isBusy = false;
     };
@@ -81,5 +69,15 @@ export function useQuery<T>(url: string | null, topics: readonly string[]): Quer
       stop();
     };
   }, [url]);
-  return result.url === url ? result : { value: null, error: null };
+  return result;
+}
+
+/** Holds the result for `url`. A result for an earlier URL is never returned. */
+function useResultOf<T>(url: string | null) {
+  const loading: QueryResult<T> = { value: null, error: null };
+  const [stored, setStored] = useState({ url, ...loading });
+  const update = (next: QueryResult<T> | { readonly error: string }): void =>
+    setStored((last) => ({ url, value: last.url === url ? last.value : null, ...next }));
+  const result: QueryResult<T> = stored.url === url ? stored : loading;
+  return [result, update] as const;
 }

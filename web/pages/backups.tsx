@@ -5,7 +5,7 @@ import { useQuery, useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, formatList } from "#web/data/formatting.ts";
 import { Action } from "#web/parts/action-button.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
-import { backUp } from "#web/parts/issue-list.tsx";
+import { BackUpButton } from "#web/parts/issue-list.tsx";
 import { RelativeTime } from "#web/parts/widgets.tsx";
 
 const SHOWN_MAX = 10;
@@ -62,21 +62,13 @@ export function Backups() {
             <div class="column">
               {[...Map.groupBy(backups, ({ replicaset }) => replicaset)].map(([id, own]) => {
                 const name = own[0]?.called;
-                const backupButton = name && (
-                  <Action
-                    label="Back up now"
-                    needs="operator"
-                    run={() => backUp(name)}
-                    done={`${name} is backed up`}
-                  />
-                );
                 return (
                   <Card
                     key={id}
                     title={name ?? id}
                     aside={
                       <>
-                        {count(own.length, "backup")} {backupButton}
+                        {count(own.length, "backup")} {name && <BackUpButton name={name} />}
                       </>
                     }
                   >

@@ -6,7 +6,7 @@ import { bytes, capitalize, count, UNKNOWN, type Tone } from "#web/data/formatti
 import { Action, withLossPreview } from "#web/parts/action-button.tsx";
 import { Field } from "#web/parts/form-fields.tsx";
 import { Card, DefinitionList, Loaded, Page } from "#web/parts/page-layout.tsx";
-import { backUp, Issues } from "#web/parts/issue-list.tsx";
+import { BackUpButton, Issues } from "#web/parts/issue-list.tsx";
 import { Log } from "#web/parts/log-viewer.tsx";
 import { Badge, CopyableText, HostLink, Stat, RelativeTime } from "#web/parts/widgets.tsx";
 
@@ -132,12 +132,7 @@ function Actions({ name, replicaset, nodes, copies }: DatabaseAccess) {
           defaultValue={String(copies ?? nodes.length)}
         />
       </Action>
-      <Action
-        label="Back up now"
-        needs="operator"
-        run={() => backUp(nodes[0]?.uuid ?? name)}
-        done={`${name} is backed up`}
-      />
+      <BackUpButton name={name} target={nodes[0]?.uuid ?? name} />
     </>
   );
 }

@@ -176,13 +176,8 @@ function BootstrapForm({ way }: { readonly way: BootstrapAction }) {
   );
 }
 
-function ValidationNote({
-  finding,
-  isAtField,
-}: {
-  readonly finding: Validation;
-  readonly isAtField: boolean;
-}) {
+function ValidationNote(props: { readonly finding: Validation; readonly isAtField: boolean }) {
+  const { finding, isAtField } = props;
   if (finding.is === "bad")
     return <p class="note bad">{isAtField ? "Correct the marked field." : capitalize(finding.text)}</p>;
   if (finding.is !== "good")

@@ -51,33 +51,7 @@ function Member({ host }: { readonly host: LiveHost }) {
       <Issues issues={issues.filter(({ hosts }) => hosts.includes(name))} />
       {isUp && (
         <section class="card curves" aria-label="The last day">
-          <Loaded read={curves}>
-            {({ at_ms, load, memory_used, disk_used }) => (
-              <>
-                <TimeSeriesChart
-                  label="Load"
-                  atMs={at_ms}
-                  values={load}
-                  top={host.cores ?? 1}
-                  format={(n) => n.toFixed(1)}
-                />
-                <TimeSeriesChart
-                  label="Memory in use"
-                  atMs={at_ms}
-                  values={memory_used}
-                  top={1}
-                  format={percent}
-                />
-                <TimeSeriesChart
-                  label="Fullest disk"
-                  atMs={at_ms}
-                  values={disk_used}
-                  top={1}
-                  format={percent}
-                />
-              </>
-            )}
-          </Loaded>
+          <Loaded read={curves}>{(all) => <Charts {...all} cores={host.cores ?? 1} />}</Loaded>
         </section>
       )}
       <Loaded read={query}>
@@ -107,6 +81,16 @@ function Member({ host }: { readonly host: LiveHost }) {
       </Loaded>
       {isUp && <Log of={programs.map((one) => ({ ...one, label: `${one.kind} ${one.name}`, host: name }))} />}
     </Page>
+  );
+}
+
+function Charts({ at_ms, load, memory_used, disk_used, cores }: Curves & { readonly cores: number }) {
+  return (
+    <>
+      <TimeSeriesChart label="Load" atMs={at_ms} values={load} top={cores} format={(n) => n.toFixed(1)} />
+      <TimeSeriesChart label="Memory in use" atMs={at_ms} values={memory_used} top={1} format={percent} />
+      <TimeSeriesChart label="Fullest disk" atMs={at_ms} values={disk_used} top={1} format={percent} />
+    </>
   );
 }
 
@@ -207,11 +191,8 @@ function Workloads({ databases, instances }: LiveHost) {
   );
 }
 
-function Hardware({
-  facts,
-  changes,
-  isUp,
-}: HostChanges & { readonly facts: HostFacts; readonly isUp: boolean }) {
+function Hardware(props: HostChanges & { readonly facts: HostFacts; readonly isUp: boolean }) {
+  const { facts, changes, isUp } = props;
   const { cpu, memory_total, os, addresses } = facts.static;
   return (
     <Card
@@ -278,14 +259,8 @@ function RoundTripMatrix({ hosts, rtt_ms, own }: RoundTrips & { readonly own: st
               <th scope="row">{from}</th>
               {hosts.map((to, column) => {
                 const ms = rtt_ms[row]?.[column] ?? null;
-                const tone =
-                  ms === null
-                    ? ""
-                    : ms >= SLOW_RTT_MS
-                      ? "warn"
-                      : from === own || to === own
-                        ? "lead"
-                        : "quiet";
+                const fastTone = from === own || to === own ? "lead" : "quiet";
+                const tone = ms === null ? "" : ms >= SLOW_RTT_MS ? "warn" : fastTone;
                 return (
                   <td key={to} class={tone}>
                     {from === to ? "" : ms === null ? UNKNOWN : duration(ms)}

@@ -134,6 +134,7 @@ function LargeClusterHosts({ hosts, issues }: LiveSnapshot) {
 function Totals({ hosts }: { readonly hosts: readonly LiveHost[] }) {
   const up = hosts.filter(({ liveness }) => liveness === "alive");
   const sum = (of: (host: LiveHost) => number | null) => up.reduce((all, host) => all + (of(host) ?? 0), 0);
+  const cores = sum((host) => host.cores);
   const memory = sum((host) => host.total_memory);
   const used = memory - sum((host) => host.free_memory);
   const copies = hosts.flatMap(({ databases }) => databases).filter(({ replicaset }) => replicaset !== null);
@@ -141,14 +142,7 @@ function Totals({ hosts }: { readonly hosts: readonly LiveHost[] }) {
   const running = hosts.filter((host) => host.instances.length > 0).length;
   return (
     <section class="card stats" aria-label="Totals">
-      <Stat
-        label="Hosts up"
-        value={`${up.length} of ${hosts.length}`}
-        about={count(
-          sum((host) => host.cores),
-          "core",
-        )}
-      />
+      <Stat label="Hosts up" value={`${up.length} of ${hosts.length}`} about={count(cores, "core")} />
       <Stat
         label="Memory in use"
         value={percent(used / (memory || 1))}

@@ -79,16 +79,8 @@ export function Action(props: Props) {
   );
 }
 
-function ConfirmDialog({
-  label,
-  kind,
-  ask,
-  children,
-  run,
-  preview,
-  done,
-  onClose,
-}: Props & { readonly onClose: () => void }) {
+function ConfirmDialog(props: Props & { readonly onClose: () => void }) {
+  const { label, kind, ask, children, run, preview, done, onClose } = props;
   const dialog = useRef<HTMLDialogElement>(null);
   const id = useId();
   const [isBusy, setBusy] = useState(false);

@@ -49,12 +49,8 @@ export function Field(
   );
 }
 
-export function SelectField({
-  label,
-  name,
-  hint,
-  children,
-}: Labelled & { readonly children: ComponentChildren }) {
+export function SelectField(props: Labelled & { readonly children: ComponentChildren }) {
+  const { label, name, hint, children } = props;
   const id = useId();
   return (
     <div class="field">

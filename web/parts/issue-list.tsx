@@ -5,7 +5,7 @@ import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { linkTo, currentRoute } from "#web/data/hash-route.ts";
 import { useStore } from "#web/data/store.ts";
 import { count } from "#web/data/formatting.ts";
-import { waitForJob } from "#web/data/notifications.ts";
+import { waitForJob, failureOf } from "#web/data/notifications.ts";
 
 import { Action } from "./action-button.tsx";
 import { Badge, CopyableText, RelativeTime } from "./widgets.tsx";
@@ -110,10 +110,7 @@ async function runRemedy({ calls }: NonNullable<Issue["action"]>): Promise<unkno
     response = await call(method, url, body);
     if (at === calls.length - 1) break;
     const { status, operations } = await waitForJob(Number(response));
-    if (status !== "success" && may_fail !== true)
-      throw new Error(
-        operations.find(({ error }) => error !== null)?.error?.message ?? "the job was canceled",
-      );
+    if (status !== "success" && may_fail !== true) throw new Error(failureOf(operations));
   }
   return response;
 }
@@ -122,6 +119,7 @@ export function setRole(host: string, role: "regular" | "drained"): Promise<unkn
   return call("PUT", path`/2/nodes/${host}/role?auto-promote=1`, role);
 }
 
-export function backUp(database: string): Promise<unknown> {
-  return call("POST", NATIVE + path`/databases/${database}/backup`);
+export function BackUpButton({ name, target = name }: { readonly name: string; readonly target?: string }) {
+  const backUp = () => call("POST", NATIVE + path`/databases/${target}/backup`);
+  return <Action label="Back up now" needs="operator" run={backUp} done={`${name} is backed up`} />;
 }

@@ -57,11 +57,8 @@ export function Card(props: WithChildren & { readonly title: string; readonly as
   );
 }
 
-export function Empty({
-  icon,
-  title,
-  children,
-}: WithChildren & { readonly icon: IconName; readonly title: string }) {
+export function Empty(props: WithChildren & { readonly icon: IconName; readonly title: string }) {
+  const { icon, title, children } = props;
   return (
     <div class="empty">
       <Icon name={icon} />

@@ -74,10 +74,7 @@ export class TerminalEmulator {
 
   /** Returns scrollback and screen lines, oldest first. Scrollback lines keep their identity between calls. */
   lines(): readonly Line[] {
-    const last = Math.max(
-      this.#y,
-      this.#rows.findLastIndex(({ cells }) => cells.length > 0),
-    );
+    const last = Math.max(this.#y, this.#lastUsedRow());
     const visibleLines = this.#rows.slice(0, last + 1).map(({ key, cells }, y) => {
       if (y !== this.#y || !this.#isSerial) return lineOf({ key, cells });
       const padded = [...cells, ...blanks(this.#x + 1 - cells.length)];
@@ -87,6 +84,10 @@ export class TerminalEmulator {
       });
     });
     return [...this.#scrollback, ...visibleLines];
+  }
+
+  #lastUsedRow(): number {
+    return this.#rows.findLastIndex(({ cells }) => cells.length > 0);
   }
 
   #newRow(): Row {
@@ -215,9 +216,7 @@ export class TerminalEmulator {
   #eraseRows(part: number): void {
     if (part > 2) return;
     if (part === 2 || (part === 0 && this.#x + this.#y === 0)) {
-      this.#pushScrollback(
-        this.#rows.slice(0, this.#rows.findLastIndex(({ cells }) => cells.length > 0) + 1),
-      );
+      this.#pushScrollback(this.#rows.slice(0, this.#lastUsedRow() + 1));
       this.#rows.splice(0, ROWS, ...this.#rows.map(() => this.#newRow()));
       return;
     }
