@@ -150,7 +150,7 @@ describe.each([
     changesSince();
     const writing = writeAtAll();
     await Promise.all(all.hosts.map((host) => host.stop()));
-    await all.clock.sleep(1200); // The injected fault: the agents' downtime.
+    await writing.untilAcknowledged(a, 3);
     for (const host of all.hosts) await host.start();
     await untilAllApplied();
     // Prove that nothing is rejected or reconfigured for a whole lease.
