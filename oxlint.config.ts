@@ -9,7 +9,7 @@ const PORTS = ["#shared/**", "#agent/ports/**"];
 const FILES = "#agent/lib/files/**";
 const PROGRAMS = "#agent/host/programs/**";
 const SUPERVISION = "#agent/host/supervision/**";
-const ADMISSION = "#agent/lib/admission/**";
+const ADMISSION = "#agent/lib/fair-scheduling/**";
 const OUTBOUND = "#agent/lib/outbound/**";
 const AUDIT = "#agent/telemetry/audit/**";
 const LIB = ["#agent/lib/*.ts", "#agent/lib/clock/debounce.ts"];
@@ -75,7 +75,7 @@ export const WALLS: Walls = {
   "agent/*": [...PORTS, ...NODE, ...TYPEBOX],
   "agent/wiring": ["#agent/**", "#shared/**", ...NODE],
   "agent/ports": PORTS,
-  "agent/lib/files": [...NODE, "#shared/lib/error-code.ts"],
+  "agent/lib/files": [...NODE, "#shared/lib/system-error-code.ts"],
   "agent/host/programs": [OWN, ...NODE],
   "agent/host/programs/container-runtimes.ts": [
     "#agent/ports/privileged.ts",
@@ -121,7 +121,7 @@ export const WALLS: Walls = {
     [...INSTANCES, "#agent/instances/drivers/*.ts"],
   ),
   "agent/instances/drivers": INSTANCES.filter((name) => name !== OWN),
-  "agent/lib/admission": PART,
+  "agent/lib/fair-scheduling": PART,
   "agent/telemetry/audit": PART,
   "agent/telemetry/issues": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/instances/balancers": [...PART, ...TYPEBOX, SUPERVISION],
@@ -176,11 +176,11 @@ export const WALLS: Walls = {
   ],
   "agent/api/ports.ts": PORTS,
   "agent/api/dialects/*": TRANSLATOR,
-  "agent/api/dialects/redis": [...TRANSLATOR, "#agent/api/http/client-disconnect.ts"],
+  "agent/api/dialects/redis-enterprise": [...TRANSLATOR, "#agent/api/http/client-disconnect.ts"],
   "agent/api/dialects/ganeti": [...TRANSLATOR, "#agent/api/http/response-cache.ts"],
   "agent/api/openstack": TRANSLATOR,
   "agent/api/dialects/cinder": [...TRANSLATOR, "#agent/api/openstack/**"],
-  "agent/api/dialects/identity": [...TRANSLATOR, "#agent/api/openstack/**"],
+  "agent/api/dialects/openstack-identity": [...TRANSLATOR, "#agent/api/openstack/**"],
   "agent/api/dialects/senlin": [
     ...TRANSLATOR,
     "#agent/api/openstack/**",
@@ -191,7 +191,7 @@ export const WALLS: Walls = {
     OWN,
     "#shared/contract/**",
     "#shared/lib/error-message.ts",
-    "#shared/lib/format.ts",
+    "#shared/lib/human-readable-format.ts",
     "preact",
     "preact/*",
     "uplot",
@@ -201,7 +201,7 @@ export const WALLS: Walls = {
     OWN,
     "#shared/contract/**",
     "#shared/lib/**",
-    "#agent/lib/files/backup-directory.ts",
+    "#agent/lib/files/mount-checked-backup-directory.ts",
     "#agent/host/programs/find-program.ts",
     "#agent/host/programs/qemu-detection.ts",
     "#agent/host/programs/container-runtimes.ts",

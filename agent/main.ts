@@ -4,7 +4,7 @@ import { flushCompileCache } from "node:module";
 import { isatty } from "node:tty";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { readConfig, type Config } from "#agent/config/read.ts";
+import { readConfig, type Config } from "#agent/config/read-config-sources.ts";
 import { explainFailure } from "#agent/wiring/explain-failure.ts";
 import { releaseMemoryWhenIdle, growYoungHeap } from "#agent/wiring/heap-tuning.ts";
 import { printsToJournal } from "#agent/telemetry/log/journald.ts";

@@ -18,8 +18,8 @@ import { gzipSync } from "node:zlib";
 
 import { bashCompletion, zshCompletion } from "#agent/cli/shell-completion.ts";
 import { musterCommand } from "#agent/cli/root-command.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 import { bundle } from "./bundle.ts";
 import { nodePackage } from "./bundled-packages.ts";

@@ -4,14 +4,14 @@ import { useEffect, useErrorBoundary, useRef } from "preact/hooks";
 import { detectAppStage, logOut, appStage } from "./data/api-client.ts";
 import { followLive, disconnectedSince, liveSnapshot } from "./data/live-state.ts";
 import { linkTo, currentRoute } from "./data/hash-route.ts";
-import { useStore } from "./data/store.ts";
+import { useStore } from "./data/observable-store.ts";
 import { capitalize, summarizeHealth } from "./data/formatting.ts";
 import { dismiss, notices } from "./data/notifications.ts";
 import logo from "./icon.svg";
 import { AddHosts } from "./pages/add-hosts.tsx";
 import { Audit } from "./pages/audit.tsx";
 import { Backups } from "./pages/backups.tsx";
-import { Configuration } from "./pages/configuration.tsx";
+import { Configuration } from "./pages/database-config-versions.tsx";
 import { Database } from "./pages/database.tsx";
 import { Databases } from "./pages/databases.tsx";
 import { ElasticCluster } from "./pages/elastic-cluster.tsx";
@@ -24,8 +24,8 @@ import { PreLoginLayout, Login } from "./pages/login.tsx";
 import { Overview } from "./pages/overview.tsx";
 import { Services } from "./pages/services.tsx";
 import { Users } from "./pages/users.tsx";
-import { Page } from "./parts/page-layout.tsx";
-import { Icon, type IconName } from "./parts/icon.tsx";
+import { Page } from "./components/page-layout.tsx";
+import { Icon, type IconName } from "./components/icon.tsx";
 
 interface Section {
   readonly name: string;

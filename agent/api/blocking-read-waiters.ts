@@ -1,4 +1,4 @@
-import { lastChange, watchedNames, type ReadScope } from "./read-scope.ts";
+import { lastChange, watchedNames, type ReadScope } from "./route-registry-dependencies.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { versionKey, type Change } from "#shared/registry/state.ts";

@@ -1,6 +1,12 @@
 import type { IncomingHttpHeaders } from "node:http";
 
-import { isLocal, isWithin, toCidrBlock, type Caller, type Network } from "#agent/api/auth/callers.ts";
+import {
+  isLocal,
+  isWithin,
+  toCidrBlock,
+  type Caller,
+  type Network,
+} from "#agent/api/auth/caller-network-origin.ts";
 import { isBrowser, isForeignHost } from "#agent/api/http/browser-requests.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 

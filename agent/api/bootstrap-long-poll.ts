@@ -1,9 +1,9 @@
 import type { FastifyInstance } from "fastify";
 
-import { quotaKeyOf } from "#agent/api/auth/callers.ts";
+import { quotaKeyOf } from "#agent/api/auth/caller-network-origin.ts";
 import { disconnectSignal } from "#agent/api/http/client-disconnect.ts";
 import type { Queries } from "./ports.ts";
-import { parseWait } from "#agent/api/http/read-options.ts";
+import { parseWait } from "#agent/api/http/read-consistency-params.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
 import { AppError } from "#shared/errors/app-error.ts";

@@ -1,10 +1,10 @@
 import { DryRunEnded } from "#agent/api/http/dry-run.ts";
 import type { ApiDeps, Commands, Jobs, WriteContext } from "./ports.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
-import { forecast, type Forecast, type Intent } from "#shared/planner/loss-forecast.ts";
+import { forecast, type Forecast, type Intent } from "#shared/planner/data-loss-forecast.ts";
 
 const BARRIER_MS_MAX = 10_000;
 

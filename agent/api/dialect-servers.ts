@@ -2,9 +2,9 @@ import type { FastifyInstance } from "fastify";
 
 import { cinderDialect } from "#agent/api/dialects/cinder/index.ts";
 import { ganetiDialect } from "#agent/api/dialects/ganeti/index.ts";
-import { identityDialect } from "#agent/api/dialects/identity/index.ts";
-import { orchestratorDialect } from "#agent/api/dialects/orchestrator/index.ts";
-import { redisDialect } from "#agent/api/dialects/redis/index.ts";
+import { identityDialect } from "#agent/api/dialects/openstack-identity/index.ts";
+import { orchestratorDialect } from "#agent/api/dialects/tarantool-orchestrator/index.ts";
+import { redisDialect } from "#agent/api/dialects/redis-enterprise/index.ts";
 import { senlinDialect } from "#agent/api/dialects/senlin/index.ts";
 import { nativeApi, type NativeDeps } from "#agent/api/native/index.ts";
 import type { Jobs } from "./ports.ts";

@@ -1,12 +1,12 @@
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 
 import { ChangeWaiters } from "./blocking-read-waiters.ts";
-import { quotaKeyOf } from "#agent/api/auth/callers.ts";
+import { quotaKeyOf } from "#agent/api/auth/caller-network-origin.ts";
 import { disconnectSignal } from "#agent/api/http/client-disconnect.ts";
 import type { Queries } from "./ports.ts";
 import { requireMatch, entityTag, isNotModified } from "#agent/api/http/conditional-requests.ts";
-import { takeReadOptions, type ReadOptions } from "#agent/api/http/read-options.ts";
-import { lastChange, readScopeOf, etagVersionOf, type ReadScope } from "./read-scope.ts";
+import { takeReadOptions, type ReadOptions } from "#agent/api/http/read-consistency-params.ts";
+import { lastChange, readScopeOf, etagVersionOf, type ReadScope } from "./route-registry-dependencies.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -39,7 +39,7 @@ interface Deps {
 }
 
 /**
- * Adds read options (http/read-options.ts), conditional requests, and freshness and ETag headers to every GET and HEAD.
+ * Adds read options (http/read-consistency-params.ts), conditional requests, and freshness and ETag headers to every GET and HEAD.
  *
  * Handlers must read the registry before their first `await`, so that the data matches `readIndex` and `etag`, which
  * are set in the same event loop turn.

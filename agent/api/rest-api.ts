@@ -2,17 +2,17 @@ import type { IncomingMessage, ServerResponse } from "node:http";
 
 import type { FastifyInstance } from "fastify";
 
-import { WorkQueue } from "#agent/lib/admission/work-queue.ts";
+import { WorkQueue } from "#agent/lib/fair-scheduling/work-queue.ts";
 import { AccessAudit } from "#agent/api/auth/access-audit.ts";
 import { LoginTokens } from "#agent/api/auth/login-tokens.ts";
-import { Sessions } from "#agent/api/auth/sessions.ts";
+import { Sessions } from "#agent/api/auth/browser-sessions.ts";
 import { PasswordVerifier } from "#agent/api/auth/password-verifier.ts";
 import { BootstrapWaiters } from "./bootstrap-long-poll.ts";
-import type { Network } from "#agent/api/auth/callers.ts";
+import type { Network } from "#agent/api/auth/caller-network-origin.ts";
 import { DIALECT_SERVERS, serverOf, type DialectOptions, type ServerName } from "./dialect-servers.ts";
 import { AccessControl } from "#agent/api/http/access-control.ts";
-import { IndexStamps } from "./index-stamps.ts";
-import { ApiJobs } from "./jobs.ts";
+import { IndexStamps } from "./qualified-log-indexes.ts";
+import { ApiJobs } from "./job-submitter.ts";
 import { withLossReview } from "./data-loss-review.ts";
 import type { NativeDeps } from "#agent/api/native/index.ts";
 import { openApiRoutes } from "#agent/api/openapi/routes.ts";
@@ -56,7 +56,7 @@ export interface RestApiOptions extends DialectOptions {
 const CATCH_UP_MS_MAX = 3000;
 
 /**
- * An agent's REST API: the native and emulated APIs with shared access control and limits. listeners.ts owns the
+ * An agent's REST API: the native and emulated APIs with shared access control and limits. socket-listeners.ts owns the
  * sockets. Each API's server is built on first request, to save time and memory.
  */
 export class RestApi {

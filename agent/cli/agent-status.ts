@@ -1,11 +1,11 @@
 import { callAndParse, parserOf, type Target } from "./api-client.ts";
 import { keyValueTable } from "./format-table.ts";
 import type { OverdueBackupSet } from "#shared/contract/databases.ts";
-import type { HostRow } from "#shared/contract/issues.ts";
-import { AgentStatus } from "#shared/contract/native.ts";
-import { formatDuration } from "#shared/lib/format.ts";
+import type { HostRow } from "#shared/contract/issues-and-diagnostics.ts";
+import { AgentStatus } from "#shared/contract/native-api.ts";
+import { formatDuration } from "#shared/lib/human-readable-format.ts";
 
-import { formatOverdueBackup, listDatabases } from "./databases.ts";
+import { formatOverdueBackup, listDatabases } from "./database-list-and-backups.ts";
 
 const PATH = "/muster/v1/status";
 

@@ -2,9 +2,9 @@ import { request as httpRequest, type IncomingMessage, type RequestOptions } fro
 import { request as httpsRequest } from "node:https";
 
 import { BootstrapErrorBody } from "#shared/contract/bootstrap.ts";
-import { validOrNull } from "#shared/contract/validate.ts";
-import { NativeError } from "#shared/contract/native.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
+import { NativeError } from "#shared/contract/native-api.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
 import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 

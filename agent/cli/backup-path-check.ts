@@ -2,9 +2,9 @@ import { execFile } from "node:child_process";
 import { stat } from "node:fs/promises";
 import { promisify } from "node:util";
 
-import { BackupDirectory } from "#agent/lib/files/backup-directory.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
-import { isUnder } from "#shared/lib/paths.ts";
+import { BackupDirectory } from "#agent/lib/files/mount-checked-backup-directory.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
+import { isUnder } from "#shared/lib/file-path-checks.ts";
 
 const PROBE_MS_MAX = 10_000;
 

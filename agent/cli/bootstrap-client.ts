@@ -7,7 +7,7 @@ import {
   type BootstrapStep,
   type RecoveryCopy,
 } from "#shared/contract/bootstrap.ts";
-import { validOrNull } from "#shared/contract/validate.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 const PATH = "/v1/bootstrap";

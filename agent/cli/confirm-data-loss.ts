@@ -1,4 +1,4 @@
-import { validOrNull } from "#shared/contract/validate.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { DRY_RUN_PATH, Losses } from "#shared/contract/dry-run.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 

@@ -12,7 +12,7 @@ const DEFAULT_SOCKET = "unix:/run/muster/muster.sock";
 /** Size limit of a password or token file. A larger file is assumed to be the wrong one. */
 const SECRET_BYTES_MAX = 64 * 1024;
 const CA_BYTES_MAX = 1024 * 1024;
-/** Environment variables that supply defaults for CLI flags. The agent ignores them: see agent/config/read.ts. */
+/** Environment variables that supply defaults for CLI flags. The agent ignores them: see agent/config/read-config-sources.ts. */
 const FLAG_ENV_VARS: Readonly<Record<string, string>> = {
   url: "MUSTER_URL",
   user: "MUSTER_USER",

@@ -2,10 +2,10 @@ import { readFile } from "node:fs/promises";
 import { dirname } from "node:path";
 
 import { hasProgram } from "#agent/host/programs/find-program.ts";
-import { parseBackupKeys } from "#shared/lib/backup-keys.ts";
+import { parseBackupKeys } from "#shared/lib/backup-encryption-keys.ts";
 import { parseS3Credentials } from "#shared/lib/s3-credentials.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
-import { parseRedisFile, REDIS_FILES, type RedisFile } from "#shared/lib/redis-access-files.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
+import { parseRedisFile, REDIS_FILES, type RedisFile } from "#shared/lib/redis-credential-files.ts";
 
 /** The name and credential file paths of an `engines` entry in the settings. */
 export type EngineFiles = { readonly name?: string } & Readonly<Partial<Record<RedisFile, string>>>;

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
 
 import { DatabaseAccess } from "#shared/contract/databases.ts";
-import { parseSizeMib } from "#shared/lib/sizes.ts";
+import { parseSizeMib } from "#shared/lib/parse-size.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { readSetting } from "./engine-options.ts";

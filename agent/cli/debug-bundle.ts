@@ -4,14 +4,14 @@ import { promisify } from "node:util";
 
 import type { Command } from "commander";
 
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
 
 import { call, CliError, responseError, CommandTimeoutError, type Target } from "./api-client.ts";
-import { loadEffectiveSettings } from "./config-check.ts";
+import { loadEffectiveSettings } from "./agent-settings-check.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { formatTime } from "./format-table.ts";
 

@@ -1,10 +1,10 @@
 import type { Command } from "commander";
 
-import { Findings, type Finding } from "#shared/contract/issues.ts";
+import { Findings, type Finding } from "#shared/contract/issues-and-diagnostics.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { callAndParse, CliError, CommandTimeoutError, parserOf, type Target } from "./api-client.ts";
-import { checkSettings } from "./config-check.ts";
+import { checkSettings } from "./agent-settings-check.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { EXIT } from "./exit-codes.ts";
 

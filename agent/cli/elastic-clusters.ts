@@ -2,9 +2,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
-import * as Senlin from "#shared/contract/ganeti-senlin.ts";
-import { parseSizeMib } from "#shared/lib/sizes.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
+import * as Senlin from "#shared/contract/ganeti-senlin-responses.ts";
+import { parseSizeMib } from "#shared/lib/parse-size.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import {

@@ -3,7 +3,7 @@ import { stripVTControlCharacters } from "node:util";
 
 import { Option, type Command } from "commander";
 
-import { LogPiece, RecentEvents } from "#shared/contract/issues.ts";
+import { LogPiece, RecentEvents } from "#shared/contract/issues-and-diagnostics.ts";
 import { EVENT_QUEUE_MAX, LOG_LINES_MAX } from "#shared/lib/limits.ts";
 import { escapeControls, escapeControlsInLines } from "#shared/lib/escape-control-chars.ts";
 

@@ -1,4 +1,4 @@
-import type { ConfigurationVersion } from "#shared/contract/orchestrator.ts";
+import type { ConfigurationVersion } from "#shared/contract/tarantool-orchestrator.ts";
 
 import { cfgRows } from "./engine-options.ts";
 import { table, formatTime } from "./format-table.ts";

@@ -1,6 +1,6 @@
-import type { HostRow, Issue, IssueList } from "#shared/contract/issues.ts";
+import type { HostRow, Issue, IssueList } from "#shared/contract/issues-and-diagnostics.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
-import { formatDuration } from "#shared/lib/format.ts";
+import { formatDuration } from "#shared/lib/human-readable-format.ts";
 
 import { bytes, table } from "./format-table.ts";
 

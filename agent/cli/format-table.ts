@@ -1,7 +1,7 @@
 import Table from "cli-table3";
 
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
-import { formatBytes } from "#shared/lib/format.ts";
+import { formatBytes } from "#shared/lib/human-readable-format.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 
 /** Formats an aligned, borderless table with one row per line, suitable for `cut` and `grep`. */

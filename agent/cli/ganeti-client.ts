@@ -1,4 +1,4 @@
-import { validOrNull } from "#shared/contract/validate.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { GanetiInstance, GanetiErrorBody } from "#shared/contract/instances.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 

@@ -4,9 +4,9 @@ import { findRuntimes } from "#agent/host/programs/container-runtimes.ts";
 import { requireRunnableDefinition } from "#agent/host/programs/os-definition-checks.ts";
 import { findQemu, whyEmulated } from "#agent/host/programs/qemu-detection.ts";
 import { requireVolumeSupport, createVolumeRequester } from "#agent/host/programs/lvm-requests.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { isUnder } from "#shared/lib/paths.ts";
+import { isUnder } from "#shared/lib/file-path-checks.ts";
 
 import { printLine } from "./terminal-output.ts";
 

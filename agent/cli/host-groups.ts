@@ -1,6 +1,6 @@
 import { type Command, Option } from "commander";
 
-import { Group, GroupList } from "#shared/contract/native.ts";
+import { Group, GroupList } from "#shared/contract/native-api.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { callAndParse, callOrThrow, parserOf, type Target } from "./api-client.ts";

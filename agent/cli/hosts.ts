@@ -1,14 +1,14 @@
 import { Argument, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
-import { MovedInstances } from "#shared/contract/ganeti-senlin.ts";
-import type { HostRow, Overview } from "#shared/contract/issues.ts";
-import { Host } from "#shared/contract/native.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
+import { MovedInstances } from "#shared/contract/ganeti-senlin-responses.ts";
+import type { HostRow, Overview } from "#shared/contract/issues-and-diagnostics.ts";
+import { Host } from "#shared/contract/native-api.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
-import { formatDuration, formatNameList, cliNameOrId } from "#shared/lib/format.ts";
+import { formatDuration, formatNameList, cliNameOrId } from "#shared/lib/human-readable-format.ts";
 
 import { callAndParse, CliError, CommandTimeoutError, parserOf, type Target } from "./api-client.ts";
-import { transferLeadership } from "./cluster.ts";
+import { transferLeadership } from "./cluster-admin-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { runGanetiJob } from "./ganeti-client.ts";
 import { formatClockOffset, issuesText, formatHostState } from "./format-issues.ts";

@@ -1,4 +1,4 @@
-import { validOrNull } from "#shared/contract/validate.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { UsageList, UsageOfInstance, type Usage } from "#shared/contract/instances.ts";
 
 import { call, type Target } from "./api-client.ts";

@@ -9,7 +9,7 @@ import {
   clientCommand,
 } from "./connection-options.ts";
 import { table, formatTime } from "./format-table.ts";
-import { JoinTokenList, NewJoinToken, TOKEN_TTL_S_MAX, type JoinToken } from "#shared/contract/native.ts";
+import { JoinTokenList, NewJoinToken, TOKEN_TTL_S_MAX, type JoinToken } from "#shared/contract/native-api.ts";
 import { durationMs } from "#shared/lib/duration.ts";
 
 const PATH = "/muster/v1/tokens";

@@ -1,4 +1,4 @@
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 
 import { CliError, CommandTimeoutError } from "./api-client.ts";
 import { print } from "./connection-options.ts";

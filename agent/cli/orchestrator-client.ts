@@ -1,5 +1,5 @@
-import { validOrNull } from "#shared/contract/validate.ts";
-import { Envelope } from "#shared/contract/orchestrator.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
+import { Envelope } from "#shared/contract/tarantool-orchestrator.ts";
 
 import { call, CliError, responseError, type ApiResponse, type Method, type Target } from "./api-client.ts";
 

@@ -1,5 +1,5 @@
-import { validOrNull } from "#shared/contract/validate.ts";
-import { SavedWeights, type Zone, type ZoneWeights } from "#shared/contract/orchestrator.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
+import { SavedWeights, type Zone, type ZoneWeights } from "#shared/contract/tarantool-orchestrator.ts";
 import { parseLenientJson } from "#shared/lib/lenient-json.ts";
 
 import { CliError } from "./api-client.ts";

@@ -1,6 +1,6 @@
 import { createReadStream } from "node:fs";
 
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { TextEncodingError, decodeTextFile } from "#shared/lib/decode-text.ts";
 
 import { CliError } from "./api-client.ts";

@@ -1,7 +1,7 @@
 import { Argument, type Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
-import { NewReplicaSet, ReplicaSets } from "#shared/contract/orchestrator.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
+import { NewReplicaSet, ReplicaSets } from "#shared/contract/tarantool-orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { cfgRows, parseCfgChange, withCfgOptions, type CfgFlags } from "./engine-options.ts";

@@ -6,12 +6,12 @@ import {
   type NodeStatus,
   type SetBackup,
   type DurabilityStatus,
-} from "#shared/contract/orchestrator.ts";
+} from "#shared/contract/tarantool-orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { parserOf, type Target } from "./api-client.ts";
 import { fetchAndPrint, defaultCommand } from "./connection-options.ts";
-import { formatOverdueBackup } from "./databases.ts";
+import { formatOverdueBackup } from "./database-list-and-backups.ts";
 import { callOrchestrator } from "./orchestrator-client.ts";
 import { bytes, table, formatTime } from "./format-table.ts";
 import { replicaSetChangeCommands } from "./replica-set-changes.ts";

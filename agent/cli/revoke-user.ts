@@ -1,6 +1,6 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { Deeds, Revoked, type UserArtifact } from "#shared/contract/revocation.ts";
+import { Deeds, Revoked, type UserArtifact } from "#shared/contract/user-revocation.ts";
 import { durationMs } from "#shared/lib/duration.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
@@ -11,7 +11,7 @@ import {
   generatedPasswordNote,
   withNewPasswordOption,
   type NewPassword,
-} from "./new-password.ts";
+} from "./read-or-generate-password.ts";
 import { table, formatTime } from "./format-table.ts";
 
 const KINDS: Readonly<Record<UserArtifact["kind"], string>> = {

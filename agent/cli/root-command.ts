@@ -1,11 +1,11 @@
 import { Command, Option } from "commander";
 
 import { assert } from "#shared/lib/assert.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 import { auditCommand } from "./audit.ts";
 import { authorityCommands } from "./certificate-authority.ts";
-import { backupCommands } from "./backup-commands.ts";
+import { backupCommands } from "./registry-backup-commands.ts";
 import { bootstrapCommands } from "./bootstrap-commands.ts";
 import {
   changeCluster,
@@ -15,10 +15,10 @@ import {
   readCluster,
   yieldCluster,
   yieldResultTable,
-} from "./cluster.ts";
+} from "./cluster-admin-client.ts";
 import { completionCommand } from "./shell-completion.ts";
-import { configCommands } from "./config-check.ts";
-import { versionCommands } from "./config-versions.ts";
+import { configCommands } from "./agent-settings-check.ts";
+import { versionCommands } from "./database-config-versions.ts";
 import {
   allowLeadingConnectionFlags,
   print,
@@ -29,7 +29,7 @@ import {
   type ConnectionOptions,
   clientCommand,
 } from "./connection-options.ts";
-import { databaseCommands } from "./databases.ts";
+import { databaseCommands } from "./database-list-and-backups.ts";
 import { debugCommands } from "./debug-bundle.ts";
 import { runDev } from "./dev/run-cluster.ts";
 import { doctorCommand } from "./doctor.ts";
@@ -37,16 +37,16 @@ import { elasticCommands } from "./elastic-clusters.ts";
 import { EXIT_CODES_HELP } from "./exit-codes.ts";
 import { eventAndLogCommands } from "./events-and-logs.ts";
 import { hostCommands } from "./hosts.ts";
-import { instanceMaintenanceCommands } from "./instance-maintenance.ts";
+import { instanceMaintenanceCommands } from "./instance-restart-grow-export.ts";
 import { instanceCommands } from "./instances.ts";
 import { jobCommands } from "./jobs.ts";
 import { groupCommands } from "./host-groups.ts";
 import { reviewLosses, RISKY_COMMANDS } from "./confirm-data-loss.ts";
-import { listMembers, membersTable, removeMember } from "./members.ts";
+import { listMembers, membersTable, removeMember } from "./members-client.ts";
 import { networkCommands } from "./networks.ts";
 import { nodeCommands } from "./database-nodes.ts";
 import { replicaSetCommands } from "./replica-sets.ts";
-import { routerCommands } from "./routers.ts";
+import { routerCommands } from "./vshard-routers.ts";
 import { shardingCommands } from "./sharding.ts";
 import { statusCommands } from "./status-commands.ts";
 import { tagCommands } from "./tags.ts";

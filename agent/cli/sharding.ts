@@ -1,6 +1,6 @@
 import { Option, type Command } from "commander";
 
-import { ShardingConfig, type Zone } from "#shared/contract/orchestrator.ts";
+import { ShardingConfig, type Zone } from "#shared/contract/tarantool-orchestrator.ts";
 
 import { CliError, parserOf, type Target } from "./api-client.ts";
 import {

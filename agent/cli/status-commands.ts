@@ -2,9 +2,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/validate.ts";
-import { Overview } from "#shared/contract/issues.ts";
-import type { AgentStatus } from "#shared/contract/native.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
+import { Overview } from "#shared/contract/issues-and-diagnostics.ts";
+import type { AgentStatus } from "#shared/contract/native-api.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { call, CliError, responseError, type Target } from "./api-client.ts";

@@ -1,4 +1,4 @@
-import { isUnder } from "#shared/lib/paths.ts";
+import { isUnder } from "#shared/lib/file-path-checks.ts";
 
 /** What the agent's settings require from its systemd unit. */
 export interface UnitRequirements {

@@ -17,7 +17,7 @@ import {
   generatedPasswordNote,
   withNewPasswordOption,
   type NewPassword,
-} from "./new-password.ts";
+} from "./read-or-generate-password.ts";
 import { table } from "./format-table.ts";
 import { revokeCommand } from "./revoke-user.ts";
 

@@ -1,6 +1,6 @@
 import { InvalidArgumentError, type Command } from "commander";
 
-import { WarningsResponse, ZoneWeights, type Zone } from "#shared/contract/orchestrator.ts";
+import { WarningsResponse, ZoneWeights, type Zone } from "#shared/contract/tarantool-orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import {

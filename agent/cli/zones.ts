@@ -1,6 +1,6 @@
 import type { Command } from "commander";
 
-import { NewZone, ZoneList, type Zone } from "#shared/contract/orchestrator.ts";
+import { NewZone, ZoneList, type Zone } from "#shared/contract/tarantool-orchestrator.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { CliError, parserOf, type Target } from "./api-client.ts";

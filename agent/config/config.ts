@@ -5,7 +5,7 @@ import type { SystemSetting } from "#agent/ports/instances.ts";
 import type { ApiListener, SocketAddress } from "#agent/ports/listen-address.ts";
 import type { ServiceSetting } from "#shared/services/service-config.ts";
 
-import type { Network } from "./address.ts";
+import type { Network } from "./address-parsers.ts";
 import type { SettingKey } from "./schema.ts";
 
 /** Validated, complete agent configuration. Paths are absolute. */

@@ -3,11 +3,11 @@ import { isIP } from "node:net";
 
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
 
-import { listenersCollide } from "./address.ts";
+import { listenersCollide } from "./address-parsers.ts";
 import type { Config } from "./config.ts";
-import { findEngineConflicts } from "./engines.ts";
-import { findServiceConflicts } from "./services.ts";
-import { findSystemConflicts } from "./operating-systems.ts";
+import { findEngineConflicts } from "./database-engine-settings.ts";
+import { findServiceConflicts } from "./monitored-service-settings.ts";
+import { findSystemConflicts } from "./guest-os-settings.ts";
 import { flagOf, type SettingKey } from "./schema.ts";
 
 /**

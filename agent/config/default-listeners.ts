@@ -2,7 +2,7 @@ import { isIPv4 } from "node:net";
 
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
 
-import { listenersCollide, expandDualStack } from "./address.ts";
+import { listenersCollide, expandDualStack } from "./address-parsers.ts";
 import type { Config, EffectiveSettings } from "./config.ts";
 import type { SettingKey } from "./schema.ts";
 

@@ -15,14 +15,14 @@ import {
   parseHostPort,
   parseSocketAddress,
   type Network,
-} from "./address.ts";
+} from "./address-parsers.ts";
 import type { Config, EffectiveSettings } from "./config.ts";
 import { findConflicts } from "./conflicts.ts";
 import { withDefaultListeners } from "./default-listeners.ts";
-import { parseEngine } from "./engines.ts";
+import { parseEngine } from "./database-engine-settings.ts";
 import type { RawSettings } from "./raw-settings.ts";
-import { parseServiceEntry } from "./services.ts";
-import { parseSystem } from "./operating-systems.ts";
+import { parseServiceEntry } from "./monitored-service-settings.ts";
+import { parseSystem } from "./guest-os-settings.ts";
 import { SETTING_KEYS, SETTINGS, type SettingKey } from "./schema.ts";
 
 export type ConfigResult =

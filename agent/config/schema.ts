@@ -1,8 +1,8 @@
 import { Type, type TSchema } from "typebox";
 
 import { JOIN_CLOCK_OFFSET_MS_MAX } from "#shared/lib/limits.ts";
-import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instances.ts";
-import { SERVICES_PER_HOST_MAX } from "#shared/model/services.ts";
+import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
+import { SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
 import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 
 const LIST_ITEMS_MAX = 32;

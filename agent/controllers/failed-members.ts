@@ -5,7 +5,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { canDetectFailures } from "./leader-health.ts";
+import { canDetectFailures } from "./can-detect-failures.ts";
 
 /** How long a failed member must be alive before its mark is cleared, so a flapping one stays failed. */
 const RECOVERY_MS = 5000;

@@ -2,15 +2,15 @@ import type { Controller, ControllerView } from "#agent/ports/controllers.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { allocate } from "#shared/instances/host-allocation.ts";
+import { allocate } from "#shared/instances/host-selection.ts";
 import { nextFailoverStep } from "#shared/instances/failover.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { INSTANCE_LEASE_MS } from "#shared/lib/limits.ts";
-import type { CommandOf } from "#shared/registry/commands.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { canDetectFailures } from "./leader-health.ts";
+import { canDetectFailures } from "./can-detect-failures.ts";
 import { PlacementLock } from "./placement-lock.ts";
-import { FailoverTracker } from "./failover-tracker.ts";
+import { FailoverTracker } from "./failover-lease-tracker.ts";
 
 /** Limit on concurrent instance reassignments, since a whole site can go down at once. */
 const CHANGES_MAX = 64;

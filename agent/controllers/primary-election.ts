@@ -5,19 +5,19 @@ import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry, SubmitOptions } from "#agent/ports/registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
-import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
-import type { Primary } from "#shared/registry/records/primary.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { currentGenerationReport } from "#shared/databases/ha/restore-generations.ts";
 import { nextStep, releaseMsOf } from "#shared/databases/ha/primary-decisions.ts";
 import { supportsWriteQuorum, quorumOf } from "#shared/databases/ha/write-quorum.ts";
-import { nodeLocationsOf, setMembersOf, usedBefore } from "#shared/databases/ha/set-members.ts";
+import { nodeLocationsOf, setMembersOf, usedBefore } from "#shared/databases/ha/replica-set-members.ts";
 import type { PrimaryCommand, SetMember } from "#shared/databases/ha/replica-set-view.ts";
 import { EngineStatusPoller } from "./engine-status-poller.ts";
-import { canDetectFailures } from "./leader-health.ts";
-import { FailoverTracker } from "./failover-tracker.ts";
+import { canDetectFailures } from "./can-detect-failures.ts";
+import { FailoverTracker } from "./failover-lease-tracker.ts";
 
 /** Limit on concurrent commits of primary changes, since a whole site can go down at once. */
 const CHANGES_MAX = 64;

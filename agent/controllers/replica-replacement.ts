@@ -4,10 +4,10 @@ import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { databaseJobSpec, type DatabaseOrder } from "#shared/databases/plans/plan-dispatch.ts";
-import { scaleSteps } from "#shared/databases/plans/create.ts";
+import { scaleSteps } from "#shared/databases/plans/provision-replica-set.ts";
 import { findLostReplicas } from "#shared/databases/plans/lost-replicas.ts";
-import { lockOf } from "#shared/databases/plans/data-copy-jobs.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
+import { lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 

@@ -3,7 +3,7 @@ import type { ClusterView, Controller } from "#agent/ports/controllers.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
-import { membersBlockingLevel } from "#shared/registry/queries/level-blockers.ts";
+import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
 
 interface Deps {
   readonly registry: Pick<Registry, "submit">;

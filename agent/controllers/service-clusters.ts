@@ -2,7 +2,7 @@ import type { ClusterView, Controller } from "#agent/ports/controllers.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { changedServiceClusters } from "#shared/services/cluster-changes.ts";
+import { changedServiceClusters } from "#shared/services/service-cluster-host-changes.ts";
 
 const SERVICE_CLUSTERS_LEVEL = 2;
 const COMPARE_INTERVAL_MS = 1000;

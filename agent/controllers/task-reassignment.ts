@@ -2,9 +2,9 @@ import type { ClusterView, Controller } from "#agent/ports/controllers.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { CommandOf } from "#shared/registry/commands.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
-import { canDetectFailures } from "./leader-health.ts";
+import { canDetectFailures } from "./can-detect-failures.ts";
 
 interface Deps {
   readonly registry: Pick<Registry, "submit" | "status">;

@@ -3,7 +3,7 @@ import { readFile, stat } from "node:fs/promises";
 
 import type { Credentials, FileUser, FileUsers } from "#agent/ports/credentials.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { GANETI_USERS_BYTES_MAX } from "#shared/lib/limits.ts";
 import { decodeTextFile } from "#shared/lib/decode-text.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";

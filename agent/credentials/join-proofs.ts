@@ -1,4 +1,4 @@
-import { X509Certificates } from "./certificates.ts";
+import { X509Certificates } from "./certificate-validator.ts";
 import { newNonce } from "./scram-keys.ts";
 import { RandomTokenSecrets } from "./token-secrets.ts";
 import type { JoinProofs } from "#agent/ports/credentials.ts";

@@ -8,7 +8,7 @@ import {
   NO_FAILED_LOGINS,
   addFailure,
   type FailedLogins,
-} from "#shared/lib/failed-logins.ts";
+} from "#shared/lib/login-queue-priority.ts";
 import { FAILED_LOGIN_SOURCES_MAX, QUEUED_LOGINS_MAX } from "#shared/lib/limits.ts";
 
 /** Default time for which a throttled caller's failed attempt blocks all throttled callers. */

@@ -1,6 +1,6 @@
 import { createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypto";
 
-import { KEY_BYTES } from "./kdf.ts";
+import { KEY_BYTES } from "./scrypt-queue.ts";
 
 // SCRAM keys (RFC 5802, section 3), derived from the salted password.
 

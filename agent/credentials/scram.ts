@@ -9,7 +9,7 @@ import {
   toBase64,
   xor,
 } from "./scram-keys.ts";
-import { KEY_BYTES, type ScryptCost, type ScryptQueue } from "./kdf.ts";
+import { KEY_BYTES, type ScryptCost, type ScryptQueue } from "./scrypt-queue.ts";
 import type {
   Credentials,
   Scram,
@@ -21,7 +21,7 @@ import type {
   ScramServer,
 } from "#agent/ports/credentials.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";
 
 /** Domain separation label, so that signatures made for another protocol do not verify. */

@@ -10,10 +10,10 @@ import {
   toBase64,
   xor,
 } from "./scram-keys.ts";
-import { KEY_BYTES } from "./kdf.ts";
+import { KEY_BYTES } from "./scrypt-queue.ts";
 import type { GeneratedToken, ScramBinding, ScramProof, TokenSecrets } from "#agent/ports/credentials.ts";
-import { canonicalJson } from "#shared/lib/canonical-order.ts";
-import type { TokenKeys } from "#shared/registry/records/token.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
+import type { TokenKeys } from "#shared/registry/records/join-token.ts";
 
 /** Domain separation label, so that signatures made for another protocol do not verify. */
 const LABEL = "muster join token, HMAC-SHA-256, 1";

@@ -2,7 +2,7 @@ import type { X509Certificate } from "node:crypto";
 import { duplexPair } from "node:stream";
 import { connect, createSecureContext, createServer, type SecureContextOptions } from "node:tls";
 
-import { createSurrogateCertificates } from "./surrogate-certificates.ts";
+import { createSurrogateCertificates } from "./rekeyed-certificate-copies.ts";
 
 /** Arbitrary SNI name (RFC 6066, section 3), sent so that the server uses the `SNICallback` context. */
 const SERVER_NAME = "cluster";

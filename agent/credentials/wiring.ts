@@ -6,12 +6,12 @@ import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { GanetiUsers } from "./ganeti-users.ts";
 import { QueuedLoginThrottle } from "./login-throttle.ts";
 import { joinProofs } from "./join-proofs.ts";
-import { ScryptQueue } from "./kdf.ts";
-import { LoginKeyExchange } from "./login-key-exchange.ts";
-import { LoginKeyFiles } from "./login-key-files.ts";
-import { ScryptPasswords } from "./passwords.ts";
+import { ScryptQueue } from "./scrypt-queue.ts";
+import { LoginKeyExchange } from "./database-login-key-exchange.ts";
+import { LoginKeyFiles } from "./database-login-key-files.ts";
+import { ScryptPasswords } from "./password-hashing.ts";
 import { clampScryptN, SCRYPT_N_MIN, ScramSha256 } from "./scram.ts";
-import { LoginEncryption } from "./login-encryption.ts";
+import { LoginEncryption } from "./database-login-keyring.ts";
 
 /** Delay after a throttled host's failed join proof. Short: many may join at once, and each waits only 15 s. */
 const FAILED_PROOF_DELAY_MS = 500;

@@ -1,4 +1,4 @@
-import { BackupDirectory } from "#agent/lib/files/backup-directory.ts";
+import { BackupDirectory } from "#agent/lib/files/mount-checked-backup-directory.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { BucketSetting, DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
@@ -10,7 +10,7 @@ import type { MeshDatabaseBackups } from "./backups/peer-transfer.ts";
 import { DirectoryStore } from "./backups/directory-store.ts";
 import { BackupScheduler } from "./backups/scheduler.ts";
 import type { BackupSource, BackupStore } from "./backups/store-interface.ts";
-import type { Database } from "./database.ts";
+import type { Database } from "./local-database-runtime.ts";
 import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 

@@ -16,36 +16,41 @@ import { findPrivileged, type Privileged } from "#agent/host/supervision/root-he
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { inClearText, type DecryptLogins } from "#shared/registry/queries/logins.ts";
+import { inClearText, type DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
-import { cfgAfter, FOLLOW_TASK, VALIDATE_TASK, SetChange } from "#shared/databases/plans/change.ts";
-import { DROP_TASK, HOST_TASK, HostedDatabase } from "#shared/databases/plans/create.ts";
+import {
+  cfgAfter,
+  FOLLOW_TASK,
+  VALIDATE_TASK,
+  SetChange,
+} from "#shared/databases/plans/update-replica-set.ts";
+import { DROP_TASK, HOST_TASK, HostedDatabase } from "#shared/databases/plans/provision-replica-set.ts";
 import { SWITCHOVER_TASK } from "#shared/databases/plans/switchover.ts";
-import { COMPLETE_UPGRADE_TASK, UPGRADE_TASK } from "#shared/databases/plans/upgrade.ts";
+import { COMPLETE_UPGRADE_TASK, UPGRADE_TASK } from "#shared/databases/plans/upgrade-engine.ts";
 import {
   BACKUP_TASK,
   REINITIALIZE_TASK,
   RESTORE_TASK,
   type RestoreParams,
-} from "#shared/databases/plans/data-copy-jobs.ts";
+} from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import type { MeshDatabaseBackups } from "./backups/peer-transfer.ts";
 import { BackupManager } from "./backup-manager.ts";
 import type { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
 import { DRIVERS } from "./engines/supported-engines.ts";
-import { Database } from "./database.ts";
+import { Database } from "./local-database-runtime.ts";
 import { InstalledEngines } from "./installed-engines.ts";
 import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import { waitForConfig } from "#agent/databases/tasks/wait-for-config.ts";
 import { runSwitchoverTask } from "#agent/databases/tasks/switchover.ts";
-import { runCompleteUpgradeTask, runUpgradeTask } from "#agent/databases/tasks/upgrade.ts";
-import { waitForRegistry } from "#agent/databases/tasks/wait-for.ts";
+import { runCompleteUpgradeTask, runUpgradeTask } from "#agent/databases/tasks/upgrade-engine.ts";
+import { waitForRegistry } from "#agent/databases/tasks/wait-for-registry.ts";
 import { openLocalState, type AdoptableStateStore } from "./local-state.ts";
 import { collectOptionErrors } from "./validate-options.ts";
 import { DUPLICATE_UUID_HINT, PeerDatabases } from "#agent/databases/ha/peer-status.ts";
 import { ProvisionedDatabases } from "./provisioned-databases.ts";
 import type { MeshEngineReports } from "./status-rpc.ts";
 import { OrphanCleaner } from "#agent/databases/data/orphan-cleanup.ts";
-import { STOP_OPTIONS } from "./data/reinitializer.ts";
+import { STOP_OPTIONS } from "./data/replica-reinitializer.ts";
 
 interface Deps {
   readonly registry: Registry;

@@ -2,7 +2,7 @@ import { randomUUID } from "node:crypto";
 
 import { Type, type Static } from "typebox";
 
-import { StoreDamaged } from "#agent/ports/store.ts";
+import { StoreDamaged } from "#agent/ports/cluster-stores.ts";
 import { Generation } from "#shared/model/engine-status.ts";
 import { StateFile } from "#agent/databases/engines/state-file.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";

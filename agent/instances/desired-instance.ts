@@ -1,10 +1,10 @@
-import { paramsOf } from "#shared/elastic/node-template.ts";
+import { paramsOf } from "#shared/elastic/profile-instance-template.ts";
 import { resolveNic } from "#shared/instances/nics.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { DISK_TEMPLATES } from "#shared/model/instances.ts";
+import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import type { DesiredInstance } from "./drivers/driver.ts";
+import type { DesiredInstance } from "./drivers/driver-interface.ts";
 
 /** Builds the instance description that is passed to a driver on this host. */
 export function desiredInstanceOf(

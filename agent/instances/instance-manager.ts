@@ -17,7 +17,7 @@ import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
-import { userOf } from "#agent/host/supervision/system-users.ts";
+import { userOf } from "#agent/host/supervision/run-as-user.ts";
 import { MIGRATE_TASK } from "#shared/instances/move-plans.ts";
 import { VERIFY_OS_TASK } from "#shared/instances/os-definitions.ts";
 import {
@@ -33,30 +33,30 @@ import {
   type HostInstances,
   type InstanceExport,
   type InstanceKind,
-} from "#shared/model/instances.ts";
+} from "#shared/model/instance-reports.ts";
 import { GatedInstanceKind } from "#shared/registry/records/instance.ts";
 import { levelGatedValues } from "#shared/registry/reducers/level-gated-values.ts";
-import { MeshConsoles } from "./consoles.ts";
+import { MeshConsoles } from "./console-relay.ts";
 import { OsInstaller } from "./definitions/os-installer.ts";
 import { openVolumes, type LvmVolumes } from "./storage/disks/lvm-volumes.ts";
 import { DiskSpaceMonitor, onePathPerDevice } from "#agent/instances/storage/disk-space-monitor.ts";
 import { openDrivers, type HostDrivers } from "./host-drivers.ts";
-import { Exports } from "#agent/instances/transfer/exports.ts";
+import { Exports } from "#agent/instances/transfer/export-store.ts";
 import { InstanceReconciler } from "./instance-reconciler.ts";
 import { InstanceLeases } from "./leases.ts";
-import { MeshUsage } from "./usage-queries.ts";
+import { MeshUsage } from "./resource-usage-rpc.ts";
 import { Migrations } from "./live-migration.ts";
-import { parseOrBadRequest, isPlainUuid, PlainUuid, requireInstance } from "./input-validation.ts";
+import { parseOrBadRequest, isPlainUuid, PlainUuid, requireInstance } from "./path-component-validation.ts";
 import { outputConsole } from "./output-console.ts";
 import { RemoteReceiver } from "./transfer/cross-cluster-receiver.ts";
 import { RemoteSender } from "./transfer/cross-cluster-sender.ts";
 import { ReplicationPrimary } from "./replication/primary.ts";
 import { ReplicationSecondary } from "./replication/secondary.ts";
-import { holdToReplace, untilCaughtUp } from "./replication-tasks.ts";
-import { StartSlots } from "./start-slots.ts";
+import { holdToReplace, untilCaughtUp } from "./disk-replica-tasks.ts";
+import { StartSlots } from "./concurrent-start-limiter.ts";
 import { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { LeftoverCleaner } from "./leftover-cleaner.ts";
 import { usageOnHost, type NamedUsage } from "./usage-sampling.ts";
 

@@ -1,6 +1,6 @@
-import { Loop } from "#agent/lib/loop.ts";
+import { Loop } from "#agent/lib/wakeable-loop.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { INSTANCE_WHY_CHARS_MAX, type InstanceReport } from "#shared/model/instances.ts";
+import { INSTANCE_WHY_CHARS_MAX, type InstanceReport } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { RECONCILE_AGAIN, reasonOf, RETRY_MS, type ReconcileOutcome } from "./reconcile-outcome.ts";
 import type { StartTimings } from "./start-timings.ts";

@@ -7,7 +7,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
-import { Loop } from "#agent/lib/loop.ts";
+import { Loop } from "#agent/lib/wakeable-loop.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";

@@ -1,7 +1,7 @@
 import { Duplex } from "node:stream";
 
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Runner } from "./drivers/driver.ts";
+import type { Runner } from "./drivers/driver-interface.ts";
 
 /** Under systemd, each poll costs a request to the root helper. */
 const POLL_INTERVAL_MS = 1000;

@@ -4,8 +4,8 @@ import {
   INSTANCE_OUTPUT_CHARS_MAX,
   type InstanceExit,
   type InstanceReport,
-} from "#shared/model/instances.ts";
-import type { Limits, RunningStatus } from "./drivers/driver.ts";
+} from "#shared/model/instance-reports.ts";
+import type { Limits, RunningStatus } from "./drivers/driver-interface.ts";
 
 /** Interval between liveness checks of a running instance. Most exits are also signaled immediately. */
 const LIVENESS_POLL_MS = 5000;

@@ -11,14 +11,20 @@ import {
   INSTANCE_KINDS,
   type InstanceExit,
   type InstanceReport,
-} from "#shared/model/instances.ts";
-import type { Command } from "#shared/registry/commands.ts";
+} from "#shared/model/instance-reports.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { migrationOutcomeOf, isMigrationRequested } from "#shared/instances/migration-outcome.ts";
-import { isReplaced } from "#shared/registry/queries/elastic.ts";
+import { isReplaced } from "#shared/registry/queries/elastic-clusters.ts";
 import { hasLocalDisks, isPinned } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { OsInstaller } from "./definitions/os-installer.ts";
-import type { Driver, Drivers, ExitedStatus, InstancePaths, RunningStatus } from "./drivers/driver.ts";
+import type {
+  Driver,
+  Drivers,
+  ExitedStatus,
+  InstancePaths,
+  RunningStatus,
+} from "./drivers/driver-interface.ts";
 import type { InstanceLeases } from "./leases.ts";
 import {
   RECONCILE_AGAIN,
@@ -35,7 +41,7 @@ import {
 } from "./reconcile-outcome.ts";
 import { claimDisks, readHistory } from "./replication/writer-history.ts";
 import type { ReplicationPrimary } from "./replication/primary.ts";
-import type { StartSlots } from "./start-slots.ts";
+import type { StartSlots } from "./concurrent-start-limiter.ts";
 import { StartTimings } from "./start-timings.ts";
 import type { Install, InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import type { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";

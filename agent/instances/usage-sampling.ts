@@ -1,9 +1,9 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { InstanceUsage } from "#agent/ports/instances.ts";
-import { diskFormOf, INSTANCE_KINDS } from "#shared/model/instances.ts";
+import { diskFormOf, INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { hasLocalDisks } from "#shared/registry/queries/instances.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import type { Drivers } from "./drivers/driver.ts";
+import type { Drivers } from "./drivers/driver-interface.ts";
 import type { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 
 export interface NamedUsage extends InstanceUsage {

@@ -2,7 +2,7 @@ import { request as httpRequest, type IncomingMessage } from "node:http";
 import { request as httpsRequest } from "node:https";
 
 import { guardedLookup } from "#agent/lib/outbound/ssrf-guard.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 interface Options {
   /** Whether the agent may connect to an address. See `outboundAddressFilter`. */

@@ -8,7 +8,7 @@ import type { RecoveryPlan } from "#shared/cluster/bootstrap/recovery-planning.t
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import type { SubmitOptions } from "./registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { RecentChanges } from "#shared/registry/queries/changes.ts";
+import type { RecentChanges } from "#shared/registry/queries/recent-changes.ts";
 
 /** Result of a bootstrap dry run. For `recover_cluster`, `recovery` describes what it would do. */
 export type Validation =

@@ -1,7 +1,7 @@
 import type { Authority } from "#shared/registry/records/cluster.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";
-import type { TokenKeys } from "#shared/registry/records/token.ts";
+import type { TokenKeys } from "#shared/registry/records/join-token.ts";
 
 /** A user's name and password as a caller gave them. Never logged, never stored. */
 export interface Credentials {

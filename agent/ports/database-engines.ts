@@ -1,7 +1,7 @@
 import type { SocketAddress } from "./listen-address.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { RedisFile } from "#shared/lib/redis-access-files.ts";
+import type { RedisFile } from "#shared/lib/redis-credential-files.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 
 /** Queries hosts for the status of their databases. */

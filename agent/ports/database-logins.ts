@@ -1,7 +1,7 @@
 import type { Registry } from "./registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { DecryptLogins } from "#shared/registry/queries/logins.ts";
-import type { LoginField, RegisteredNode, EncryptedLogin } from "#shared/registry/records/node.ts";
+import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
+import type { LoginField, RegisteredNode, EncryptedLogin } from "#shared/registry/records/database-node.ts";
 
 export interface LoginsStatus {
   /** Whether logins are stored encrypted. False while any agent is too old to support that. */

@@ -1,4 +1,4 @@
-import type { ClosedPort } from "#shared/model/closed-port.ts";
+import type { ClosedPort } from "#shared/model/unavailable-database-port.ts";
 import type { PortReport } from "#shared/databases/proxy/control-messages.ts";
 
 /** The ports of replica sets on this host. */

@@ -1,6 +1,6 @@
 import type { Usage } from "#shared/contract/instances.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { HostInstances, InstanceKind } from "#shared/model/instances.ts";
+import type { HostInstances, InstanceKind } from "#shared/model/instance-reports.ts";
 
 /** Initial content of a guest's first disk: raw or qcow2 for a VM, a file archive for a container. */
 export interface Image {

@@ -1,4 +1,4 @@
-import type { HostFacts } from "#shared/model/hardware.ts";
+import type { HostFacts } from "#shared/model/host-facts.ts";
 
 /** Absolute paths of the host's storage directories. */
 export interface StoragePaths {

@@ -1,5 +1,5 @@
-import type { ClusterIdentity } from "./store.ts";
-import type { BackupHeader } from "#shared/contract/backup.ts";
+import type { ClusterIdentity } from "./cluster-stores.ts";
+import type { BackupHeader } from "#shared/contract/registry-backup-format.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

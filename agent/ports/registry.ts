@@ -1,10 +1,10 @@
-import type { ClusterIdentity } from "./store.ts";
+import type { ClusterIdentity } from "./cluster-stores.ts";
 import type { VoterConfig } from "#shared/cluster/consensus/raft-messages.ts";
 import type { Role } from "#shared/cluster/consensus/raft-interface.ts";
 import type { ErrorFacts } from "#shared/errors/kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { ResponseOf, Command } from "#shared/registry/commands.ts";
-import type { Expectation } from "#shared/registry/envelope.ts";
+import type { ResponseOf, Command } from "#shared/registry/command-catalog.ts";
+import type { Expectation } from "#shared/registry/command-envelope.ts";
 import type { Via } from "#shared/registry/records/audit.ts";
 import type { Login } from "#shared/registry/records/user.ts";
 import type { Change, CommandResult, RegistryState } from "#shared/registry/state.ts";

@@ -1,5 +1,5 @@
-import type { ServiceReport } from "#shared/model/services.ts";
-import type { Verdict } from "#shared/services/health.ts";
+import type { ServiceReport } from "#shared/model/service-reports.ts";
+import type { Verdict } from "#shared/services/health-state-machine.ts";
 
 /** The monitored services on this host. */
 export interface LocalServices {

@@ -13,7 +13,7 @@ import {
 } from "node:fs";
 
 import type { SharedDirectory } from "#agent/ports/privileged.ts";
-import type { CheckedDirectory } from "./staging-directory.ts";
+import type { CheckedDirectory } from "./unit-bind-mount-staging.ts";
 
 /** Files in a program's directory that stay owned by the agent, unless the request lists names itself. */
 const AGENT_FILES = /^(?:muster[.-]|output\.log)/;

@@ -21,7 +21,7 @@ import { CONTAINERS_OPT_IN_FILE } from "./container-config.ts";
 import { requireAllowedDefinition, installationOf } from "./os-definitions.ts";
 import { inaccessibleAncestors, grantDirectory, reclaimDirectory } from "./directory-ownership.ts";
 import { parseHelperRequest } from "./request-validation.ts";
-import { createStage } from "./staging-directory.ts";
+import { createStage } from "./unit-bind-mount-staging.ts";
 import { tapCommands } from "./tap-devices.ts";
 import {
   fenceArguments,

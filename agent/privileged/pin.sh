@@ -1,5 +1,5 @@
 #!/bin/bash
-# Bind-mounts directories at STAGE/0, STAGE/1, … until its input ends, as root in the host's mount namespace: see staging-directory.ts.
+# Bind-mounts directories at STAGE/0, STAGE/1, … until its input ends, as root in the host's mount namespace: see unit-bind-mount-staging.ts.
 #
 #   pin.sh STAGE [DEVICE:INODE DIRECTORY]...
 set -euo pipefail

@@ -134,7 +134,7 @@ export function unitCommandOf(request: StartUnitRequest): Pick<StartUnitRequest,
 }
 
 interface StartContext {
-  /** The root-owned staging directory; see staging-directory.ts. */
+  /** The root-owned staging directory; see unit-bind-mount-staging.ts. */
   readonly stage: string;
   /** Directories above the unit's own that its user cannot enter. */
   readonly closed?: readonly string[];

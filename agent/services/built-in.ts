@@ -1,10 +1,10 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineReports } from "#agent/ports/database-engines.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { fail, pass, sharedQuery, type Check } from "#agent/services/checks/check.ts";
+import { fail, pass, sharedQuery, type Check } from "#agent/services/checks/check-interface.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
 import type { MonitoredService } from "./service-monitor.ts";
 

@@ -6,9 +6,9 @@ import { Value } from "typebox/value";
 
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import type { Health } from "#shared/services/health.ts";
+import type { Health } from "#shared/services/health-state-machine.ts";
 
 const AtOrNull = Type.Union([Type.Number(), Type.Null()]);
 

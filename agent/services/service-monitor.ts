@@ -1,8 +1,8 @@
-import { type Check, fail } from "#agent/services/checks/check.ts";
+import { type Check, fail } from "#agent/services/checks/check-interface.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import type { ServiceReport } from "#shared/model/services.ts";
-import { applyVerdict, type Health, type Verdict } from "#shared/services/health.ts";
+import type { ServiceReport } from "#shared/model/service-reports.ts";
+import { applyVerdict, type Health, type Verdict } from "#shared/services/health-state-machine.ts";
 import type { ServiceSetting } from "#shared/services/service-config.ts";
 
 const DEFAULT_TIMEOUT_MS = 5000;

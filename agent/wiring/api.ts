@@ -1,11 +1,11 @@
 import { ClusterCa } from "#agent/api/tls/cluster-ca.ts";
 import { configuredApiNames, CertificateRenewer } from "#agent/api/tls/certificate-renewer.ts";
-import type { TlsIdentity } from "#agent/api/tls/certificate.ts";
+import type { TlsIdentity } from "#agent/api/tls/load-or-create-certificate.ts";
 import { EngineStatusCollector } from "#agent/api/engine-status-collector.ts";
-import { Listeners } from "#agent/api/listeners.ts";
+import { Listeners } from "#agent/api/socket-listeners.ts";
 import type { AgentInfo, Queries } from "#agent/api/ports.ts";
 import { RestApi } from "#agent/api/rest-api.ts";
-import { apiCommands } from "./api-commands.ts";
+import { apiCommands } from "./api-write-operations.ts";
 import { RefusedLogins } from "#agent/telemetry/audit/refused-logins.ts";
 import { BackupDirectory } from "#agent/cluster/backup/backup-directory.ts";
 import type { BootstrapDriver } from "#agent/cluster/bootstrap/bootstrap-driver.ts";
@@ -18,12 +18,18 @@ import type { WiringContext, Host } from "./host.ts";
 import { buildBootstrap, buildDeparture } from "./member.ts";
 import { AgentMetrics } from "#agent/telemetry/metrics/agent-metrics.ts";
 import { workloadMetrics } from "#agent/telemetry/metrics/workload-metrics.ts";
-import { openIssues, type LocalWorkloads } from "./telemetry.ts";
+import { openIssues, type LocalWorkloads } from "./issues-and-diagnostics.ts";
 import type { Consoles, Usages } from "#agent/ports/instances.ts";
-import type { AgentLogs, Diagnostics, Issues, RecentHistory, LocalHostIssues } from "#agent/ports/issues.ts";
+import type {
+  AgentLogs,
+  Diagnostics,
+  Issues,
+  RecentHistory,
+  LocalHostIssues,
+} from "#agent/ports/issues-and-diagnostics.ts";
 import type { Services } from "#agent/services/service-manager.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 /** The REST API's listeners and the components behind them. */
 export interface ApiComponents {

@@ -8,7 +8,7 @@ import { MeshEngineReports } from "#agent/databases/status-rpc.ts";
 import { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { RaftCore } from "#shared/cluster/consensus/raft-core.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 /** Builds the mesh, membership and registry. Does not listen or enter a cluster yet. */
 export async function startClusterComponents(

@@ -1,4 +1,4 @@
-import { StoreDamaged, WriteFailed } from "#agent/ports/store.ts";
+import { StoreDamaged, WriteFailed } from "#agent/ports/cluster-stores.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 
 const NOT_PERMITTED =

@@ -3,7 +3,7 @@ import { Type, type Static } from "typebox";
 import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 
-import { HostRow, IssueList } from "./issues.ts";
+import { HostRow, IssueList } from "./issues-and-diagnostics.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
 // Native API schemas specific to the dashboard: sessions, the live stream and the last day's history.

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Loss } from "#shared/model/loss-warning.ts";
+import { Loss } from "#shared/model/data-loss-warning.ts";
 
 /** Prefix that makes any write, in any dialect, a dry run. Not a header, which older agents would ignore. */
 export const DRY_RUN_PATH = "/muster/v1/dry-run";

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { DiskTemplate } from "#shared/model/instances.ts";
+import { DiskTemplate } from "#shared/model/instance-reports.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
 // The parts of Ganeti remote API responses (docs/api/ganeti.md) that the CLI reads.

@@ -1,23 +1,27 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
-import { formatBytes, formatNameList } from "#shared/lib/format.ts";
+import { formatBytes, formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
-import { requestedLoss, sideEffectLoss, type Loss } from "#shared/model/loss-warning.ts";
+import { requestedLoss, sideEffectLoss, type Loss } from "#shared/model/data-loss-warning.ts";
 import {
   appliedConfiguration,
   appliedSetOf,
   stagedConfiguration,
-} from "#shared/registry/queries/configuration.ts";
-import { isManaged } from "#shared/registry/queries/managed-sets.ts";
-import type { ConfigVersion, Configuration } from "#shared/registry/records/config-version.ts";
-import type { RegisteredNode } from "#shared/registry/records/node.ts";
+} from "#shared/registry/queries/database-config.ts";
+import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
+import type { ConfigVersion, Configuration } from "#shared/registry/records/database-config.ts";
+import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { cfgAfter, CHANGE_TASK, type SetChange } from "#shared/databases/plans/change.ts";
-import { JOIN_TASK, memoryOf, type JoinTaskParams } from "#shared/databases/plans/create.ts";
-import { BACKUP_TASK, REINITIALIZE_TASK, RESTORE_TASK } from "#shared/databases/plans/data-copy-jobs.ts";
-import type { NodeLocation } from "#shared/databases/ha/set-members.ts";
-import { UPGRADE_TASK, type ReplicaUpgradeParams } from "#shared/databases/plans/upgrade.ts";
+import { cfgAfter, CHANGE_TASK, type SetChange } from "#shared/databases/plans/update-replica-set.ts";
+import { JOIN_TASK, memoryOf, type JoinTaskParams } from "#shared/databases/plans/provision-replica-set.ts";
+import {
+  BACKUP_TASK,
+  REINITIALIZE_TASK,
+  RESTORE_TASK,
+} from "#shared/databases/plans/backup-restore-reinitialize.ts";
+import type { NodeLocation } from "#shared/databases/ha/replica-set-members.ts";
+import { UPGRADE_TASK, type ReplicaUpgradeParams } from "#shared/databases/plans/upgrade-engine.ts";
 
 /** The state of the databases before a proposed change. */
 export interface DatabaseFacts {

@@ -35,7 +35,7 @@ export interface DesiredEngineState {
     readonly from?: Position;
     /** If set, writes are acknowledged only once enough replicas have them. */
     readonly promise?: "safe";
-    /** Redis: the application may write only through the port of the set. See port-users.ts. */
+    /** Redis: the application may write only through the port of the set. See proxy-user-variants.ts. */
     readonly writesViaPort?: true;
     readonly hasReadPort?: true;
     /** The node belongs to the set but neither replicates nor accepts writes. */

@@ -1,4 +1,4 @@
-import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
+import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
 /** Returns a node's name, or its host name if another node in the set has the same name. */

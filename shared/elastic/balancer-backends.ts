@@ -1,13 +1,13 @@
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { groupOf } from "#shared/registry/queries/groups.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
+import { groupOf } from "#shared/registry/queries/host-groups.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
-import type { Policy } from "#shared/registry/records/profile.ts";
+import type { Policy } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import { effectivePolicies } from "./effective-policies.ts";
-import { parseBalancerSettings, type BalancerSettings } from "./load-balancing.ts";
-import { policyType, propertiesOf } from "./spec-validation.ts";
+import { parseBalancerSettings, type BalancerSettings } from "./balancer-policy-settings.ts";
+import { policyType, propertiesOf } from "./profile-policy-validation.ts";
 
 export interface Backend {
   readonly address: string;

@@ -1,8 +1,8 @@
-import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
-import type { Profile } from "#shared/registry/records/profile.ts";
+import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { textOf } from "./spec-schema.ts";
+import { textOf } from "./spec-property-resolver.ts";
 
 type State = Pick<RegistryState, "elasticNodes" | "elasticClusters" | "profiles">;
 

@@ -1,11 +1,11 @@
 import type { Binding, ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
-import type { Policy } from "#shared/registry/records/profile.ts";
+import type { Policy } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { parseBalancerSettings, type BalancerSettings } from "./load-balancing.ts";
-import { textOf, type Values } from "./spec-schema.ts";
-import type { Adjustment } from "./size-limits.ts";
-import { policyType, propertiesOf } from "./spec-validation.ts";
-import type { DELETION_CRITERIA, RECOVERY_ACTIONS } from "./types/policy-types.ts";
+import { parseBalancerSettings, type BalancerSettings } from "./balancer-policy-settings.ts";
+import { textOf, type Values } from "./spec-property-resolver.ts";
+import type { Adjustment } from "./resize-calculation.ts";
+import { policyType, propertiesOf } from "./profile-policy-validation.ts";
+import type { DELETION_CRITERIA, RECOVERY_ACTIONS } from "./spec-types/policy-types.ts";
 
 /** The order in which policy types apply, lowest first (Senlin clusters API). */
 const PRIORITIES: Readonly<Record<string, number>> = {

@@ -1,7 +1,7 @@
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
 import type { Backend } from "./balancer-backends.ts";
-import type { BalancerSettings } from "./load-balancing.ts";
+import type { BalancerSettings } from "./balancer-policy-settings.ts";
 
 // HAProxy's configuration file defines only how requests are balanced. Backends are set at runtime (Management Guide,
 // 9.3), so connections survive when nodes come and go.

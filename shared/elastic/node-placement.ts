@@ -2,13 +2,13 @@ import {
   allocate,
   type AllocationRequest,
   type PlacementConstraints,
-} from "#shared/instances/host-allocation.ts";
+} from "#shared/instances/host-selection.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { ElasticNode, NodeTemplate } from "#shared/registry/records/elastic-node.ts";
-import type { NodePlacement } from "#shared/registry/reducers/elastic-helpers.ts";
+import type { NodePlacement } from "#shared/registry/reducers/elastic-state-updates.ts";
 import type { EffectivePolicies } from "./effective-policies.ts";
 import { distributeFromPlacements } from "./zone-distribution.ts";
 import { isMemberLocatedIn, zonesIn, type RegionAndZone } from "./regions.ts";

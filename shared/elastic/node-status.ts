@@ -1,6 +1,6 @@
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { instanceViews, isRunning, type InstanceView } from "#shared/instances/status-views.ts";
-import type { CommandOf } from "#shared/registry/commands.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { unhealthyResult, healthyResult } from "./plans/cluster-actions.ts";
 

@@ -1,5 +1,5 @@
-import { allGroups, groupOf } from "#shared/registry/queries/groups.ts";
-import type { NodeGroup } from "#shared/registry/records/group.ts";
+import { allGroups, groupOf } from "#shared/registry/queries/host-groups.ts";
+import type { NodeGroup } from "#shared/registry/records/host-group.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

@@ -7,7 +7,7 @@ export interface BadField {
 }
 
 /**
- * All error kinds and the details that each carries. The compiler requires a class (classes.ts) and a message
+ * All error kinds and the details that each carries. The compiler requires a class (error-categories.ts) and a message
  * (app-error.ts) for a new kind; API dialects need no change.
  */
 export interface ErrorFacts {

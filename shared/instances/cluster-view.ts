@@ -1,6 +1,6 @@
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { HostFacts } from "#shared/model/hardware.ts";
-import type { HostInstances } from "#shared/model/instances.ts";
+import type { HostFacts } from "#shared/model/host-facts.ts";
+import type { HostInstances } from "#shared/model/instance-reports.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

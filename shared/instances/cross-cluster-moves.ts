@@ -1,6 +1,6 @@
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { PlacementConstraints } from "./host-allocation.ts";
+import type { PlacementConstraints } from "./host-selection.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import {
   isHostResponsive,

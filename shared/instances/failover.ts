@@ -1,5 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
-import { groupOf } from "#shared/registry/queries/groups.ts";
+import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { hasUnreplicatedData, isPinned } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";

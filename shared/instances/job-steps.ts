@@ -1,11 +1,11 @@
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import type { AllocationFailure } from "./host-allocation.ts";
+import type { AllocationFailure } from "./host-selection.ts";
 import { liveReportOf, type ClusterView } from "./cluster-view.ts";
 
 // Building blocks for the jobs that operate on instances.

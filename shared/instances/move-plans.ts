@@ -1,10 +1,10 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { INSTANCE_KINDS } from "#shared/model/instances.ts";
+import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { instancesByName, isPinned, assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { allocate, type PlacementConstraints } from "./host-allocation.ts";
+import { allocate, type PlacementConstraints } from "./host-selection.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import {
   isHostResponsive,

@@ -1,4 +1,4 @@
-import { groupOf } from "#shared/registry/queries/groups.ts";
+import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { freeAddress } from "#shared/registry/queries/networks.ts";
 import type { Instance, InstanceNic } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";

@@ -1,7 +1,7 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { Command, CommandOf } from "#shared/registry/commands.ts";
-import { volumeGroupUsageOf } from "#shared/registry/queries/disks.ts";
+import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
+import { volumeGroupUsageOf } from "#shared/registry/queries/instance-disks.ts";
 import { hasLocalDisks, hostLoads, hasUnreplicatedData } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
@@ -12,7 +12,7 @@ import {
   type AllocationRequest,
   type AllocationFailure,
   type PlacementConstraints,
-} from "./host-allocation.ts";
+} from "./host-selection.ts";
 import { withAddresses, withMacs, type NicRequest } from "./nics.ts";
 import { coldMoveSteps } from "./move-plans.ts";
 import { osVerificationSteps } from "./os-definitions.ts";

@@ -1,8 +1,8 @@
 import { Type, type Static } from "typebox";
 
 import type { HypervisorParameters } from "#shared/model/hypervisor-parameters.ts";
-import type { DiskForm } from "#shared/model/instances.ts";
-import { PLAIN_UUID } from "#shared/registry/records/fields.ts";
+import type { DiskForm } from "#shared/model/instance-reports.ts";
+import { PLAIN_UUID } from "#shared/registry/records/shared-field-schemas.ts";
 
 // Describes a VM as QEMU options and QMP arguments (qemu(1) and the "QMP Reference Manual").
 

@@ -1,6 +1,6 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
-import { INSTANCE_KINDS, type InstanceReport } from "#shared/model/instances.ts";
+import { INSTANCE_KINDS, type InstanceReport } from "#shared/model/instance-reports.ts";
 import { instancesByName, assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";

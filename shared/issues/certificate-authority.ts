@@ -1,4 +1,4 @@
-import { formatNameList } from "#shared/lib/format.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { HostIssueKind } from "#shared/model/host-issues.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 

@@ -1,5 +1,5 @@
 import { isOlder } from "#shared/lib/compare-versions.ts";
-import { shellQuote, formatNameList } from "#shared/lib/format.ts";
+import { shellQuote, formatNameList } from "#shared/lib/human-readable-format.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 
 import { isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-types.ts";

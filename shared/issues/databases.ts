@@ -1,14 +1,14 @@
 import { parseMemorySize } from "#shared/databases/backup-policy.ts";
 import { supportsWriteQuorum, majorityOf } from "#shared/databases/ha/write-quorum.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { shellQuote, formatNameList, cliNameOrId } from "#shared/lib/format.ts";
+import { shellQuote, formatNameList, cliNameOrId } from "#shared/lib/human-readable-format.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
-import type { RegisteredNode } from "#shared/registry/records/node.ts";
+import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
 import { START_AGENT } from "./cluster.ts";

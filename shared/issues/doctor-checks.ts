@@ -3,7 +3,7 @@ import { Type, type Static } from "typebox";
 import type { Finding } from "#shared/model/issues.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
-import { formatDuration, formatNameList } from "#shared/lib/format.ts";
+import { formatDuration, formatNameList } from "#shared/lib/human-readable-format.ts";
 
 import { CERTIFICATE_NOTICE_MS, type CertificateStatus } from "./local-detection.ts";
 

@@ -1,4 +1,10 @@
-import { formatBytes, formatDuration, shellQuote, formatNameList, cliNameOrId } from "#shared/lib/format.ts";
+import {
+  formatBytes,
+  formatDuration,
+  shellQuote,
+  formatNameList,
+  cliNameOrId,
+} from "#shared/lib/human-readable-format.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";

@@ -2,10 +2,10 @@ import { HOST_ISSUE_CHARS_MAX, ISSUES_PER_HOST_MAX } from "#shared/lib/limits.ts
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import type { CertificateOrigin } from "#shared/model/api-certificate.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
-import type { StoragePath } from "#shared/model/hardware.ts";
-import type { InstanceReport } from "#shared/model/instances.ts";
+import type { StoragePath } from "#shared/model/host-facts.ts";
+import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import type { HostIssue, HostIssueKind } from "#shared/model/host-issues.ts";
-import { appliedSetOf } from "#shared/registry/queries/configuration.ts";
+import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

@@ -1,4 +1,4 @@
-import { shellQuote, cliNameOrId } from "#shared/lib/format.ts";
+import { shellQuote, cliNameOrId } from "#shared/lib/human-readable-format.ts";
 import type { RemedyAction, RemedyCall } from "#shared/model/issues.ts";
 
 // Remedies that the API can execute. Each defines a CLI command together with its equivalent API calls.

@@ -1,10 +1,10 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
-import type { ClosedPort } from "#shared/model/closed-port.ts";
-import type { HostFacts } from "#shared/model/hardware.ts";
-import type { HostInstances } from "#shared/model/instances.ts";
+import type { ClosedPort } from "#shared/model/unavailable-database-port.ts";
+import type { HostFacts } from "#shared/model/host-facts.ts";
+import type { HostInstances } from "#shared/model/instance-reports.ts";
 import type { RemedyAction } from "#shared/model/issues.ts";
-import type { ServiceReport } from "#shared/model/services.ts";
+import type { ServiceReport } from "#shared/model/service-reports.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

@@ -1,4 +1,4 @@
-import { cliNameOrId } from "#shared/lib/format.ts";
+import { cliNameOrId } from "#shared/lib/human-readable-format.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 

@@ -1,7 +1,7 @@
-import type { Command, CommandOf } from "#shared/registry/commands.ts";
+import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import type { Login } from "#shared/registry/records/user.ts";
 
-import { sanitizeParams } from "./sanitize-params.ts";
+import { sanitizeParams } from "./mask-and-truncate-params.ts";
 
 type NewJob = CommandOf<"job.submit">;
 type NewOp = NewJob["ops"][number];

@@ -1,4 +1,4 @@
-import { canonicalJson } from "./canonical-order.ts";
+import { canonicalJson } from "./canonical-json.ts";
 
 export const MASK = "********";
 

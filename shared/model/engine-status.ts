@@ -118,7 +118,7 @@ export const EngineStatus = Type.Object({
   report: Nullable(EngineReport),
   /** The installed engine version, if it differs from the running one. */
   installed: Type.Optional(Text),
-  /** Set if the process runs as the agent's user but could be isolated. See agent/databases/data/isolate-legacy.ts. */
+  /** Set if the process runs as the agent's user but could be isolated. See agent/databases/data/legacy-process-isolation.ts. */
   beside: Type.Optional(Type.Literal(true)),
   /** Retained data copies, newest last. Absent if there are none. */
   copies: Type.Optional(Type.Array(RetainedDataCopy, { maxItems: 64 })),

@@ -1,16 +1,16 @@
 import { assert } from "#shared/lib/assert.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { audit } from "./audit.ts";
-import type { Command } from "./commands.ts";
-import { decodeCommand, type Decoded } from "./decode.ts";
-import type { Envelope } from "./envelope.ts";
+import { audit } from "./append-audit-entry.ts";
+import type { Command } from "./command-catalog.ts";
+import { decodeCommand, type Decoded } from "./decode-command.ts";
+import type { Envelope } from "./command-envelope.ts";
 import { extendResultChain, rehashRecords } from "./state-hash.ts";
 import { digestOfRequest, lookupIdempotencyKey, storeIdempotencyKey, scopedKey } from "./idempotency-keys.ts";
 import { LOG_TIME_JUMP_MS_MAX } from "./limits.ts";
-import { refuse } from "#shared/registry/reducers/outcome.ts";
-import type { Rule } from "#shared/registry/reducers/command-rule.ts";
+import { refuse } from "#shared/registry/reducers/result-types.ts";
+import type { Rule } from "#shared/registry/reducers/define-command.ts";
 import { checkWritePermission } from "./permissions.ts";
-import { checkSession } from "./client-sessions.ts";
+import { checkSession } from "./command-deduplication.ts";
 import type { Change, CommandResult, RegistryState } from "./state.ts";
 import { updateChangedAt, versionOf, updateRecordVersions } from "./record-versions.ts";
 

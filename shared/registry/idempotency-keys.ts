@@ -1,5 +1,5 @@
-import { digest } from "./digest.ts";
-import type { Expectation } from "./envelope.ts";
+import { digest } from "./fnv-hash.ts";
+import type { Expectation } from "./command-envelope.ts";
 import { IDEMPOTENCY_KEYS_MAX, IDEMPOTENCY_KEY_AGE_MS_MAX } from "./limits.ts";
 import type { IdempotencyRecord, RegistryState } from "./state.ts";
 

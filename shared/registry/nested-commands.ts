@@ -1,4 +1,4 @@
-import type { Command, CommandOf } from "./commands.ts";
+import type { Command, CommandOf } from "./command-catalog.ts";
 
 /** The commands that a job or a transaction runs, in order; none for every other command. */
 export function commandsIn(command: Command): readonly Command[] {

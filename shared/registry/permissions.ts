@@ -1,5 +1,5 @@
 import type { Refusal } from "#shared/errors/kinds.ts";
-import type { Envelope } from "./envelope.ts";
+import type { Envelope } from "./command-envelope.ts";
 import type { Login, User } from "#shared/registry/records/user.ts";
 import type { RegistryState } from "./state.ts";
 

@@ -1,5 +1,5 @@
 import type { EpochMs } from "#shared/lib/time.ts";
-import type { Touched } from "#shared/registry/reducers/outcome.ts";
+import type { Touched } from "#shared/registry/reducers/result-types.ts";
 import { versionKey, type RegistryState } from "./state.ts";
 import type { Topic } from "./tables.ts";
 

@@ -1,6 +1,6 @@
-import { canonicalJson } from "#shared/lib/canonical-order.ts";
-import { fnv1a52, fnv1a64 } from "./digest.ts";
-import type { Touched } from "#shared/registry/reducers/outcome.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
+import { fnv1a52, fnv1a64 } from "./fnv-hash.ts";
+import type { Touched } from "#shared/registry/reducers/result-types.ts";
 import { versionKey, type CommandResult, type RegistryState } from "./state.ts";
 import { collectionsAt, hasNumericKeys, recordsOf, type Topic } from "./tables.ts";
 

@@ -1,6 +1,6 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
-import type { ServiceReport } from "#shared/model/services.ts";
+import type { ServiceReport } from "#shared/model/service-reports.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

@@ -1,5 +1,5 @@
 import type { EpochMs } from "#shared/lib/time.ts";
-import type { ServiceReport } from "#shared/model/services.ts";
+import type { ServiceReport } from "#shared/model/service-reports.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { hostServices, type HostService, type ServiceFacts } from "./host-services.ts";
 

@@ -1,4 +1,4 @@
-import type { ServiceReport } from "#shared/model/services.ts";
+import type { ServiceReport } from "#shared/model/service-reports.ts";
 
 /** Limit on the combined check output in a host's report, which every agent stores. */
 const OUTPUTS_CHARS_MAX = 16_384;

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { packBackup } from "#agent/cluster/backup/serialization.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { rehashAll } from "#shared/registry/state-hash.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { residentMegabytes } from "#test/bench/process-stats.ts";

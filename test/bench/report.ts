@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { cpus, loadavg, release, totalmem, tmpdir } from "node:os";
 import { join } from "node:path";
 
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { renderBenchPage, type Figure, type Part } from "#test/bench/markdown-report.ts";
 import { formatFigure } from "#test/bench/statistics.ts";
 

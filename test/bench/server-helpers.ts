@@ -1,8 +1,8 @@
 import { once } from "node:events";
 
-import { Listeners } from "#agent/api/listeners.ts";
+import { Listeners } from "#agent/api/socket-listeners.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
 import type { FakeApi } from "#test/support/fakes/fake-api.ts";
 

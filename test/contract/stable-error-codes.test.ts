@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
-import { toOrchestratorError } from "#agent/api/dialects/orchestrator/errors.ts";
-import { toRedisError } from "#agent/api/dialects/redis/errors.ts";
+import { toOrchestratorError } from "#agent/api/dialects/tarantool-orchestrator/errors.ts";
+import { toRedisError } from "#agent/api/dialects/redis-enterprise/errors.ts";
 import { toNativeError } from "#agent/api/native/errors.ts";
 import { toFailure } from "#shared/cluster/bootstrap/error-codes.ts";
 import { AppError } from "#shared/errors/app-error.ts";

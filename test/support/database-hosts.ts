@@ -3,7 +3,7 @@ import { join } from "node:path";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { readPidFile } from "#agent/host/supervision/pid-file.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { AUTH, type AgentProcess, type TestFleet } from "#test/support/fleet/agent-processes.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";

@@ -1,6 +1,6 @@
-import { clusterSubject, orderJobSpec } from "#shared/elastic/action-orders.ts";
+import { clusterSubject, orderJobSpec } from "#shared/elastic/action-job-specs.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 
 /** Creates the empty elastic clusters `a` and `b`. */
 export const CREATE_CLUSTERS: readonly Command[] = [

@@ -1,5 +1,5 @@
 import { epochMs } from "#shared/lib/time.ts";
-import type { HostFacts, LiveFacts, StaticFacts } from "#shared/model/hardware.ts";
+import type { HostFacts, LiveFacts, StaticFacts } from "#shared/model/host-facts.ts";
 
 /** Builds the inventory facts of a typical host, with optional overrides. */
 export function makeFacts(

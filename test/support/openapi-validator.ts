@@ -3,8 +3,8 @@ import type { FastifyInstance } from "fastify";
 
 import { serverOf } from "#agent/api/dialect-servers.ts";
 import { isDryRun } from "#agent/api/http/dry-run.ts";
-import { documentOf, templateOf, type Document } from "#agent/api/openapi/document.ts";
-import { DESCRIPTIONS } from "#agent/api/openapi/publish.ts";
+import { documentOf, templateOf, type Document } from "#agent/api/openapi/document-builder.ts";
+import { DESCRIPTIONS } from "#agent/api/openapi/render-api-docs.ts";
 import { isJson, type Json } from "#agent/api/openapi/schema-converter.ts";
 import type { Route } from "#agent/api/http/route-table.ts";
 

@@ -1,6 +1,6 @@
 import type { ErrorKind } from "#shared/errors/kinds.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import type { Envelope } from "#shared/registry/envelope.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import type { Envelope } from "#shared/registry/command-envelope.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";
 import { applyEntry, type Applied, type LogEntry } from "#shared/registry/apply-entry.ts";

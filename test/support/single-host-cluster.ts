@@ -5,11 +5,11 @@ import { join } from "node:path";
 import { expect, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { JobController } from "#agent/controllers/jobs.ts";
+import { JobController } from "#agent/controllers/job-conditions-and-timeouts.ts";
 import { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { InstanceManager } from "#agent/instances/instance-manager.ts";
-import { HostTasks } from "#agent/jobs/host-tasks.ts";
+import { HostTasks } from "#agent/jobs/host-task-dispatcher.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import { readPidFile } from "#agent/host/supervision/pid-file.ts";

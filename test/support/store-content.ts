@@ -1,4 +1,4 @@
-import type { ClusterIdentity, StoredClusterState, LogStore, Stores } from "#agent/ports/store.ts";
+import type { ClusterIdentity, StoredClusterState, LogStore, Stores } from "#agent/ports/cluster-stores.ts";
 import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
 import type { Entry, SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
 import type { HardState } from "#shared/cluster/consensus/raft-interface.ts";
@@ -38,7 +38,7 @@ export function copyOf(content: DiskContent): DiskContent {
   return { ...content, entries: [...content.entries] };
 }
 
-/** Implements the write operations of agent/ports/store.ts as batches on any simulated disk. */
+/** Implements the write operations of agent/ports/cluster-stores.ts as batches on any simulated disk. */
 export function storeWriters(write: DiskWrite): {
   readonly log: Omit<LogStore, "load">;
   readonly save: (meta: SnapshotMeta, body: Uint8Array) => Promise<void>;

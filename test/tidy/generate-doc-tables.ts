@@ -1,7 +1,7 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 
-import { describeAllowedValues, defaultOf } from "#agent/config/help.ts";
+import { describeAllowedValues, defaultOf } from "#agent/config/help-text.ts";
 import { SETTINGS, type SettingKey } from "#agent/config/schema.ts";
 import {
   EVENT_STREAMS_MAX,
@@ -10,7 +10,7 @@ import {
   INDEX_WAITERS_MAX,
   SNAPSHOT_BYTES_MAX,
 } from "#shared/lib/limits.ts";
-import { SERVICES_PER_HOST_MAX } from "#shared/model/services.ts";
+import { SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
 import {
   ELASTIC_CLUSTER_NODES_MAX,
   ELASTIC_CLUSTERS_MAX,

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 
 import { nodeComplaint } from "#agent/own-node.js";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { ROOT } from "#test/tidy/repository-files.ts";
 
 /** The system's Node, which users get outside npm and which may be too old for the agent. */

@@ -5,7 +5,7 @@ import { describe, expect, test } from "vitest";
 
 import { nodeComplaint } from "#agent/own-node.js";
 import { CLUSTER_RANGES, KEYS } from "#agent/cluster/store/key-layout.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { read, repositoryFiles, ROOT } from "#test/tidy/repository-files.ts";
 
 const files = repositoryFiles();

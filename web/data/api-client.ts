@@ -1,6 +1,6 @@
 import type { NewSession, Session } from "#shared/contract/dashboard.ts";
 
-import { Store } from "./store.ts";
+import { Store } from "./observable-store.ts";
 
 export const NATIVE = "/muster/v1";
 const TOKEN_STORAGE_KEY = "muster.session";

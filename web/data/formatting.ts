@@ -1,5 +1,5 @@
 import type { LiveHost, LiveSnapshot } from "#shared/contract/dashboard.ts";
-import { formatBytes, formatDuration } from "#shared/lib/format.ts";
+import { formatBytes, formatDuration } from "#shared/lib/human-readable-format.ts";
 
 /** A semantic UI colour. `lead` marks the cluster leader or a database primary. */
 export type Tone = "good" | "warn" | "bad" | "lead" | "quiet" | "busy";

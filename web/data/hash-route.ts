@@ -1,4 +1,4 @@
-import { Store } from "./store.ts";
+import { Store } from "./observable-store.ts";
 
 /** The route segments after `#/`. Hash routing is needed because every path but `/` belongs to an API. */
 export const currentRoute = new Store(parseHash());

@@ -1,6 +1,6 @@
 import type { LiveSnapshot } from "#shared/contract/dashboard.ts";
 
-import { Store, useStore } from "./store.ts";
+import { Store, useStore } from "./observable-store.ts";
 import { runEventStream, STREAM_IDLE_MS_MAX } from "./event-stream.ts";
 import { onBroadcast, withStreamLock, broadcast, whileVisible } from "./tab-coordination.ts";
 

@@ -3,7 +3,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 
 import { call, NATIVE, path, appStage } from "./api-client.ts";
 import { changedTopics } from "./live-state.ts";
-import { Store } from "./store.ts";
+import { Store } from "./observable-store.ts";
 
 const SUCCESS_NOTICE_MS = 6000;
 const NOTICES_MAX = 4;

@@ -1,12 +1,12 @@
 import { useState } from "preact/hooks";
 
-import type { JoinTokenList, NewJoinToken } from "#shared/contract/native.ts";
+import type { JoinTokenList, NewJoinToken } from "#shared/contract/native-api.ts";
 import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { useQuery } from "#web/data/query-hooks.ts";
 import { capitalize } from "#web/data/formatting.ts";
-import { Action, useHasRole } from "#web/parts/action-button.tsx";
-import { Card, Item, Page } from "#web/parts/page-layout.tsx";
-import { Badge, CopyableText, HostLink, RelativeTime } from "#web/parts/widgets.tsx";
+import { Action, useHasRole } from "#web/components/action-button.tsx";
+import { Card, Item, Page } from "#web/components/page-layout.tsx";
+import { Badge, CopyableText, HostLink, RelativeTime } from "#web/components/small-display-components.tsx";
 
 const TOKENS = `${NATIVE}/tokens`;
 

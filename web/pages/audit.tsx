@@ -4,8 +4,8 @@ import type { AuditEntry } from "#shared/contract/audit.ts";
 import { NATIVE, path } from "#web/data/api-client.ts";
 import { useQuery } from "#web/data/query-hooks.ts";
 import { capitalize } from "#web/data/formatting.ts";
-import { useHasRole } from "#web/parts/action-button.tsx";
-import { Card, Empty, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
+import { useHasRole } from "#web/components/action-button.tsx";
+import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 
 const SHOWN_MAX = 200;
 

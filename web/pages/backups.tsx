@@ -1,12 +1,12 @@
 import type { BackupList } from "#shared/contract/databases.ts";
-import type { AgentStatus } from "#shared/contract/native.ts";
+import type { AgentStatus } from "#shared/contract/native-api.ts";
 import { NATIVE, send } from "#web/data/api-client.ts";
 import { useQuery, useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, formatList } from "#web/data/formatting.ts";
-import { Action } from "#web/parts/action-button.tsx";
-import { Card, Empty, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
-import { BackUpButton } from "#web/parts/issue-list.tsx";
-import { RelativeTime } from "#web/parts/widgets.tsx";
+import { Action } from "#web/components/action-button.tsx";
+import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
+import { BackUpButton } from "#web/components/issue-list.tsx";
+import { RelativeTime } from "#web/components/small-display-components.tsx";
 
 const SHOWN_MAX = 10;
 

@@ -3,12 +3,18 @@ import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { useQuery, useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, UNKNOWN, type Tone } from "#web/data/formatting.ts";
-import { Action, withLossPreview } from "#web/parts/action-button.tsx";
-import { Field } from "#web/parts/form-fields.tsx";
-import { Card, DefinitionList, Loaded, Page } from "#web/parts/page-layout.tsx";
-import { BackUpButton, Issues } from "#web/parts/issue-list.tsx";
-import { Log } from "#web/parts/log-viewer.tsx";
-import { Badge, CopyableText, HostLink, Stat, RelativeTime } from "#web/parts/widgets.tsx";
+import { Action, withLossPreview } from "#web/components/action-button.tsx";
+import { Field } from "#web/components/form-fields.tsx";
+import { Card, DefinitionList, Loaded, Page } from "#web/components/page-layout.tsx";
+import { BackUpButton, Issues } from "#web/components/issue-list.tsx";
+import { Log } from "#web/components/log-viewer.tsx";
+import {
+  Badge,
+  CopyableText,
+  HostLink,
+  Stat,
+  RelativeTime,
+} from "#web/components/small-display-components.tsx";
 
 import { BackupItems, UnreachableHostsNote } from "./backups.tsx";
 

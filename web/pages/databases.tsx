@@ -4,10 +4,10 @@ import { useSnapshot } from "#web/data/live-state.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count } from "#web/data/formatting.ts";
-import { Action } from "#web/parts/action-button.tsx";
-import { SelectField, Field, type FormValues } from "#web/parts/form-fields.tsx";
-import { Empty, Loaded, Page } from "#web/parts/page-layout.tsx";
-import { Badge } from "#web/parts/widgets.tsx";
+import { Action } from "#web/components/action-button.tsx";
+import { SelectField, Field, type FormValues } from "#web/components/form-fields.tsx";
+import { Empty, Loaded, Page } from "#web/components/page-layout.tsx";
+import { Badge } from "#web/components/small-display-components.tsx";
 
 type DatabaseNode = DatabaseList["databases"][number];
 

@@ -3,11 +3,11 @@ import { NATIVE, path } from "#web/data/api-client.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useQuery, useWatched } from "#web/data/query-hooks.ts";
 import { capitalize, count, type Tone } from "#web/data/formatting.ts";
-import { Action, withLossPreview } from "#web/parts/action-button.tsx";
-import { TimeSeriesChart } from "#web/parts/time-series-chart.tsx";
-import { Field, type FormValues } from "#web/parts/form-fields.tsx";
-import { Card, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
-import { Badge } from "#web/parts/widgets.tsx";
+import { Action, withLossPreview } from "#web/components/action-button.tsx";
+import { TimeSeriesChart } from "#web/components/time-series-chart.tsx";
+import { Field, type FormValues } from "#web/components/form-fields.tsx";
+import { Card, Item, Loaded, Page } from "#web/components/page-layout.tsx";
+import { Badge } from "#web/components/small-display-components.tsx";
 
 export const ELASTIC_TOPICS = ["elasticClusters", "elasticNodes", "policies"];
 const API = "/clustering/v1";

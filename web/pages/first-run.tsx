@@ -4,8 +4,8 @@ import type { BootstrapResponse, BootstrapStep, RecoveryOutline } from "#shared/
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { call, detectAppStage, logIn, ApiError } from "#web/data/api-client.ts";
 import { capitalize, formatList } from "#web/data/formatting.ts";
-import { Field, readForm, type FormValues } from "#web/parts/form-fields.tsx";
-import { CopyableText } from "#web/parts/widgets.tsx";
+import { Field, readForm, type FormValues } from "#web/components/form-fields.tsx";
+import { CopyableText } from "#web/components/small-display-components.tsx";
 
 import { PreLoginLayout } from "./login.tsx";
 

@@ -1,17 +1,17 @@
 import type { Curves, HostChanges, LiveHost, RoundTrips } from "#shared/contract/dashboard.ts";
-import type { Host as HostResponse } from "#shared/contract/native.ts";
+import type { Host as HostResponse } from "#shared/contract/native-api.ts";
 import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, duration, percent, hostStateOf, UNKNOWN } from "#web/data/formatting.ts";
-import { Action, withLossPreview } from "#web/parts/action-button.tsx";
-import { TimeSeriesChart } from "#web/parts/time-series-chart.tsx";
-import { Card, DefinitionList, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
-import { Icon } from "#web/parts/icon.tsx";
-import { Issues, setRole } from "#web/parts/issue-list.tsx";
-import { Log } from "#web/parts/log-viewer.tsx";
-import { Badge, Meter, RelativeTime } from "#web/parts/widgets.tsx";
+import { Action, withLossPreview } from "#web/components/action-button.tsx";
+import { TimeSeriesChart } from "#web/components/time-series-chart.tsx";
+import { Card, DefinitionList, Item, Loaded, Page } from "#web/components/page-layout.tsx";
+import { Icon } from "#web/components/icon.tsx";
+import { Issues, setRole } from "#web/components/issue-list.tsx";
+import { Log } from "#web/components/log-viewer.tsx";
+import { Badge, Meter, RelativeTime } from "#web/components/small-display-components.tsx";
 
 type HostFacts = NonNullable<HostResponse["facts"]>;
 

@@ -3,11 +3,11 @@ import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
 import { bytes, capitalize, count, UNKNOWN, type Tone } from "#web/data/formatting.ts";
-import { Action, withLossPreview } from "#web/parts/action-button.tsx";
-import { Console } from "#web/parts/instance-console.tsx";
-import { Card, DefinitionList, Loaded, Page } from "#web/parts/page-layout.tsx";
-import { Issues } from "#web/parts/issue-list.tsx";
-import { Badge, HostLink, Stat, RelativeTime } from "#web/parts/widgets.tsx";
+import { Action, withLossPreview } from "#web/components/action-button.tsx";
+import { Console } from "#web/components/instance-console.tsx";
+import { Card, DefinitionList, Loaded, Page } from "#web/components/page-layout.tsx";
+import { Issues } from "#web/components/issue-list.tsx";
+import { Badge, HostLink, Stat, RelativeTime } from "#web/components/small-display-components.tsx";
 
 const MIB = 2 ** 20;
 

@@ -2,8 +2,8 @@ import type { GanetiInstance } from "#shared/contract/instances.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useQuery, useWatched } from "#web/data/query-hooks.ts";
 import { bytes, count } from "#web/data/formatting.ts";
-import { Card, Empty, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
-import { HostLink, Meter } from "#web/parts/widgets.tsx";
+import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
+import { HostLink, Meter } from "#web/components/small-display-components.tsx";
 
 import { ELASTIC_TOPICS, ElasticBadge, limitsOf, type Elastic } from "./elastic-cluster.tsx";
 import { InstanceBadge } from "./instance.tsx";

@@ -6,9 +6,9 @@ import { linkTo } from "#web/data/hash-route.ts";
 import { useQuery } from "#web/data/query-hooks.ts";
 import { capitalize, duration, percent, type Tone } from "#web/data/formatting.ts";
 import { hasEnded } from "#web/data/notifications.ts";
-import { Action } from "#web/parts/action-button.tsx";
-import { Card, Empty, Loaded, Page } from "#web/parts/page-layout.tsx";
-import { Badge, Output, RelativeTime } from "#web/parts/widgets.tsx";
+import { Action } from "#web/components/action-button.tsx";
+import { Card, Empty, Loaded, Page } from "#web/components/page-layout.tsx";
+import { Badge, Output, RelativeTime } from "#web/components/small-display-components.tsx";
 
 const SHOWN_MAX = 50;
 const STATES: Readonly<Record<JobHead["status"], readonly [Tone, string]>> = {

@@ -5,7 +5,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { logIn, ApiError } from "#web/data/api-client.ts";
 import { capitalize } from "#web/data/formatting.ts";
 import logo from "#web/icon.svg";
-import { Field, readForm } from "#web/parts/form-fields.tsx";
+import { Field, readForm } from "#web/components/form-fields.tsx";
 
 /** Layout of the pre-login screens. Hides the form over plain HTTP, where browsers drop the session cookie. */
 export function PreLoginLayout(props: {

@@ -13,11 +13,11 @@ import {
   UNKNOWN,
   summarizeHealth,
 } from "#web/data/formatting.ts";
-import { useHasRole } from "#web/parts/action-button.tsx";
-import { HostMap, MapLegend } from "#web/parts/host-map.tsx";
-import { Icon } from "#web/parts/icon.tsx";
-import { Issues } from "#web/parts/issue-list.tsx";
-import { Badge, Meter, Stat } from "#web/parts/widgets.tsx";
+import { useHasRole } from "#web/components/action-button.tsx";
+import { HostMap, MapLegend } from "#web/components/host-memory-grid.tsx";
+import { Icon } from "#web/components/icon.tsx";
+import { Issues } from "#web/components/issue-list.tsx";
+import { Badge, Meter, Stat } from "#web/components/small-display-components.tsx";
 
 /** Above this many hosts, the overview shows a compact grid of squares instead of tiles. */
 const TILES_MAX = 24;

@@ -1,10 +1,10 @@
 import type { Service, ServiceCluster } from "#shared/contract/services.ts";
 import { call, NATIVE } from "#web/data/api-client.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
-import { Action } from "#web/parts/action-button.tsx";
-import { Field } from "#web/parts/form-fields.tsx";
-import { Card, Empty, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
-import { Badge, HostLink } from "#web/parts/widgets.tsx";
+import { Action } from "#web/components/action-button.tsx";
+import { Field } from "#web/components/form-fields.tsx";
+import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
+import { Badge, HostLink } from "#web/components/small-display-components.tsx";
 
 export function Services() {
   const query = useWatched<{ services: Service[] }>(`${NATIVE}/services`);

@@ -3,10 +3,10 @@ import type { User } from "#shared/contract/users.ts";
 import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { useQuery } from "#web/data/query-hooks.ts";
-import { Action } from "#web/parts/action-button.tsx";
-import { SelectField, Field, type FormValues } from "#web/parts/form-fields.tsx";
-import { Card, Item, Loaded, Page } from "#web/parts/page-layout.tsx";
-import { Badge, RelativeTime } from "#web/parts/widgets.tsx";
+import { Action } from "#web/components/action-button.tsx";
+import { SelectField, Field, type FormValues } from "#web/components/form-fields.tsx";
+import { Card, Item, Loaded, Page } from "#web/components/page-layout.tsx";
+import { Badge, RelativeTime } from "#web/components/small-display-components.tsx";
 
 const USERS = "/v1/users";
 const TOKENS = `${NATIVE}/login-tokens`;

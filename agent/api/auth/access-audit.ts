@@ -1,9 +1,9 @@
 import type { FastifyRequest } from "fastify";
 
-import { parseBasic } from "./basic.ts";
-import { callerOf, sourceOf } from "./callers.ts";
+import { parseBasic } from "./basic-auth-header.ts";
+import { callerOf, sourceOf } from "./caller-network-origin.ts";
 import { describeRequest } from "#agent/api/http/audit-context.ts";
-import { AUDIT_WINDOW_MS, recordEvent, type AuditDeps } from "#agent/telemetry/audit/events.ts";
+import { AUDIT_WINDOW_MS, recordEvent, type AuditDeps } from "#agent/telemetry/audit/record-event.ts";
 import { RefusedLogins } from "#agent/telemetry/audit/refused-logins.ts";
 import { findUserByName } from "#shared/registry/queries/users.ts";
 import type { AuditEvent } from "#shared/registry/records/audit.ts";

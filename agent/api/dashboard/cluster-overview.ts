@@ -1,7 +1,7 @@
 import { hostRows } from "#agent/api/native/issues.ts";
-import { hostViewOf } from "#agent/api/native/views.ts";
+import { hostViewOf } from "#agent/api/native/host-and-cluster-views.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import type { Issues } from "#agent/ports/issues.ts";
+import type { Issues } from "#agent/ports/issues-and-diagnostics.ts";
 import type { LiveSnapshot } from "#shared/contract/dashboard.ts";
 import { ISSUES_PER_RESPONSE_MAX } from "#shared/lib/limits.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";

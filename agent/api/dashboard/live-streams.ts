@@ -4,15 +4,15 @@ import type { ServerResponse } from "node:http";
 import type { FastifyRequest } from "fastify";
 
 import { Debouncer } from "#agent/lib/clock/debounce.ts";
-import type { Issues } from "#agent/ports/issues.ts";
+import type { Issues } from "#agent/ports/issues-and-diagnostics.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Watching } from "#shared/contract/dashboard.ts";
 import { TOPICS, type Topic } from "#shared/registry/tables.ts";
 
 import { clusterOverviewOf } from "./cluster-overview.ts";
-import { StreamClient } from "./stream-client.ts";
+import { StreamClient } from "./live-stream-subscriber.ts";
 import { nextVersion, type Version } from "./versioned-value.ts";
-import type { WatchDeps } from "./url-watch.ts";
+import type { WatchDeps } from "./watched-url-refresher.ts";
 import { WatchSubscriptions } from "./watch-subscriptions.ts";
 
 /** Leader changes and timeouts emit no event, so they are polled at this interval. */

@@ -1,7 +1,7 @@
 import type { FastifyReply, FastifyRequest } from "fastify";
 import { Type } from "typebox";
 
-import { quotaKeyOf } from "#agent/api/auth/callers.ts";
+import { quotaKeyOf } from "#agent/api/auth/caller-network-origin.ts";
 import { defineRoutes, OPEN, READ_CLUSTER } from "#agent/api/native/route-access.ts";
 import { returnsText } from "#agent/api/openapi/operation.ts";
 import { Watching, WatchRequest } from "#shared/contract/dashboard.ts";

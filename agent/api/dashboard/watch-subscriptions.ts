@@ -1,10 +1,10 @@
-import { quotaKeyOf } from "#agent/api/auth/callers.ts";
+import { quotaKeyOf } from "#agent/api/auth/caller-network-origin.ts";
 import type { Watching } from "#shared/contract/dashboard.ts";
 import { WATCHED_RESPONSES_MAX, WATCHES_MAX } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 
-import type { StreamClient } from "./stream-client.ts";
-import { UrlWatch, type WatchDeps } from "./url-watch.ts";
+import type { StreamClient } from "./live-stream-subscriber.ts";
+import { UrlWatch, type WatchDeps } from "./watched-url-refresher.ts";
 import { refreshTriggersOf, type RefreshTriggers } from "./watchable-urls.ts";
 
 /** Tracks which clients watch which URLs. A URL is refreshed only while it has subscribers. */

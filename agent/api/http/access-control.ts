@@ -1,11 +1,11 @@
 import type { FastifyRequest } from "fastify";
 
-import { parseBasic } from "#agent/api/auth/basic.ts";
+import { parseBasic } from "#agent/api/auth/basic-auth-header.ts";
 import type { LoginTokens } from "#agent/api/auth/login-tokens.ts";
-import { SESSION_HEADER, type Sessions } from "#agent/api/auth/sessions.ts";
+import { SESSION_HEADER, type Sessions } from "#agent/api/auth/browser-sessions.ts";
 import type { PasswordVerifier } from "#agent/api/auth/password-verifier.ts";
 import { BootstrapAccess } from "#agent/api/bootstrap-access.ts";
-import { callerOf, isLocal, type Network, sourceOf } from "#agent/api/auth/callers.ts";
+import { callerOf, isLocal, type Network, sourceOf } from "#agent/api/auth/caller-network-origin.ts";
 import { disconnectSignal } from "./client-disconnect.ts";
 import type { ValidToken, Principal, Queries } from "#agent/api/ports.ts";
 import { isCrossSite } from "./browser-requests.ts";

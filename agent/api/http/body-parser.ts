@@ -2,11 +2,11 @@ import { brotliDecompressSync, gunzipSync, inflateSync, type ZlibOptions } from 
 
 import type { FastifyInstance, FastifyRequest } from "fastify";
 
-import type { WorkQueue } from "#agent/lib/admission/work-queue.ts";
-import { callerOf, quotaKeyOf, sourceOf } from "#agent/api/auth/callers.ts";
+import type { WorkQueue } from "#agent/lib/fair-scheduling/work-queue.ts";
+import { callerOf, quotaKeyOf, sourceOf } from "#agent/api/auth/caller-network-origin.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { textNestsDeeperThan } from "#shared/lib/json-depth.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { findJsonError } from "#shared/lib/lenient-json.ts";
 import { JSON_DEPTH_MAX } from "#shared/lib/limits.ts";
 import { findLossyNumber } from "#shared/lib/json-precision.ts";

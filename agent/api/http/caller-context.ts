@@ -1,7 +1,7 @@
 import type { FastifyRequest } from "fastify";
 
 import { disconnectSignal } from "./client-disconnect.ts";
-import type { IndexStamps } from "#agent/api/index-stamps.ts";
+import type { IndexStamps } from "#agent/api/qualified-log-indexes.ts";
 import type { Principal, Target, WriteContext } from "#agent/api/ports.ts";
 import { expectationOf, preconditionFailed } from "./conditional-requests.ts";
 import { auditContextOf } from "./audit-context.ts";

@@ -1,10 +1,10 @@
 import type { FastifyRequest } from "fastify";
 
-import type { IndexStamps } from "#agent/api/index-stamps.ts";
+import type { IndexStamps } from "#agent/api/qualified-log-indexes.ts";
 import type { Target } from "#agent/api/ports.ts";
-import { validOrNull } from "#shared/contract/validate.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { Expectation } from "#shared/registry/envelope.ts";
+import { Expectation } from "#shared/registry/command-envelope.ts";
 
 // Conditional requests (RFC 9110, section 13). ETags are strong, since a version's body is the same on all agents. A
 // route with non-registry data appends a dot and its hash; If-Match ignores that suffix.

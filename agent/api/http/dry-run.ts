@@ -3,7 +3,7 @@ import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 import type { WriteContext } from "#agent/api/ports.ts";
 import { RISKS, type Risk } from "./destructive-routes.ts";
 import { DRY_RUN_PATH } from "#shared/contract/dry-run.ts";
-import type { Loss } from "#shared/model/loss-warning.ts";
+import type { Loss } from "#shared/model/data-loss-warning.ts";
 
 // A dry run is routed and authorized like the real request. Only the handlers of risky routes run, and agent/api/data-loss-review.ts
 // stops them at their first write. Recovery and yield write no command, so their handlers stop themselves.

@@ -3,11 +3,11 @@ import { randomUUID } from "node:crypto";
 import type { FastifyError, FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 
 import type { Gate } from "./access-control.ts";
-import { SESSION_HEADER } from "#agent/api/auth/sessions.ts";
+import { SESSION_HEADER } from "#agent/api/auth/browser-sessions.ts";
 import { DryRunEnded, sendLosses } from "./dry-run.ts";
 import { pathOf } from "./request-log.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import type { ErrorClass } from "#shared/errors/classes.ts";
+import type { ErrorClass } from "#shared/errors/error-categories.ts";
 import type { BadField } from "#shared/errors/kinds.ts";
 
 /** An error response in one API's format. */

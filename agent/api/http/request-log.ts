@@ -1,6 +1,6 @@
 import type { FastifyBaseLogger, FastifyContextConfig, FastifyInstance } from "fastify";
 
-import { callerOf, isInternalRequest, sourceOf } from "#agent/api/auth/callers.ts";
+import { callerOf, isInternalRequest, sourceOf } from "#agent/api/auth/caller-network-origin.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 

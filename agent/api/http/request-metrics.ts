@@ -1,6 +1,6 @@
 import type { FastifyInstance } from "fastify";
 
-import { isInternalRequest } from "#agent/api/auth/callers.ts";
+import { isInternalRequest } from "#agent/api/auth/caller-network-origin.ts";
 import type { Metrics } from "#agent/ports/metrics.ts";
 
 /** All other HTTP methods share one label, so clients cannot inflate metric cardinality. */

@@ -9,7 +9,7 @@ import { registerBootstrapLongPoll, type BootstrapWaiters } from "#agent/api/boo
 import { registerDryRuns, withoutDryRun } from "./dry-run.ts";
 import type { AccessControl } from "./access-control.ts";
 import { registerDisconnectTracking } from "./client-disconnect.ts";
-import type { IndexStamps } from "#agent/api/index-stamps.ts";
+import type { IndexStamps } from "#agent/api/qualified-log-indexes.ts";
 import { registerRequestMetrics } from "./request-metrics.ts";
 import { toUnknownPathError } from "#agent/api/native/errors.ts";
 import type { NativeDeps } from "#agent/api/native/index.ts";
@@ -17,7 +17,7 @@ import { registerReads, type ReadCoordinator } from "#agent/api/read-consistency
 import { pathOf, registerRequestLog, RequestLog } from "./request-log.ts";
 import { collectRoutes, type RouteTable } from "./route-table.ts";
 import { routedUrl } from "./openstack-routing.ts";
-import { registerValidation } from "./validation.ts";
+import { registerValidation } from "./request-schema-validation.ts";
 import { isPageNavigation } from "./browser-requests.ts";
 import { ErrorFormats, sendError, type ErrorFormatter } from "./error-responses.ts";
 import { AppError } from "#shared/errors/app-error.ts";

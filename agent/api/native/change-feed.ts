@@ -1,5 +1,5 @@
 import type { Registry } from "#agent/ports/registry.ts";
-import type { ChangesEvent } from "#shared/contract/native.ts";
+import type { ChangesEvent } from "#shared/contract/native-api.ts";
 import { EVENT_QUEUE_MAX } from "#shared/lib/limits.ts";
 import type { Change } from "#shared/registry/state.ts";
 

@@ -2,12 +2,12 @@ import { DryRunEnded, isDryRun } from "#agent/api/http/dry-run.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { yieldLosses } from "#shared/cluster/bootstrap/split-brain-losses.ts";
-import { Cluster, ClusterPatch, YieldedCluster } from "#shared/contract/native.ts";
+import { Cluster, ClusterPatch, YieldedCluster } from "#shared/contract/native-api.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { COPY_AFTER_MS_DEFAULT } from "#shared/registry/records/cluster.ts";
 
 import { READ_SETTINGS, ADMIN_RECOVERY, WRITE, defineRoutes } from "./route-access.ts";
-import { clusterSummary } from "./views.ts";
+import { clusterSummary } from "./host-and-cluster-views.ts";
 
 /** Routes for the cluster's identity and settings. */
 export const clusterRoutes = defineRoutes("Cluster", (route, { commands, queries }) => {

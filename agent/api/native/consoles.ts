@@ -4,7 +4,7 @@ import { Type } from "typebox";
 import { NO_CONTENT } from "#agent/api/openapi/operation.ts";
 import { ConsoleInput, ConsolePiece, ConsoleRequest, OpenedConsole } from "#shared/contract/instances.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { INSTANCE_KINDS } from "#shared/model/instances.ts";
+import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { resolveInstance } from "#shared/registry/queries/instances.ts";
 
 import { defineRoutes } from "./route-access.ts";

@@ -21,13 +21,13 @@ import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import { restoreMaskedSecrets } from "#shared/lib/mask-secrets.ts";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { findNodeByName } from "#shared/registry/queries/nodes.ts";
+import { findNodeByName } from "#shared/registry/queries/database-nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { requireRulesLevelFor } from "#shared/registry/level-requirements.ts";
+import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
 
 import { databaseView } from "./database-view.ts";
-import { backupJobOnBestNode, requireBackup } from "./databases.ts";
+import { backupJobOnBestNode, requireBackup } from "./database-list-and-backups.ts";
 import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
 

@@ -2,12 +2,12 @@ import type { Principal, Queries } from "#agent/api/ports.ts";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
 import { supportsWriteQuorum } from "#shared/databases/ha/write-quorum.ts";
-import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/set-members.ts";
+import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/replica-set-members.ts";
 import { ENGINES, EngineKind } from "#shared/model/engine-kinds.ts";
 import { isStreaming, type EngineReport, type EngineStatus } from "#shared/model/engine-status.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import type { RegisteredNode } from "#shared/registry/records/node.ts";
+import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { advertisedSets } from "#shared/databases/discovery/advertised-sets.ts";
 

@@ -1,7 +1,7 @@
 import { HTTP_STATUS, type WireError } from "#agent/api/http/error-responses.ts";
-import type { NativeError } from "#shared/contract/native.ts";
+import type { NativeError } from "#shared/contract/native-api.ts";
 import type { AppError } from "#shared/errors/app-error.ts";
-import { classOf } from "#shared/errors/classes.ts";
+import { classOf } from "#shared/errors/error-categories.ts";
 import type { ErrorKind } from "#shared/errors/kinds.ts";
 
 const STATUS_OVERRIDES: Partial<Record<ErrorKind, number>> = { path_error: 400, disk_full: 507 };

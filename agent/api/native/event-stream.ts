@@ -1,8 +1,8 @@
 import type { ServerResponse } from "node:http";
 
-import type { IndexStamps } from "#agent/api/index-stamps.ts";
+import type { IndexStamps } from "#agent/api/qualified-log-indexes.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { ChangesEvent, PositionEvent } from "#shared/contract/native.ts";
+import type { ChangesEvent, PositionEvent } from "#shared/contract/native-api.ts";
 
 import type { ChangeFeed } from "./change-feed.ts";
 

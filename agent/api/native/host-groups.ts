@@ -3,16 +3,16 @@ import { randomUUID } from "node:crypto";
 import type { FastifyContextConfig } from "fastify";
 import { Type } from "typebox";
 
-import type { IndexStamps } from "#agent/api/index-stamps.ts";
+import type { IndexStamps } from "#agent/api/qualified-log-indexes.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/http/conditional-requests.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { Group, GroupList, GroupPatch, NewGroup } from "#shared/contract/native.ts";
+import { Group, GroupList, GroupPatch, NewGroup } from "#shared/contract/native-api.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { byText } from "#shared/lib/canonical-order.ts";
-import { groupOf } from "#shared/registry/queries/groups.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
+import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import type { NodeGroup } from "#shared/registry/records/group.ts";
+import type { NodeGroup } from "#shared/registry/records/host-group.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 
 import { READ_CLUSTER, WRITE, defineRoutes } from "./route-access.ts";

@@ -1,8 +1,8 @@
 import { Type } from "typebox";
 
-import type { IndexStamps } from "#agent/api/index-stamps.ts";
+import type { IndexStamps } from "#agent/api/qualified-log-indexes.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { Host, HostList, type HostSummary } from "#shared/contract/native.ts";
+import { Host, HostList, type HostSummary } from "#shared/contract/native-api.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Member as MemberRecord } from "#shared/registry/records/member.ts";
@@ -11,7 +11,7 @@ import { READ_HOSTS, defineRoutes } from "./route-access.ts";
 import { toMember } from "./members.ts";
 import { findMember } from "./name-lookup.ts";
 import { currentMemberRoles } from "./member-roles.ts";
-import { hostViewOf } from "./views.ts";
+import { hostViewOf } from "./host-and-cluster-views.ts";
 
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 }) });
 

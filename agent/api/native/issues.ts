@@ -1,14 +1,14 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { Findings, IssueList, Overview, type HostRow } from "#shared/contract/issues.ts";
+import { Findings, IssueList, Overview, type HostRow } from "#shared/contract/issues-and-diagnostics.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ISSUES_PER_RESPONSE_MAX } from "#shared/lib/limits.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 
 import { DIAGNOSTICS, READ, defineRoutes } from "./route-access.ts";
 import { currentMemberRoles } from "./member-roles.ts";
-import { hostViewOf } from "./views.ts";
+import { hostViewOf } from "./host-and-cluster-views.ts";
 
 /** Routes that report cluster issues and their remedies. They work without quorum. */
 export const issueRoutes = defineRoutes("Troubles", (route, { queries, clock, issues, diagnostics }) => {

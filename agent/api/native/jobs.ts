@@ -5,7 +5,7 @@ import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { Job, type JobHead, JobList } from "#shared/contract/jobs.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { classOf } from "#shared/errors/classes.ts";
+import { classOf } from "#shared/errors/error-categories.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import { jobOf, listedJobs } from "#shared/jobs/job-list.ts";
 import { timelineOf, type TimelineEntry } from "#shared/jobs/timeline.ts";

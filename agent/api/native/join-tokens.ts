@@ -3,12 +3,12 @@ import { Type } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { JoinTokenList, NewJoinToken, TokenRequest, type JoinToken } from "#shared/contract/native.ts";
+import { JoinTokenList, NewJoinToken, TokenRequest, type JoinToken } from "#shared/contract/native-api.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { TOKEN_TTL_MS_DEFAULT } from "#shared/lib/limits.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
-import { tokensById, tokenStateOf } from "#shared/registry/queries/tokens.ts";
-import type { JoinToken as TokenRecord } from "#shared/registry/records/token.ts";
+import { tokensById, tokenStateOf } from "#shared/registry/queries/join-tokens.ts";
+import type { JoinToken as TokenRecord } from "#shared/registry/records/join-token.ts";
 
 import { WRITE, defineRoutes } from "./route-access.ts";
 

@@ -1,5 +1,5 @@
 import { expectationOf } from "#agent/api/http/conditional-requests.ts";
-import { Leader, LeaderRequest } from "#shared/contract/native.ts";
+import { Leader, LeaderRequest } from "#shared/contract/native-api.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 

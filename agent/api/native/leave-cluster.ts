@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import { described, Flag } from "#agent/api/openapi/operation.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { Left } from "#shared/contract/native.ts";
+import { Left } from "#shared/contract/native-api.ts";
 
 import { WRITE_CLUSTER, defineRoutes } from "./route-access.ts";
 

@@ -1,13 +1,13 @@
 import type { FastifyContextConfig, FastifyRequest } from "fastify";
 import { Type } from "typebox";
 
-import { callerOf } from "#agent/api/auth/callers.ts";
+import { callerOf } from "#agent/api/auth/caller-network-origin.ts";
 import { CHANGES_CLUSTER, CHANGES_REGISTRY } from "#agent/api/http/access-control.ts";
 import type { Principal, Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { LoginTokenList, LoginTokenRequest, NewLoginToken } from "#shared/contract/login-tokens.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { byText } from "#shared/lib/canonical-order.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
 import { isLoginValid, loginOf } from "#shared/registry/permissions.ts";
 

@@ -1,10 +1,10 @@
 import { Type, type Static } from "typebox";
 
 import type { Queries } from "#agent/api/ports.ts";
-import type { WorkloadLogQuery } from "#agent/ports/issues.ts";
-import { LogPiece, LogQuery } from "#shared/contract/issues.ts";
+import type { WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
+import { LogPiece, LogQuery } from "#shared/contract/issues-and-diagnostics.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { resolveInstance, assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";

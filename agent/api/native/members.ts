@@ -1,15 +1,15 @@
 import { Type } from "typebox";
 
-import type { IndexStamps } from "#agent/api/index-stamps.ts";
+import type { IndexStamps } from "#agent/api/qualified-log-indexes.ts";
 import { described, Flag, NO_CONTENT } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/http/conditional-requests.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { Member, MemberList, MemberPatch } from "#shared/contract/native.ts";
+import { Member, MemberList, MemberPatch } from "#shared/contract/native-api.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { MemberRole } from "#shared/cluster/voters/roles.ts";
-import { groupOf } from "#shared/registry/queries/groups.ts";
+import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import type { Member as MemberRecord } from "#shared/registry/records/member.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 
@@ -17,7 +17,7 @@ import { READ_MEMBERS, WRITE, WRITE_CLUSTER, defineRoutes } from "./route-access
 import { requireGroup } from "./host-groups.ts";
 import { findMember } from "./name-lookup.ts";
 import { currentMemberRoles } from "./member-roles.ts";
-import { hostViewOf } from "./views.ts";
+import { hostViewOf } from "./host-and-cluster-views.ts";
 
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 }) });
 

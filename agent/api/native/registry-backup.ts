@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 
 import { Type } from "typebox";
 
-import { backupName } from "#shared/contract/backup.ts";
+import { backupName } from "#shared/contract/registry-backup-format.ts";
 
 import { ADMIN_RECOVERY, defineRoutes } from "./route-access.ts";
 

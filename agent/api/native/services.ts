@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import type { IndexStamps } from "#agent/api/index-stamps.ts";
+import type { IndexStamps } from "#agent/api/qualified-log-indexes.ts";
 import { AnyObject, described, partial, Text } from "#agent/api/openapi/operation.ts";
 import type { Commands, Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/http/conditional-requests.ts";
@@ -18,10 +18,10 @@ import {
   type Service,
 } from "#shared/contract/services.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import type { ServiceReport } from "#shared/model/services.ts";
-import type { CommandOf } from "#shared/registry/commands.ts";
+import type { ServiceReport } from "#shared/model/service-reports.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
-import { serviceClusters, type ServiceClusterView } from "#shared/services/cluster-views.ts";
+import { serviceClusters, type ServiceClusterView } from "#shared/services/service-cluster-views.ts";
 import { schedulableServices } from "#shared/services/schedulable.ts";
 import { hostServices } from "#shared/services/host-services.ts";
 

@@ -10,13 +10,13 @@ import {
   Revocation,
   Revoked,
   type UserArtifact,
-} from "#shared/contract/revocation.ts";
+} from "#shared/contract/user-revocation.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
-import { objectsCreatedBy } from "#shared/registry/queries/created-by.ts";
+import { objectsCreatedBy } from "#shared/registry/queries/objects-created-by-user.ts";
 import { findUserByName } from "#shared/registry/queries/users.ts";
 import type { Job } from "#shared/registry/records/job.ts";
-import type { Provenance } from "#shared/registry/records/provenance.ts";
+import type { Provenance } from "#shared/registry/records/creator-chain.ts";
 
 import { WRITE, defineRoutes } from "./route-access.ts";
 

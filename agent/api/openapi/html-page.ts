@@ -1,6 +1,6 @@
 import { hash } from "node:crypto";
 
-import type { Document } from "./document.ts";
+import type { Document } from "./document-builder.ts";
 import { isJson, type Json } from "./schema-converter.ts";
 
 // Renders OpenAPI documents as self-contained HTML without scripts.

@@ -6,7 +6,7 @@ import { OPEN } from "#agent/api/native/route-access.ts";
 import type { Route } from "#agent/api/http/route-table.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
-import type { Published } from "./publish.ts";
+import type { Published } from "./render-api-docs.ts";
 import { AnyObject, returnsText } from "./operation.ts";
 
 const BASE_PATH = "/muster/v1/openapi";
@@ -23,7 +23,7 @@ export interface OpenApiDeps {
 export const openApiRoutes = routePlugin<OpenApiDeps>("Agent", (route, { names, routesOf }) => {
   const cache = new Map<ServerName, Promise<Published>>();
   const build = async (name: ServerName): Promise<Published> => {
-    const { publish } = await import("./publish.ts");
+    const { publish } = await import("./render-api-docs.ts");
     return publish(name, await routesOf(name), BASE_PATH);
   };
   const send = async (reply: FastifyReply, requested: string): Promise<FastifyReply> => {

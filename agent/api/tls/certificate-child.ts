@@ -1,7 +1,7 @@
 import { text } from "node:stream/consumers";
 
-import { fromWire } from "./certificate-request-codec.ts";
-import { makeCertificate } from "./x509.ts";
+import { fromWire } from "./child-process-request-codec.ts";
+import { makeCertificate } from "./generate-certificate.ts";
 
 // Generates a certificate, a few times a year. A child process, so the agent does not retain the memory.
 

@@ -8,7 +8,7 @@ import {
   inspectCertificate,
   partitionNamesByConstraints,
   type TlsIdentity,
-} from "./certificate.ts";
+} from "./load-or-create-certificate.ts";
 import { CROSS_FILE, servedChain } from "./certificate-chain.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { ServedCertificate } from "#agent/ports/credentials.ts";

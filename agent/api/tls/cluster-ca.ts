@@ -2,7 +2,7 @@ import { createPrivateKey, X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
 
 import type { CertificateRenewer } from "./certificate-renewer.ts";
-import { generateInChildProcess, type TlsIdentity } from "./certificate.ts";
+import { generateInChildProcess, type TlsIdentity } from "./load-or-create-certificate.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Authorities } from "#agent/ports/credentials.ts";
 import type { Log } from "#agent/ports/log.ts";

@@ -2,12 +2,12 @@ import { X509Certificate } from "node:crypto";
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join, resolve } from "node:path";
 
-import { shellQuote } from "#shared/lib/format.ts";
+import { shellQuote } from "#shared/lib/human-readable-format.ts";
 
 import type { Credentials } from "#agent/cli/api-client.ts";
-import { listMembers, membersTable } from "#agent/cli/members.ts";
+import { listMembers, membersTable } from "#agent/cli/members-client.ts";
 import { printLine } from "#agent/cli/terminal-output.ts";
-import type { Member } from "#shared/contract/native.ts";
+import type { Member } from "#shared/contract/native-api.ts";
 
 import { DevAgentProcesses, DevPidFile, type ExitDescription } from "./agent-processes.ts";
 import { bootstrapDevCluster, targetOf } from "./bootstrap-cluster.ts";

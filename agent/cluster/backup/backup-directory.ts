@@ -9,7 +9,7 @@ import type { BackupFile, BackupHealth, Backups } from "#agent/ports/registry-ba
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
 import type { Log } from "#agent/ports/log.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import {
   BACKUP_BYTES_MAX,
   BACKUP_HEADER_BYTES_MAX,
@@ -17,9 +17,9 @@ import {
   backupName,
   parseBackupHeader,
   type BackupHeader,
-} from "#shared/contract/backup.ts";
+} from "#shared/contract/registry-backup-format.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { BACKUPS_RETAINED } from "#shared/lib/limits.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";

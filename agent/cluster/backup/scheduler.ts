@@ -5,8 +5,8 @@ import type { BackupFile, Backups } from "#agent/ports/registry-backup.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
-import type { BackupHeader } from "#shared/contract/backup.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
+import type { BackupHeader } from "#shared/contract/registry-backup-format.ts";
 
 const POLL_INTERVAL_MS = 10_000;
 /** Delay before the first backup, because a member that has just started is busy. */

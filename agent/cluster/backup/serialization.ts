@@ -1,17 +1,17 @@
 import { createHash } from "node:crypto";
 
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import {
   formatBackupHeader,
   openBackup,
   checksummedHeader,
   decodeBackupState,
   type BackupHeader,
-} from "#shared/contract/backup.ts";
+} from "#shared/contract/registry-backup-format.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { runTimeSliced, hashInSteps, type SliceClock } from "#shared/lib/time-slicing.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
-import { stateToBytes } from "#shared/registry/snapshot-async.ts";
+import { stateToBytes } from "#shared/registry/snapshot-codec-async.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 export interface BackupOrigin {

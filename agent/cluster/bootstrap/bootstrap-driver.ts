@@ -1,13 +1,13 @@
 import { dryRunBootstrap } from "./actions/dry-run.ts";
 import { runAction } from "./actions/run-action.ts";
-import type { DriverDeps } from "./attempt/deps.ts";
+import type { DriverDeps } from "./attempt/dependency-interfaces.ts";
 import { AttemptFailed, failureOf, withIncident } from "./attempt/failure.ts";
 import { StepRecorder } from "./attempt/step-recorder.ts";
 import { lookUp, type LookUp } from "./discovery/dns-lookup.ts";
 import { resolvePeer, type ResolvePeer } from "./discovery/resolve-peer.ts";
 import { checkRequest } from "./preflight/check-request.ts";
 import type { Bootstrap, Validation } from "#agent/ports/bootstrap.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import { attemptMsMax } from "#shared/cluster/bootstrap/validate-request.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import { unverifiedClusterWarning } from "#shared/cluster/bootstrap/unverified-cluster-warning.ts";
@@ -22,7 +22,7 @@ import {
   type BootstrapState,
   type BootstrapStepRecord,
 } from "#shared/cluster/bootstrap/state-machine.ts";
-import { DISSOLVE_CLUSTER_ADVICE } from "#shared/cluster/bootstrap/operator-advice.ts";
+import { DISSOLVE_CLUSTER_ADVICE } from "#shared/cluster/bootstrap/join-leave-advice-messages.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 /** Interval at which the attempt's elapsed time is reported to the bootstrap state machine. */

@@ -3,10 +3,10 @@ import { Value } from "typebox/value";
 
 import { JoinServer, type JoinServerDeps, type JoinServerOptions } from "./admission/join-server.ts";
 import { failureOf } from "./attempt/failure.ts";
-import { MembershipServer, type MembershipServerDeps } from "./leaving/membership-server.ts";
+import { MembershipServer, type MembershipServerDeps } from "./leaving/membership-query-server.ts";
 import { CopyQuery } from "./protocol/registry-copy-messages.ts";
 import { AnyVersion, JoinHello } from "./protocol/join-messages.ts";
-import { MembershipQuery } from "./protocol/membership-messages.ts";
+import { MembershipQuery } from "./protocol/membership-query-messages.ts";
 import { receive } from "./protocol/receive-message.ts";
 import type { RegistryCopyServer } from "./recovery/registry-copy-server.ts";
 import type { NonMemberChannel, JoinTransport, Wire } from "#agent/ports/mesh-transport.ts";

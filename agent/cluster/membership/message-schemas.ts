@@ -16,10 +16,10 @@ import {
   Fingerprints,
   SwimMessage,
 } from "#shared/cluster/membership/swim-messages.ts";
-import { ClosedPort } from "#shared/model/closed-port.ts";
-import { HostFacts } from "#shared/model/hardware.ts";
-import { HostInstances } from "#shared/model/instances.ts";
-import { ServiceReport, SERVICES_PER_HOST_MAX } from "#shared/model/services.ts";
+import { ClosedPort } from "#shared/model/unavailable-database-port.ts";
+import { HostFacts } from "#shared/model/host-facts.ts";
+import { HostInstances } from "#shared/model/instance-reports.ts";
+import { ServiceReport, SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
 import { HostIssue } from "#shared/model/host-issues.ts";
 
 const Peer = Type.String({ minLength: 1, maxLength: 128 });

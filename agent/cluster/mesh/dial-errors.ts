@@ -1,5 +1,5 @@
 import { AppError } from "#shared/errors/app-error.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /** Matches libp2p's Noise error for a remote key that differs from the dialed peer id. */

@@ -1,6 +1,6 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { byText } from "#shared/lib/canonical-order.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 
 /**
  * Maximum concurrent outbound handshakes. Each costs both sides milliseconds of CPU, so when all agents dial at once

@@ -8,7 +8,7 @@ import { Type } from "typebox";
 import { Value } from "typebox/value";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 
 /** This agent's mesh identity. The peer id derives from the public key, so it needs no CA and cannot be spoofed. */
 export interface MeshIdentity {

@@ -3,7 +3,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Hello, StreamClass, Wire } from "#agent/ports/mesh-transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { MeshHandlers } from "./message-handlers.ts";
+import type { MeshHandlers } from "./message-dispatch-table.ts";
 import { type ByeReason, type Envelope, type WireHello, toHello } from "./wire-protocol.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { MESH_FRAME_BYTES_MAX, MESH_REQUESTS_MAX } from "#shared/lib/limits.ts";

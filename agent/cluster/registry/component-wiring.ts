@@ -1,12 +1,12 @@
-import type { ParticipantDeps } from "./deps.ts";
-import type { RegistryNodeOptions } from "./options.ts";
+import type { ParticipantDeps } from "./dependency-interfaces.ts";
+import type { RegistryNodeOptions } from "./options-and-defaults.ts";
 import { firstEntryOf, type InitialState } from "./initial-state.ts";
 import { LogPuller } from "#agent/cluster/registry/following/log-puller.ts";
 import { LogSourceSelector } from "#agent/cluster/registry/following/log-source-selector.ts";
 import { PullServer } from "#agent/cluster/registry/following/log-pull-server.ts";
 import { diskRolledBackError, StartupCatchUp } from "#agent/cluster/registry/following/startup-catch-up.ts";
 import { StatusTracker } from "#agent/cluster/registry/following/consensus-status-tracker.ts";
-import { DiskFailover } from "#agent/cluster/registry/health/disk-failover.ts";
+import { DiskFailover } from "#agent/cluster/registry/health/disk-failure-step-down.ts";
 import { StateRepair } from "#agent/cluster/registry/health/state-repair.ts";
 import { ConsistencyChecker } from "#agent/cluster/registry/health/consistency-checker.ts";
 import { createLeaderComponents } from "#agent/cluster/registry/leading/leader-components.ts";

@@ -1,20 +1,20 @@
 import type { WaitOptions } from "#agent/cluster/registry/state/applied-index-waiters.ts";
-import type { ParticipantDeps } from "./deps.ts";
-import type { RegistryNodeOptions } from "./options.ts";
+import type { ParticipantDeps } from "./dependency-interfaces.ts";
+import type { RegistryNodeOptions } from "./options-and-defaults.ts";
 import { buildComponents, type ParticipantComponents } from "./component-wiring.ts";
 import type { InitialState } from "./initial-state.ts";
 import type { IntervalTimer } from "#agent/ports/clock.ts";
 import type { RegistryStatus, SubmitOptions, Submitted } from "#agent/ports/registry.ts";
 import type { Wire } from "#agent/ports/mesh-transport.ts";
-import type { DiskFailover } from "#agent/cluster/registry/health/disk-failover.ts";
+import type { DiskFailover } from "#agent/cluster/registry/health/disk-failure-step-down.ts";
 import type { AdminRequests } from "#agent/cluster/registry/leading/voter-admin-requests.ts";
 import { decodeMessage } from "#agent/cluster/registry/protocol/raft-message-codec.ts";
 import type { VoterConfig } from "#shared/cluster/consensus/raft-messages.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import { checkRulesLevel } from "#shared/registry/level-requirements.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { ForwardedCommand, PullRequest, StatePoint } from "./protocol/rpc-schemas.ts";
 

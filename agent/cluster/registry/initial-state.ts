@@ -1,10 +1,10 @@
-import { StoreDamaged, type StoredClusterState, type Stores } from "#agent/ports/store.ts";
+import { StoreDamaged, type StoredClusterState, type Stores } from "#agent/ports/cluster-stores.ts";
 import type { Entry, SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
 import type { CoreStart, HardState } from "#shared/cluster/consensus/raft-interface.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
-import { decodeState, encodeState, SnapshotTooNewError } from "#shared/registry/snapshot.ts";
+import { decodeState, encodeState, SnapshotTooNewError } from "#shared/registry/snapshot-codec.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const ADVICE =

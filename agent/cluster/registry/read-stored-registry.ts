@@ -1,6 +1,6 @@
 import { initialStateOf } from "./initial-state.ts";
 import type { LocalRegistryCopy } from "#agent/ports/registry.ts";
-import { StoreDamaged, type Stores } from "#agent/ports/store.ts";
+import { StoreDamaged, type Stores } from "#agent/ports/cluster-stores.ts";
 import { applyEntry } from "#shared/registry/apply-entry.ts";
 
 /** Entries applied before yielding to the event loop. */

@@ -1,6 +1,6 @@
 import type { WaitOptions } from "#agent/cluster/registry/state/applied-index-waiters.ts";
-import type { RegistryNodeDeps } from "./deps.ts";
-import { REGISTRY_NODE_DEFAULTS, type RegistryNodeOptions } from "./options.ts";
+import type { RegistryNodeDeps } from "./dependency-interfaces.ts";
+import { REGISTRY_NODE_DEFAULTS, type RegistryNodeOptions } from "./options-and-defaults.ts";
 import { Participant } from "./consensus-participant.ts";
 import { initialConfigEntry, loadInitialState, recoveredStoreContents } from "./initial-state.ts";
 import { StoreSwapLock } from "./store-swap-lock.ts";
@@ -14,9 +14,14 @@ import type {
   Submitted,
   Voting,
 } from "#agent/ports/registry.ts";
-import { StoreDamaged, WriteFailed, type ClusterIdentity, type StoreDisk } from "#agent/ports/store.ts";
+import {
+  StoreDamaged,
+  WriteFailed,
+  type ClusterIdentity,
+  type StoreDisk,
+} from "#agent/ports/cluster-stores.ts";
 import { DiskMonitor } from "#agent/cluster/registry/health/disk-monitor.ts";
-import { DiskSpace } from "#agent/cluster/registry/health/disk-space.ts";
+import { DiskSpace } from "#agent/cluster/registry/health/disk-space-reserve.ts";
 import { MalformedMessages } from "#agent/cluster/registry/protocol/malformed-message-log.ts";
 import { CONSENSUS, RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import { SessionNumber } from "#agent/cluster/registry/state/command-session-number.ts";
@@ -24,7 +29,7 @@ import { ChangeListeners } from "#agent/cluster/registry/state/change-listeners.
 import { AppError } from "#shared/errors/app-error.ts";
 import { assert } from "#shared/lib/assert.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Change, RegistryState } from "#shared/registry/state.ts";

@@ -1,4 +1,4 @@
-import { StoreDamaged, type ClusterIdentity, type Stores } from "#agent/ports/store.ts";
+import { StoreDamaged, type ClusterIdentity, type Stores } from "#agent/ports/cluster-stores.ts";
 
 /**
  * Mutual exclusion for the two operations that replace a running agent's stores: recovery, and reopening after a failed

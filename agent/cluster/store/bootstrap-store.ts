@@ -5,7 +5,7 @@ import type { JournaledWriter } from "./journaled-writer.ts";
 import { KEYS } from "./key-layout.ts";
 import { decodeJsonRecord, encodeRecord, type Checker } from "./checksummed-record.ts";
 import type { Database } from "./leveldb.ts";
-import type { BootstrapStore } from "#agent/ports/store.ts";
+import type { BootstrapStore } from "#agent/ports/cluster-stores.ts";
 import {
   BOOTSTRAP_ACTIONS,
   BOOTSTRAP_ERROR_CODES,

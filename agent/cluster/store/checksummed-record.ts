@@ -1,6 +1,6 @@
 import { crc32 } from "node:zlib";
 
-import { StoreDamaged } from "#agent/ports/store.ts";
+import { StoreDamaged } from "#agent/ports/cluster-stores.ts";
 
 // Each record is a CRC-32 in 8 hex digits followed by text. LevelDB also checksums its blocks, but drops bad ones
 // silently; this checksum detects corruption, and log indexes reveal what is missing.

@@ -3,7 +3,7 @@ import { constants, open, unlink, type FileHandle } from "node:fs/promises";
 import { isDiskFullError, type JournaledWriter } from "./journaled-writer.ts";
 import type { Scrub } from "./store-scrubber.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
-import { WriteFailed, type StoreDamaged, type StoreDisk } from "#agent/ports/store.ts";
+import { WriteFailed, type StoreDamaged, type StoreDisk } from "#agent/ports/cluster-stores.ts";
 import type { Log } from "#agent/ports/log.ts";
 
 /** Bytes overwritten by a disk probe: one block on most file systems. */

@@ -3,8 +3,8 @@ import { join } from "node:path";
 import { crc32 } from "node:zlib";
 
 import { REJOIN_ADVICE } from "./checksummed-record.ts";
-import { StoreDamaged } from "#agent/ports/store.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { StoreDamaged } from "#agent/ports/cluster-stores.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 
 /** Matches LevelDB's append-only files: write-ahead logs, tables, manifests and `CURRENT`. */
 const APPEND_ONLY_FILE = /^(?:\d+\.(?:ldb|sst|log)|MANIFEST-\d+|CURRENT)$/;

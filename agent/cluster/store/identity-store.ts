@@ -7,7 +7,7 @@ import type { JournaledWriter } from "./journaled-writer.ts";
 import { KEYS } from "./key-layout.ts";
 import { decodeJsonRecord, encodeRecord } from "./checksummed-record.ts";
 import type { Database, BatchOperation, ReadView } from "./leveldb.ts";
-import type { ClusterIdentity, IdentityStore } from "#agent/ports/store.ts";
+import type { ClusterIdentity, IdentityStore } from "#agent/ports/cluster-stores.ts";
 import { assert } from "#shared/lib/assert.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EpochMs } from "#shared/lib/time.ts";

@@ -7,9 +7,9 @@ import { asStoreDamage, type Database, type BatchOperation } from "./leveldb.ts"
 import { bytesOf, Journal, JOURNALED_BYTES_MAX, type JournalGeneration } from "./write-ahead-journal.ts";
 import { KEYS, parseKeyNumber, numberedKey, prefixRange } from "./key-layout.ts";
 import { REJOIN_ADVICE, decodeJsonRecord, encodeRecord } from "./checksummed-record.ts";
-import { StoreDamaged, WriteFailed } from "#agent/ports/store.ts";
+import { StoreDamaged, WriteFailed } from "#agent/ports/cluster-stores.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
 // Writes that must be durable before they are acknowledged go to the journal (agent/cluster/store/write-ahead-journal.ts) first and are

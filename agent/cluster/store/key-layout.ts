@@ -17,7 +17,7 @@ export const KEYS = {
   cluster: "cluster/identity",
   /** Term, vote and commit index. */
   hardState: "log/hard-state",
-  /** Index and hash of the entry preceding the retained log; see log-store.ts. */
+  /** Index and hash of the entry preceding the retained log; see raft-log-store.ts. */
   anchor: "log/anchor",
   /** `log/entry/INDEX`: one log entry; see agent/cluster/store/log-entry-record.ts. */
   entry: "log/entry/",

@@ -2,8 +2,8 @@ import { Level } from "level";
 
 import { ActiveReads } from "./active-read-tracker.ts";
 import { REJOIN_ADVICE } from "./checksummed-record.ts";
-import { StoreDamaged } from "#agent/ports/store.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { StoreDamaged } from "#agent/ports/cluster-stores.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 
 // LevelDB is the only native addon. It is prebuilt, so its install script is disabled (`allowScripts` in package.json).
 // Acknowledged writes are first synced to the journal (agent/cluster/store/write-ahead-journal.ts), and every record has a checksum and a

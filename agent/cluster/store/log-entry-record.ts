@@ -1,6 +1,6 @@
 import { KEYS, parseKeyNumber } from "./key-layout.ts";
 import { REJOIN_ADVICE, hashOf, decodeRecord, encodeRecordWithHash } from "./checksummed-record.ts";
-import { StoreDamaged } from "#agent/ports/store.ts";
+import { StoreDamaged } from "#agent/ports/cluster-stores.ts";
 import type { Entry } from "#shared/cluster/consensus/raft-messages.ts";
 
 // Log entries form a hash chain: each record's CRC-32 covers the previous record's CRC-32. This detects replaced,

@@ -1,7 +1,7 @@
 import type { Database, BatchOperation } from "./leveldb.ts";
 import { CHAIN_START, indexOf } from "./log-entry-record.ts";
 import { KEYS, prefixRange } from "./key-layout.ts";
-import { anchorStep } from "./log-store.ts";
+import { anchorStep } from "./raft-log-store.ts";
 import { hashOf, decodeRecord, encodeRecord } from "./checksummed-record.ts";
 
 /** Matches a format 1 entry, `INDEX TERM KIND DATA`. Format 2 has a hash before the kind, so it never matches. */

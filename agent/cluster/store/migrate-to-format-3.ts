@@ -3,7 +3,7 @@ import { open, rm } from "node:fs/promises";
 import { readBatchCount, lostWritesError } from "./journaled-writer.ts";
 import type { Database } from "./leveldb.ts";
 import { decodeRecord } from "./checksummed-record.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 
 const MARK_BYTES = 24;
 

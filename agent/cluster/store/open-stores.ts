@@ -8,15 +8,15 @@ import { migrateFormat } from "./format-migrations.ts";
 import { LevelDisk } from "./disk-health.ts";
 import { LevelIdentityStore, clusterStep } from "./identity-store.ts";
 import { CLUSTER_RANGES, KEYS, prefixRange } from "./key-layout.ts";
-import { LevelLogStore, hardStateStep } from "./log-store.ts";
+import { LevelLogStore, hardStateStep } from "./raft-log-store.ts";
 import { REJOIN_ADVICE } from "./checksummed-record.ts";
 import { DeletedDataPurger } from "./purge-deleted-data.ts";
 import { Scrub } from "./store-scrubber.ts";
 import { LevelSnapshotStore } from "./snapshot-store.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { StoreDamaged, WriteFailed, type StoreDisk, type Stores } from "#agent/ports/store.ts";
+import { StoreDamaged, WriteFailed, type StoreDisk, type Stores } from "#agent/ports/cluster-stores.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
 const READ_BYTES = 1024 * 1024;

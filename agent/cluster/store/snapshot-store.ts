@@ -12,7 +12,7 @@ import { KEYS, parseKeyNumber, numberedKey, prefixRange } from "./key-layout.ts"
 import { REJOIN_ADVICE, decodeJsonRecord, encodeRecord } from "./checksummed-record.ts";
 import type { Database, BatchOperation, ReadView } from "./leveldb.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { StoreDamaged, type SnapshotStore } from "#agent/ports/store.ts";
+import { StoreDamaged, type SnapshotStore } from "#agent/ports/cluster-stores.ts";
 import { SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
 
 /** Bytes of the compressed body in one record. */

@@ -3,9 +3,9 @@ import { checkLink, indexOf, readEntry } from "./log-entry-record.ts";
 import { FileScrub } from "./file-scrubber.ts";
 import { KEYS, numberedKey, prefixRange } from "./key-layout.ts";
 import { REJOIN_ADVICE, decodeRecord } from "./checksummed-record.ts";
-import { failsChecksum } from "./log-store.ts";
+import { failsChecksum } from "./raft-log-store.ts";
 import type { LevelSnapshotStore } from "./snapshot-store.ts";
-import { StoreDamaged } from "#agent/ports/store.ts";
+import { StoreDamaged } from "#agent/ports/cluster-stores.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
 /** Log entries and bytes verified per call. A long log of 8,192 entries takes seven calls, after five for the files. */

@@ -5,7 +5,7 @@ import { crc32 } from "node:zlib";
 import type { BatchOperation } from "./leveldb.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { assert } from "#shared/lib/assert.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 
 // Write-ahead journal in a preallocated file. A synced overwrite changes only data, whereas appending would wait for
 // the file system's own serialized journal.

@@ -5,13 +5,13 @@ import { createReadStream } from "node:fs";
 import { open, readFile, readdir, rename, rm, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
-import { BackupDirectory } from "#agent/lib/files/backup-directory.ts";
+import { BackupDirectory } from "#agent/lib/files/mount-checked-backup-directory.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { syncDirectory, writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { UNFINISHED_MS_MAX } from "#shared/databases/backup-ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import {
   MANIFEST_FILE,

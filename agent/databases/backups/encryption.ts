@@ -4,8 +4,8 @@ import { dirname, join } from "node:path";
 
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
-import { parseBackupKeys } from "#shared/lib/backup-keys.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { parseBackupKeys } from "#shared/lib/backup-encryption-keys.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { ENCRYPTED_VERSION, type DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { NewBackup } from "./store-interface.ts";
 

@@ -4,17 +4,17 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { Loop } from "#agent/lib/loop.ts";
+import { Loop } from "#agent/lib/wakeable-loop.ts";
 import type { Engine, EngineDump } from "#agent/databases/engines/engine-interface.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
-import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
+import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { isAbandonedBackup, isOwnBackup, newBackupId } from "#shared/databases/backup-ids.ts";
-import { settingsOf } from "#shared/databases/backup-settings.ts";
+import { settingsOf } from "#shared/databases/settings-recorded-in-backups.ts";
 import {
   backupDelayMs,
   backupsToRemove,
@@ -25,7 +25,7 @@ import { hasCaughtUp } from "#shared/databases/ha/in-sync-replicas.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { encrypt, readKeys } from "./encryption.ts";
 import { verifyDump } from "./verify-dump.ts";
-import { chooseStagingDirectory, stageDump, type StagingSource } from "./staging.ts";
+import { chooseStagingDirectory, stageDump, type StagingSource } from "./dump-staging.ts";
 import type { BackupStore } from "./store-interface.ts";
 
 // Backups prefer replicas: nodes with `replica-priority` 0 first, the primary last. If the chosen host fails, another

@@ -1,6 +1,6 @@
 import type { Socket } from "node:net";
 
-import type { WorkQueue } from "#agent/lib/admission/work-queue.ts";
+import type { WorkQueue } from "#agent/lib/fair-scheduling/work-queue.ts";
 import { SENTINEL_UNREAD_BYTES_MAX } from "#shared/lib/limits.ts";
 import { rateLimitKeyOf } from "#shared/lib/rate-limit-key.ts";
 import { CommandReader, RespProtocolError } from "#shared/databases/discovery/resp-command-reader.ts";

@@ -2,7 +2,7 @@ import { hash, timingSafeEqual } from "node:crypto";
 import { readFile } from "node:fs/promises";
 import { isIP } from "node:net";
 
-import { WorkQueue } from "#agent/lib/admission/work-queue.ts";
+import { WorkQueue } from "#agent/lib/fair-scheduling/work-queue.ts";
 import { RefusedLogins } from "#agent/telemetry/audit/refused-logins.ts";
 import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import type { EngineReports } from "#agent/ports/database-engines.ts";
@@ -15,7 +15,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { SENTINEL_CONNECTIONS_MAX } from "#shared/lib/limits.ts";
 import { decodeTextFile } from "#shared/lib/decode-text.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 import { eventsSince, type PublishedSets } from "#shared/databases/discovery/sentinel-events.ts";
 import { PasswordThrottle, type Verdict } from "#shared/databases/discovery/password-throttle.ts";

@@ -3,7 +3,7 @@ import { createServer as createTlsServer } from "node:tls";
 
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 import { rateLimitKeyOf } from "#shared/lib/rate-limit-key.ts";

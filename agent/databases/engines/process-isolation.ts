@@ -4,9 +4,9 @@ import { join } from "node:path";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
 import type { SharedDirectory } from "#agent/ports/privileged.ts";
-import { IsolationTrial } from "#agent/host/supervision/isolation.ts";
-import type { Command } from "#agent/host/supervision/launch.ts";
-import { isUnder } from "#shared/lib/paths.ts";
+import { IsolationTrial } from "#agent/host/supervision/unit-isolation-fallback.ts";
+import type { Command } from "#agent/host/supervision/start-or-adopt-process.ts";
+import { isUnder } from "#shared/lib/file-path-checks.ts";
 
 const FIRST_UNPRIVILEGED_PORT = 1024;
 

@@ -7,7 +7,7 @@ import { Value } from "typebox/value";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 
 export async function readIfExists(path: string): Promise<string | null> {
   try {

@@ -1,5 +1,5 @@
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
-import type { EngineDriver } from "./engine-kind.ts";
+import type { EngineDriver } from "./engine-hosting-interface.ts";
 import { REDIS } from "./redis/process-setup.ts";
 import { TARANTOOL } from "./tarantool/process-setup.ts";
 

@@ -4,7 +4,7 @@ import { relative, resolve } from "node:path";
 
 import { UnsafePath, WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
-import { isUnder } from "#shared/lib/paths.ts";
+import { isUnder } from "#shared/lib/file-path-checks.ts";
 
 /**
  * Validates an untrusted path from a database's reply or from a configuration file that it can write. Rejects with

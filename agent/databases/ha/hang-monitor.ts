@@ -3,7 +3,7 @@ import type { EngineSetting } from "#agent/ports/database-engines.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { EngineUnreachable, type Engine } from "#agent/databases/engines/engine-interface.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
-import { Loop } from "#agent/lib/loop.ts";
+import { Loop } from "#agent/lib/wakeable-loop.ts";
 
 /** Drivers also rely on the hang monitor's poll to record the replication position. */
 const POLL_INTERVAL_MS = 1000;

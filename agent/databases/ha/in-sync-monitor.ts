@@ -3,14 +3,14 @@ import { isDeepStrictEqual } from "node:util";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { Loop } from "#agent/lib/loop.ts";
+import { Loop } from "#agent/lib/wakeable-loop.ts";
 import type { Engine } from "#agent/databases/engines/engine-interface.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
-import { primaryRoleOf, type Held } from "#shared/databases/ha/assignment.ts";
-import { handoverChoices, whyExcluded } from "#shared/databases/ha/candidates.ts";
+import { primaryRoleOf, type Held } from "#shared/databases/ha/desired-replication-role.ts";
+import { handoverChoices, whyExcluded } from "#shared/databases/ha/promotion-candidates.ts";
 import { startPositionToRecord, hasCaughtUp, InSyncReplicas } from "#shared/databases/ha/in-sync-replicas.ts";
-import { appliedSetMembers } from "#shared/databases/ha/set-members.ts";
+import { appliedSetMembers } from "#shared/databases/ha/replica-set-members.ts";
 
 const POLL_INTERVAL_MS = 2000;
 const LAGGING_POLL_INTERVAL_MS = 1000;

@@ -2,11 +2,11 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { firstPrimary, type Candidate } from "#shared/databases/ha/initial-primary.ts";
 import { currentGenerationReport } from "#shared/databases/ha/restore-generations.ts";
 import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
-import { detectedNode } from "#shared/registry/queries/nodes.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { detectedNode } from "#shared/registry/queries/database-nodes.ts";
 import type { MeshEngineReports } from "#agent/databases/status-rpc.ts";
 
 export const DUPLICATE_UUID_HINT =

@@ -10,13 +10,13 @@ import {
 } from "#agent/databases/engines/engine-interface.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINE_RESTART_GRACE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import type { Held } from "#shared/databases/ha/assignment.ts";
+import type { Held } from "#shared/databases/ha/desired-replication-role.ts";
 import { PrimaryRoleRecord, type SetTerm } from "./primary-role-record.ts";
 import { PROMOTION_MS_MAX, UnresponsivenessTracker } from "./unresponsive-primary.ts";
 import type { PrimaryLease } from "./primary-lease.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
 import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
-import { Loop } from "#agent/lib/loop.ts";
+import { Loop } from "#agent/lib/wakeable-loop.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 

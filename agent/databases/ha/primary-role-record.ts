@@ -1,7 +1,7 @@
 import type { Registry } from "#agent/ports/registry.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Position } from "#shared/model/engine-status.ts";
-import { primaryRoleOf, type Held, type PrimaryRole } from "#shared/databases/ha/assignment.ts";
+import { primaryRoleOf, type Held, type PrimaryRole } from "#shared/databases/ha/desired-replication-role.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
 
 const SUBMIT_MS = 5000;

@@ -1,4 +1,4 @@
-import type { Held } from "#shared/databases/ha/assignment.ts";
+import type { Held } from "#shared/databases/ha/desired-replication-role.ts";
 
 /** How long an idle primary may be unresponsive before failover. */
 const IDLE_TIMEOUT_MS = 1000;

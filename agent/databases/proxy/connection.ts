@@ -1,9 +1,9 @@
 import { connect, type Socket } from "node:net";
 
 import { FirstRequest } from "#shared/databases/proxy/first-request-detector.ts";
-import { ReplyBuffer } from "#shared/databases/proxy/reply-buffer.ts";
+import { ReplyBuffer } from "#shared/databases/proxy/hold-replies-until-replicated.ts";
 import type { Route } from "#shared/databases/proxy/control-messages.ts";
-import type { RequestFilter } from "#shared/databases/proxy/request-filter.ts";
+import type { RequestFilter } from "#shared/databases/proxy/request-filter-interface.ts";
 import { isTls } from "#shared/databases/proxy/redis-read-only-filter.ts";
 
 import type { WriteConfirmer } from "./write-confirmer.ts";

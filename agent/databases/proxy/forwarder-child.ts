@@ -8,10 +8,10 @@ import { ProxyConfig, type ProxyReport } from "#shared/databases/proxy/control-m
 import { PROXY_CONNECTIONS_MAX, PROXY_SHARE_FACTOR } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 import { rateLimitKeyOf } from "#shared/lib/rate-limit-key.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 import { CONTROL_SOCKET, LineSplitter, REPORT_EVERY_MS } from "./control-socket.ts";
-import { ReplicaSetPort } from "./replica-set-port.ts";
+import { ReplicaSetPort } from "./replica-set-listener.ts";
 
 // The database proxy process. It relays traffic between clients and databases and survives agent restarts. The agent
 // sends it routes over a control socket in its directory.

@@ -19,13 +19,13 @@ import {
   type PortReport,
   type Route,
 } from "#shared/databases/proxy/control-messages.ts";
-import { routesOf } from "#shared/databases/proxy/routes.ts";
-import type { ClosedPort } from "#shared/model/closed-port.ts";
-import type { DecryptLogins } from "#shared/registry/queries/logins.ts";
+import { routesOf } from "#shared/databases/proxy/routing-table.ts";
+import type { ClosedPort } from "#shared/model/unavailable-database-port.ts";
+import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { CLOSED_PORTS_MAX } from "#shared/lib/limits.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 import { CONTROL_SOCKET, LineSplitter } from "./control-socket.ts";
 

@@ -1,12 +1,12 @@
-import { portUser } from "#shared/databases/port-users.ts";
+import { portUser } from "#shared/databases/proxy-user-variants.ts";
 import type { PortLogin } from "#shared/databases/proxy/login-rewriter.ts";
 import type { Route, ConfirmationConfig } from "#shared/databases/proxy/control-messages.ts";
-import type { ConfirmationGate } from "#shared/databases/proxy/reply-buffer.ts";
+import type { ConfirmationGate } from "#shared/databases/proxy/hold-replies-until-replicated.ts";
 import { writeCommandClassifier } from "#shared/databases/proxy/redis-write-commands.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
 import { readState, redisClient, type RedisClient } from "./redis-client.ts";
-import { ReplicaProbes } from "./replica-probes.ts";
+import { ReplicaProbes } from "./replica-durable-offsets.ts";
 
 /** Maximum time that the response to a write is held back. */
 const CONFIRM_MS_MAX = 5000;

@@ -5,9 +5,9 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
-import type { DecryptLogins } from "#shared/registry/queries/logins.ts";
-import { shardingOf, type Sharding } from "#shared/databases/plans/sharding.ts";
-import { Loop } from "#agent/lib/loop.ts";
+import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
+import { shardingOf, type Sharding } from "#shared/databases/plans/vshard-config.ts";
+import { Loop } from "#agent/lib/wakeable-loop.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
 /** Unchanged sharding is reapplied this often, because the database may have restarted or loaded vshard. */

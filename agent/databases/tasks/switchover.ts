@@ -4,15 +4,15 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
-import { handoverChoices } from "#shared/databases/ha/candidates.ts";
-import { appliedSetMembers } from "#shared/databases/ha/set-members.ts";
+import { handoverChoices } from "#shared/databases/ha/promotion-candidates.ts";
+import { appliedSetMembers } from "#shared/databases/ha/replica-set-members.ts";
 import { SwitchoverParams } from "#shared/databases/plans/switchover.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
-import type { Primary } from "#shared/registry/records/primary.ts";
-import { waitForRegistry } from "./wait-for.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
+import { waitForRegistry } from "./wait-for-registry.ts";
 
 const SUBMIT_MS = 5000;
 /** Time allowed for a replica to reach a position just sampled from the primary. */

@@ -3,8 +3,8 @@ import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
-import type { Configurator } from "#agent/databases/ha/configure.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import type { Configurator } from "#agent/databases/ha/engine-config-reconciler.ts";
 
 /** Time allowed for a database to apply a configuration version, including waiting for its primary. */
 const APPLY_TIMEOUT_MS = 60_000;

@@ -2,7 +2,7 @@ import { open, readdir, readFile, readlink } from "node:fs/promises";
 import { endianness } from "node:os";
 import { basename } from "node:path";
 
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { listPids } from "./process-tree.ts";
 
 /** A socket, identified by its inode as in `/proc/PID/fd`. */

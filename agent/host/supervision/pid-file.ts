@@ -5,7 +5,7 @@ import { Type } from "typebox";
 import { Value } from "typebox/value";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { identify, isAlive, type ProcessIdentity } from "./process-identity.ts";
 
 const Stored = Type.Object({

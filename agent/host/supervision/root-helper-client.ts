@@ -6,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import PQueue from "p-queue";
 
 import type { InstallOsRequest, PrivilegedResponse, PrivilegedRequest } from "#agent/ports/privileged.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 
 /** Where the root helper listens, when it is installed: see agent/privileged/main.ts. */
 const SOCKET = "/run/muster-privileged.sock";

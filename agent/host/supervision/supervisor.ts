@@ -7,7 +7,7 @@ import { activityOf, isAlive, type Activity, type ProcessIdentity } from "./proc
 import { rotateOutput } from "./output-log.ts";
 import { readOwnPidFile, removePidFile } from "./pid-file.ts";
 import { consecutiveExits, restartDelayMs } from "./restart-delay.ts";
-import { adopt, isolationObstacle, start, type Command } from "./launch.ts";
+import { adopt, isolationObstacle, start, type Command } from "./start-or-adopt-process.ts";
 import type { Privileged } from "./root-helper-client.ts";
 
 interface SupervisorDeps {

@@ -6,7 +6,7 @@ import { findPrivileged, type Privileged } from "#agent/host/supervision/root-he
 import { hasProgram } from "#agent/host/programs/find-program.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { balancerSpecFor } from "#shared/elastic/balancer-backends.ts";
-import { PLAIN_UUID } from "#shared/registry/records/fields.ts";
+import { PLAIN_UUID } from "#shared/registry/records/shared-field-schemas.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 import { Balancer, type BalancerDeps, type BalancerOptions } from "./balancer.ts";
 import { HAPROXY_PROGRAM } from "./haproxy.ts";

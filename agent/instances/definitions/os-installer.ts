@@ -3,14 +3,14 @@ import { Value } from "typebox/value";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { Debouncer } from "#agent/lib/clock/debounce.ts";
-import type { InstancePaths } from "#agent/instances/drivers/driver.ts";
+import type { InstancePaths } from "#agent/instances/drivers/driver-interface.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { InstallOsRequest } from "#agent/ports/privileged.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { isAllowedScriptVariable, readDefinition } from "#agent/privileged/os-definitions.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { paramsOf } from "#shared/elastic/node-template.ts";
+import { paramsOf } from "#shared/elastic/profile-instance-template.ts";
 import { resolveNic } from "#shared/instances/nics.ts";
 import { osScriptVariables, parametersFor } from "#shared/instances/os-definitions.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";

@@ -6,7 +6,7 @@ import { readDefinition } from "#agent/privileged/os-definitions.ts";
 import { requireRunnableDefinition } from "#agent/host/programs/os-definition-checks.ts";
 import { systemsOfDefinition } from "#shared/instances/os-definitions.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instances.ts";
+import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
 import { INSTANCE_FIELDS } from "#shared/registry/records/instance.ts";
 
 export interface OsVariant extends DefinitionSetting {

@@ -1,7 +1,7 @@
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 
 /** The leaf cgroup that the service's processes move into, so that sibling cgroups can have limits. */
 export const AGENT_LEAF_CGROUP = "muster-agent";

@@ -2,7 +2,7 @@ import { mkdir, readdir, readFile, rmdir, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
 import { AGENT_LEAF_CGROUP, delegateControllers } from "./cgroup-delegation.ts";
-import type { Limits } from "./driver.ts";
+import type { Limits } from "./driver-interface.ts";
 import { exists } from "./file-exists.ts";
 
 const MIB = 1024 * 1024;

@@ -1,7 +1,7 @@
 import { open } from "node:fs/promises";
 
 import { outputLogPath } from "#agent/host/supervision/output-log.ts";
-import type { OutputChunk } from "./driver.ts";
+import type { OutputChunk } from "./driver-interface.ts";
 
 /** Limits on the first read and on each later read per file. Output that arrives faster is skipped. */
 const BACKLOG_BYTES = 8 * 1024;

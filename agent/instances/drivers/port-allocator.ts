@@ -1,5 +1,5 @@
-import { portBindError } from "#agent/host/supervision/free-port.ts";
-import { fnv1a52 } from "#shared/registry/digest.ts";
+import { portBindError } from "#agent/host/supervision/port-bind-check.ts";
+import { fnv1a52 } from "#shared/registry/fnv-hash.ts";
 
 /** The port range for instances lies outside Linux's ephemeral range. */
 const FIRST_PORT = 15_000;

@@ -2,7 +2,7 @@ import type { SystemSetting } from "#agent/ports/instances.ts";
 import { mountPointOf } from "#agent/privileged/container-config.ts";
 import { childEnvironment } from "#agent/host/programs/child-environment.ts";
 import { hasProgram } from "#agent/host/programs/find-program.ts";
-import type { LaunchSpec } from "./driver.ts";
+import type { LaunchSpec } from "./driver-interface.ts";
 
 type ResolvedProgram = Pick<NonNullable<LaunchSpec["program"]>, "command" | "user">;
 

@@ -1,9 +1,9 @@
 import { Type } from "typebox";
 
-import { PlainUuid } from "#agent/instances/input-validation.ts";
+import { PlainUuid } from "#agent/instances/path-component-validation.ts";
 import { defineRpc } from "#agent/lib/rpc.ts";
 import { BlockRange, BLOCK_RANGES_MAX } from "#shared/instances/block-ranges.ts";
-import { DiskWriters } from "#shared/instances/disk-writers.ts";
+import { DiskWriters } from "#shared/instances/disk-writer-history.ts";
 
 // Requests that an instance's host sends to the host of its disk replica, in this order.
 

@@ -1,6 +1,6 @@
 import type { Static } from "typebox";
 
-import type { InstancePaths } from "#agent/instances/drivers/driver.ts";
+import type { InstancePaths } from "#agent/instances/drivers/driver-interface.ts";
 import type { DiskMirror } from "#agent/instances/drivers/qemu/disk-mirror.ts";
 import type { Rpc } from "#agent/lib/rpc.ts";
 import { blockBatches, countBlocks, mergeRanges, type BlockRange } from "#shared/instances/block-ranges.ts";

@@ -2,7 +2,7 @@ import { randomUUID } from "node:crypto";
 
 import type { Static } from "typebox";
 
-import type { InstancePaths } from "#agent/instances/drivers/driver.ts";
+import type { InstancePaths } from "#agent/instances/drivers/driver-interface.ts";
 import type { QemuDriver } from "#agent/instances/drivers/qemu/driver.ts";
 import { DisksLostError, type InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { desiredInstanceOf } from "#agent/instances/desired-instance.ts";
@@ -11,7 +11,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { coarsenRanges, type BlockRange } from "#shared/instances/block-ranges.ts";
-import { unknownWriter, type DiskWriters } from "#shared/instances/disk-writers.ts";
+import { unknownWriter, type DiskWriters } from "#shared/instances/disk-writer-history.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";

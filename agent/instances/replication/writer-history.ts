@@ -5,7 +5,7 @@ import { Value } from "typebox/value";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
-import { laterWriter, withWriter, DiskWriters } from "#shared/instances/disk-writers.ts";
+import { laterWriter, withWriter, DiskWriters } from "#shared/instances/disk-writer-history.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";

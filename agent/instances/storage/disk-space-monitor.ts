@@ -11,11 +11,11 @@ import {
   nextCheckDelayMs,
   reserveOf,
   type DiskUsageSample,
-} from "#shared/instances/disk-reserve.ts";
-import { DISK_TEMPLATES } from "#shared/model/instances.ts";
+} from "#shared/instances/disk-space-reserve.ts";
+import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { pruneRetired } from "./disks/retired-disks.ts";
-import type { Drivers } from "#agent/instances/drivers/driver.ts";
+import type { Drivers } from "#agent/instances/drivers/driver-interface.ts";
 import type { InstanceStorage } from "./instance-storage.ts";
 
 const MIB = 1024 * 1024;

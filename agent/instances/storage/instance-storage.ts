@@ -5,15 +5,20 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
-import { DISK_TEMPLATES, diskFormOf, type DiskForm, type DiskTemplate } from "#shared/model/instances.ts";
+import {
+  DISK_TEMPLATES,
+  diskFormOf,
+  type DiskForm,
+  type DiskTemplate,
+} from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { pack, type ArchiveStream } from "#agent/instances/storage/archives/pack.ts";
+import { pack, type ArchiveStream } from "#agent/instances/storage/archives/tar-writer.ts";
 import { qcow2Files } from "./disks/qcow2-files.ts";
 import { DISK_FILE_PREFIX, RAW_FILES, rawFileOf, allocatedBytesOf } from "./disks/raw-files.ts";
 import { pruneRetired, retire, RETIRED_DIRECTORY, retiredEntries } from "./disks/retired-disks.ts";
-import { SCRATCH_PREFIX, type DiskStore, type DiskOwner } from "./disks/disk-store.ts";
-import type { InstancePaths } from "#agent/instances/drivers/driver.ts";
-import { requirePlainUuid } from "#agent/instances/input-validation.ts";
+import { SCRATCH_PREFIX, type DiskStore, type DiskOwner } from "./disks/disk-store-interface.ts";
+import type { InstancePaths } from "#agent/instances/drivers/driver-interface.ts";
+import { requirePlainUuid } from "#agent/instances/path-component-validation.ts";
 import { INSTALL_MARKER, readMarker, writeMarker, type InstallMarker } from "./install-marker.ts";
 
 const MIB = 1024 * 1024;

@@ -11,13 +11,13 @@ import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import type { ArchiveStream } from "#agent/instances/storage/archives/pack.ts";
-import { parseOrBadRequest, PlainUuid, requireInstance } from "#agent/instances/input-validation.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import type { ArchiveStream } from "#agent/instances/storage/archives/tar-writer.ts";
+import { parseOrBadRequest, PlainUuid, requireInstance } from "#agent/instances/path-component-validation.ts";
 import { startTimer } from "#agent/lib/timeouts.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { DISKS_HEADER, TRANSFER_IDLE_TIMEOUT_MS } from "./import-listener.ts";
-import { DomainSecret, type TransferEndpoint } from "./domain-secret.ts";
+import { DomainSecret, type TransferEndpoint } from "./cross-cluster-message-signing.ts";
 import type { TlsIdentity } from "./tls-identity.ts";
 
 const QUORUM_TIMEOUT_MS = 30_000;

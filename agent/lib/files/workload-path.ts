@@ -16,7 +16,7 @@ import {
 import { connect, type Socket } from "node:net";
 import { basename, dirname, join } from "node:path";
 
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { writeFileAtomic } from "./atomic-write.ts";
 
 const {

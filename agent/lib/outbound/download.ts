@@ -3,7 +3,7 @@ import { request as httpsRequest } from "node:https";
 import { pipeline, type Readable } from "node:stream";
 import { createBrotliDecompress, createUnzip } from "node:zlib";
 
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { BlockedAddressError, guardedLookup } from "./ssrf-guard.ts";
 import { outboundAddressFilter } from "./address-filter.ts";
 

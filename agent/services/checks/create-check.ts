@@ -1,7 +1,7 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { CommandRunner } from "#agent/services/commands/command-runner.ts";
 import type { CheckSetting, ServiceSetting } from "#shared/services/service-config.ts";
-import type { Check } from "./check.ts";
+import type { Check } from "./check-interface.ts";
 import { httpCheck } from "./http.ts";
 import { processCheck } from "./process.ts";
 import type { ProcessTable } from "./process-table.ts";

@@ -1,6 +1,6 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Verdict } from "#shared/services/health.ts";
-import { fail } from "./check.ts";
+import type { Verdict } from "#shared/services/health-state-machine.ts";
+import { fail } from "./check-interface.ts";
 
 /** Holds a service's self-reported status until it expires. */
 export class Heartbeat {

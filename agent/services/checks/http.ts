@@ -1,9 +1,9 @@
 import { request as httpRequest, type IncomingMessage } from "node:http";
 import { request as httpsRequest } from "node:https";
 
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import type { HttpCheckSetting } from "#shared/services/service-config.ts";
-import { fail, pass, type Check } from "./check.ts";
+import { fail, pass, type Check } from "./check-interface.ts";
 
 const TOO_MANY_REQUESTS = 429;
 

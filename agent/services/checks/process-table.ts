@@ -1,7 +1,7 @@
 import { access, readdir, readFile } from "node:fs/promises";
 
 import type { Clock } from "#agent/ports/clock.ts";
-import { sharedQuery } from "./check.ts";
+import { sharedQuery } from "./check-interface.ts";
 
 export interface ProcessState {
   readonly pid: number;

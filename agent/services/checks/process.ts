@@ -1,7 +1,7 @@
 import { readFile } from "node:fs/promises";
 import { basename } from "node:path";
 
-import { fail, pass, type Check } from "./check.ts";
+import { fail, pass, type Check } from "./check-interface.ts";
 import { argumentsOf, readProcess, type ProcessState, type ProcessTable } from "./process-table.ts";
 
 /** The kernel truncates process names to this length. */

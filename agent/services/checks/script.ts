@@ -1,6 +1,6 @@
 import type { CommandRunner } from "#agent/services/commands/command-runner.ts";
 import type { CommandLine } from "#shared/services/service-config.ts";
-import { fail, type Check } from "./check.ts";
+import { fail, type Check } from "./check-interface.ts";
 
 interface Script {
   readonly command: CommandLine;

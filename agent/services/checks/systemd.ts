@@ -1,7 +1,7 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { CommandRunner } from "#agent/services/commands/command-runner.ts";
-import type { ServiceState } from "#shared/services/health.ts";
-import { fail, type Check } from "./check.ts";
+import type { ServiceState } from "#shared/services/health-state-machine.ts";
+import { fail, type Check } from "./check-interface.ts";
 
 /** systemd(1), "Units"; any other state is a failure. */
 const STATES: Readonly<Record<string, ServiceState>> = {

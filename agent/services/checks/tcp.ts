@@ -1,7 +1,7 @@
 import { once } from "node:events";
 import { connect } from "node:net";
 
-import { pass, type Check } from "./check.ts";
+import { pass, type Check } from "./check-interface.ts";
 
 /** Passes if the address accepts a TCP connection. */
 export function tcpCheck({ host, port }: { readonly host: string; readonly port: number }): Check {

@@ -3,7 +3,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { CommandLine } from "#shared/services/service-config.ts";
 import { run, type CommandExit } from "./spawn.ts";
 import { OrphanReaper } from "./orphan-reaper.ts";
-import { userOf } from "#agent/host/supervision/system-users.ts";
+import { userOf } from "#agent/host/supervision/run-as-user.ts";
 
 /** Limit on concurrent commands, so that checks do not starve the host's services. */
 const CONCURRENCY_MAX = 8;

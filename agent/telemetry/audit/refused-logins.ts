@@ -1,4 +1,4 @@
-import { AUDIT_WINDOW_MS, recordEvent, type AuditDeps } from "./events.ts";
+import { AUDIT_WINDOW_MS, recordEvent, type AuditDeps } from "./record-event.ts";
 
 /** User/address pairs per summary of refused logins. The journal gets all, the registry the most frequent. */
 const CALLERS_MAX = 256;

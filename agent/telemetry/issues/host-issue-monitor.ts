@@ -4,7 +4,7 @@ import type { DatabaseBackups } from "#agent/ports/database-backups.ts";
 import type { EngineReports } from "#agent/ports/database-engines.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
-import type { LocalHostIssues } from "#agent/ports/issues.ts";
+import type { LocalHostIssues } from "#agent/ports/issues-and-diagnostics.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Logins } from "#agent/ports/database-logins.ts";
 import type { Registry } from "#agent/ports/registry.ts";

@@ -1,8 +1,8 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import type { Issues } from "#agent/ports/issues.ts";
+import type { Issues } from "#agent/ports/issues-and-diagnostics.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { Issue } from "#shared/contract/issues.ts";
+import type { Issue } from "#shared/contract/issues-and-diagnostics.ts";
 import type { IssueContext } from "#shared/issues/rule-types.ts";
 import { issuesOf } from "#shared/issues/evaluate-rules.ts";
 import type { MemberId } from "#shared/lib/ids.ts";

@@ -4,7 +4,7 @@ import { join } from "node:path";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import type { PortProbe } from "#shared/issues/doctor-checks.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 const CONNECT_TIMEOUT_MS = 2000;

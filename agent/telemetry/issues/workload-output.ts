@@ -1,9 +1,9 @@
 import { UnsafePath, WorkloadPath } from "#agent/lib/files/workload-path.ts";
-import type { WorkloadLogQuery } from "#agent/ports/issues.ts";
+import type { WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
 import { outputLogPath } from "#agent/host/supervision/output-log.ts";
 import type { Privileged } from "#agent/host/supervision/root-helper-client.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { LOG_BYTES_MAX } from "#shared/lib/limits.ts";
 
 const LINE_END = 0x0a;

@@ -1,6 +1,6 @@
 import { Gauge, type Metric } from "prom-client";
 
-import type { Issues } from "#agent/ports/issues.ts";
+import type { Issues } from "#agent/ports/issues-and-diagnostics.ts";
 import { ISSUE_KINDS } from "#shared/issues/rule-types.ts";
 
 /** Exports one series per issue kind, even when it is 0, regardless of the number of hosts. */

@@ -3,7 +3,7 @@ import { Counter, Histogram, type Metric } from "prom-client";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { LogStore } from "#agent/ports/store.ts";
+import type { LogStore } from "#agent/ports/cluster-stores.ts";
 import { hasEnded } from "#shared/registry/records/job.ts";
 
 /** Job duration buckets. Registry-only steps are instant, while disk copies take hours. */

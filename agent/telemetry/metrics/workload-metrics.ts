@@ -6,7 +6,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
 import { instanceViews, type InstanceView } from "#shared/instances/status-views.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
-import { serviceClusters } from "#shared/services/cluster-views.ts";
+import { serviceClusters } from "#shared/services/service-cluster-views.ts";
 
 interface Deps {
   readonly registry: Pick<Registry, "state">;

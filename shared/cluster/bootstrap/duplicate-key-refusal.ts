@@ -1,7 +1,7 @@
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import { NEW_KEY_ADVICE } from "./operator-advice.ts";
+import { NEW_KEY_ADVICE } from "./join-leave-advice-messages.ts";
 
 /** How a joining host's key is already used in the cluster. */
 export interface KnownKey {

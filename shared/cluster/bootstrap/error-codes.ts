@@ -1,6 +1,6 @@
 import { BOOTSTRAP_ERROR_CODES, type BootstrapErrorCode, type BootstrapFailure } from "./state-machine.ts";
 import { isKind, type AppError } from "#shared/errors/app-error.ts";
-import { classOf, type ErrorClass } from "#shared/errors/classes.ts";
+import { classOf, type ErrorClass } from "#shared/errors/error-categories.ts";
 import type { ErrorKind } from "#shared/errors/kinds.ts";
 
 /** Maps each error class to a code from the bootstrap API's "Error codes" table. */

@@ -1,8 +1,8 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
-import { byText, canonicalJson } from "#shared/lib/canonical-order.ts";
-import type { HostFacts } from "#shared/model/hardware.ts";
-import type { CommandOf } from "#shared/registry/commands.ts";
+import { byText, canonicalJson } from "#shared/lib/canonical-json.ts";
+import type { HostFacts } from "#shared/model/host-facts.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { findNameConflict } from "#shared/registry/queries/members.ts";
 import type { DeclaredEngine, Member } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";

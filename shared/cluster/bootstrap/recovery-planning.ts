@@ -1,4 +1,4 @@
-import { isSameClusterName } from "./cluster-name.ts";
+import { isSameClusterName } from "./compare-cluster-names.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { assert } from "#shared/lib/assert.ts";
 import type { MemberId } from "#shared/lib/ids.ts";

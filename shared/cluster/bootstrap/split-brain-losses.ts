@@ -1,6 +1,6 @@
-import { formatNameList } from "#shared/lib/format.ts";
-import { requestedLoss, type Loss } from "#shared/model/loss-warning.ts";
-import { changesSince } from "#shared/registry/queries/changes.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
+import { requestedLoss, type Loss } from "#shared/model/data-loss-warning.ts";
+import { changesSince } from "#shared/registry/queries/recent-changes.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { Split } from "./split-brain.ts";

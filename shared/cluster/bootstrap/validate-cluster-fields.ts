@@ -1,5 +1,5 @@
 import type { BootstrapRequest } from "./request-types.ts";
-import type { Rule } from "./validation-rule.ts";
+import type { Rule } from "./validation-rule-type.ts";
 import { DNS_SUFFIXES_MAX } from "#shared/registry/limits.ts";
 
 /** Host name syntax (RFC 952; RFC 1123 §2.1), which Redis Enterprise requires. One label suffices. */

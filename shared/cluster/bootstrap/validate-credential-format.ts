@@ -1,6 +1,6 @@
 import type { BootstrapRequest } from "./request-types.ts";
 import type { BootstrapAction } from "./state-machine.ts";
-import type { Rule } from "./validation-rule.ts";
+import type { Rule } from "./validation-rule-type.ts";
 import { CERTIFICATE_CHARS_MAX, USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 import { PASSWORD_CHARS_MAX, TOKEN_CHARS_MAX } from "#shared/lib/limits.ts";
 

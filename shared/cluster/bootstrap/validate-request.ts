@@ -3,7 +3,7 @@ import { isDnsName, rulesOfCluster } from "./validate-cluster-fields.ts";
 import type { BootstrapRequest } from "./request-types.ts";
 import { licenseViolation } from "./license-format.ts";
 import type { BootstrapAction } from "./state-machine.ts";
-import type { Rule } from "./validation-rule.ts";
+import type { Rule } from "./validation-rule-type.ts";
 import { isVersion } from "#shared/lib/compare-versions.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { BOOTSTRAP_RETRIES_MAX, JOIN_NODES_MAX, NODE_SERVERS_MAX } from "#shared/lib/limits.ts";

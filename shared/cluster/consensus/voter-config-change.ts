@@ -2,7 +2,7 @@ import { Value } from "typebox/value";
 
 import { assert } from "#shared/lib/assert.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { byText } from "#shared/lib/canonical-order.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
 
 import { type Entry, VoterConfig } from "./raft-messages.ts";

@@ -1,5 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
-import { byText } from "#shared/lib/canonical-order.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 
 import type { Rings } from "./neighbor-hash-rings.ts";
 

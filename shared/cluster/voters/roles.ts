@@ -1,4 +1,4 @@
-import { isEligible, membersOf, pickSpread, type VoterCandidate } from "./candidates.ts";
+import { isEligible, membersOf, pickSpread, type VoterCandidate } from "./eligibility-and-zone-spread.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /**

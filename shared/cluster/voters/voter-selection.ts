@@ -1,6 +1,6 @@
-import { zoneImbalance, isEligible, pickSpread, type VoterCandidate } from "./candidates.ts";
+import { zoneImbalance, isEligible, pickSpread, type VoterCandidate } from "./eligibility-and-zone-spread.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { byText } from "#shared/lib/canonical-order.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 
 // Voter count: the odd number up to five that tolerates the most further failures. Ties go to the larger, which puts
 // each write on more disks. Three or five voters with one dead keep their size; five with two dead shrink to three if

@@ -1,8 +1,8 @@
-import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/set-members.ts";
+import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/replica-set-members.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
-import type { Primary } from "#shared/registry/records/primary.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 export interface AdvertisedNode {

@@ -3,7 +3,7 @@ import {
   NO_FAILED_LOGINS,
   addFailure,
   type FailedLogins,
-} from "#shared/lib/failed-logins.ts";
+} from "#shared/lib/login-queue-priority.ts";
 import { FAILED_LOGIN_SOURCES_MAX } from "#shared/lib/limits.ts";
 
 /** Different wrong passwords that an address may send without delay. */

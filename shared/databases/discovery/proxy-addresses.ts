@@ -1,6 +1,6 @@
-import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import type { AdvertisedSet } from "./advertised-sets.ts";

@@ -1,11 +1,11 @@
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import type { Generation } from "#shared/model/engine-status.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { predatesRestore } from "./restore-generations.ts";
 import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
 import { supportsWriteQuorum, quorumOf } from "./write-quorum.ts";
-import { nodeLocationsOf } from "./set-members.ts";
+import { nodeLocationsOf } from "./replica-set-members.ts";
 
 /**
  * Explains which nodes with newer data an election is waiting for, what data this node has, and how to force its

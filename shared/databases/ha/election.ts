@@ -1,7 +1,7 @@
-import { rank, whyIneligible } from "./candidates.ts";
+import { rank, whyIneligible } from "./promotion-candidates.ts";
 import { firstPrimary } from "./initial-primary.ts";
 import type { EngineReport, Position } from "#shared/model/engine-status.ts";
-import type { Primary } from "#shared/registry/records/primary.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { shareHistory, UNWRITTEN_BYTES } from "#shared/model/replication-positions.ts";
 import { intersectsEveryQuorum, majorityOf } from "./write-quorum.ts";

@@ -1,9 +1,9 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
-import type { Primary } from "#shared/registry/records/primary.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { nodeLocationsOf } from "./set-members.ts";
+import { nodeLocationsOf } from "./replica-set-members.ts";
 
 // Failsafe lease: a primary that cannot reach a quorum keeps running while every other set member grants it a lease. A
 // grantor blocks writes on its own database for the lease's duration, and refuses if it has seen a later primary term.

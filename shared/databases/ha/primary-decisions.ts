@@ -1,6 +1,6 @@
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import type { Primary } from "#shared/registry/records/primary.ts";
-import { rank, whyExcluded, whyIneligible } from "./candidates.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
+import { rank, whyExcluded, whyIneligible } from "./promotion-candidates.ts";
 import {
   holdsData,
   isFailoverCandidate,

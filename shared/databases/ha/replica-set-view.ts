@@ -1,7 +1,7 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
-import type { CommandOf } from "#shared/registry/commands.ts";
-import type { Primary } from "#shared/registry/records/primary.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 
 /** A replicating member of a replica set. */

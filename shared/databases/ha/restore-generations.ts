@@ -1,5 +1,5 @@
 import type { Generation } from "#shared/model/engine-status.ts";
-import type { Primary } from "#shared/registry/records/primary.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 
 // After a restore, hosts that were down still hold pre-restore data, which may be ahead of the set. Each database
 // therefore records which restore its data derives from, and older generations are ignored.

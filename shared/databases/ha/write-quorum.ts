@@ -1,5 +1,5 @@
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
-import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
+import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
 // In `safe` mode a write is acknowledged once a quorum of the set has it. Any group that omits fewer than a quorum of

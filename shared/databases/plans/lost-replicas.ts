@@ -1,9 +1,9 @@
 import type { EpochMs } from "#shared/lib/time.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { COPY_AFTER_MS_DEFAULT } from "#shared/registry/records/cluster.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 
 interface LostReplicas {
   readonly set: ReplicaSet;

@@ -4,8 +4,8 @@ import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { failedPlan, PLAN_MS_MAX } from "#shared/instances/job-steps.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
-import { Uuid } from "#shared/registry/records/fields.ts";
-import { changeSteps, SetChange } from "./change.ts";
+import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { changeSteps, SetChange } from "./update-replica-set.ts";
 import {
   deleteDatabaseSteps,
   createDatabaseSteps,
@@ -14,11 +14,11 @@ import {
   SetSpec,
   type PlacedSet,
   type Plan,
-} from "./create.ts";
-import { lockOf, restoreStep, RestoreSpec } from "./data-copy-jobs.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/set-members.ts";
+} from "./provision-replica-set.ts";
+import { lockOf, restoreStep, RestoreSpec } from "./backup-restore-reinitialize.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { switchoverSteps, SwitchoverRequest } from "./switchover.ts";
-import { upgradeSteps, UpgradeSpec } from "./upgrade.ts";
+import { upgradeSteps, UpgradeSpec } from "./upgrade-engine.ts";
 
 /** Schemas of the orders that act on a whole replica set, by name. */
 export const DATABASE_ORDERS = {

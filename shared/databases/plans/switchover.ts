@@ -2,11 +2,15 @@ import { Type, type Static } from "typebox";
 
 import { liveReportOf, whyUnschedulable, type ClusterView } from "#shared/instances/cluster-view.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
-import { Uuid } from "#shared/registry/records/fields.ts";
-import type { RegisteredNode } from "#shared/registry/records/node.ts";
-import { rank, whyExcluded } from "#shared/databases/ha/candidates.ts";
-import { refused, type PlacedSet, type Plan } from "./create.ts";
-import { appliedSetMembers, priorityOf, type NodeLocation } from "#shared/databases/ha/set-members.ts";
+import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
+import { rank, whyExcluded } from "#shared/databases/ha/promotion-candidates.ts";
+import { refused, type PlacedSet, type Plan } from "./provision-replica-set.ts";
+import {
+  appliedSetMembers,
+  priorityOf,
+  type NodeLocation,
+} from "#shared/databases/ha/replica-set-members.ts";
 
 // Plans a switchover: a requested change of primary, as opposed to a failover.
 

@@ -1,12 +1,12 @@
-import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/configuration.ts";
+import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { ROLLBACK_SINCE, type HostsStep, type TaskOutcome } from "#shared/registry/records/job.ts";
-import type { Primary } from "#shared/registry/records/primary.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
-import { CHANGE_TASK, FOLLOW_TASK, VALIDATE_TASK, type SetChange } from "./change.ts";
-import { HOST_TASK, JOIN_TASK, type JoinTaskParams } from "./create.ts";
-import { RESTORE_TASK } from "./data-copy-jobs.ts";
+import { CHANGE_TASK, FOLLOW_TASK, VALIDATE_TASK, type SetChange } from "./update-replica-set.ts";
+import { HOST_TASK, JOIN_TASK, type JoinTaskParams } from "./provision-replica-set.ts";
+import { RESTORE_TASK } from "./backup-restore-reinitialize.ts";
 import { SWITCHOVER_TASK } from "./switchover.ts";
 
 // A timeout ends a task, but not what the task has already committed to the registry. A job must not report a bare timeout for a change that takes

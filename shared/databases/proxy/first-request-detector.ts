@@ -1,6 +1,6 @@
 import { CommandReader } from "./redis-command-parser.ts";
 import { uintAt } from "./tarantool-read-only-filter.ts";
-import { concat } from "./request-filter.ts";
+import { concat } from "./request-filter-interface.ts";
 
 /** Enough bytes to read the length of a TLS record or a Tarantool packet. */
 const HEAD_BYTES = 9;

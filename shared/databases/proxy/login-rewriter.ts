@@ -1,4 +1,4 @@
-import { DEFAULT_USER, isOpen, portUser, type PortRole } from "#shared/databases/port-users.ts";
+import { DEFAULT_USER, isOpen, portUser, type PortRole } from "#shared/databases/proxy-user-variants.ts";
 import type { Login } from "#shared/databases/desired-state.ts";
 import {
   CommandReader as ArgumentReader,
@@ -7,7 +7,7 @@ import {
 import { encode } from "#shared/databases/discovery/resp-encoder.ts";
 
 import { CommandReader } from "./redis-command-parser.ts";
-import type { Filtered, RequestFilter } from "./request-filter.ts";
+import type { Filtered, RequestFilter } from "./request-filter-interface.ts";
 
 /** An incomplete command is buffered up to this size. A longer one cannot be a login and is streamed. */
 const LOGIN_BYTES_MAX = 16 * 1024;
@@ -20,7 +20,7 @@ export interface PortLogin {
   readonly role: PortRole;
 }
 
-/** Replaces the user name in a client's `AUTH` and `HELLO` commands: see port-users.ts. Redis still checks the password. */
+/** Replaces the user name in a client's `AUTH` and `HELLO` commands: see shared/databases/proxy-user-variants.ts. Redis still checks the password. */
 export class LoginRewriter implements RequestFilter {
   readonly #user: PortLogin;
   readonly #commands = new CommandReader();

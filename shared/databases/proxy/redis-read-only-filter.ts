@@ -2,7 +2,7 @@ import type { Login } from "#shared/databases/desired-state.ts";
 
 import { CommandReader } from "./redis-command-parser.ts";
 import { LoginRewriter } from "./login-rewriter.ts";
-import { concat, REFUSED, type Filtered, type RequestFilter } from "./request-filter.ts";
+import { concat, REFUSED, type Filtered, type RequestFilter } from "./request-filter-interface.ts";
 
 /** Commands that change no data. Hard-coded, since the proxy cannot query Redis without a login. */
 const READS: ReadonlySet<string> = new Set(

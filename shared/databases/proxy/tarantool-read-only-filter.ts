@@ -1,8 +1,8 @@
 // https://www.tarantool.io/en/doc/latest/reference/internals/box_protocol/
 
-import { portUser } from "#shared/databases/port-users.ts";
+import { portUser } from "#shared/databases/proxy-user-variants.ts";
 
-import { concat, REFUSED, type Filtered, type RequestFilter } from "./request-filter.ts";
+import { concat, REFUSED, type Filtered, type RequestFilter } from "./request-filter-interface.ts";
 
 const KEY = { type: 0x00, sync: 0x01, tuple: 0x21, function: 0x22, user: 0x23 };
 const [AUTH, CALL] = [7, 10];

@@ -1,7 +1,7 @@
 import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Prng } from "#shared/lib/prng.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import type { ElasticCluster, ElasticClusterStatus } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";

@@ -1,6 +1,6 @@
 import { resolveVipAddress } from "#shared/elastic/balancer-backends.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
-import type { CommandOf } from "#shared/registry/commands.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { commands, failureSteps, type PlanContext } from "./action-steps.ts";
 

@@ -1,12 +1,12 @@
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { instanceViews, isRunning } from "#shared/instances/status-views.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
-import type { Command, CommandOf } from "#shared/registry/commands.ts";
+import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import { JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
-import type { Profile } from "#shared/registry/records/profile.ts";
+import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import { effectivePolicies, type HealthPolicy } from "#shared/elastic/effective-policies.ts";
 import { batchesOf } from "#shared/elastic/update-batches.ts";
 import {
@@ -18,14 +18,14 @@ import {
   type PlanContext,
   type ActionStart,
 } from "./action-steps.ts";
-import { withDraining } from "./draining.ts";
+import { withDraining } from "./load-balancer-drain.ts";
 import {
   STANDALONE_PLACEMENT,
   growCommand,
   planNewInstances,
   assignPlacements,
   planReplacementInstances,
-} from "./scale-out.ts";
+} from "./new-node-instances.ts";
 import { namedRemovalSteps, policyFailure } from "./resize-actions.ts";
 
 /** Time limit for updated nodes to be active again before the next batch is updated. */

@@ -1,9 +1,9 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
-import type { Command, CommandOf } from "#shared/registry/commands.ts";
-import { deterministicId, nodesOfCluster } from "#shared/registry/queries/elastic.ts";
+import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
+import { deterministicId, nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
-import type { Profile } from "#shared/registry/records/profile.ts";
+import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { effectivePolicies, type HealthPolicy } from "#shared/elastic/effective-policies.ts";
 import {
@@ -16,7 +16,12 @@ import {
   type PlanContext,
 } from "./action-steps.ts";
 import { checkResultCommand, operateCommand, recoveryCommands, recreateCommands } from "./cluster-actions.ts";
-import { STANDALONE_PLACEMENT, growCommand, planNewInstances, assignPlacements } from "./scale-out.ts";
+import {
+  STANDALONE_PLACEMENT,
+  growCommand,
+  planNewInstances,
+  assignPlacements,
+} from "./new-node-instances.ts";
 import { namedRemovalSteps, policyFailure } from "./resize-actions.ts";
 
 /** The rules level from which the caller may choose the ID of a cluster's new node. */

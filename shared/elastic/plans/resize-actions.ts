@@ -1,6 +1,6 @@
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import {
   effectivePolicies,
@@ -12,7 +12,7 @@ import {
   computeResize,
   type ResizeRequest,
   type Sizes,
-} from "#shared/elastic/size-limits.ts";
+} from "#shared/elastic/resize-calculation.ts";
 import { selectNodesToRemove } from "#shared/elastic/scale-in-selection.ts";
 import {
   clusterSteps,
@@ -23,8 +23,8 @@ import {
   type ActionStart,
 } from "./action-steps.ts";
 import { deletionHookSteps } from "./deletion-hook.ts";
-import { DRAIN_S } from "./draining.ts";
-import { growCommand, planNewInstances } from "./scale-out.ts";
+import { DRAIN_S } from "./load-balancer-drain.ts";
+import { growCommand, planNewInstances } from "./new-node-instances.ts";
 
 export function resizePlan(
   context: PlanContext,

@@ -1,5 +1,5 @@
-import { groupOf } from "./groups.ts";
-import type { NodeGroup } from "#shared/registry/records/group.ts";
+import { groupOf } from "./host-groups.ts";
+import type { NodeGroup } from "#shared/registry/records/host-group.ts";
 import {
   HOST_PARAMETERS_DEFAULT,
   INSTANCE_POLICY_DEFAULT,

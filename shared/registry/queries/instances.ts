@@ -1,7 +1,7 @@
 import type { MemberId } from "#shared/lib/ids.ts";
-import { byText } from "#shared/lib/canonical-order.ts";
-import { DISK_TEMPLATES } from "#shared/model/instances.ts";
-import { volumeGroupUsageOf } from "./disks.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
+import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
+import { volumeGroupUsageOf } from "./instance-disks.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

@@ -1,5 +1,5 @@
-import { byText } from "#shared/lib/canonical-order.ts";
-import { FilterError, matcherOf } from "#shared/lib/record-filter.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
+import { FilterError, matcherOf } from "#shared/lib/ganeti-query-filter.ts";
 import type { JobFilter, JobPredicate } from "#shared/registry/records/job-filter.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";

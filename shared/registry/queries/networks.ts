@@ -1,5 +1,5 @@
 import { parseIpv4, formatIpv4, offsetInSubnet, subnetOf, type Subnet } from "#shared/lib/ipv4.ts";
-import { byText } from "#shared/lib/canonical-order.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 import { instancesByName } from "./instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Network } from "#shared/registry/records/network.ts";

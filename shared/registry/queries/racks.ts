@@ -1,4 +1,4 @@
-import { byText } from "#shared/lib/canonical-order.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Rack IDs are case-insensitive, per Redis Enterprise's documentation of rack-zone awareness. */

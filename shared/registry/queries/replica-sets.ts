@@ -1,6 +1,6 @@
-import { byText } from "#shared/lib/canonical-order.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import type { Router } from "#shared/registry/records/router.ts";
+import type { Router } from "#shared/registry/records/vshard-router.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 export function replicaSetsByUuid({ replicaSets }: Pick<RegistryState, "replicaSets">): ReplicaSet[] {

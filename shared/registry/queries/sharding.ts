@@ -1,5 +1,5 @@
-import type { Configuration } from "#shared/registry/records/config-version.ts";
-import type { DecryptedNode } from "#shared/registry/records/node.ts";
+import type { Configuration } from "#shared/registry/records/database-config.ts";
+import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { Weights } from "#shared/registry/records/zone.ts";
 
 interface Replica {

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Timestamp, Count } from "./fields.ts";
+import { Timestamp, Count } from "./shared-field-schemas.ts";
 
 /** The first rules level with an audit log. */
 export const AUDIT_SINCE = 3;

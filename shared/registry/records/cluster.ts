@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
 import { CERTIFICATE_CHARS_MAX } from "#shared/registry/limits.ts";
-import { Address, Timestamp, Count, Id } from "./fields.ts";
+import { Address, Timestamp, Count, Id } from "./shared-field-schemas.ts";
 import { HostParameterOverrides, InstancePolicyOverrides } from "./instance-policy.ts";
 
 /** Redis Enterprise's cluster policy; only stored and reported. `rack_aware` is stored on the cluster itself. */

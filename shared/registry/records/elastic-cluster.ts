@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
-import { Address, Timestamp, Count, Id } from "./fields.ts";
-import { FreeForm } from "./profile.ts";
+import { Address, Timestamp, Count, Id } from "./shared-field-schemas.ts";
+import { FreeForm } from "./elastic-profile-and-policy.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
 const IN_PROGRESS = [

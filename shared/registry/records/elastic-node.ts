@@ -1,9 +1,9 @@
 import { Type, type Static } from "typebox";
 
 import { INSTANCE_DISKS_MAX, INSTANCE_MIB_MAX } from "#shared/registry/limits.ts";
-import { Timestamp, Count, Id } from "./fields.ts";
+import { Timestamp, Count, Id } from "./shared-field-schemas.ts";
 import { INSTANCE_FIELDS, GatedInstanceKind } from "./instance.ts";
-import { FreeForm } from "./profile.ts";
+import { FreeForm } from "./elastic-profile-and-policy.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
 /** Template for the instances of elastic nodes; see `Instance` for the fields. */

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Count } from "./fields.ts";
+import { Count } from "./shared-field-schemas.ts";
 
 // Instance size limits and host parameters for placement. Names and units (MiB) follow Ganeti's remote API.
 

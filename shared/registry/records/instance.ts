@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { DiskFormat, DiskTemplate, InstanceKind } from "#shared/model/instances.ts";
+import { DiskFormat, DiskTemplate, InstanceKind } from "#shared/model/instance-reports.ts";
 import {
   INSTANCE_DISKS_MAX,
   INSTANCE_LONG_PARAM_CHARS_MAX,
@@ -10,7 +10,7 @@ import {
   INSTANCE_PARAMS_MAX,
   INSTANCE_TEXT_CHARS_MAX,
 } from "#shared/registry/limits.ts";
-import { Timestamp, Count, Id, Uuid } from "./fields.ts";
+import { Timestamp, Count, Id, Uuid } from "./shared-field-schemas.ts";
 import { longerSince, valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
@@ -66,7 +66,7 @@ export const GatedDiskTemplate = valuesSince({ drbd: 3, plain: 3 }, Type.Enum([.
 
 const Host = Nullable(Id);
 
-/** The mirror of an instance's disks on a second host; see reducers/instance-replica.ts. */
+/** The mirror of an instance's disks on a second host; see shared/registry/reducers/instance-disk-replica.ts. */
 const Replica = Type.Object({
   host: Id,
   /**

@@ -1,9 +1,9 @@
 import { Type, type Static } from "typebox";
 
-import { Count, Id } from "./fields.ts";
+import { Count, Id } from "./shared-field-schemas.ts";
 import { Reason } from "./job.ts";
 
-/** A condition on jobs; `is` is a query filter (`shared/lib/record-filter.ts`). */
+/** A condition on jobs; `is` is a query filter (`shared/lib/ganeti-query-filter.ts`). */
 export const JobPredicate = Type.Object({
   /** What to match: the job's ID (`watermark` stands for the filter's watermark), any operation, or any reason. */
   of: Type.Enum(["jobid", "opcode", "reason"]),

@@ -7,7 +7,7 @@ import {
   JOBS_RUNNING_MAX,
   MEMBERS_MAX,
 } from "#shared/registry/limits.ts";
-import { Timestamp, Count, Id, Peer } from "./fields.ts";
+import { Timestamp, Count, Id, Peer } from "./shared-field-schemas.ts";
 import { valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
@@ -54,7 +54,7 @@ const TimeoutMs = Type.Integer({ minimum: 1, maximum: JOB_STEP_MS_MAX });
 
 /** The level since which an operation can have rollback steps. */
 export const ROLLBACK_SINCE = 4;
-/** Marks a step that is skipped unless an earlier step of its operation fails: see `abort` in reducers/job-run.ts. */
+/** Marks a step that is skipped unless an earlier step of its operation fails: see `abort` in shared/registry/reducers/job-step-execution.ts. */
 const Rollback = { only: Type.Optional(valuesSince({ rollback: ROLLBACK_SINCE }, Type.Enum(["rollback"]))) };
 
 /** A step whose commands are applied atomically. */

@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
-import { Timestamp, Id } from "./fields.ts";
-import { TokenKeys } from "./token.ts";
+import { Timestamp, Id } from "./shared-field-schemas.ts";
+import { TokenKeys } from "./join-token.ts";
 import { Login } from "./user.ts";
 
 /** An expiring substitute for a user's name and password. Its secret is stored like a join token's. */

@@ -2,8 +2,8 @@ import { Type, type Static } from "typebox";
 
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { MEMBER_ADDRESSES_MAX } from "#shared/registry/limits.ts";
-import { Address, Timestamp, Count, Peer, Uuid } from "./fields.ts";
-import { Provenance } from "./provenance.ts";
+import { Address, Timestamp, Count, Peer, Uuid } from "./shared-field-schemas.ts";
+import { Provenance } from "./creator-chain.ts";
 import { HostParameterOverrides } from "./instance-policy.ts";
 
 /** The details that a host reports when it joins; the cluster adds the uid. */

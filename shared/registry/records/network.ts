@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Timestamp, Id } from "./fields.ts";
+import { Timestamp, Id } from "./shared-field-schemas.ts";
 
 /** How instance NICs attach to a network on the host (Ganeti remote API). */
 export const LinkMode = Type.Enum(["bridged", "routed", "openvswitch"]);

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Count, Id } from "./fields.ts";
+import { Count, Id } from "./shared-field-schemas.ts";
 
 /** Registered nodes that hold the same data; one is the primary. A node is in at most one set. */
 export const ReplicaSet = Type.Object({

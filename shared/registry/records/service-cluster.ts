@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Timestamp, Count, Id } from "./fields.ts";
+import { Timestamp, Count, Id } from "./shared-field-schemas.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
 /** Interchangeable services on several hosts (Cinder clusters API). Hosts report their health separately. */

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Count, Id } from "./fields.ts";
+import { Count, Id } from "./shared-field-schemas.ts";
 
 /** How data is sharded across replica sets. A single record exists once sharding is enabled. */
 export const Sharding = Type.Object({

@@ -1,7 +1,7 @@
 import { Type, type Static } from "typebox";
 
-import { Timestamp, Count, Id } from "./fields.ts";
-import { Provenance } from "./provenance.ts";
+import { Timestamp, Count, Id } from "./shared-field-schemas.ts";
+import { Provenance } from "./creator-chain.ts";
 
 /**
  * Stored form of a password: a SCRAM verifier (RFC 5802 §3) with scrypt (RFC 7914) instead of PBKDF2. Serves both Basic

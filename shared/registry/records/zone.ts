@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { Count, Id } from "./fields.ts";
+import { Count, Id } from "./shared-field-schemas.ts";
 
 export const Zone = Type.Object({
   /** Sequential from 1 in creation order; never reused. */

@@ -6,10 +6,10 @@ import {
   AUDIT_NAME_CHARS_MAX,
   AUDIT_OBJECTS_MAX,
 } from "#shared/registry/records/audit.ts";
-import { done } from "./outcome.ts";
-import { ruleSince } from "./command-rule.ts";
+import { done } from "./result-types.ts";
+import { ruleSince } from "./define-command.ts";
 
-/** Audits an event that changes no record. shared/registry/audit.ts creates the entry, as for any command. */
+/** Audits an event that changes no record. shared/registry/append-audit-entry.ts creates the entry, as for any command. */
 const record = ruleSince(
   AUDIT_EVENTS_SINCE,
   {

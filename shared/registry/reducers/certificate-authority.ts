@@ -1,8 +1,8 @@
 import { Type } from "typebox";
 
 import { Authority } from "#shared/registry/records/cluster.ts";
-import { done, refuse, recordSet } from "./outcome.ts";
-import { ruleSince } from "./command-rule.ts";
+import { done, refuse, recordSet } from "./result-types.ts";
+import { ruleSince } from "./define-command.ts";
 
 /**
  * Sets the cluster's CA. `instead_of`, if given, must equal the current CA's `key` (or null), because several agents

@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import {
   CERTIFICATE_CHARS_MAX,
   DNS_SUFFIXES_MAX,
@@ -19,7 +19,7 @@ import {
   SETTINGS_DEFAULT,
   type ClusterInfo,
 } from "#shared/registry/records/cluster.ts";
-import { UserName, Uuid } from "#shared/registry/records/fields.ts";
+import { UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import {
   HostParameterOverrides,
   InstancePolicyOverrides,
@@ -27,8 +27,8 @@ import {
 } from "#shared/registry/records/instance-policy.ts";
 import { NewMember, pickMemberFields } from "#shared/registry/records/member.ts";
 import { PasswordVerifier } from "#shared/registry/records/user.ts";
-import { done, refuse, recordSet } from "./outcome.ts";
-import { newSince, rule } from "./command-rule.ts";
+import { done, refuse, recordSet } from "./result-types.ts";
+import { newSince, rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const DnsSuffixes = Type.Array(DnsSuffix, { maxItems: DNS_SUFFIXES_MAX });

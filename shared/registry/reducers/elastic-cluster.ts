@@ -7,11 +7,11 @@ import {
   ELASTIC_NODES_MAX,
   ELASTIC_TIMEOUT_S_MAX,
 } from "#shared/registry/limits.ts";
-import { deterministicId, nodeName } from "#shared/registry/queries/elastic.ts";
+import { deterministicId, nodeName } from "#shared/registry/queries/elastic-clusters.ts";
 import { ElasticClusterStatus, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { NodeTemplate, type ElasticNode } from "#shared/registry/records/elastic-node.ts";
-import { Address, Count, UserName, Uuid } from "#shared/registry/records/fields.ts";
-import { FreeForm } from "#shared/registry/records/profile.ts";
+import { Address, Count, UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { FreeForm } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import {
   startedWork,
   NodePlacement,
@@ -20,10 +20,10 @@ import {
   refreshClusterStatus,
   createNodeInstance,
   existingNodes,
-} from "./elastic-helpers.ts";
-import { done, refuse, recordDeleted, type Refused } from "./outcome.ts";
-import { ElasticName, checkFreeFormSize } from "./profile.ts";
-import { newSince, ruleSince } from "./command-rule.ts";
+} from "./elastic-state-updates.ts";
+import { done, refuse, recordDeleted, type Refused } from "./result-types.ts";
+import { ElasticName, checkFreeFormSize } from "./elastic-profile-and-policy.ts";
+import { newSince, ruleSince } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const MaxSize = Type.Integer({ minimum: -1, maximum: ELASTIC_CLUSTER_NODES_MAX });

@@ -1,15 +1,15 @@
 import { Type } from "typebox";
 
 import { ELASTIC_CLUSTER_NODES_MAX, ELASTIC_NODES_MAX } from "#shared/registry/limits.ts";
-import { deterministicId } from "#shared/registry/queries/elastic.ts";
+import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
 import {
   ElasticNodeStatus,
   NodeTemplate,
   NodeWork,
   type ElasticNode,
 } from "#shared/registry/records/elastic-node.ts";
-import { UserName, Uuid } from "#shared/registry/records/fields.ts";
-import { FreeForm } from "#shared/registry/records/profile.ts";
+import { UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { FreeForm } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import {
   startedWork,
   runInstanceCommand,
@@ -20,10 +20,10 @@ import {
   createNodeInstance,
   WORK_LABELS,
   existingNodes,
-} from "./elastic-helpers.ts";
-import { done, refuse, recordDeleted, type Touched } from "./outcome.ts";
-import { ElasticName, checkFreeFormSize } from "./profile.ts";
-import { ruleSince, type EntryContext } from "./command-rule.ts";
+} from "./elastic-state-updates.ts";
+import { done, refuse, recordDeleted, type Touched } from "./result-types.ts";
+import { ElasticName, checkFreeFormSize } from "./elastic-profile-and-policy.ts";
+import { ruleSince, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Role = Type.String({ maxLength: 255 });

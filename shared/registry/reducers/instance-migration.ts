@@ -1,7 +1,7 @@
-import { Count, Peer, Uuid } from "#shared/registry/records/fields.ts";
-import { INSTANCE_KINDS } from "#shared/model/instances.ts";
-import { refuse } from "./outcome.ts";
-import { ruleSince } from "./command-rule.ts";
+import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
+import { refuse } from "./result-types.ts";
+import { ruleSince } from "./define-command.ts";
 import {
   instanceNotFound,
   staleInstance,

@@ -1,8 +1,8 @@
 import { Type } from "typebox";
 
 import type { MemberId } from "#shared/lib/ids.ts";
-import { canonicalJson } from "#shared/lib/canonical-order.ts";
-import { DISK_TEMPLATES, DiskFormat, INSTANCE_KINDS } from "#shared/model/instances.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
+import { DISK_TEMPLATES, DiskFormat, INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { INSTANCE_GRACE_S_MAX, INSTANCE_NAME_CHARS_MAX, INSTANCES_MAX } from "#shared/registry/limits.ts";
 import {
   diskOwnerOf,
@@ -11,10 +11,17 @@ import {
   assignedHostOf,
   missingReplicaReason,
 } from "#shared/registry/queries/instances.ts";
-import { validateDiskOptions, withRoundedDiskSizes } from "#shared/registry/queries/disks.ts";
+import { validateDiskOptions, withRoundedDiskSizes } from "#shared/registry/queries/instance-disks.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { validateNicAddresses } from "#shared/registry/queries/networks.ts";
-import { Count, Peer, PLAIN_UUID, Uuid, Tags, sortedTags } from "#shared/registry/records/fields.ts";
+import {
+  Count,
+  Peer,
+  PLAIN_UUID,
+  Uuid,
+  Tags,
+  sortedTags,
+} from "#shared/registry/records/shared-field-schemas.ts";
 import {
   INSTANCE_FIELDS,
   InstanceTexts,
@@ -23,8 +30,8 @@ import {
   type Instance,
   type Replica,
 } from "#shared/registry/records/instance.ts";
-import { done, refuse, recordSet, recordDeleted, type Refused, type Done } from "./outcome.ts";
-import { newSince, ruleSince, type EntryContext } from "./command-rule.ts";
+import { done, refuse, recordSet, recordDeleted, type Refused, type Done } from "./result-types.ts";
+import { newSince, ruleSince, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });

@@ -2,11 +2,11 @@ import { Type } from "typebox";
 
 import { JOB_FILTER_CHARS_MAX, JOB_FILTERS_MAX, JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
 import { validateJobPredicates } from "#shared/registry/queries/job-filters.ts";
-import { Count, Uuid } from "#shared/registry/records/fields.ts";
+import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { FilterAction, JobPredicate } from "#shared/registry/records/job-filter.ts";
 import { Reason } from "#shared/registry/records/job.ts";
-import { done, refuse, recordSet, recordDeleted } from "./outcome.ts";
-import { ruleSince } from "./command-rule.ts";
+import { done, refuse, recordSet, recordDeleted } from "./result-types.ts";
+import { ruleSince } from "./define-command.ts";
 
 /** Creates or replaces a job filter. Jobs that this unblocks advance in a separate log entry. */
 const setFilter = ruleSince(

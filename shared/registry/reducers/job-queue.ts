@@ -1,11 +1,18 @@
-import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { dropJob, jobIndex, setJob } from "#shared/registry/job-index.ts";
 import { JOBS_CHARS_MAX, JOBS_MAX } from "#shared/registry/limits.ts";
 import { nextJobTransition, type JobTransition } from "#shared/registry/queries/jobs.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
-import { endJob, failJob, jobAbandonedError, appendJobLog, advanceJob, type JobContext } from "./job-run.ts";
+import {
+  endJob,
+  failJob,
+  jobAbandonedError,
+  appendJobLog,
+  advanceJob,
+  type JobContext,
+} from "./job-step-execution.ts";
 import { startPhase, endPhase } from "./job-timeline.ts";
-import { recordSet, recordDeleted } from "./outcome.ts";
+import { recordSet, recordDeleted } from "./result-types.ts";
 
 /** Advances all jobs in queue order, as far as one log entry's budget allows. */
 export function advanceJobs(context: JobContext): void {

@@ -2,7 +2,7 @@ import type { Refusal } from "#shared/errors/kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { JOB_TIMES_MAX } from "#shared/registry/limits.ts";
-import { nodeWaitsOf } from "#shared/registry/queries/job-node-timings.ts";
+import { nodeWaitsOf } from "#shared/registry/queries/elastic-node-wait-times.ts";
 import { isConditionMet } from "#shared/registry/queries/jobs.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { HostsStep, Job, JobStep, JobTime, TaskOutcome } from "#shared/registry/records/job.ts";

@@ -18,7 +18,7 @@ import {
   JOBS_LIVE_MAX,
   MEMBERS_MAX,
 } from "#shared/registry/limits.ts";
-import { Expectation } from "#shared/registry/envelope.ts";
+import { Expectation } from "#shared/registry/command-envelope.ts";
 import {
   awaitedStep,
   finishesOnSubmit,
@@ -26,7 +26,7 @@ import {
   currentOpIndex,
 } from "#shared/registry/queries/jobs.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import { Count, Peer, UserName } from "#shared/registry/records/fields.ts";
+import { Count, Peer, UserName } from "#shared/registry/records/shared-field-schemas.ts";
 import {
   ResultStep,
   CommandsStep,
@@ -46,10 +46,17 @@ import {
   UntilStep,
 } from "#shared/registry/records/job.ts";
 import { evictFinishedJobs, putJob, advanceJobs } from "./job-queue.ts";
-import { abort, endJob, jobAbandonedError, appendJobLog, advanceJob, type JobContext } from "./job-run.ts";
+import {
+  abort,
+  endJob,
+  jobAbandonedError,
+  appendJobLog,
+  advanceJob,
+  type JobContext,
+} from "./job-step-execution.ts";
 import { recordTaskOutcome, endPhase, recordTakeover, recordNodeWaits } from "./job-timeline.ts";
-import { done, refuse, type EmptyResult, type Outcome, type Refused, type Touched } from "./outcome.ts";
-import { newSince, ruleSince, type EntryContext } from "./command-rule.ts";
+import { done, refuse, type EmptyResult, type Outcome, type Refused, type Touched } from "./result-types.ts";
+import { newSince, ruleSince, type EntryContext } from "./define-command.ts";
 import { versionKey, type ResultValue, type RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 

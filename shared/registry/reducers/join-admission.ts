@@ -7,8 +7,8 @@ import { MEMBERS_MAX, REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { membersByUid, oldestMember } from "#shared/registry/queries/members.ts";
 import { isSameRack, rackIds, spellingInUse } from "#shared/registry/queries/racks.ts";
 import { NewMember, type Member } from "#shared/registry/records/member.ts";
-import { refuse, type Refused } from "./outcome.ts";
-import { TokenId } from "./token.ts";
+import { refuse, type Refused } from "./result-types.ts";
+import { TokenId } from "./join-token.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /**

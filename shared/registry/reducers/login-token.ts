@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { byText } from "#shared/lib/canonical-order.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import {
   LOGIN_TOKEN_RETENTION_MS,
@@ -9,12 +9,12 @@ import {
   SCRIPT_TOKEN_TTL_MS_MAX,
   SCRIPT_TOKENS_MAX,
 } from "#shared/registry/limits.ts";
-import { UserName } from "#shared/registry/records/fields.ts";
-import { TokenKeys } from "#shared/registry/records/token.ts";
+import { UserName } from "#shared/registry/records/shared-field-schemas.ts";
+import { TokenKeys } from "#shared/registry/records/join-token.ts";
 import type { LoginToken } from "#shared/registry/records/login-token.ts";
-import { done, refuse, recordSet, recordDeleted, type Touched } from "./outcome.ts";
-import { newSince, ruleSince } from "./command-rule.ts";
-import { TokenId } from "./token.ts";
+import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
+import { newSince, ruleSince } from "./define-command.ts";
+import { TokenId } from "./join-token.ts";
 import { Login } from "#shared/registry/records/user.ts";
 import { isLoginValid } from "#shared/registry/permissions.ts";
 

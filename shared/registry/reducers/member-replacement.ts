@@ -1,8 +1,12 @@
-import { instanceName } from "#shared/registry/queries/nodes.ts";
+import { instanceName } from "#shared/registry/queries/database-nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { ENGINES_INHERITED_SINCE, type Member } from "#shared/registry/records/member.ts";
-import { LOGIN_FIELDS, type RegisteredNode, type EncryptedLogin } from "#shared/registry/records/node.ts";
-import { recordSet, recordDeleted, type Touched } from "./outcome.ts";
+import {
+  LOGIN_FIELDS,
+  type RegisteredNode,
+  type EncryptedLogin,
+} from "#shared/registry/records/database-node.ts";
+import { recordSet, recordDeleted, type Touched } from "./result-types.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /**

@@ -2,11 +2,11 @@ import { Type } from "typebox";
 
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
-import { Peer } from "#shared/registry/records/fields.ts";
+import { Peer } from "#shared/registry/records/shared-field-schemas.ts";
 import { HostParameterOverrides, omitEmpty } from "#shared/registry/records/instance-policy.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { done, refuse, recordSet } from "./outcome.ts";
-import { ruleSince } from "./command-rule.ts";
+import { done, refuse, recordSet } from "./result-types.ts";
+import { ruleSince } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const NewRole = {

@@ -1,11 +1,11 @@
 import { Type } from "typebox";
 
-import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { ENGINES_PER_HOST_MAX, MEMBER_ADDRESSES_MAX } from "#shared/registry/limits.ts";
-import { originOf, ORIGINS_SINCE } from "#shared/registry/queries/created-by.ts";
+import { originOf, ORIGINS_SINCE } from "#shared/registry/queries/objects-created-by-user.ts";
 import { ownsMemberSlot, findNameConflict } from "#shared/registry/queries/members.ts";
 import { isSameRack, spellingInUse } from "#shared/registry/queries/racks.ts";
-import { Address, Peer } from "#shared/registry/records/fields.ts";
+import { Address, Peer } from "#shared/registry/records/shared-field-schemas.ts";
 import {
   DeclaredEngine,
   inheritedMemberFields,
@@ -13,9 +13,9 @@ import {
   type Member,
 } from "#shared/registry/records/member.ts";
 import { checkAdmission, Candidate } from "./join-admission.ts";
-import { done, refuse, recordSet, recordDeleted, type Refused, type Touched } from "./outcome.ts";
+import { done, refuse, recordSet, recordDeleted, type Refused, type Touched } from "./result-types.ts";
 import { vacateMemberSlot, renameNodes } from "./member-replacement.ts";
-import { newSince, rule } from "./command-rule.ts";
+import { newSince, rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Changed addresses, URLs or version, submitted by the member itself after a restart. */

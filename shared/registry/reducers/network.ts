@@ -1,20 +1,20 @@
 import { Type } from "typebox";
 
 import { parseIpv4 } from "#shared/lib/ipv4.ts";
-import { byText, canonicalJson } from "#shared/lib/canonical-order.ts";
+import { byText, canonicalJson } from "#shared/lib/canonical-json.ts";
 import {
   GROUP_NAME_CHARS_MAX,
   NETWORK_ADDRESSES_MAX,
   NETWORKS_MAX,
   REFUSAL_NAMES_MAX,
 } from "#shared/registry/limits.ts";
-import { groupByUuid, groupOf } from "#shared/registry/queries/groups.ts";
+import { groupByUuid, groupOf } from "#shared/registry/queries/host-groups.ts";
 import { sortedAddresses, instancesIn, validateNetwork } from "#shared/registry/queries/networks.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
-import { Address, Uuid, Tags, sortedTags } from "#shared/registry/records/fields.ts";
+import { Address, Uuid, Tags, sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
 import { LinkMode, type Network } from "#shared/registry/records/network.ts";
-import { done, refuse, recordSet, recordDeleted, type Touched } from "./outcome.ts";
-import { ruleSince } from "./command-rule.ts";
+import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
+import { ruleSince } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** Network names appear in URL paths. */

@@ -1,14 +1,14 @@
 import { Type, type Static } from "typebox";
 
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
-import { Uuid } from "#shared/registry/records/fields.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
-import { configurationRules } from "./configuration.ts";
-import { nodeRules } from "./node.ts";
-import { done, refuse, type EmptyResult, type Outcome, type Touched } from "./outcome.ts";
+import { configurationRules } from "./database-config.ts";
+import { nodeRules } from "./database-node.ts";
+import { done, refuse, type EmptyResult, type Outcome, type Touched } from "./result-types.ts";
 import { replicaSetRules } from "./replica-set.ts";
-import { ruleSince, type EntryContext, type Rule } from "./command-rule.ts";
+import { ruleSince, type EntryContext, type Rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 

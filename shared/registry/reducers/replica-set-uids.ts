@@ -1,6 +1,6 @@
 import { replicaSetsByUuid } from "#shared/registry/queries/replica-sets.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { recordSet, type Touched } from "./outcome.ts";
+import { recordSet, type Touched } from "./result-types.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** The first rules level at which replica sets have uids. */

@@ -1,9 +1,9 @@
 import { Type, type Static } from "typebox";
 
 import { REPLICA_SET_NODES_MAX, SET_NAME, SET_UID_MAX } from "#shared/registry/limits.ts";
-import { findNodeByName } from "#shared/registry/queries/nodes.ts";
+import { findNodeByName } from "#shared/registry/queries/database-nodes.ts";
 import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
-import { Uuid } from "#shared/registry/records/fields.ts";
+import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import {
   done,
@@ -13,8 +13,8 @@ import {
   type EmptyResult,
   type Outcome,
   type Refused,
-} from "./outcome.ts";
-import { newSince, ruleSince } from "./command-rule.ts";
+} from "./result-types.ts";
+import { newSince, ruleSince } from "./define-command.ts";
 import { nextUid } from "./replica-set-uids.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

@@ -1,13 +1,13 @@
 import { Type } from "typebox";
 
-import { membersBlockingLevel } from "#shared/registry/queries/level-blockers.ts";
-import { done, refuse, recordSet } from "./outcome.ts";
-import { rule } from "./command-rule.ts";
+import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
+import { done, refuse, recordSet } from "./result-types.ts";
+import { rule } from "./define-command.ts";
 import { backfillSetUids } from "./replica-set-uids.ts";
 
 /**
  * Submitted by the leader once all members support the next rules level, which applies from the next entry on. Agents
- * without it halt before this entry (see decode.ts). Levels rise one at a time, so each starts from its predecessor's
+ * without it halt before this entry (see shared/registry/decode-command.ts). Levels rise one at a time, so each starts from its predecessor's
  * state.
  */
 const raiseLevel = rule({ to: Type.Integer({ minimum: 2 }) }, (state, { to }, { at }) => {

@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import {
   MEMBERS_MAX,
   SERVICE_CLUSTER_TEXT_CHARS_MAX,
@@ -12,7 +12,7 @@ import {
   findServiceCluster,
   SERVICE_CLUSTER_DEFAULTS,
 } from "#shared/registry/queries/service-clusters.ts";
-import { Count } from "#shared/registry/records/fields.ts";
+import { Count } from "#shared/registry/records/shared-field-schemas.ts";
 import type { ServiceCluster } from "#shared/registry/records/service-cluster.ts";
 import {
   done,
@@ -22,8 +22,8 @@ import {
   type EmptyResult,
   type Outcome,
   type Touched,
-} from "./outcome.ts";
-import { ruleSince } from "./command-rule.ts";
+} from "./result-types.ts";
+import { ruleSince } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const Name = Type.String({ minLength: 1, maxLength: SERVICE_CLUSTER_TEXT_CHARS_MAX });

@@ -1,10 +1,10 @@
 import { Type, type Static } from "typebox";
 
-import { byText } from "#shared/lib/canonical-order.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 import { REFUSAL_NAMES_MAX, TAG_CHARS_MAX, TAGS_MAX } from "#shared/registry/limits.ts";
-import { groupByUuid } from "#shared/registry/queries/groups.ts";
-import { done, refuse, type Outcome, type Refused } from "./outcome.ts";
-import { ruleSince, type EntryContext } from "./command-rule.ts";
+import { groupByUuid } from "#shared/registry/queries/host-groups.ts";
+import { done, refuse, type Outcome, type Refused } from "./result-types.ts";
+import { ruleSince, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 /** The schema is loose so that the reducer validates tags, and a job can fail with that error. */

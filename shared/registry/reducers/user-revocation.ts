@@ -1,15 +1,15 @@
 import { Type } from "typebox";
 
-import { byText } from "#shared/lib/canonical-order.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { objectsCreatedBy, ORIGINS_SINCE } from "#shared/registry/queries/created-by.ts";
-import { tokensById } from "#shared/registry/queries/tokens.ts";
-import { Count, UserName } from "#shared/registry/records/fields.ts";
+import { objectsCreatedBy, ORIGINS_SINCE } from "#shared/registry/queries/objects-created-by-user.ts";
+import { tokensById } from "#shared/registry/queries/join-tokens.ts";
+import { Count, UserName } from "#shared/registry/records/shared-field-schemas.ts";
 import { PasswordVerifier, type User } from "#shared/registry/records/user.ts";
 import { deleteLoginTokens } from "./login-token.ts";
-import { done, refuse, recordSet, recordDeleted, type Touched } from "./outcome.ts";
-import { ruleSince } from "./command-rule.ts";
-import { deleteJoinTokens } from "./token.ts";
+import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
+import { ruleSince } from "./define-command.ts";
+import { deleteJoinTokens } from "./join-token.ts";
 
 /**
  * Handles a stolen password: sets a new one, ends the user's logins and revokes what they created from `since` on, in

@@ -1,17 +1,17 @@
 import { Type } from "typebox";
 
-import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { areEquivalentNames } from "#shared/lib/name-matching.ts";
 import { USER_NAME_CHARS_MAX, USERS_MAX } from "#shared/registry/limits.ts";
-import { originOf, ORIGINS_SINCE } from "#shared/registry/queries/created-by.ts";
-import { tokensById } from "#shared/registry/queries/tokens.ts";
-import { UserName } from "#shared/registry/records/fields.ts";
+import { originOf, ORIGINS_SINCE } from "#shared/registry/queries/objects-created-by-user.ts";
+import { tokensById } from "#shared/registry/queries/join-tokens.ts";
+import { UserName } from "#shared/registry/records/shared-field-schemas.ts";
 import { OPERATORS_SINCE, PasswordVerifier, UserRole, type User } from "#shared/registry/records/user.ts";
 import { valuesSince } from "./level-gated-values.ts";
-import { done, refuse, recordSet, recordDeleted, type Touched } from "./outcome.ts";
-import { rule } from "./command-rule.ts";
+import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
+import { rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { deleteJoinTokens } from "./token.ts";
+import { deleteJoinTokens } from "./join-token.ts";
 
 const DisplayName = Type.String({ maxLength: USER_NAME_CHARS_MAX });
 

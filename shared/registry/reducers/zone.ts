@@ -1,10 +1,10 @@
 import { Type } from "typebox";
 
-import { byText } from "#shared/lib/canonical-order.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 import { REFUSAL_NAMES_MAX, ZONE_NAME_CHARS_MAX, ZONES_MAX } from "#shared/registry/limits.ts";
 import { Weights } from "#shared/registry/records/zone.ts";
-import { done, refuse, recordSet, recordDeleted, type Touched } from "./outcome.ts";
-import { rule } from "./command-rule.ts";
+import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
+import { rule } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const ZoneName = Type.String({ minLength: 1, maxLength: ZONE_NAME_CHARS_MAX });

@@ -1,6 +1,6 @@
 import type { LightMyRequestResponse } from "fastify";
 
-import type { ServiceReport } from "#shared/model/services.ts";
+import type { ServiceReport } from "#shared/model/service-reports.ts";
 import { ADMIN, FakeApi, seedFacts, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 
 interface RequestOptions {

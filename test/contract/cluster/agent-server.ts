@@ -4,7 +4,7 @@ import { once } from "node:events";
 import { request as httpRequest, type IncomingMessage } from "node:http";
 
 import type { InjectOptions, LightMyRequestResponse } from "fastify";
-import { Listeners } from "#agent/api/listeners.ts";
+import { Listeners } from "#agent/api/socket-listeners.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { TestRestApi } from "#test/support/clients/test-rest-api.ts";
 import { PLAINTEXT_LOGINS } from "#test/support/fakes/plaintext-logins.ts";

@@ -1,8 +1,8 @@
 import { afterEach, describe, expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import { nodesByUuid } from "#shared/registry/queries/nodes.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { nodesByUuid } from "#shared/registry/queries/database-nodes.ts";
 import { RegistryCluster, type Host } from "#test/unit/agent/cluster/registry/registry-cluster-fixture.ts";
 
 import { EventStreamClient } from "./event-stream-client.ts";

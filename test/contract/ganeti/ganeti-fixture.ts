@@ -4,14 +4,14 @@ import { join } from "node:path";
 
 import type { InjectOptions } from "fastify";
 
-import { registryCheckHandler } from "#agent/jobs/registry-check.ts";
-import { HostTasks } from "#agent/jobs/host-tasks.ts";
-import { lvmTaskHandlers } from "#agent/jobs/lvm.ts";
+import { registryCheckHandler } from "#agent/jobs/registry-integrity-task.ts";
+import { HostTasks } from "#agent/jobs/host-task-dispatcher.ts";
+import { lvmTaskHandlers } from "#agent/jobs/lvm-task-handlers.ts";
 import type { RestApiDeps } from "#agent/api/rest-api.ts";
 import { GanetiUsers } from "#agent/credentials/ganeti-users.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import { basic, FakeApi, seedFacts } from "#test/support/fakes/fake-api.ts";
-import type { HostFacts } from "#shared/model/hardware.ts";
+import type { HostFacts } from "#shared/model/host-facts.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { nextJobTransition } from "#shared/registry/queries/jobs.ts";
 import { FakeInstanceHost } from "#test/support/instances/fake-instance-host.ts";

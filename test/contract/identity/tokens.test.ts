@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { encodeState } from "#shared/registry/snapshot.ts";
+import { encodeState } from "#shared/registry/snapshot-codec.ts";
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 
 // An OpenStack Identity v3 login yields an expiring token with the user's permissions, valid only for the OpenStack

@@ -10,8 +10,8 @@ import {
   MemberList,
   MeshContact,
   NativeError,
-} from "#shared/contract/native.ts";
-import { MESH_PROTOCOL_VERSION, SOFTWARE_VERSION } from "#shared/lib/version.ts";
+} from "#shared/contract/native-api.ts";
+import { MESH_PROTOCOL_VERSION, SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { ADMIN, FakeApi, seedFacts, SEED_TIME, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 
 let api: FakeApi;

@@ -1,12 +1,12 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import { AUDIT_WINDOW_MS } from "#agent/telemetry/audit/events.ts";
+import { AUDIT_WINDOW_MS } from "#agent/telemetry/audit/record-event.ts";
 import { auditCommand } from "#agent/cli/audit.ts";
 import type { AuditEntry } from "#shared/contract/audit.ts";
 import { AUDIT_ENTRIES_MAX, AUDIT_EVENT_ENTRIES_MAX } from "#shared/registry/limits.ts";
-import { recoverState } from "#shared/registry/recovery.ts";
+import { recoverState } from "#shared/registry/build-recovered-state.ts";
 import { applyEntry } from "#shared/registry/apply-entry.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
 import { ADMIN, basic, FakeApi, SELF_PEER, VIEWER } from "#test/support/fakes/fake-api.ts";
 import { RegistryLog } from "#test/support/registry-log.ts";

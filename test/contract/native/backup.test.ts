@@ -7,11 +7,11 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { Listeners } from "#agent/api/listeners.ts";
+import { Listeners } from "#agent/api/socket-listeners.ts";
 import { statusTable } from "#agent/cli/agent-status.ts";
 import { unpackBackup } from "#agent/cluster/backup/serialization.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { encodeState } from "#shared/registry/snapshot.ts";
+import { encodeState } from "#shared/registry/snapshot-codec.ts";
 import { ADMIN, basic, FakeApi } from "#test/support/fakes/fake-api.ts";
 
 let api: FakeApi;

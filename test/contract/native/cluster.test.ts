@@ -1,7 +1,7 @@
 import { Value } from "typebox/value";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { AgentStatus, Cluster, HostList, Leader, Left, MemberList } from "#shared/contract/native.ts";
+import { AgentStatus, Cluster, HostList, Leader, Left, MemberList } from "#shared/contract/native-api.ts";
 import { ADMIN, FakeApi, seedFacts, SEED_TIME, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 
 // Tests the cluster administration routes. See docs/api/native.md.

@@ -4,9 +4,9 @@ import { createInterface } from "node:readline";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { MeshAgentLogs } from "#agent/telemetry/issues/agent-logs.ts";
+import { MeshAgentLogs } from "#agent/telemetry/issues/agent-logs-rpc.ts";
 import { createLog, type RootLog } from "#agent/telemetry/log/logger.ts";
-import type { AgentLogs, RecentHistory } from "#agent/ports/issues.ts";
+import type { AgentLogs, RecentHistory } from "#agent/ports/issues-and-diagnostics.ts";
 import type { Curves, LiveSnapshot, WatchedResponse } from "#shared/contract/dashboard.ts";
 import { patched, type Patch } from "#shared/contract/json-diff.ts";
 import { WATCHED_RESPONSES_MAX, WATCHES_MAX } from "#shared/lib/limits.ts";

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import type { FoundBackup } from "#agent/ports/database-backups.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { TaskOutcome } from "#shared/registry/records/job.ts";
 import { OrchestratorCli } from "#test/contract/orchestrator/cli-fixture.ts";

@@ -4,7 +4,7 @@ import { type IncomingMessage, request, type ServerResponse } from "node:http";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { Listeners } from "#agent/api/listeners.ts";
+import { Listeners } from "#agent/api/socket-listeners.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { EVENT_QUEUE_MAX, EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
 import { ADMIN, basic, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";

@@ -1,8 +1,8 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
-import type { Group, MemberList } from "#shared/contract/native.ts";
+import type { Group, MemberList } from "#shared/contract/native-api.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
 

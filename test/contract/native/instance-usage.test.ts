@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { instanceCommands } from "#agent/cli/instances.ts";
-import { MeshUsage } from "#agent/instances/usage-queries.ts";
+import { MeshUsage } from "#agent/instances/resource-usage-rpc.ts";
 import type { NamedUsage } from "#agent/instances/usage-sampling.ts";
 import type { UsageOfInstance } from "#shared/contract/instances.ts";
 import { GanetiCluster } from "#test/contract/ganeti/ganeti-fixture.ts";

@@ -13,7 +13,7 @@ import { networkCommands } from "#agent/cli/networks.ts";
 import { musterCommand } from "#agent/cli/root-command.ts";
 import { statusCommands } from "#agent/cli/status-commands.ts";
 import { tagCommands } from "#agent/cli/tags.ts";
-import { IssueList } from "#shared/contract/issues.ts";
+import { IssueList } from "#shared/contract/issues-and-diagnostics.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";

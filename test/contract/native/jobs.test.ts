@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { Job, JobList } from "#shared/contract/jobs.ts";
 import { jobCommand, type StepSpec } from "#shared/jobs/job-spec.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { ADMIN, FakeApi, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 
 // Jobs over the native API: docs/api/native.md.

@@ -2,7 +2,7 @@ import { Value } from "typebox/value";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { decodeToken } from "#agent/cluster/bootstrap/protocol/join-token-encoding.ts";
-import { JoinTokenList, NewJoinToken } from "#shared/contract/native.ts";
+import { JoinTokenList, NewJoinToken } from "#shared/contract/native-api.ts";
 import { TOKENS_MAX } from "#shared/registry/limits.ts";
 import { ADMIN, basic, FakeApi } from "#test/support/fakes/fake-api.ts";
 

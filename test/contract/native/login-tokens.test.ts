@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { userCommands } from "#agent/cli/users.ts";
 import { LOGIN_TOKENS_MAX, SCRIPT_TOKENS_MAX } from "#shared/registry/limits.ts";
-import { encodeState } from "#shared/registry/snapshot.ts";
+import { encodeState } from "#shared/registry/snapshot-codec.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 

@@ -4,9 +4,9 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { Listeners } from "#agent/api/listeners.ts";
+import { Listeners } from "#agent/api/socket-listeners.ts";
 import { Services } from "#agent/services/service-manager.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { ADMIN, FakeApi, seedFacts, SELF_PEER, VIEWER } from "#test/support/fakes/fake-api.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { call, type CallOptions } from "#test/support/clients/http-client.ts";

@@ -2,7 +2,7 @@ import { Value } from "typebox/value";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { statusTable } from "#agent/cli/agent-status.ts";
-import { AgentStatus, YieldedCluster } from "#shared/contract/native.ts";
+import { AgentStatus, YieldedCluster } from "#shared/contract/native-api.ts";
 import { ADMIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 
 // Tests how the native API reports and resolves two live incarnations of one cluster (split brain). See

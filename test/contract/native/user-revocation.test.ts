@@ -1,8 +1,8 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { userCommands } from "#agent/cli/users.ts";
-import { Deeds } from "#shared/contract/revocation.ts";
-import { validOrNull } from "#shared/contract/validate.ts";
+import { Deeds } from "#shared/contract/user-revocation.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { CliRunner } from "#test/support/clients/cli-runner.ts";
 import { ADMIN, basic, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 

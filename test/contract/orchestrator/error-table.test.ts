@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 
 import { describe, expect, test } from "vitest";
 
-import { toOrchestratorError } from "#agent/api/dialects/orchestrator/errors.ts";
+import { toOrchestratorError } from "#agent/api/dialects/tarantool-orchestrator/errors.ts";
 import { errorExamples } from "#test/support/error-examples.ts";
 
 // Error codes are a stable contract, so docs/api/COMMON.md and the implementation must agree.

@@ -1,7 +1,7 @@
 import { QueuedLoginThrottle } from "#agent/credentials/login-throttle.ts";
 import { joinProofs } from "#agent/credentials/join-proofs.ts";
-import { LoginKey } from "#agent/credentials/login-key.ts";
-import { LoginEncryption } from "#agent/credentials/login-encryption.ts";
+import { LoginKey } from "#agent/credentials/database-login-cipher.ts";
+import { LoginEncryption } from "#agent/credentials/database-login-keyring.ts";
 import type { InjectOptions } from "fastify";
 
 import type { FoundBackup } from "#agent/ports/database-backups.ts";

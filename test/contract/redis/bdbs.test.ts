@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import type { Refusal } from "#shared/errors/kinds.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { ADMIN, FakeApi, seedFacts, SELF_PEER, VIEWER } from "#test/support/fakes/fake-api.ts";
 
 // Tests creating and reading databases as Redis Enterprise clients do. Sources: the vendor's reference and "Redis

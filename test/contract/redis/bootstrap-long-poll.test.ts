@@ -3,7 +3,7 @@ import { request as httpRequest } from "node:http";
 import type { LightMyRequestResponse } from "fastify";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { Listeners } from "#agent/api/listeners.ts";
+import { Listeners } from "#agent/api/socket-listeners.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { BOOTSTRAP_WAITERS_MAX } from "#shared/lib/limits.ts";
 import { ADMIN, FakeApi, SEED_TIME } from "#test/support/fakes/fake-api.ts";

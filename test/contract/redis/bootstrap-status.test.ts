@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { ADMIN, basic, FakeApi, SEED_TIME } from "#test/support/fakes/fake-api.ts";
 
 let api: FakeApi;

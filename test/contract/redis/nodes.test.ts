@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { ADMIN, FakeApi, seedFacts, VIEWER } from "#test/support/fakes/fake-api.ts";
 import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 

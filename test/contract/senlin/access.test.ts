@@ -2,8 +2,8 @@ import { readFileSync } from "node:fs";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import type { Command } from "#shared/registry/commands.ts";
-import { encodeState } from "#shared/registry/snapshot.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { encodeState } from "#shared/registry/snapshot-codec.ts";
 import { VIEWER } from "#test/support/fakes/fake-api.ts";
 import { FakePasswords } from "#test/support/fakes/fake-passwords.ts";
 

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { ElasticClusterController } from "#agent/controllers/elastic-clusters.ts";
+import { ElasticClusterController } from "#agent/controllers/elastic-status-and-recovery.ts";
 
 import { SenlinFixture, PROFILE } from "./senlin-fixture.ts";
 import recorded from "./recorded.json" with { type: "json" };

@@ -1,12 +1,12 @@
 import type { LightMyRequestResponse } from "fastify";
 
-import { ElasticClusterController } from "#agent/controllers/elastic-clusters.ts";
-import { JobController } from "#agent/controllers/jobs.ts";
+import { ElasticClusterController } from "#agent/controllers/elastic-status-and-recovery.ts";
+import { JobController } from "#agent/controllers/job-conditions-and-timeouts.ts";
 import type { RestApiOptions } from "#agent/api/rest-api.ts";
-import { deletionHookHandler } from "#agent/jobs/deletion-hook.ts";
-import { HostTasks } from "#agent/jobs/host-tasks.ts";
+import { deletionHookHandler } from "#agent/jobs/elastic-deletion-webhook.ts";
+import { HostTasks } from "#agent/jobs/host-task-dispatcher.ts";
 import type { Network } from "#agent/lib/outbound/address-filter.ts";
-import type { HostInstances, InstanceReport } from "#shared/model/instances.ts";
+import type { HostInstances, InstanceReport } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
 import { startPlanner } from "#test/support/fakes/start-planner.ts";

@@ -4,13 +4,13 @@ import { request as httpRequest } from "node:http";
 import type { LightMyRequestResponse } from "fastify";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { Listeners } from "#agent/api/listeners.ts";
+import { Listeners } from "#agent/api/socket-listeners.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { INDEX_WAITERS_MAX } from "#shared/lib/limits.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import { deterministicId } from "#shared/registry/queries/elastic.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { ADMIN as LOGIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { RegistryLog } from "#test/support/registry-log.ts";

@@ -8,8 +8,8 @@ import { connect, createServer } from "node:tls";
 import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { CertificateRenewer } from "#agent/api/tls/certificate-renewer.ts";
-import type { TlsIdentity } from "#agent/api/tls/certificate.ts";
-import { makeCertificate, type CertificateSubject } from "#agent/api/tls/x509.ts";
+import type { TlsIdentity } from "#agent/api/tls/load-or-create-certificate.ts";
+import { makeCertificate, type CertificateSubject } from "#agent/api/tls/generate-certificate.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 

@@ -8,8 +8,12 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { configuredApiNames, CertificateRenewer } from "#agent/api/tls/certificate-renewer.ts";
-import { type CertificateOptions, ensureCertificate, type TlsIdentity } from "#agent/api/tls/certificate.ts";
-import { makeCertificate } from "#agent/api/tls/x509.ts";
+import {
+  type CertificateOptions,
+  ensureCertificate,
+  type TlsIdentity,
+} from "#agent/api/tls/load-or-create-certificate.ts";
+import { makeCertificate } from "#agent/api/tls/generate-certificate.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { issueTestCertificate } from "#test/support/certificates.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";

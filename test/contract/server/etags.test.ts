@@ -2,8 +2,8 @@ import type { InjectOptions } from "fastify";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { ADMIN, FakeApi } from "#test/support/fakes/fake-api.ts";
 
 let api: FakeApi;

@@ -17,8 +17,8 @@ import { connect as tlsConnect, type TLSSocket } from "node:tls";
 
 import { afterEach, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
 
-import { ensureCertificate, type TlsIdentity } from "#agent/api/tls/certificate.ts";
-import { Listeners } from "#agent/api/listeners.ts";
+import { ensureCertificate, type TlsIdentity } from "#agent/api/tls/load-or-create-certificate.ts";
+import { Listeners } from "#agent/api/socket-listeners.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import type { ApiListener } from "#agent/ports/listen-address.ts";
 import { HTTP_CONNECTIONS_MAX } from "#shared/lib/limits.ts";

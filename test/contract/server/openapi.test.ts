@@ -6,8 +6,8 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import type { ServerName } from "#agent/api/dialect-servers.ts";
 import { READ_CLUSTER, WRITE } from "#agent/api/native/route-access.ts";
-import type { Document } from "#agent/api/openapi/document.ts";
-import { DESCRIPTIONS } from "#agent/api/openapi/publish.ts";
+import type { Document } from "#agent/api/openapi/document-builder.ts";
+import { DESCRIPTIONS } from "#agent/api/openapi/render-api-docs.ts";
 import { FakeApi } from "#test/support/fakes/fake-api.ts";
 
 // All API tests validate responses against the OpenAPI documents; see test/support/openapi-validator.ts.

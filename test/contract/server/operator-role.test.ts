@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import type { Route } from "#agent/api/http/route-table.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { loginOf } from "#shared/registry/permissions.ts";
 import { ADMIN, basic, FakeApi, SELF_PEER, VIEWER } from "#test/support/fakes/fake-api.ts";
 

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { GanetiCluster } from "#test/contract/ganeti/ganeti-fixture.ts";
 import { ADMIN, basic, VIEWER } from "#test/support/fakes/fake-api.ts";
 

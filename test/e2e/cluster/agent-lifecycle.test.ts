@@ -8,7 +8,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { startAgent, type RunningAgent } from "#agent/wiring/agent.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { readConfig } from "#agent/config/read.ts";
+import { readConfig } from "#agent/config/read-config-sources.ts";
 import { call, type ApiResponse } from "#test/support/clients/http-client.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 

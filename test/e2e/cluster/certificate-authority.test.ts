@@ -5,8 +5,8 @@ import { promisify } from "node:util";
 
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
-import { makeCertificate } from "#agent/api/tls/x509.ts";
-import type { IssueList } from "#shared/contract/issues.ts";
+import { makeCertificate } from "#agent/api/tls/generate-certificate.ts";
+import type { IssueList } from "#shared/contract/issues-and-diagnostics.ts";
 import { validityFrom } from "#shared/model/api-certificate.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import {

@@ -3,7 +3,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import type { YieldedCluster } from "#shared/contract/native.ts";
+import type { YieldedCluster } from "#shared/contract/native-api.ts";
 import { leaderOf, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { printed } from "#test/support/manual/doc-commands.ts";
 import { runShellOn } from "#test/support/host-shell.ts";

@@ -2,7 +2,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 
 import { startAgent, type BuildTaskHandlers } from "#agent/wiring/agent.ts";
-import { readConfig } from "#agent/config/read.ts";
+import { readConfig } from "#agent/config/read-config-sources.ts";
 import { createLog } from "#agent/telemetry/log/logger.ts";
 import { jobCommand, type StepSpec } from "#shared/jobs/job-spec.ts";
 

@@ -9,7 +9,7 @@ import { gzipSync } from "node:zlib";
 
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 
-import { DomainSecret } from "#agent/instances/transfer/domain-secret.ts";
+import { DomainSecret } from "#agent/instances/transfer/cross-cluster-message-signing.ts";
 import { DISKS_HEADER } from "#agent/instances/transfer/import-listener.ts";
 import type { TlsIdentity } from "#agent/instances/transfer/tls-identity.ts";
 import {
@@ -64,7 +64,7 @@ const TLS_START = "\x16\x03\x01\x10\x00";
 const MULTISTREAM = "\x13/multistream/1.0.0\n";
 const JUNK = "x".repeat(4 * MIB);
 const API = {
-  file: "agent/api/listeners.ts",
+  file: "agent/api/socket-listeners.ts",
   connectionsMax: HTTP_CONNECTIONS_MAX,
   probe: [get("/muster/v1/status"), "HTTP/1.1"],
 } as const;
@@ -123,7 +123,7 @@ const PORTS: readonly Port[] = [
   },
   {
     name: "database proxy",
-    file: "agent/databases/proxy/replica-set-port.ts",
+    file: "agent/databases/proxy/replica-set-listener.ts",
     numbers: () => databasePorts,
     connectionsMax: FILES_MAX / 2,
     probe: ["GET a\r\n", "-NO"],
@@ -147,9 +147,9 @@ const PORTS: readonly Port[] = [
 const EXEMPT: Readonly<Record<string, string>> = {
   "agent/cli/instance-console.ts": "the command line, on loopback",
   "agent/cli/dev/agent-setup.ts": "only checks that a port is free",
-  "agent/host/supervision/free-port.ts": "only checks that a port is free",
+  "agent/host/supervision/port-bind-check.ts": "only checks that a port is free",
   "agent/credentials/verify-client-chain.ts": "a handshake in memory",
-  "agent/databases/discovery/http-health-checks.ts": "gets its connections from tcp-listener.ts",
+  "agent/databases/discovery/load-balancer-health-endpoint.ts": "gets its connections from tcp-listener.ts",
   "agent/databases/proxy/forwarder-child.ts": "a unix socket",
   "agent/cluster/mesh/multicast-discovery.ts": "multicast datagrams of 512 bytes, without a response",
 };

@@ -7,7 +7,7 @@ import { createClient } from "redis";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import type { Issue } from "#shared/contract/issues.ts";
+import type { Issue } from "#shared/contract/issues-and-diagnostics.ts";
 import {
   ADMIN,
   COMPILE_CACHE_ENV,

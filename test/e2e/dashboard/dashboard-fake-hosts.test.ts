@@ -4,7 +4,7 @@ import { Duplex } from "node:stream";
 import type { Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
 
-import { MeshConsoles } from "#agent/instances/consoles.ts";
+import { MeshConsoles } from "#agent/instances/console-relay.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";

@@ -1,6 +1,6 @@
 import { expect } from "vitest";
 
-import type { Primary } from "#shared/registry/records/primary.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { AgentProcess } from "#test/support/fleet/agent-processes.ts";
 
 /** Returns the registry record that names the node as primary, including its in-sync replicas, from a backup. */

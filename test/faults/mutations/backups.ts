@@ -3,7 +3,7 @@ import type { MutationGroup } from "./mutation.ts";
 export const BACKUPS: MutationGroup = {
   area: "backups",
   tests: [
-    "test/unit/agent/config/read.test.ts",
+    "test/unit/agent/config/read-config-sources.test.ts",
     "test/unit/agent/databases/backups/schedule-and-retention.test.ts",
     "test/unit/shared/databases/backup-policy.test.ts",
   ],

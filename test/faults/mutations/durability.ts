@@ -30,7 +30,7 @@ export const DURABILITY: MutationGroup = {
       name: "a safe set of five waits for one replica",
       edits: [
         {
-          file: "shared/databases/proxy/routes.ts",
+          file: "shared/databases/proxy/routing-table.ts",
           find: "const replicas = majorityOf(",
           put: "const replicas = 1 || majorityOf(",
         },
@@ -38,7 +38,9 @@ export const DURABILITY: MutationGroup = {
     },
     {
       name: "disabled nodes count towards the write quorum",
-      edits: [{ file: "shared/databases/proxy/routes.ts", find: ".filter(({ off }) => !off)", put: "" }],
+      edits: [
+        { file: "shared/databases/proxy/routing-table.ts", find: ".filter(({ off }) => !off)", put: "" },
+      ],
     },
     {
       name: "one replica confirms a write that needs two",
@@ -97,7 +99,11 @@ export const DURABILITY: MutationGroup = {
     {
       name: "a lagging replica confirms a write",
       edits: [
-        { file: "agent/databases/proxy/replica-probes.ts", find: "durable.offset >= offset", put: "true" },
+        {
+          file: "agent/databases/proxy/replica-durable-offsets.ts",
+          find: "durable.offset >= offset",
+          put: "true",
+        },
       ],
     },
     {
@@ -178,7 +184,7 @@ export const DURABILITY: MutationGroup = {
       name: "the leader takes the last lease request for the end of the lease",
       edits: [
         {
-          file: "agent/controllers/failover-tracker.ts",
+          file: "agent/controllers/failover-lease-tracker.ts",
           find: "lastBarrierMs(host) + leaseMs",
           put: "lastBarrierMs(host)",
         },
@@ -186,12 +192,18 @@ export const DURABILITY: MutationGroup = {
     },
     {
       name: "the leader overlooks leases granted in another term",
-      edits: [{ file: "agent/controllers/failover-tracker.ts", find: "release.term === term", put: "true" }],
+      edits: [
+        { file: "agent/controllers/failover-lease-tracker.ts", find: "release.term === term", put: "true" },
+      ],
     },
     {
       name: "the leader reuses the lease end of an earlier failover",
       edits: [
-        { file: "agent/controllers/failover-tracker.ts", find: "release.mark !== this.#mark", put: "false" },
+        {
+          file: "agent/controllers/failover-lease-tracker.ts",
+          find: "release.mark !== this.#mark",
+          put: "false",
+        },
       ],
     },
     {

@@ -24,7 +24,7 @@ export const PERMISSIONS: MutationGroup = {
       name: "operators may restore a database",
       edits: [
         {
-          file: "agent/api/native/databases.ts",
+          file: "agent/api/native/database-list-and-backups.ts",
           find: '"POST /databases/:node/restore", WRITE',
           put: '"POST /databases/:node/restore", OPERATE',
         },

@@ -4,10 +4,10 @@ export const STALE_INPUTS: MutationGroup = {
   area: "stale inputs",
   tests: [
     "test/unit/shared/instances/stale-commands.test.ts",
-    "test/unit/shared/planner/planner.test.ts",
+    "test/unit/shared/planner/job-planner.test.ts",
     "test/unit/agent/instances/live-migration.test.ts",
     "test/unit/agent/controllers/job-planner.test.ts",
-    "test/unit/agent/api/jobs.test.ts",
+    "test/unit/agent/api/job-submitter.test.ts",
   ],
   mutations: [
     {
@@ -72,7 +72,7 @@ export const STALE_INPUTS: MutationGroup = {
       name: "a plan ignores its elastic cluster's version",
       edits: [
         {
-          file: "shared/planner/planner.ts",
+          file: "shared/planner/job-planner.ts",
           find: 'expectUnchanged("elasticClusters", cluster)',
           put: "void 0",
         },
@@ -80,7 +80,7 @@ export const STALE_INPUTS: MutationGroup = {
     },
     {
       name: "a plan ignores changes of instances",
-      edits: [{ file: "shared/planner/planner.ts", find: 'expectUnchanged("instances", "");', put: "" }],
+      edits: [{ file: "shared/planner/job-planner.ts", find: 'expectUnchanged("instances", "");', put: "" }],
     },
     {
       name: "the log checks only the first precondition of a plan",
@@ -108,7 +108,7 @@ export const STALE_INPUTS: MutationGroup = {
     },
     {
       name: "a plan made by the API ignores its elastic cluster's version",
-      edits: [{ file: "agent/api/jobs.ts", find: "...expect, ", put: "" }],
+      edits: [{ file: "agent/api/job-submitter.ts", find: "...expect, ", put: "" }],
     },
     {
       name: "the end of an old action unlocks an elastic cluster",

@@ -7,7 +7,7 @@ import { expect, test } from "vitest";
 import { permissiveLocator } from "#test/support/database-path-locator.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
-import type { Command } from "#agent/host/supervision/launch.ts";
+import type { Command } from "#agent/host/supervision/start-or-adopt-process.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 
 import { Disk } from "./databases/power-loss-disk.ts";

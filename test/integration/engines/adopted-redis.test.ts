@@ -12,7 +12,7 @@ import type { RedisFiles } from "#agent/ports/database-engines.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import type { Engine, DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
-import type { HostedEngine } from "#agent/databases/engines/engine-kind.ts";
+import type { HostedEngine } from "#agent/databases/engines/engine-hosting-interface.ts";
 import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { issueTestCertificate } from "#test/support/certificates.ts";

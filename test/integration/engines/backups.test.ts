@@ -13,7 +13,7 @@ import { DirectoryStore } from "#agent/databases/backups/directory-store.ts";
 import { verifyDump } from "#agent/databases/backups/verify-dump.ts";
 import { runEngine } from "#agent/databases/engines/run-sandboxed.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
-import { BACKUP_TASK } from "#shared/databases/plans/data-copy-jobs.ts";
+import { BACKUP_TASK } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { TarantoolClient, RedisClient, type TestClient } from "./database-clients.ts";
 import { SET, TestHosts, type TestHost } from "./database-hosts-fixture.ts";

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { parseSystem } from "#agent/config/operating-systems.ts";
+import { parseSystem } from "#agent/config/guest-os-settings.ts";
 import { openDrivers } from "#agent/instances/host-drivers.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import { instanceView } from "#shared/instances/status-views.ts";

@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, afterEach, expect, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { DomainSecret } from "#agent/instances/transfer/domain-secret.ts";
+import { DomainSecret } from "#agent/instances/transfer/cross-cluster-message-signing.ts";
 import { deriveTlsIdentity } from "#agent/instances/transfer/tls-identity.ts";
 import { identify } from "#agent/host/supervision/process-identity.ts";
 import { AppError } from "#shared/errors/app-error.ts";

@@ -16,17 +16,17 @@ import { MeshEngineReports } from "#agent/databases/status-rpc.ts";
 import { Databases } from "#agent/databases/host-databases.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import {
   REINITIALIZE_TASK,
   RESTORE_TASK,
   type ReinitializeParams,
-} from "#shared/databases/plans/data-copy-jobs.ts";
-import type { Primary } from "#shared/registry/records/primary.ts";
+} from "#shared/databases/plans/backup-restore-reinitialize.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { currentGenerationReport } from "#shared/databases/ha/restore-generations.ts";
 import { FakeMesh } from "#test/support/fakes/fake-mesh.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";

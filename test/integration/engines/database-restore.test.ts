@@ -4,7 +4,7 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
-import { BACKUP_TASK } from "#shared/databases/plans/data-copy-jobs.ts";
+import { BACKUP_TASK } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { printed } from "#test/support/manual/doc-commands.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "./database-clients.ts";

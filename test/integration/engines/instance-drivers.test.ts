@@ -8,20 +8,20 @@ import { promisify } from "node:util";
 
 import { describe, expect, test, vi } from "vitest";
 
-import { IsolatedDriver } from "#agent/instances/drivers/isolated-process.ts";
+import { IsolatedDriver } from "#agent/instances/drivers/systemd-unit-driver.ts";
 import { ControlGroups } from "#agent/instances/drivers/control-groups.ts";
 import { delegateControllers } from "#agent/instances/drivers/cgroup-delegation.ts";
-import type { Driver, LaunchSpec } from "#agent/instances/drivers/driver.ts";
-import { FakeDriver } from "#agent/instances/drivers/fake.ts";
+import type { Driver, LaunchSpec } from "#agent/instances/drivers/driver-interface.ts";
+import { FakeDriver } from "#agent/instances/drivers/fake-driver.ts";
 import { InstancePortAllocator } from "#agent/instances/drivers/port-allocator.ts";
 import { readOutputLog } from "#agent/instances/drivers/output-reader.ts";
-import { ProcessDriver } from "#agent/instances/drivers/process.ts";
+import { ProcessDriver } from "#agent/instances/drivers/process-driver.ts";
 import { usageOf } from "#agent/instances/drivers/resource-usage.ts";
 import { FENCE_FILE } from "#agent/instances/leases.ts";
 import { OUTPUT_BYTES_MAX } from "#agent/host/programs/child-environment.ts";
 import { hasProgram } from "#agent/host/programs/find-program.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
-import { asUser } from "#agent/host/supervision/system-users.ts";
+import { asUser } from "#agent/host/supervision/run-as-user.ts";
 import { driverSuite, type DriverHarness } from "#test/support/suites/instance-drivers.ts";
 import { expectWorkloadUsage, WORKLOAD_SCRIPT } from "#test/support/instances/instance-resource-usage.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";

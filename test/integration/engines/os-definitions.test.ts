@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
 import { checkGuestPrerequisites } from "#agent/cli/guest-prerequisites.ts";
-import { parseSystem } from "#agent/config/operating-systems.ts";
+import { parseSystem } from "#agent/config/guest-os-settings.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import type { InstallOsRequest } from "#agent/ports/privileged.ts";
 import { installationOf } from "#agent/privileged/os-definitions.ts";

@@ -21,11 +21,15 @@ import {
   startInstance,
   stopInstance,
 } from "#shared/instances/operation-plans.ts";
-import { STANDALONE_PLACEMENT, growCommand, planNewInstances } from "#shared/elastic/plans/scale-out.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import {
+  STANDALONE_PLACEMENT,
+  growCommand,
+  planNewInstances,
+} from "#shared/elastic/plans/new-node-instances.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { PROFILE_TEXT_CHARS_MAX } from "#shared/registry/limits.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import type { Profile } from "#shared/registry/records/profile.ts";
+import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import { call } from "#test/support/clients/http-client.ts";
 import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { LONG, SingleHostCluster, SELF } from "#test/support/single-host-cluster.ts";

@@ -4,9 +4,9 @@ import { connect } from "node:tls";
 import { createClient } from "redis";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { ReplicaSetPort } from "#agent/databases/proxy/replica-set-port.ts";
+import { ReplicaSetPort } from "#agent/databases/proxy/replica-set-listener.ts";
 import type { Route } from "#shared/databases/proxy/control-messages.ts";
-import { REFUSED } from "#shared/databases/proxy/request-filter.ts";
+import { REFUSED } from "#shared/databases/proxy/request-filter-interface.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { issueTestCertificate } from "#test/support/certificates.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";

@@ -5,7 +5,7 @@ import { createClient } from "redis";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import type { Login, DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
-import { ReplicaSetPort } from "#agent/databases/proxy/replica-set-port.ts";
+import { ReplicaSetPort } from "#agent/databases/proxy/replica-set-listener.ts";
 import type { Route } from "#shared/databases/proxy/control-messages.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";

@@ -6,7 +6,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { redisStateFile } from "#agent/databases/engines/redis/local-state.ts";
 import { prepareStart } from "#agent/databases/engines/redis/startup-config.ts";
-import { passwordRule } from "#agent/databases/engines/redis/acl-users.ts";
+import { passwordRule } from "#agent/databases/engines/redis/acl-user-definitions.ts";
 
 let directory: string;
 beforeEach(async () => {

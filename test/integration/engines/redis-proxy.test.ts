@@ -4,7 +4,7 @@ import { connect, type Socket } from "node:net";
 import { createClient } from "redis";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test, vi } from "vitest";
 
-import { ReplicaSetPort } from "#agent/databases/proxy/replica-set-port.ts";
+import { ReplicaSetPort } from "#agent/databases/proxy/replica-set-listener.ts";
 import type { Route } from "#shared/databases/proxy/control-messages.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
 import { RedisServer } from "./redis-server-fixture.ts";
@@ -13,7 +13,7 @@ import { RedisServer } from "./redis-server-fixture.ts";
 
 const ADDRESS = "127.0.0.1";
 const LOGIN = { name: "tester", password: "kept-by-the-tester" };
-/** Allows pub/sub on all channels, as agent/databases/engines/redis/acl-users.ts does for applications. */
+/** Allows pub/sub on all channels, as agent/databases/engines/redis/acl-user-definitions.ts does for applications. */
 const LINES = { lines: ["acl-pubsub-default allchannels"] };
 const LONG = { timeout: 15_000, interval: 50 };
 

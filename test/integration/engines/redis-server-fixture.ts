@@ -19,7 +19,7 @@ import { RedisEngine } from "#agent/databases/engines/redis/driver.ts";
 import { UNMANAGED_OWNERSHIP } from "#agent/databases/engines/redis/port-ownership.ts";
 import { WATCHDOG_SCRIPT } from "#agent/databases/engines/redis/lease-watchdog.ts";
 import { redisStateFile } from "#agent/databases/engines/redis/local-state.ts";
-import { POSITION_FILE } from "#agent/databases/engines/redis/position-file.ts";
+import { POSITION_FILE } from "#agent/databases/engines/redis/replication-position-file.ts";
 import type { TestInstance } from "#test/support/suites/database-engines.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";

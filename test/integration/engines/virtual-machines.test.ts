@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { parseSystem } from "#agent/config/operating-systems.ts";
+import { parseSystem } from "#agent/config/guest-os-settings.ts";
 import { openDrivers } from "#agent/instances/host-drivers.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import { instanceMetrics } from "#agent/telemetry/metrics/instance-metrics.ts";

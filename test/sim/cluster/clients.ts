@@ -2,10 +2,10 @@ import type { ClusterOracle } from "./oracle.ts";
 import type { Process, SimHost } from "./host.ts";
 import type { Schedule } from "./virtual-time.ts";
 import { randomConfigCommand } from "#test/sim/registry/command-generators.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Prng } from "#shared/lib/prng.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 
 const WRITE_MS = 2500;
 const READ_MS = 2000;

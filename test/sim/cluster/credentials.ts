@@ -9,7 +9,7 @@ import type {
   ScramProof,
   ScramServer,
 } from "#agent/ports/credentials.ts";
-import { fnv1a64 } from "#shared/registry/digest.ts";
+import { fnv1a64 } from "#shared/registry/fnv-hash.ts";
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";
 
 const SALT = toBase64("salt");

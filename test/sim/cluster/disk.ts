@@ -1,6 +1,6 @@
 import type { ProcessLifetime } from "./process-lifetime.ts";
 import type { Schedule } from "./virtual-time.ts";
-import { WriteFailed, type StoreDisk, type Stores } from "#agent/ports/store.ts";
+import { WriteFailed, type StoreDisk, type Stores } from "#agent/ports/cluster-stores.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 import {
   copyOf,

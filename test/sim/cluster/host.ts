@@ -20,9 +20,9 @@ import {
   publishHostState,
   type MemberComponents,
 } from "#agent/wiring/member.ts";
-import { WriteFailed, type ClusterIdentity, type Stores } from "#agent/ports/store.ts";
-import type { RegistryNodeOptions } from "#agent/cluster/registry/options.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { WriteFailed, type ClusterIdentity, type Stores } from "#agent/ports/cluster-stores.ts";
+import type { RegistryNodeOptions } from "#agent/cluster/registry/options-and-defaults.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { RaftCore } from "#shared/cluster/consensus/raft-core.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 import { FakeInventory } from "#test/support/fakes/fake-inventory.ts";

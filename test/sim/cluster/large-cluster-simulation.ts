@@ -4,7 +4,7 @@ import { ClusterOracle, assertInvariant } from "./oracle.ts";
 import { Schedule } from "./virtual-time.ts";
 import { SimJoinChannels } from "./join-channels.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { request } from "#test/unit/agent/cluster/bootstrap/fake-host.ts";
 
 const CONCURRENT_JOINS = 20;

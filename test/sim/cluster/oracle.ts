@@ -1,6 +1,6 @@
 import { RegistryOracle, type Expected } from "#test/sim/registry/oracle.ts";
 import { RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 
 export interface Entry {
   readonly index: number;

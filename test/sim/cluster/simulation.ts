@@ -8,11 +8,11 @@ import { ClusterOracle, assertInvariant } from "./oracle.ts";
 import { Operator } from "./operator.ts";
 import { Schedule } from "./virtual-time.ts";
 import { SimJoinChannels } from "./join-channels.ts";
-import type { ClusterIdentity, Stores } from "#agent/ports/store.ts";
-import type { RegistryNodeOptions } from "#agent/cluster/registry/options.ts";
+import type { ClusterIdentity, Stores } from "#agent/ports/cluster-stores.ts";
+import type { RegistryNodeOptions } from "#agent/cluster/registry/options-and-defaults.ts";
 import { RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import { encodeState } from "#shared/registry/snapshot.ts";
+import { encodeState } from "#shared/registry/snapshot-codec.ts";
 
 /** Duration of the fault injection phase. */
 const CHAOS_MS = 16_000;

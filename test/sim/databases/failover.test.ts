@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { SET } from "#test/support/fleet/replica-set-builder.ts";
 import { oncePerSeed, selectSeeds } from "#test/sim/seeds.ts";
 import { FailoverSimulation, TICK_MS } from "./simulation.ts";

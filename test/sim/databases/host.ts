@@ -3,8 +3,8 @@ import type { RegistryStatus, SubmitOptions, Submitted } from "#agent/ports/regi
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 import type { EngineStatus, Position } from "#shared/model/engine-status.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import type { Primary } from "#shared/registry/records/primary.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { SET } from "#test/support/fleet/replica-set-builder.ts";

@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
 
-import { planOnLeader } from "#shared/instances/placement-orders.ts";
+import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { plansFor, prepareJob } from "#shared/planner/planner.ts";
+import { plansFor, prepareJob } from "#shared/planner/job-planner.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import {
   makeHostView,

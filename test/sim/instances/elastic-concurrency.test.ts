@@ -10,19 +10,19 @@ import {
   nodeSubject,
   orderJobSpec,
   type ActionSubject,
-} from "#shared/elastic/action-orders.ts";
+} from "#shared/elastic/action-job-specs.ts";
 import { commands } from "#shared/elastic/plans/action-steps.ts";
-import { plansFor, prepareJob, type Plans } from "#shared/planner/planner.ts";
-import { ADJUSTMENTS } from "#shared/elastic/size-limits.ts";
+import { plansFor, prepareJob, type Plans } from "#shared/planner/job-planner.ts";
+import { ADJUSTMENTS } from "#shared/elastic/resize-calculation.ts";
 import { evaluateNodes } from "#shared/elastic/node-status.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { applyEntry } from "#shared/registry/apply-entry.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";
 import { selectSeeds } from "#test/sim/seeds.ts";
 

@@ -1,17 +1,17 @@
 import { expect, test } from "vitest";
 
-import { ElasticClusterController } from "#agent/controllers/elastic-clusters.ts";
+import { ElasticClusterController } from "#agent/controllers/elastic-status-and-recovery.ts";
 import { InstanceFailoverController } from "#agent/controllers/instance-failover.ts";
-import { JobController } from "#agent/controllers/jobs.ts";
+import { JobController } from "#agent/controllers/job-conditions-and-timeouts.ts";
 import { Planner } from "#agent/controllers/job-planner.ts";
 import type { Membership } from "#agent/ports/membership.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import { clusterSubject, orderJobSpec, type ElasticOrder } from "#shared/elastic/action-orders.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
+import { clusterSubject, orderJobSpec, type ElasticOrder } from "#shared/elastic/action-job-specs.ts";
 import { commands } from "#shared/elastic/plans/action-steps.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { makeHostView } from "#test/support/instances/instance-builders.ts";

@@ -3,17 +3,17 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 
 import { InstanceFailoverController } from "#agent/controllers/instance-failover.ts";
-import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake.ts";
+import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake-driver.ts";
 import { InstanceReconciler } from "#agent/instances/instance-reconciler.ts";
 import { InstanceLeases } from "#agent/instances/leases.ts";
 import type { RegistryStatus, Submitted } from "#agent/ports/registry.ts";
 import { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { applyEntry, type LogEntry } from "#shared/registry/apply-entry.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import {

@@ -1,6 +1,6 @@
 import type { Prng } from "#shared/lib/prng.ts";
-import type { Command, CommandOf } from "#shared/registry/commands.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { DeclaredEngine, NewMember } from "#shared/registry/records/member.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";

@@ -1,4 +1,4 @@
-import type { Command, CommandOf } from "#shared/registry/commands.ts";
+import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 

@@ -1,14 +1,14 @@
 import { expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import type { Command, CommandOf } from "#shared/registry/commands.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
+import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
 import type { JobEnd } from "#shared/registry/records/job.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { applyEntry } from "#shared/registry/apply-entry.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 import { selectSeeds } from "#test/sim/seeds.ts";
 

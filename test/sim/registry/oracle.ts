@@ -1,8 +1,8 @@
 import { RECOVERY_ID_GAP } from "#shared/lib/limits.ts";
-import type { Command, CommandOf } from "#shared/registry/commands.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";
-import type { RegisteredNode, EncryptedLogin } from "#shared/registry/records/node.ts";
+import type { RegisteredNode, EncryptedLogin } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -1121,7 +1121,7 @@ export class RegistryOracle {
     return accept({ uid });
   }
 
-  /** Models one host recovering the cluster from a registry copy. See shared/registry/recovery.ts. */
+  /** Models one host recovering the cluster from a registry copy. See shared/registry/build-recovered-state.ts. */
   recover({ uid, ...member }: JoiningMember & { readonly uid: number | null }): Expected {
     const comes = hostOf(member);
     if (this.removed.includes(comes.peer)) return reject("member_removed");

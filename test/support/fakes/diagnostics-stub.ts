@@ -1,4 +1,4 @@
-import type { Diagnostics } from "#agent/ports/issues.ts";
+import type { Diagnostics } from "#agent/ports/issues-and-diagnostics.ts";
 
 /** Stub for host diagnostics that reports nothing. Log queries echo their parameters. */
 export const DIAGNOSTICS_STUB: Diagnostics = {

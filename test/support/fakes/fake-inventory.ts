@@ -1,5 +1,5 @@
 import type { Inventory, StoragePaths } from "#agent/ports/inventory.ts";
-import type { HostFacts, StoragePath } from "#shared/model/hardware.ts";
+import type { HostFacts, StoragePath } from "#shared/model/host-facts.ts";
 
 type Listener = (facts: HostFacts) => void;
 

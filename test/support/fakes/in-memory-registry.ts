@@ -1,5 +1,5 @@
 import type { Commands } from "#agent/api/ports.ts";
-import { apiCommands } from "#agent/wiring/api-commands.ts";
+import { apiCommands } from "#agent/wiring/api-write-operations.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { joinProofs } from "#agent/credentials/join-proofs.ts";
 import type { Clock } from "#agent/ports/clock.ts";
@@ -9,12 +9,12 @@ import { IndexWaiters } from "#agent/cluster/registry/state/applied-index-waiter
 import { ChangeListeners } from "#agent/cluster/registry/state/change-listeners.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import type { Envelope } from "#shared/registry/envelope.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import type { Envelope } from "#shared/registry/command-envelope.ts";
 import { applyEntry } from "#shared/registry/apply-entry.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
-import { checkRulesLevel } from "#shared/registry/level-requirements.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import type { Change, RegistryState } from "#shared/registry/state.ts";
 import type { Topic } from "#shared/registry/tables.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";

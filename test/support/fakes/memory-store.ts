@@ -1,5 +1,5 @@
 import { copyOf, emptyContent, heldIn, storeWriters, type DiskContent } from "#test/support/store-content.ts";
-import { WriteFailed, type StoreDamaged, type StoreDisk, type Stores } from "#agent/ports/store.ts";
+import { WriteFailed, type StoreDamaged, type StoreDisk, type Stores } from "#agent/ports/cluster-stores.ts";
 
 /**
  * An in-memory disk that outlives the stores opened on it. An unsynced write is visible immediately, but `cutPower()`
@@ -35,7 +35,7 @@ export class MemoryDisk {
   }
 }
 
-/** Implements agent/ports/store.ts on a `MemoryDisk`. Passes the same contract tests as the real store. */
+/** Implements agent/ports/cluster-stores.ts on a `MemoryDisk`. Passes the same contract tests as the real store. */
 export function openMemoryStores(disk: MemoryDisk): Stores & { disk: StoreDisk } & AsyncDisposable {
   let failure: WriteFailed | null = null;
   /** As in the real store, all writes fail after the first failure. */

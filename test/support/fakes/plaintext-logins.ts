@@ -1,5 +1,5 @@
 import type { Logins } from "#agent/ports/database-logins.ts";
-import { inClearText } from "#shared/registry/queries/logins.ts";
+import { inClearText } from "#shared/registry/queries/database-login-encryption.ts";
 
 /** A `Logins` stub for tests that do not encrypt database credentials. */
 export const PLAINTEXT_LOGINS: Pick<Logins, "open" | "encrypt" | "status"> = {

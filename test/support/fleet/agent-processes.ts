@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { createInterface } from "node:readline";
 
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { freePorts } from "#test/support/fleet/free-port.ts";
 import { call, type ApiResponse, type CallOptions } from "#test/support/clients/http-client.ts";
 import { LoopbackSubnet } from "#test/support/fleet/loopback-subnet.ts";

@@ -1,10 +1,10 @@
 import { join } from "node:path";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { oncePerBoot } from "#agent/host/inventory/facts-cache.ts";
+import { oncePerBoot } from "#agent/host/inventory/slow-facts-cache.ts";
 import { LinuxMachine } from "#agent/host/inventory/system-reader.ts";
 import { readSlowFacts } from "#agent/host/inventory/slow-facts.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 import { Bundle } from "./agent-bundle.ts";
 

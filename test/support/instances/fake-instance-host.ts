@@ -1,7 +1,7 @@
 import type { TaskHandler } from "#agent/ports/jobs.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { exportOf } from "#shared/instances/exports.ts";
+import { exportOf } from "#shared/instances/export-lookup.ts";
 import {
   REMOTE_IMPORT_LOG_PREFIX,
   PREPARE_TRANSFER_TASK,
@@ -10,8 +10,8 @@ import {
 } from "#shared/instances/cross-cluster-moves.ts";
 import { SETTLE_TASK } from "#shared/instances/job-steps.ts";
 import { EXPORT_TASK, IMPORT_TASK, RECREATE_DISKS_TASK } from "#shared/instances/operation-plans.ts";
-import type { HostInstances, InstanceExport, InstanceReport } from "#shared/model/instances.ts";
-import type { CommandOf } from "#shared/registry/commands.ts";
+import type { HostInstances, InstanceExport, InstanceReport } from "#shared/model/instance-reports.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 interface Deps {

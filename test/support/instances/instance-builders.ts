@@ -1,7 +1,7 @@
-import type { Driver, Drivers } from "#agent/instances/drivers/driver.ts";
+import type { Driver, Drivers } from "#agent/instances/drivers/driver-interface.ts";
 import type { NewInstance } from "#shared/instances/operation-plans.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
-import { InstanceKind, type HostInstances } from "#shared/model/instances.ts";
+import { InstanceKind, type HostInstances } from "#shared/model/instance-reports.ts";
 import { versionOfLevel } from "#shared/registry/rules-level.ts";
 import { makeFacts } from "#test/support/host-facts-builder.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";

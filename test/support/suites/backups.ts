@@ -1,9 +1,9 @@
 import { describe, expect, test } from "vitest";
 
 import type { Backups } from "#agent/ports/registry-backup.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { encodeState } from "#shared/registry/snapshot.ts";
+import { encodeState } from "#shared/registry/snapshot-codec.ts";
 import { makeCluster, RegistryLog } from "#test/support/registry-log.ts";
 
 const IDENTITY: ClusterIdentity = { clusterId: "cluster-1", incarnation: 1, uid: 1, contacts: [] };

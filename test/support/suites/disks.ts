@@ -4,8 +4,8 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import type { DiskStore } from "#agent/instances/storage/disks/disk-store.ts";
-import type { InstancePaths } from "#agent/instances/drivers/driver.ts";
+import type { DiskStore } from "#agent/instances/storage/disks/disk-store-interface.ts";
+import type { InstancePaths } from "#agent/instances/drivers/driver-interface.ts";
 import { DisksLostError, InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import { ArchiveExtractor } from "#agent/instances/storage/archives/extractor.ts";
 import { adoptDirectory, renameDisks } from "#agent/instances/storage/received-disks.ts";

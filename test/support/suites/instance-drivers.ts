@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import type { Driver, LaunchSpec } from "#agent/instances/drivers/driver.ts";
+import type { Driver, LaunchSpec } from "#agent/instances/drivers/driver-interface.ts";
 
 /** Provides the instance driver under test and stops all its instances on disposal. */
 export interface DriverHarness extends AsyncDisposable {

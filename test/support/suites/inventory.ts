@@ -2,7 +2,7 @@ import { Value } from "typebox/value";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import type { Inventory } from "#agent/ports/inventory.ts";
-import { HostFacts } from "#shared/model/hardware.ts";
+import { HostFacts } from "#shared/model/host-facts.ts";
 
 export interface InventoryHarness extends AsyncDisposable {
   /** A started inventory that has collected all facts, on a host that changes only when the test changes it. */

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import type { ClusterIdentity, StoreDisk, Stores } from "#agent/ports/store.ts";
+import type { ClusterIdentity, StoreDisk, Stores } from "#agent/ports/cluster-stores.ts";
 import type { Entry, SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
 import { epochMs } from "#shared/lib/time.ts";
 
@@ -44,7 +44,7 @@ const IDENTITY: ClusterIdentity = {
   contacts: [{ peer: "a", meshAddrs: ["/ip4/10.0.0.1/tcp/9444"] }],
 };
 
-/** Contract tests for implementations of agent/ports/store.ts. */
+/** Contract tests for implementations of agent/ports/cluster-stores.ts. */
 export function storeSuite(name: string, make: () => Promise<StoreHarness>): void {
   describe(name, () => {
     let harness: StoreHarness;

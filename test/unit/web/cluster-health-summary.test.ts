@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import type { LiveHost, LiveSnapshot } from "#shared/contract/dashboard.ts";
-import type { Issue } from "#shared/contract/issues.ts";
+import type { Issue } from "#shared/contract/issues-and-diagnostics.ts";
 import { summarizeHealth } from "#web/data/formatting.ts";
 
 /** Builds a dashboard cluster status with one letter per voter. Uppercase voters are dead; `a` is the leader. */

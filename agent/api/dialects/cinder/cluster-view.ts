@@ -3,7 +3,7 @@ import { type Static, Type } from "typebox";
 import { described, each, Flag, Integer, object, orNull, Text } from "#agent/api/openapi/operation.ts";
 import { type Microversion, isAtLeast } from "#agent/api/openstack/microversions.ts";
 import { type EpochMs, isoMilliseconds } from "#shared/lib/time.ts";
-import type { ServiceClusterView } from "#shared/services/cluster-views.ts";
+import type { ServiceClusterView } from "#shared/services/service-cluster-views.ts";
 
 import { REPLICATION_SINCE } from "./microversions.ts";
 

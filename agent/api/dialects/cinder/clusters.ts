@@ -7,15 +7,15 @@ import { STATUS_MESSAGES } from "#agent/api/openstack/status-messages.ts";
 import { sendError } from "#agent/api/http/error-responses.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { type ServiceClusterView, serviceClusters } from "#shared/services/cluster-views.ts";
+import { type ServiceClusterView, serviceClusters } from "#shared/services/service-cluster-views.ts";
 
 import { bodyError } from "./body-errors.ts";
 import { toCinderError } from "./errors.ts";
-import { filterClusters, type Query, FILTER_QUERY } from "./filters.ts";
+import { filterClusters, type Query, FILTER_QUERY } from "./cluster-list-filters.ts";
 import { findCluster } from "./find-cluster.ts";
 import { READ, READ_CLUSTERS, defineRoutes, OPERATE } from "./route-access.ts";
 import { parseDisabledReason } from "./disabled-reason.ts";
-import { DisableBody, EnableBody } from "./schemas.ts";
+import { DisableBody, EnableBody } from "./body-schemas.ts";
 import { CLUSTERS_SINCE, versionOf } from "./microversions.ts";
 import { toDetail, toSummary, ChangedCluster, ClusterDetail, ClusterSummary } from "./cluster-view.ts";
 

@@ -1,8 +1,8 @@
 import { repr } from "#agent/api/openstack/python-repr.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import type { ServiceClusterView } from "#shared/services/cluster-views.ts";
+import type { ServiceClusterView } from "#shared/services/service-cluster-views.ts";
 
-import { matchesClusterName } from "./filters.ts";
+import { matchesClusterName } from "./cluster-list-filters.ts";
 
 /** The service binary preferred when a request names none. CLI clients always send it unless overridden. */
 export const DEFAULT_BINARY = "cinder-volume";

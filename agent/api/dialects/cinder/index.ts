@@ -6,7 +6,7 @@ import { trimBodies } from "#agent/api/http/trim-body-fields.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 import { clusterRoutes, pathNotFound } from "./clusters.ts";
-import type { CinderDeps } from "./deps.ts";
+import type { CinderDeps } from "./route-dependencies.ts";
 import { toCinderError } from "./errors.ts";
 import { READ } from "./route-access.ts";
 import { VOLUME } from "./microversions.ts";

@@ -3,7 +3,7 @@ import type { FastifyContextConfig } from "fastify";
 import { CHANGES_REGISTRY, READS_REGISTRY } from "#agent/api/http/access-control.ts";
 import { routePlugin } from "#agent/api/http/declare-route.ts";
 
-import type { CinderDeps } from "./deps.ts";
+import type { CinderDeps } from "./route-dependencies.ts";
 
 export const defineRoutes = routePlugin<CinderDeps>;
 

@@ -3,13 +3,13 @@ import { Type } from "typebox";
 import { each, object, orNull, returns, Text } from "#agent/api/openapi/operation.ts";
 import { isAtLeast, type Microversion } from "#agent/api/openstack/microversions.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { groupOf } from "#shared/registry/queries/groups.ts";
+import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { type ServiceClusterView, serviceClusters } from "#shared/services/cluster-views.ts";
+import { type ServiceClusterView, serviceClusters } from "#shared/services/service-cluster-views.ts";
 import { serviceClusterKey } from "#shared/services/schedulable.ts";
 import { hostServices, type HostService } from "#shared/services/host-services.ts";
 
-import { matchesClusterName, type Query } from "./filters.ts";
+import { matchesClusterName, type Query } from "./cluster-list-filters.ts";
 import { DEFAULT_BINARY } from "./find-cluster.ts";
 import { READ_CLUSTERS, WRITE, defineRoutes } from "./route-access.ts";
 import { BACKEND_STATES_SINCE, CLUSTERS_SINCE, versionOf } from "./microversions.ts";

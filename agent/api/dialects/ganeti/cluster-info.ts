@@ -10,14 +10,14 @@ import {
 } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { InstanceKind } from "#shared/model/instances.ts";
+import { InstanceKind } from "#shared/model/instance-reports.ts";
 import { hostParametersOf, policyOf } from "#shared/registry/queries/instance-policy.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 import { InstancePolicy } from "#shared/registry/records/instance-policy.ts";
 
 import { READ_INFO } from "./route-access.ts";
-import { DISK_PARAMETERS } from "./group-view.ts";
+import { DISK_PARAMETERS } from "./node-group-view.ts";
 import { hvparamsOf, HYPERVISORS, availableHypervisors } from "./hypervisors.ts";
 import { toNdparams } from "./node-view.ts";
 import { defineRoutes } from "./register-route.ts";

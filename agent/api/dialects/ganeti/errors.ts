@@ -1,6 +1,6 @@
 import { HTTP_STATUS, NOT_JSON, type RequestLine, type WireError } from "#agent/api/http/error-responses.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import { classOf } from "#shared/errors/classes.ts";
+import { classOf } from "#shared/errors/error-categories.ts";
 
 import { escapeHtml, toPythonJson } from "./python-json.ts";
 

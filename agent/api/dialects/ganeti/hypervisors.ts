@@ -6,7 +6,7 @@ import {
   parametersOf,
   typedParameters,
 } from "#shared/model/hypervisor-parameters.ts";
-import { INSTANCE_KINDS, type InstanceKind } from "#shared/model/instances.ts";
+import { INSTANCE_KINDS, type InstanceKind } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 /** Ganeti's hypervisor name for each instance kind. Clients reject other names. */

@@ -4,22 +4,22 @@ import { registerErrorFormat } from "#agent/api/http/error-responses.ts";
 import { trimBodies } from "#agent/api/http/trim-body-fields.ts";
 
 import { createResponseCache } from "./response-cache.ts";
-import { clusterRoutes } from "./cluster.ts";
+import { clusterRoutes } from "./cluster-config-routes.ts";
 import { toGanetiError } from "./errors.ts";
 import { filterRoutes } from "./job-filters.ts";
-import { groupRoutes } from "./groups.ts";
+import { groupRoutes } from "./node-groups.ts";
 import { infoRoutes } from "./cluster-info.ts";
 import { instanceExportRoutes } from "./instance-export.ts";
 import { instanceOperationRoutes } from "./instance-operations.ts";
 import { instanceRoutes } from "./instances.ts";
 import { jobRoutes } from "./jobs.ts";
 import { networkRoutes } from "./networks.ts";
-import { nodeChangeRoutes } from "./node-changes.ts";
-import { nodeMembershipRoutes } from "./node-membership.ts";
+import { nodeChangeRoutes } from "./node-modification-routes.ts";
+import { nodeMembershipRoutes } from "./node-add-remove-routes.ts";
 import { nodeMoveRoutes } from "./node-evacuation.ts";
 import { nodeRoutes } from "./nodes.ts";
-import { queryRoutes } from "./query.ts";
-import { rootRoutes } from "./discovery.ts";
+import { queryRoutes } from "./resource-query-routes.ts";
+import { rootRoutes } from "./api-discovery-routes.ts";
 import { type GanetiDeps, requireJsonContentType } from "./register-route.ts";
 import { storageRoutes } from "./node-storage.ts";
 

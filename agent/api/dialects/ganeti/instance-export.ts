@@ -1,15 +1,19 @@
 import type { Queries } from "#agent/api/ports.ts";
-import { planOnLeader } from "#shared/instances/placement-orders.ts";
+import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
 import { prepareInstance, sendInstance } from "#shared/instances/cross-cluster-moves.ts";
 import { deleteInstance, exportInstance } from "#shared/instances/operation-plans.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-import { queryValue } from "./query-params.ts";
-import { wrongAdminState, type InstanceOperation, instanceOpcodeRoutes } from "./instance-operation-route.ts";
-import { parsePlacement } from "./instance-spec.ts";
+import { queryValue } from "./url-query-params.ts";
+import {
+  wrongAdminState,
+  type InstanceOperation,
+  instanceOpcodeRoutes,
+} from "./register-instance-operation.ts";
+import { parsePlacement } from "./instance-spec-parser.ts";
 import { findNode } from "./name-lookup.ts";
-import type { OpcodeParams } from "./opcode-params.ts";
-import { unknownNode, wrongInput } from "./failure-steps.ts";
+import type { OpcodeParams } from "./opcode-param-validation.ts";
+import { unknownNode, wrongInput } from "./failing-job-steps.ts";
 import { defineRoutes } from "./register-route.ts";
 import { OPCODES } from "./opcodes.ts";
 import { OPERATE, WRITE } from "./route-access.ts";

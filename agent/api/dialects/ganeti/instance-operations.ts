@@ -2,8 +2,8 @@ import type { FastifyRequest } from "fastify";
 
 import { AnyObject, described, Flag, orNull, partial, Text } from "#agent/api/openapi/operation.ts";
 import { canMigrate, type MigrationMode } from "#shared/instances/move-plans.ts";
-import { planOnLeader, constraintsOf } from "#shared/instances/placement-orders.ts";
-import type { ReplaceDisksMode } from "#shared/instances/replace-disks.ts";
+import { planOnLeader, constraintsOf } from "#shared/instances/leader-placement-steps.ts";
+import type { ReplaceDisksMode } from "#shared/instances/rebuild-disk-mirror.ts";
 import type { InstancePlan } from "#shared/instances/job-steps.ts";
 import {
   changeInstance,
@@ -15,23 +15,27 @@ import {
   startInstance,
   stopInstance,
 } from "#shared/instances/operation-plans.ts";
-import { parseSizeMib } from "#shared/lib/sizes.ts";
-import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instances.ts";
+import { parseSizeMib } from "#shared/lib/parse-size.ts";
+import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
-import { queryFlag, queryValue, queryValues, optionalFlag } from "./query-params.ts";
+import { queryFlag, queryValue, queryValues, optionalFlag } from "./url-query-params.ts";
 import { badRequest } from "./errors.ts";
 import { WRITE, OPERATE } from "./route-access.ts";
-import { parseInstanceChanges, mergedParams } from "./instance-changes.ts";
-import { wrongAdminState, type InstanceOperation, instanceOpcodeRoutes } from "./instance-operation-route.ts";
-import { parseMigrationMode, parsePlacement } from "./instance-spec.ts";
+import { parseInstanceChanges, mergedParams } from "./instance-modification-parser.ts";
+import {
+  wrongAdminState,
+  type InstanceOperation,
+  instanceOpcodeRoutes,
+} from "./register-instance-operation.ts";
+import { parseMigrationMode, parsePlacement } from "./instance-spec-parser.ts";
 import { findInstance, instanceNameIn, instanceNotFound } from "./instances.ts";
 import { requireName } from "./name-lookup.ts";
 import type { OpcodeName } from "./opcodes.ts";
-import { pythonTypeName, type OpcodeParams } from "./opcode-params.ts";
-import { wrongInput, wrongState } from "./failure-steps.ts";
+import { pythonTypeName, type OpcodeParams } from "./opcode-param-validation.ts";
+import { wrongInput, wrongState } from "./failing-job-steps.ts";
 import { defineRoutes } from "./register-route.ts";
 import { submit, type OpcodeWork } from "./submit-job.ts";
 import { parametersOf, returnsJob } from "./operation-docs.ts";

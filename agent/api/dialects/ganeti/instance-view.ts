@@ -22,7 +22,7 @@ import {
   type InstanceView,
 } from "#shared/instances/status-views.ts";
 import { typedParameters } from "#shared/model/hypervisor-parameters.ts";
-import { groupOf } from "#shared/registry/queries/groups.ts";
+import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import type { Instance, InstanceNic } from "#shared/registry/records/instance.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 

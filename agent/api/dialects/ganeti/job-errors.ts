@@ -1,8 +1,8 @@
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import { classOf, type ErrorClass } from "#shared/errors/classes.ts";
+import { classOf, type ErrorClass } from "#shared/errors/error-categories.ts";
 import type { ErrorKind, Refusal } from "#shared/errors/kinds.ts";
 
-import { isSentence } from "./failure-steps.ts";
+import { isSentence } from "./failing-job-steps.ts";
 
 /** The result of a failed opcode. */
 export type JobError = readonly [type: string, about: readonly [text: string, errorClass?: string]];

@@ -5,16 +5,16 @@ import { Value } from "typebox/value";
 import { each, Integer, object, partial, returns, Text } from "#agent/api/openapi/operation.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { isMalformed } from "#shared/lib/record-filter.ts";
+import { isMalformed } from "#shared/lib/ganeti-query-filter.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
 import { filtersInOrder } from "#shared/registry/queries/job-filters.ts";
 import type { JobFilter } from "#shared/registry/records/job-filter.ts";
 
-import { queryFlag } from "./query-params.ts";
+import { queryFlag } from "./url-query-params.ts";
 import { badRequest } from "./errors.ts";
 import { READ_FILTERS, WRITE } from "./route-access.ts";
-import { wrongType, type OpcodeParams } from "./opcode-params.ts";
+import { wrongType, type OpcodeParams } from "./opcode-param-validation.ts";
 import { defineRoutes } from "./register-route.ts";
 import { returnsList } from "./operation-docs.ts";
 

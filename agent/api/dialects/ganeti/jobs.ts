@@ -6,15 +6,15 @@ import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { jobOf, listedJobs } from "#shared/jobs/job-list.ts";
-import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 
-import { queryFlag } from "./query-params.ts";
-import { readGetBody } from "./get-request-body.ts";
+import { queryFlag } from "./url-query-params.ts";
+import { readGetBody } from "./http-get-body-parser.ts";
 import { badRequest } from "./errors.ts";
 import { READ_JOB, READ_JOBS, WAIT, OPERATE } from "./route-access.ts";
 import { logOf, toFullJob, toJob, JobView, LogEntries } from "./job-view.ts";
-import type { OpcodeParams } from "./opcode-params.ts";
+import type { OpcodeParams } from "./opcode-param-validation.ts";
 import { defineRoutes } from "./register-route.ts";
 import { returnsList } from "./operation-docs.ts";
 

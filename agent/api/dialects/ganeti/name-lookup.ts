@@ -3,8 +3,8 @@ import type { FastifyRequest } from "fastify";
 import type { Queries } from "#agent/api/ports.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { GROUP_NAME_CHARS_MAX, INSTANCE_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
-import { allGroups } from "#shared/registry/queries/groups.ts";
-import type { NodeGroup } from "#shared/registry/records/group.ts";
+import { allGroups } from "#shared/registry/queries/host-groups.ts";
+import type { NodeGroup } from "#shared/registry/records/host-group.ts";
 import type { Network } from "#shared/registry/records/network.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 

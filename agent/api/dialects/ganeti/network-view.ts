@@ -12,7 +12,7 @@ import {
 } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { offsetInSubnet } from "#shared/lib/ipv4.ts";
-import { groupByUuid } from "#shared/registry/queries/groups.ts";
+import { groupByUuid } from "#shared/registry/queries/host-groups.ts";
 import {
   instancesIn,
   networksByName,

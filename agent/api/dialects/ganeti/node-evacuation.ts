@@ -4,17 +4,21 @@ import { isDryRun } from "#agent/api/http/dry-run.ts";
 import { each, orNull, Text } from "#agent/api/openapi/operation.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { canMigrate, evacuateHost } from "#shared/instances/move-plans.ts";
-import { planOnLeader, constraintsOf, type PlacementRequest } from "#shared/instances/placement-orders.ts";
+import {
+  planOnLeader,
+  constraintsOf,
+  type PlacementRequest,
+} from "#shared/instances/leader-placement-steps.ts";
 import { instancesByName } from "#shared/registry/queries/instances.ts";
 
-import { queryFlag, queryValue } from "./query-params.ts";
+import { queryFlag, queryValue } from "./url-query-params.ts";
 import { badRequest } from "./errors.ts";
 import { OPERATE } from "./route-access.ts";
-import { parseMigrationMode, parsePlacement } from "./instance-spec.ts";
+import { parseMigrationMode, parsePlacement } from "./instance-spec-parser.ts";
 import { findNode, nodeNameIn } from "./name-lookup.ts";
 import type { OpcodeName } from "./opcodes.ts";
-import { parseOpcodeParams, type OpcodeParams } from "./opcode-params.ts";
-import { unknownNode, wrongState } from "./failure-steps.ts";
+import { parseOpcodeParams, type OpcodeParams } from "./opcode-param-validation.ts";
+import { unknownNode, wrongState } from "./failing-job-steps.ts";
 import { defineRoutes } from "./register-route.ts";
 import { submit, type OpcodeWork } from "./submit-job.ts";
 import { NODE_PARAMS, opcodeJob, parametersOf, returnsJob } from "./operation-docs.ts";

@@ -5,12 +5,12 @@ import type { Queries } from "#agent/api/ports.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import { queryFlag, splitCommaList, queryValue } from "./query-params.ts";
+import { queryFlag, splitCommaList, queryValue } from "./url-query-params.ts";
 import { badRequest } from "./errors.ts";
 import { WAIT, OPERATE } from "./route-access.ts";
 import { findNode, nodeNameIn } from "./name-lookup.ts";
 import { factsOf, storageOf, toMib } from "./node-view.ts";
-import { parseOpcodeParams } from "./opcode-params.ts";
+import { parseOpcodeParams } from "./opcode-param-validation.ts";
 import { defineRoutes } from "./register-route.ts";
 import { submit } from "./submit-job.ts";
 import { flagParam, returnsJob } from "./operation-docs.ts";

@@ -15,8 +15,8 @@ import {
 import type { Queries } from "#agent/api/ports.ts";
 import { liveReportOf } from "#shared/instances/cluster-view.ts";
 import { isRunning } from "#shared/instances/status-views.ts";
-import type { HostFacts, StoragePath } from "#shared/model/hardware.ts";
-import { groupOf } from "#shared/registry/queries/groups.ts";
+import type { HostFacts, StoragePath } from "#shared/model/host-facts.ts";
+import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { hostParametersOf } from "#shared/registry/queries/instance-policy.ts";
 import { NO_LOAD, type HostLoad } from "#shared/registry/queries/instances.ts";
 import type { HostParameters } from "#shared/registry/records/instance-policy.ts";

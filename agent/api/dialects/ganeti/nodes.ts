@@ -2,11 +2,11 @@ import type { FastifyRequest } from "fastify";
 
 import { returns } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
-import { byText } from "#shared/lib/canonical-order.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import { queryFlag } from "./query-params.ts";
+import { queryFlag } from "./url-query-params.ts";
 import { READ_NODES } from "./route-access.ts";
 import { requireNode, findNode, nodeNameIn } from "./name-lookup.ts";
 import { toNode, NodeView } from "./node-view.ts";

@@ -1,7 +1,7 @@
 import { Type } from "typebox";
 
 import { TOKEN_NOTE_CHARS_MAX, TOKEN_TTL_MS_MAX } from "#shared/registry/limits.ts";
-import { AllocPolicy } from "#shared/registry/records/group.ts";
+import { AllocPolicy } from "#shared/registry/records/host-group.ts";
 
 import { INSTANCE_OPCODES } from "./instance-opcodes.ts";
 import { AnyObject, Flag, Text, Texts, type Opcode } from "./opcode-schema.ts";

@@ -15,7 +15,7 @@ import { unsupportedMedia } from "./errors.ts";
 import { toPythonJson } from "./python-json.ts";
 import { type OpcodeDetails, opcodeJob } from "./operation-docs.ts";
 import type { OpcodeName } from "./opcodes.ts";
-import { type OpcodeParams, parseOpcodeParams } from "./opcode-params.ts";
+import { type OpcodeParams, parseOpcodeParams } from "./opcode-param-validation.ts";
 import { type OpcodeWork, submit } from "./submit-job.ts";
 
 /** Returns a value to serialize, or an already serialized buffer. */

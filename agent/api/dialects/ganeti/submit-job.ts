@@ -5,13 +5,13 @@ import { contentEtag } from "#agent/api/http/response-cache.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { JobEnd } from "#shared/registry/records/job.ts";
 
-import { queryFlag, queryValue } from "./query-params.ts";
+import { queryFlag, queryValue } from "./url-query-params.ts";
 import { badRequest } from "./errors.ts";
 import type { OpcodeName } from "./opcodes.ts";
-import type { OpcodeParams } from "./opcode-params.ts";
+import type { OpcodeParams } from "./opcode-param-validation.ts";
 
 /** An opcode with the commands and steps that implement it. */
 export interface OpcodeWork {

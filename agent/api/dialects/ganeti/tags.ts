@@ -2,12 +2,12 @@ import type { FastifyRequest, FastifyContextConfig } from "fastify";
 
 import { described, orNull, returns, Texts } from "#agent/api/openapi/operation.ts";
 import type { Jobs } from "#agent/api/ports.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 
-import { queryValues } from "./query-params.ts";
+import { queryValues } from "./url-query-params.ts";
 import { badRequest } from "./errors.ts";
 import { WRITE } from "./route-access.ts";
-import { wrongType } from "./opcode-params.ts";
+import { wrongType } from "./opcode-param-validation.ts";
 import type { GanetiRoute } from "./register-route.ts";
 import { submit } from "./submit-job.ts";
 import { returnsJob } from "./operation-docs.ts";

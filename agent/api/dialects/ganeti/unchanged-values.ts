@@ -1,4 +1,4 @@
-import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
 
 /**
  * Returns whether `given` only repeats current values. Clients send whole records back after editing one field, so

@@ -1,7 +1,7 @@
-import type { ElasticOrder } from "#shared/elastic/action-orders.ts";
+import type { ElasticOrder } from "#shared/elastic/action-job-specs.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 
-import type { SenlinDeps } from "./deps.ts";
+import type { SenlinDeps } from "./route-dependencies.ts";
 import type { Values } from "./body-validation.ts";
 
 /** Builds the planner order for a cluster's current state. Throws if the action is invalid in that state. */

@@ -11,14 +11,14 @@ import {
   Texts,
 } from "#agent/api/openapi/operation.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import { byText } from "#shared/lib/canonical-order.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { deterministicId } from "#shared/registry/queries/elastic.ts";
-import type { PendingNodeRemoval } from "#shared/registry/records/pending-node-removal.ts";
+import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
+import type { PendingNodeRemoval } from "#shared/registry/records/pending-elastic-node-removal.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-import { projectOf, pythonTime, timeOf } from "./views.ts";
+import { projectOf, pythonTime, timeOf } from "./response-views.ts";
 import { OWNED } from "./operation-docs.ts";
 
 type State = Readonly<RegistryState>;

@@ -2,7 +2,7 @@ import { MicroversionError, versionText } from "#agent/api/openstack/microversio
 import { STATUS_MESSAGES } from "#agent/api/openstack/status-messages.ts";
 import { HTTP_STATUS, type WireError } from "#agent/api/http/error-responses.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
-import { classOf } from "#shared/errors/classes.ts";
+import { classOf } from "#shared/errors/error-categories.ts";
 
 import { CLUSTERING } from "./microversions.ts";
 

@@ -5,16 +5,16 @@ import { registerErrorFormat } from "#agent/api/http/error-responses.ts";
 import { trimBodies } from "#agent/api/http/trim-body-fields.ts";
 
 import { serviceInfoRoutes } from "./service-info.ts";
-import { actionRoutes } from "./actions.ts";
-import { clusterRoutes } from "./clusters.ts";
-import type { SenlinDeps } from "./deps.ts";
+import { actionRoutes } from "./action-and-event-routes.ts";
+import { clusterRoutes } from "./elastic-clusters.ts";
+import type { SenlinDeps } from "./route-dependencies.ts";
 import { RouteNotFound, toSenlinError } from "./errors.ts";
 import { READ } from "./route-access.ts";
-import { nodeRoutes } from "./nodes.ts";
+import { nodeRoutes } from "./elastic-nodes.ts";
 import { profileRoutes, policyRoutes } from "./profiles-and-policies.ts";
-import { receiverRoutes, webhookRoutes } from "./receivers.ts";
+import { receiverRoutes, webhookRoutes } from "./webhook-receivers.ts";
 import { CLUSTERING } from "./microversions.ts";
-import { typeRoutes } from "./spec-type-routes.ts";
+import { typeRoutes } from "./profile-policy-type-routes.ts";
 import { versionRoutes } from "./version-discovery.ts";
 
 /** The Senlin clusters API: docs/api/senlin.md. Requests for `/v1` that name the clustering service are routed to `/clustering/v1`. */

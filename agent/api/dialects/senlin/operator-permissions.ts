@@ -1,7 +1,7 @@
 import type { FastifyRequest } from "fastify";
 
 import { AppError } from "#shared/errors/app-error.ts";
-import type { ElasticOrder } from "#shared/elastic/action-orders.ts";
+import type { ElasticOrder } from "#shared/elastic/action-job-specs.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 

@@ -5,21 +5,21 @@ import { repr } from "#agent/api/openstack/python-repr.ts";
 import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { colocationNodes, profilesColocatedWith } from "#shared/elastic/colocation.ts";
-import { SpecValidationError } from "#shared/elastic/spec-schema.ts";
+import { SpecValidationError } from "#shared/elastic/spec-property-resolver.ts";
 import { findUnknownLocations } from "#shared/elastic/regions.ts";
-import { laterPropertyIn } from "#shared/elastic/types/load-balancing-policy.ts";
+import { laterPropertyIn } from "#shared/elastic/spec-types/load-balancing-policy.ts";
 import {
   specTypeNameOf,
   validatePolicy,
   policyType,
   profileType,
   propertiesOf,
-} from "#shared/elastic/spec-validation.ts";
-import { validateFlavor, validateProfile } from "#shared/elastic/node-template.ts";
+} from "#shared/elastic/profile-policy-validation.ts";
+import { validateFlavor, validateProfile } from "#shared/elastic/profile-instance-template.ts";
 import { MASK, withoutSecrets } from "#shared/lib/mask-secrets.ts";
 import { levelOfVersion } from "#shared/registry/rules-level.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import type { Policy, Profile } from "#shared/registry/records/profile.ts";
+import type { Policy, Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import { badRequest, senlinError } from "./errors.ts";
@@ -36,7 +36,7 @@ import {
   unwrapBody,
   type Values,
 } from "./body-validation.ts";
-import { toPolicy, toProfile, PolicyView, ProfileView } from "./views.ts";
+import { toPolicy, toProfile, PolicyView, ProfileView } from "./response-views.ts";
 import { exchanges, queryOf, returnsList, returnsOne } from "./operation-docs.ts";
 
 const SPEC_LISTING: Listing<Policy> = {

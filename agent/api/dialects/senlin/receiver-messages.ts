@@ -1,15 +1,15 @@
 import type { FastifyRequest } from "fastify";
 
 import { writeContext } from "#agent/api/http/caller-context.ts";
-import { clusterSubject } from "#shared/elastic/action-orders.ts";
-import type { Receiver } from "#shared/registry/records/receiver.ts";
+import { clusterSubject } from "#shared/elastic/action-job-specs.ts";
+import type { Receiver } from "#shared/registry/records/elastic-webhook-receiver.ts";
 
-import { parseMessageOrder } from "./cluster-actions.ts";
-import type { SenlinDeps } from "./deps.ts";
+import { parseMessageOrder } from "./cluster-action-parsers.ts";
+import type { SenlinDeps } from "./route-dependencies.ts";
 import { badRequest } from "./errors.ts";
 import { findResource } from "./find-resource.ts";
 import { BODY_SCHEMAS } from "./body-schemas.ts";
-import { queuedJobSpec } from "./action-queue.ts";
+import { queuedJobSpec } from "./queued-job-spec.ts";
 import { validateFields, isMap, mapField, stringField } from "./body-validation.ts";
 
 /** Maximum queued messages per cluster. */

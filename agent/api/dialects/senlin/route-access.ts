@@ -7,7 +7,7 @@ import type { Topic } from "#shared/registry/tables.ts";
 
 import { senlinError } from "./errors.ts";
 import { hasMicroversion, versionOf } from "./microversions.ts";
-import type { SenlinDeps } from "./deps.ts";
+import type { SenlinDeps } from "./route-dependencies.ts";
 
 export const defineRoutes = routePlugin<SenlinDeps>;
 

@@ -3,7 +3,7 @@ import { epochMs } from "#shared/lib/time.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 
 import { ADMIN, READ, defineRoutes } from "./route-access.ts";
-import { timeOf } from "./views.ts";
+import { timeOf } from "./response-views.ts";
 import { returnsList, returnsOne, under } from "./operation-docs.ts";
 
 const BINARY = "muster-agent";

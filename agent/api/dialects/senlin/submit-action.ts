@@ -5,16 +5,16 @@ import { baseUrl } from "#agent/api/openstack/base-url.ts";
 import type { WriteContext } from "#agent/api/ports.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
-import type { ActionRequest } from "#shared/elastic/action-orders.ts";
+import type { ActionRequest } from "#shared/elastic/action-job-specs.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import { simulateJob } from "#shared/planner/planner.ts";
+import { simulateJob } from "#shared/planner/job-planner.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-import type { SenlinDeps } from "./deps.ts";
+import type { SenlinDeps } from "./route-dependencies.ts";
 import { senlinError } from "./errors.ts";
 
 /** Submit attempts when the cluster changes concurrently. One competing request succeeds per round. */

@@ -3,8 +3,8 @@ import { Type } from "typebox";
 import { ChangedCluster, ClusterDetail, ClusterSummary } from "#agent/api/dialects/cinder/cluster-view.ts";
 import { ServiceView } from "#agent/api/dialects/cinder/services.ts";
 import { VersionView } from "#agent/api/dialects/cinder/version-discovery.ts";
-import { ProjectView, TokenView } from "#agent/api/dialects/identity/token-view.ts";
-import type { ApiDescription } from "#agent/api/openapi/api-description.ts";
+import { ProjectView, TokenView } from "#agent/api/dialects/openstack-identity/token-view.ts";
+import type { ApiDescription } from "#agent/api/openapi/api-description-types.ts";
 import { described, Integer, object, Text } from "#agent/api/openapi/operation.ts";
 
 /** Routes that only return an explanatory error. */

@@ -1,5 +1,5 @@
 import { InfoView } from "#agent/api/dialects/ganeti/cluster-info.ts";
-import { GroupView } from "#agent/api/dialects/ganeti/group-view.ts";
+import { GroupView } from "#agent/api/dialects/ganeti/node-group-view.ts";
 import { InstanceResponse } from "#agent/api/dialects/ganeti/instance-view.ts";
 import { NewInstanceBody } from "#agent/api/dialects/ganeti/instances.ts";
 import { FilterRule, FilterView } from "#agent/api/dialects/ganeti/job-filters.ts";
@@ -7,9 +7,9 @@ import { JobView } from "#agent/api/dialects/ganeti/job-view.ts";
 import { NetworkView } from "#agent/api/dialects/ganeti/network-view.ts";
 import { NodeView } from "#agent/api/dialects/ganeti/node-view.ts";
 import { Reference } from "#agent/api/dialects/ganeti/operation-docs.ts";
-import { RESOURCES } from "#agent/api/dialects/ganeti/query-resources.ts";
-import { FieldView, QueryResult } from "#agent/api/dialects/ganeti/query.ts";
-import type { ApiDescription } from "#agent/api/openapi/api-description.ts";
+import { RESOURCES } from "#agent/api/dialects/ganeti/resource-query-fields.ts";
+import { FieldView, QueryResult } from "#agent/api/dialects/ganeti/resource-query-routes.ts";
+import type { ApiDescription } from "#agent/api/openapi/api-description-types.ts";
 import { described, Integer, object, Text } from "#agent/api/openapi/operation.ts";
 import { InstancePolicy } from "#shared/registry/records/instance-policy.ts";
 

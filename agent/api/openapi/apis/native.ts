@@ -1,14 +1,14 @@
-import type { ApiDescription } from "#agent/api/openapi/api-description.ts";
+import type { ApiDescription } from "#agent/api/openapi/api-description-types.ts";
 import * as audit from "#shared/contract/audit.ts";
 import * as authority from "#shared/contract/certificate-authority.ts";
 import * as dashboard from "#shared/contract/dashboard.ts";
 import * as databases from "#shared/contract/databases.ts";
 import * as instances from "#shared/contract/instances.ts";
-import * as issues from "#shared/contract/issues.ts";
+import * as issues from "#shared/contract/issues-and-diagnostics.ts";
 import * as jobs from "#shared/contract/jobs.ts";
 import * as loginTokens from "#shared/contract/login-tokens.ts";
-import * as native from "#shared/contract/native.ts";
-import * as revocation from "#shared/contract/revocation.ts";
+import * as native from "#shared/contract/native-api.ts";
+import * as revocation from "#shared/contract/user-revocation.ts";
 import * as services from "#shared/contract/services.ts";
 
 const { NativeError, ...contract } = native;

@@ -1,11 +1,15 @@
 import { Type } from "typebox";
 
-import { RouterView, StorageView } from "#agent/api/dialects/orchestrator/cluster-status.ts";
-import { ShardingView } from "#agent/api/dialects/orchestrator/sharding.ts";
-import { ConfigurationView, NodeView, ReplicaView } from "#agent/api/dialects/orchestrator/wire-format.ts";
-import type { ApiDescription } from "#agent/api/openapi/api-description.ts";
+import { RouterView, StorageView } from "#agent/api/dialects/tarantool-orchestrator/cluster-status.ts";
+import { ShardingView } from "#agent/api/dialects/tarantool-orchestrator/sharding.ts";
+import {
+  ConfigurationView,
+  NodeView,
+  ReplicaView,
+} from "#agent/api/dialects/tarantool-orchestrator/response-views.ts";
+import type { ApiDescription } from "#agent/api/openapi/api-description-types.ts";
 import { described, Integer, object, Text } from "#agent/api/openapi/operation.ts";
-import { NewZone, ZoneWeights } from "#shared/contract/orchestrator.ts";
+import { NewZone, ZoneWeights } from "#shared/contract/tarantool-orchestrator.ts";
 
 export const ORCHESTRATOR: ApiDescription = {
   title: "muster's orchestrator API",

@@ -1,17 +1,17 @@
-import { ActionView } from "#agent/api/dialects/redis/database-actions.ts";
-import { BdbView } from "#agent/api/dialects/redis/database-view.ts";
-import { BdbBody } from "#agent/api/dialects/redis/database-spec.ts";
-import { BootstrapView } from "#agent/api/dialects/redis/bootstrap.ts";
-import { ClusterView } from "#agent/api/dialects/redis/cluster.ts";
-import { ErrorBody } from "#agent/api/dialects/redis/errors.ts";
-import { LicenseView } from "#agent/api/dialects/redis/license.ts";
-import { NodeStatusView } from "#agent/api/dialects/redis/node-status.ts";
-import { NodeView } from "#agent/api/dialects/redis/nodes.ts";
-import { PolicyView } from "#agent/api/dialects/redis/cluster-policy.ts";
-import { RoleView } from "#agent/api/dialects/redis/user-roles.ts";
-import { BootstrapBody } from "#agent/api/dialects/redis/bootstrap-schemas.ts";
-import { UserView } from "#agent/api/dialects/redis/users.ts";
-import type { ApiDescription } from "#agent/api/openapi/api-description.ts";
+import { ActionView } from "#agent/api/dialects/redis-enterprise/database-action-view.ts";
+import { BdbView } from "#agent/api/dialects/redis-enterprise/database-response-schemas.ts";
+import { BdbBody } from "#agent/api/dialects/redis-enterprise/database-spec.ts";
+import { BootstrapView } from "#agent/api/dialects/redis-enterprise/bootstrap.ts";
+import { ClusterView } from "#agent/api/dialects/redis-enterprise/cluster.ts";
+import { ErrorBody } from "#agent/api/dialects/redis-enterprise/errors.ts";
+import { LicenseView } from "#agent/api/dialects/redis-enterprise/license.ts";
+import { NodeStatusView } from "#agent/api/dialects/redis-enterprise/node-status.ts";
+import { NodeView } from "#agent/api/dialects/redis-enterprise/nodes.ts";
+import { PolicyView } from "#agent/api/dialects/redis-enterprise/cluster-policy.ts";
+import { RoleView } from "#agent/api/dialects/redis-enterprise/user-roles.ts";
+import { BootstrapBody } from "#agent/api/dialects/redis-enterprise/bootstrap-schemas.ts";
+import { UserView } from "#agent/api/dialects/redis-enterprise/users.ts";
+import type { ApiDescription } from "#agent/api/openapi/api-description-types.ts";
 import { RecoveryOutline } from "#shared/contract/bootstrap.ts";
 
 export const REDIS: ApiDescription = {

@@ -4,7 +4,7 @@ import {
   NodeActionBody,
   NodeOperationBody,
 } from "#agent/api/dialects/senlin/operation-docs.ts";
-import { SpecTypeView, TypeName } from "#agent/api/dialects/senlin/spec-type-routes.ts";
+import { SpecTypeView, TypeName } from "#agent/api/dialects/senlin/profile-policy-type-routes.ts";
 import { VersionView } from "#agent/api/dialects/senlin/version-discovery.ts";
 import {
   BindingView,
@@ -13,8 +13,8 @@ import {
   PolicyView,
   ProfileView,
   ReceiverView,
-} from "#agent/api/dialects/senlin/views.ts";
-import type { ApiDescription } from "#agent/api/openapi/api-description.ts";
+} from "#agent/api/dialects/senlin/response-views.ts";
+import type { ApiDescription } from "#agent/api/openapi/api-description-types.ts";
 import { described, Integer, object, Text } from "#agent/api/openapi/operation.ts";
 const BASE = "/clustering/v1";
 

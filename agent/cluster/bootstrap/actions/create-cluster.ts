@@ -1,13 +1,13 @@
 import { randomUUID } from "node:crypto";
 
 import { rollBack } from "./roll-back.ts";
-import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import { preflight } from "#agent/cluster/bootstrap/preflight/preflight.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
-import type { CommandOf } from "#shared/registry/commands.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { POLICY_DEFAULT } from "#shared/registry/records/cluster.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 

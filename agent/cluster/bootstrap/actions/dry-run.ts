@@ -1,7 +1,7 @@
 import { dryRunJoin } from "./join-cluster.ts";
 import { dryRunRecovery } from "./recover-cluster.ts";
 import { timeLimit } from "#agent/cluster/bootstrap/attempt/timeouts.ts";
-import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import { AttemptFailed, failureOf } from "#agent/cluster/bootstrap/attempt/failure.ts";
 import { runUnrecorded } from "#agent/cluster/bootstrap/attempt/step-recorder.ts";
 import { inspectDirectory } from "#agent/cluster/bootstrap/preflight/check-directory.ts";

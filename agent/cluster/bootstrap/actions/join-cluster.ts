@@ -1,5 +1,5 @@
 import { rollBack } from "./roll-back.ts";
-import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import { withRetries } from "#agent/cluster/bootstrap/attempt/retry.ts";
 import {
   authenticate,
@@ -9,10 +9,10 @@ import {
   type AuthenticatedCluster,
 } from "#agent/cluster/bootstrap/joining/join-client.ts";
 import { createJoinProver } from "#agent/cluster/bootstrap/joining/client-auth.ts";
-import { tryMembers } from "#agent/cluster/bootstrap/joining/contact-members.ts";
+import { tryMembers } from "#agent/cluster/bootstrap/joining/try-each-member.ts";
 import { preflight, type Preflight } from "#agent/cluster/bootstrap/preflight/preflight.ts";
 import type { JoinResult } from "#agent/cluster/bootstrap/protocol/join-messages.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { NonMemberChannel } from "#agent/ports/mesh-transport.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -31,7 +31,7 @@ import type { NewMember } from "#shared/registry/records/member.ts";
 //   and applies shared/registry/reducers/join-admission.ts.
 // 4. The sponsor commits `member.add` and returns the cluster identity, the uid and the peers. A dry run stops before
 //   this step.
-// 5. agent/wiring/participation.ts saves the identity and pulls the log. Once the log contains this host's join,
+// 5. agent/wiring/cluster-membership-sync.ts saves the identity and pulls the log. Once the log contains this host's join,
 //   agent/cluster/bootstrap/joining/member-record-updater.ts marks the member `active`.
 
 const CATCH_UP_TIMEOUT_MS = 60_000;

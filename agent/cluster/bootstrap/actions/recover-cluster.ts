@@ -1,17 +1,17 @@
 import { randomUUID } from "node:crypto";
 
-import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import { preflight, type Preflight } from "#agent/cluster/bootstrap/preflight/preflight.ts";
 import {
   findRecoverySource,
   type RecoverySource,
 } from "#agent/cluster/bootstrap/recovery/find-registry-copies.ts";
 import type { LocalRegistryCopy } from "#agent/ports/registry.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import { buildRecoveryPlan, type RecoveryPlan } from "#shared/cluster/bootstrap/recovery-planning.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { recoverState } from "#shared/registry/recovery.ts";
+import { recoverState } from "#shared/registry/build-recovered-state.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 // Steps of a recovery, starting at `POST /v1/bootstrap/recover_cluster`:
@@ -20,9 +20,9 @@ import type { RegistryState } from "#shared/registry/state.ts";
 //   the REST API would expose password verifiers to a TLS terminator.
 // 2. shared/cluster/bootstrap/recovery-planning.ts chooses a copy. A copy has its whole log applied, including entries not known to be
 //   committed. A backup is written.
-// 3. shared/registry/recovery.ts builds the new state. agent/cluster/registry/registry-node.ts writes it with the identity, the term
+// 3. shared/registry/build-recovered-state.ts builds the new state. agent/cluster/registry/registry-node.ts writes it with the identity, the term
 //   and an empty log in one batch.
-// 4. Only then does agent/wiring/participation.ts use the new incarnation on the mesh. Former members detect it through a refused
+// 4. Only then does agent/wiring/cluster-membership-sync.ts use the new incarnation on the mesh. Former members detect it through a refused
 //   handshake or by polling (agent/cluster/bootstrap/leaving/removal-detector.ts), and shared/cluster/bootstrap/split-brain.ts decides
 //   whether they yield to it.
 

@@ -1,4 +1,4 @@
-import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 
 /** Undoes a bootstrap attempt's local changes. Never rejects: the next attempt or start retries a failed rollback. */
 export async function rollBack({ runtime, log }: Pick<BootstrapDeps, "runtime" | "log">): Promise<void> {

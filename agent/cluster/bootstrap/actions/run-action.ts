@@ -1,9 +1,9 @@
 import { createCluster } from "./create-cluster.ts";
 import { joinCluster } from "./join-cluster.ts";
 import { recoverCluster } from "./recover-cluster.ts";
-import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import { withRetries } from "#agent/cluster/bootstrap/attempt/retry.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import type { BootstrapAction } from "#shared/cluster/bootstrap/state-machine.ts";
 

@@ -1,4 +1,4 @@
-import { rankedContacts } from "./member-contacts.ts";
+import { rankedContacts } from "./rank-member-contacts.ts";
 import { encodeToken } from "#agent/cluster/bootstrap/protocol/join-token-encoding.ts";
 import type { TokenSecrets } from "#agent/ports/credentials.ts";
 import type { Registry, SubmitOptions } from "#agent/ports/registry.ts";

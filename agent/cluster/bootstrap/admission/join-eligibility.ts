@@ -1,13 +1,13 @@
 import type { JoinHello } from "#agent/cluster/bootstrap/protocol/join-messages.ts";
-import { isSameClusterName } from "#shared/cluster/bootstrap/cluster-name.ts";
+import { isSameClusterName } from "#shared/cluster/bootstrap/compare-cluster-names.ts";
 import { isOlder, isRedisEnterpriseVersion } from "#shared/lib/compare-versions.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
-import { tokenStateOf } from "#shared/registry/queries/tokens.ts";
+import { tokenStateOf } from "#shared/registry/queries/join-tokens.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import type { JoinToken } from "#shared/registry/records/token.ts";
+import type { JoinToken } from "#shared/registry/records/join-token.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 export interface ClusterView {

@@ -1,6 +1,6 @@
 import { Value } from "typebox/value";
 
-import { rankedContacts } from "./member-contacts.ts";
+import { rankedContacts } from "./rank-member-contacts.ts";
 import { logTime, refuseIneligible, unresponsiveNameHolderError, tokenRefusal } from "./join-eligibility.ts";
 import { refuseKnownKey, type KnownKeyDeps } from "./duplicate-key-check.ts";
 import { authRateLimitKeys } from "./auth-rate-limits.ts";
@@ -20,15 +20,15 @@ import {
 import { protocolViolation, receive } from "#agent/cluster/bootstrap/protocol/receive-message.ts";
 import type { LoginThrottle, JoinProofs, Scram } from "#agent/ports/credentials.ts";
 import type { Log } from "#agent/ports/log.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { NonMemberChannel } from "#agent/ports/mesh-transport.ts";
 import { clockOffsetMs } from "#shared/cluster/bootstrap/clock-offset.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { Refusal } from "#shared/errors/kinds.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { JOIN_CLOCK_OFFSET_MS_MAX, JOIN_FRAME_BYTES_MAX } from "#shared/lib/limits.ts";
-import type { CommandOf } from "#shared/registry/commands.ts";
-import type { Expectation } from "#shared/registry/envelope.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
+import type { Expectation } from "#shared/registry/command-envelope.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
 import { NewMember } from "#shared/registry/records/member.ts";
 import { checkAdmission } from "#shared/registry/reducers/join-admission.ts";

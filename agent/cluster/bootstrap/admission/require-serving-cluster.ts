@@ -1,5 +1,5 @@
 import type { Registry } from "#agent/ports/registry.ts";
-import type { ClusterIdentity, IdentityStore } from "#agent/ports/store.ts";
+import type { ClusterIdentity, IdentityStore } from "#agent/ports/cluster-stores.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 export interface ServedClusterDeps {

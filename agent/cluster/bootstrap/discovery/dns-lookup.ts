@@ -2,7 +2,7 @@ import { isIP } from "node:net";
 import { lookup } from "node:dns/promises";
 
 import { raceAbort } from "#agent/lib/timeouts.ts";
-import { parseNodeAddress } from "./node-address.ts";
+import { parseNodeAddress } from "./parse-peer-address.ts";
 
 const ADDRESSES_PER_NAME_MAX = 16;
 const DNS_TIMEOUT_MS = 5000;

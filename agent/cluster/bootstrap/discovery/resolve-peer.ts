@@ -4,10 +4,10 @@ import type { IncomingMessage } from "node:http";
 import { Type } from "typebox";
 import { Value } from "typebox/value";
 
-import { errorCode } from "#shared/lib/error-code.ts";
-import { type NodeAddress, parseNodeAddress } from "./node-address.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
+import { type NodeAddress, parseNodeAddress } from "./parse-peer-address.ts";
 import type { PeerAddresses } from "#agent/ports/mesh-transport.ts";
-import { MeshContact } from "#shared/contract/native.ts";
+import { MeshContact } from "#shared/contract/native-api.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { CONTACT_BYTES_MAX } from "#shared/lib/limits.ts";
 

@@ -8,7 +8,7 @@ import {
 } from "#shared/cluster/bootstrap/member-record-updates.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
-import type { CommandOf } from "#shared/registry/commands.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
 
 const COMMIT_TIMEOUT_MS = 15_000;
 const BACKOFF_MS_MIN = 250;

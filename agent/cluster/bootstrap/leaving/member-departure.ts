@@ -9,9 +9,9 @@ import type { Bootstrap, Departure as DeparturePort, YieldResult } from "#agent/
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry, SubmitOptions, Voting } from "#agent/ports/registry.ts";
-import type { IdentityStore } from "#agent/ports/store.ts";
+import type { IdentityStore } from "#agent/ports/cluster-stores.ts";
 import type { JoinTransport, Transport } from "#agent/ports/mesh-transport.ts";
-import { DISSOLVE_CLUSTER_ADVICE } from "#shared/cluster/bootstrap/operator-advice.ts";
+import { DISSOLVE_CLUSTER_ADVICE } from "#shared/cluster/bootstrap/join-leave-advice-messages.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";

@@ -1,12 +1,12 @@
-import { membershipQuery, queryMembership } from "./membership-client.ts";
+import { membershipQuery, queryMembership } from "./membership-query-client.ts";
 import { yieldToIncarnation, type YieldDeps } from "./stop-and-back-up.ts";
 import type { SplitBrainTracker } from "./split-brain-tracker.ts";
-import { LeaderMonitor } from "./leader-monitor.ts";
-import type { MembershipReply } from "#agent/cluster/bootstrap/protocol/membership-messages.ts";
+import { LeaderMonitor } from "./leader-last-seen.ts";
+import type { MembershipReply } from "#agent/cluster/bootstrap/protocol/membership-query-messages.ts";
 import type { Bootstrap } from "#agent/ports/bootstrap.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { JoinTransport, Transport } from "#agent/ports/mesh-transport.ts";
 import {
   decideOnSplit,

@@ -1,15 +1,15 @@
-import { membershipQuery, queryMembership } from "./membership-client.ts";
-import type { MembershipQuery } from "#agent/cluster/bootstrap/protocol/membership-messages.ts";
+import { membershipQuery, queryMembership } from "./membership-query-client.ts";
+import type { MembershipQuery } from "#agent/cluster/bootstrap/protocol/membership-query-messages.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { IdentityStore } from "#agent/ports/store.ts";
+import type { IdentityStore } from "#agent/ports/cluster-stores.ts";
 import type { JoinTransport, Transport } from "#agent/ports/mesh-transport.ts";
 import {
   isRemoved,
   findNewerIncarnation,
   type MembershipResponse,
-} from "#shared/cluster/bootstrap/removal-confirmation.ts";
+} from "#shared/cluster/bootstrap/offline-removal-evidence.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { Member } from "#shared/registry/records/member.ts";
@@ -45,7 +45,7 @@ interface Deps {
 /**
  * Detects that this host was removed, or the cluster recovered, while it was offline. Such a host never receives the
  * relevant log entry, so after losing contact for a while it queries members over the join channel.
- * shared/cluster/bootstrap/removal-confirmation.ts decides which responses suffice.
+ * shared/cluster/bootstrap/offline-removal-evidence.ts decides which responses suffice.
  *
  * It probes members that are reachable but refuse a mesh link. Links exist only within one incarnation, so a linked
  * peer still regards this host as a member.

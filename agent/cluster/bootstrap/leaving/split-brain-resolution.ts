@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { membershipQuery, queryMembership } from "./membership-client.ts";
+import { membershipQuery, queryMembership } from "./membership-query-client.ts";
 import { yieldToIncarnation, type YieldDeps, type HostYieldResult } from "./stop-and-back-up.ts";
 import { toSplitMessage, type SplitBrainTracker } from "./split-brain-tracker.ts";
 import { YieldResponse, SplitMessage } from "#agent/cluster/bootstrap/protocol/split-brain-messages.ts";

@@ -4,7 +4,7 @@ import { SplitMessage } from "#agent/cluster/bootstrap/protocol/split-brain-mess
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { Split } from "#shared/cluster/bootstrap/split-brain.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";

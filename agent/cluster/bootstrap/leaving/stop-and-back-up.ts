@@ -1,10 +1,10 @@
 import type { Backups } from "#agent/ports/registry-backup.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { LocalRegistryCopy } from "#agent/ports/registry.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { Split } from "#shared/cluster/bootstrap/split-brain.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { changesSince, type RecentChanges } from "#shared/registry/queries/changes.ts";
+import { changesSince, type RecentChanges } from "#shared/registry/queries/recent-changes.ts";
 
 export interface Participation {
   /** The cluster identity, or null if this host is not in a cluster. */

@@ -4,9 +4,9 @@ import { dirname, join, resolve } from "node:path";
 
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
-import type { CheckDirectory } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import type { CheckDirectory } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 
 /** Minimum free disk space; the registry log alone needs this much. */
 const FREE_BYTES_MIN = 16 * 1024 * 1024;

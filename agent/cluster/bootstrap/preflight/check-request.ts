@@ -1,6 +1,6 @@
-import { memberRecordOf, type MemberRecordDeps } from "./member-record.ts";
+import { memberRecordOf, type MemberRecordDeps } from "./build-member-record.ts";
 import { storagePathsOf } from "./storage-paths.ts";
-import { parseNodeAddress } from "#agent/cluster/bootstrap/discovery/node-address.ts";
+import { parseNodeAddress } from "#agent/cluster/bootstrap/discovery/parse-peer-address.ts";
 import { requestError } from "#shared/cluster/bootstrap/validate-request.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import type { BootstrapAction } from "#shared/cluster/bootstrap/state-machine.ts";

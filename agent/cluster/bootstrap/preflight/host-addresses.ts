@@ -1,6 +1,6 @@
 import ipaddr from "ipaddr.js";
 
-import type { HostAddress } from "#shared/model/hardware.ts";
+import type { HostAddress } from "#shared/model/host-facts.ts";
 import type { AddressCandidate } from "#shared/cluster/bootstrap/choose-host-address.ts";
 
 // Addresses are compared in canonical form, because one address can be written in many ways.

@@ -1,6 +1,6 @@
-import { memberRecordOf } from "./member-record.ts";
+import { memberRecordOf } from "./build-member-record.ts";
 import { checkStoragePaths, storagePathsOf } from "./storage-paths.ts";
-import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import type { StoragePaths } from "#agent/ports/inventory.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import type { NewMember } from "#shared/registry/records/member.ts";

@@ -2,7 +2,7 @@ import { dirname, join, resolve } from "node:path";
 
 import { isSubpath } from "./is-subpath.ts";
 import { probeDirectory } from "./check-directory.ts";
-import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
 import type { StoragePaths } from "#agent/ports/inventory.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";

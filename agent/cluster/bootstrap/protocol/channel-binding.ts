@@ -2,7 +2,7 @@ import type { CopyChallenge, CopyHello } from "./registry-copy-messages.ts";
 import type { JoinChallenge, JoinHello } from "./join-messages.ts";
 import type { ScramBinding } from "#agent/ports/credentials.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { canonicalJson } from "#shared/lib/canonical-order.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
 
 // Channel binding: besides the SCRAM exchange, a proof covers the authenticated peer ids and the full hello and
 // challenge, so a proof relayed by a man in the middle is invalid. The leading label prevents reusing a join proof for

@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import type { PeerAddresses } from "#agent/ports/mesh-transport.ts";
 import { JOIN_TOKEN_PREFIX } from "#shared/contract/bootstrap.ts";
-import { validOrNull } from "#shared/contract/validate.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { tryParseJson } from "#shared/lib/json.ts";
 import { TOKEN_CHARS_MAX, TOKEN_PEERS_MAX } from "#shared/lib/limits.ts";

@@ -3,11 +3,11 @@ import { promisify } from "node:util";
 import { zstdCompress, zstdDecompress } from "node:zlib";
 
 import { COPY_CHUNK_BYTES, type CopyChunk } from "./registry-copy-messages.ts";
-import type { CopyCompression } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import type { CopyCompression } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
-import { stateFromBytes, stateToBytes } from "#shared/registry/snapshot-async.ts";
+import { stateFromBytes, stateToBytes } from "#shared/registry/snapshot-codec-async.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const compress = promisify(zstdCompress);

@@ -1,5 +1,5 @@
 import { queryCopyStatus, authenticateForCopy, pullChunk, badResponseError } from "./registry-copy-client.ts";
-import type { CopyCompression } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import type { CopyCompression } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import {
   COPY_CHUNK_BYTES,
   type CopyChunk,

@@ -9,10 +9,10 @@ import {
   type QueryTarget,
 } from "./query-agents.ts";
 import { withResponseTimeout } from "#agent/cluster/bootstrap/attempt/timeouts.ts";
-import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import type { BootstrapDeps } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import type { Credentials } from "#agent/ports/credentials.ts";
 import type { LocalRegistryCopy } from "#agent/ports/registry.ts";
-import { StoreDamaged, type ClusterIdentity } from "#agent/ports/store.ts";
+import { StoreDamaged, type ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { PeerAddresses } from "#agent/ports/mesh-transport.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import {

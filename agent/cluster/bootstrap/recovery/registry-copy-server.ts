@@ -1,5 +1,5 @@
 import { authRateLimitKeys } from "#agent/cluster/bootstrap/admission/auth-rate-limits.ts";
-import type { CopyCompression } from "#agent/cluster/bootstrap/attempt/deps.ts";
+import type { CopyCompression } from "#agent/cluster/bootstrap/attempt/dependency-interfaces.ts";
 import { copyBinding } from "#agent/cluster/bootstrap/protocol/channel-binding.ts";
 import {
   COPY_PROTOCOL_VERSION,
@@ -22,7 +22,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { LoginThrottle, Scram } from "#agent/ports/credentials.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { ClusterRuntime, LocalRegistryCopy } from "#agent/ports/registry.ts";
-import type { ClusterIdentity, IdentityStore } from "#agent/ports/store.ts";
+import type { ClusterIdentity, IdentityStore } from "#agent/ports/cluster-stores.ts";
 import type { NonMemberChannel } from "#agent/ports/mesh-transport.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";

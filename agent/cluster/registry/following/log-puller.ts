@@ -7,7 +7,7 @@ import { type PullResponse, RPC } from "#agent/cluster/registry/protocol/rpc-sch
 import type { SendTimeEstimator } from "#agent/cluster/registry/state/send-time-estimator.ts";
 import type { Freshness } from "#agent/cluster/registry/state/staleness-tracker.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { fnv1a64 } from "#shared/registry/digest.ts";
+import { fnv1a64 } from "#shared/registry/fnv-hash.ts";
 
 /** Network time allowed for a pull response, on top of the long-poll wait. */
 const RESPONSE_MARGIN_MS = 2000;

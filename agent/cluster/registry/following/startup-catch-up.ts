@@ -1,6 +1,6 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { StoreDamaged } from "#agent/ports/store.ts";
+import { StoreDamaged } from "#agent/ports/cluster-stores.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
 import { type PullResponse, RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";

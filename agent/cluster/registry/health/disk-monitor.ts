@@ -1,8 +1,8 @@
-import type { DiskSpace, Leader } from "./disk-space.ts";
+import type { DiskSpace, Leader } from "./disk-space-reserve.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { RegistryStatus } from "#agent/ports/registry.ts";
-import { WriteFailed, type StoreDamaged, type StoreDisk } from "#agent/ports/store.ts";
+import { WriteFailed, type StoreDamaged, type StoreDisk } from "#agent/ports/cluster-stores.ts";
 import { DISK_STALL_MS } from "#agent/cluster/registry/log/consensus-loop.ts";
 
 /** Interval between disk checks. Querying free space takes only microseconds. */

@@ -7,7 +7,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { applyEntry } from "#shared/registry/apply-entry.ts";
-import { stateToBytes } from "#shared/registry/snapshot-async.ts";
+import { stateToBytes } from "#shared/registry/snapshot-codec-async.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const PULL_TIMEOUT_MS = 5000;

@@ -3,7 +3,7 @@ import type { HostView } from "#agent/ports/membership.ts";
 import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
 import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { entryTimestamp, medianVoterTime } from "#shared/registry/log-time.ts";
+import { entryTimestamp, medianVoterTime } from "#shared/registry/entry-timestamps.ts";
 
 const OFFSET_CACHE_MS = 1000;
 

@@ -7,7 +7,7 @@ import type { CoreStatus } from "#shared/cluster/consensus/raft-interface.ts";
 import { isVoterOrLearner } from "#shared/cluster/consensus/sender-filter.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { isBarred } from "#shared/cluster/voters/candidates.ts";
+import { isBarred } from "#shared/cluster/voters/eligibility-and-zone-spread.ts";
 import {
   chooseVoters,
   hasLiveMajority,

@@ -4,7 +4,7 @@ import { HeartbeatSendTimes } from "./heartbeat-send-times.ts";
 import { RaftTicker } from "./raft-ticker.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
-import { StoreDamaged, WriteFailed, type LogStore } from "#agent/ports/store.ts";
+import { StoreDamaged, WriteFailed, type LogStore } from "#agent/ports/cluster-stores.ts";
 import type { StreamClass, Transport } from "#agent/ports/mesh-transport.ts";
 import { encodeMessage } from "#agent/cluster/registry/protocol/raft-message-codec.ts";
 import { CONSENSUS } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
@@ -164,7 +164,7 @@ export class ConsensusLoop {
 
   /**
    * Stops consensus on this agent. After a failed write the disk contents are unknown, so it must not vote or
-   * acknowledge entries (agent/ports/store.ts); nor may it continue on a damaged store.
+   * acknowledge entries (agent/ports/cluster-stores.ts); nor may it continue on a damaged store.
    */
   fail(error: unknown): void {
     const { machine, log } = this.#deps;

@@ -1,5 +1,5 @@
 import type { Clock } from "#agent/ports/clock.ts";
-import type { LogStore } from "#agent/ports/store.ts";
+import type { LogStore } from "#agent/ports/cluster-stores.ts";
 import type { HardState, Ready } from "#shared/cluster/consensus/raft-interface.ts";
 
 interface Deps {

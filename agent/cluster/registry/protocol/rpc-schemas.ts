@@ -4,7 +4,7 @@ import { defineRpc, badRequest } from "#agent/lib/rpc.ts";
 import type { StreamClass } from "#agent/ports/mesh-transport.ts";
 import { Entry, SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
 import { FORWARDED_COMMANDS_MAX, PULL_WAIT_MS_MAX, SNAPSHOT_BYTES_MAX } from "#shared/lib/limits.ts";
-import { Envelope } from "#shared/registry/envelope.ts";
+import { Envelope } from "#shared/registry/command-envelope.ts";
 
 // Schemas of the registry RPCs between agents, other than the Raft messages themselves.
 

@@ -2,7 +2,7 @@ import type { Snapshotter } from "./snapshotter.ts";
 import { fetchSnapshot, type FetchedSnapshot, type SnapshotCompression } from "./transfer.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
-import type { Stores } from "#agent/ports/store.ts";
+import type { Stores } from "#agent/ports/cluster-stores.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { type ConsensusLoop, runInLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
 import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
@@ -10,7 +10,7 @@ import type { Freshness } from "#agent/cluster/registry/state/staleness-tracker.
 import type { SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
 import { assert } from "#shared/lib/assert.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { SnapshotTooNewError } from "#shared/registry/snapshot.ts";
+import { SnapshotTooNewError } from "#shared/registry/snapshot-codec.ts";
 
 export interface InstallerDeps {
   readonly transport: Pick<Transport, "request">;

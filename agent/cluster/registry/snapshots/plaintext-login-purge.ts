@@ -1,6 +1,6 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
-import { holdsClearLogins, loginKeyOf } from "#shared/registry/queries/logins.ts";
+import { holdsClearLogins, loginKeyOf } from "#shared/registry/queries/database-login-encryption.ts";
 
 const SCAN_INTERVAL_MS = 1000;
 

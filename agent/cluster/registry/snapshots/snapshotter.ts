@@ -1,13 +1,13 @@
-import type { RegistryNodeOptions } from "#agent/cluster/registry/options.ts";
+import type { RegistryNodeOptions } from "#agent/cluster/registry/options-and-defaults.ts";
 import { PlaintextPurge } from "./plaintext-login-purge.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
-import type { Stores } from "#agent/ports/store.ts";
+import type { Stores } from "#agent/ports/cluster-stores.ts";
 import type { ConsensusLoop } from "#agent/cluster/registry/log/consensus-loop.ts";
 import type { StateMachine } from "#agent/cluster/registry/state/state-machine.ts";
 import type { Entry, SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
 import type { Consensus } from "#shared/cluster/consensus/raft-interface.ts";
-import { stateToBytes } from "#shared/registry/snapshot-async.ts";
+import { stateToBytes } from "#shared/registry/snapshot-codec-async.ts";
 
 /** Maximum bytes of log entries retained before a snapshot's index, regardless of their count. */
 const LOG_TAIL_BYTES = 16 * 1024 * 1024;

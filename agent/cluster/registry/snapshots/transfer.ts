@@ -3,7 +3,7 @@ import { promisify } from "node:util";
 import { zstdCompress, zstdDecompress } from "node:zlib";
 
 import type { Clock } from "#agent/ports/clock.ts";
-import type { SnapshotStore } from "#agent/ports/store.ts";
+import type { SnapshotStore } from "#agent/ports/cluster-stores.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import { type SnapshotChunk, RPC } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import type { SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
@@ -12,8 +12,8 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { SNAPSHOT_CHUNK_BYTES } from "#shared/lib/limits.ts";
 import { runTimeSliced, hashInSteps } from "#shared/lib/time-slicing.ts";
-import { SnapshotTooNewError } from "#shared/registry/snapshot.ts";
-import { stateFromBytes } from "#shared/registry/snapshot-async.ts";
+import { SnapshotTooNewError } from "#shared/registry/snapshot-codec.ts";
+import { stateFromBytes } from "#shared/registry/snapshot-codec-async.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const compress = promisify(zstdCompress);

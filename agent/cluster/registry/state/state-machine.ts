@@ -5,7 +5,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { StatePoint } from "#agent/cluster/registry/protocol/rpc-schemas.ts";
 import type { Entry } from "#shared/cluster/consensus/raft-messages.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { isAuditEvent, journalFields } from "#shared/registry/audit.ts";
+import { isAuditEvent, journalFields } from "#shared/registry/append-audit-entry.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { stateHash } from "#shared/registry/state-hash.ts";
 import { applyEntry, type Applied } from "#shared/registry/apply-entry.ts";

@@ -14,8 +14,8 @@ import type { Consensus } from "#shared/cluster/consensus/raft-interface.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { COMMAND_BYTES_MAX, FORWARDED_COMMANDS_MAX } from "#shared/lib/limits.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import type { Envelope } from "#shared/registry/envelope.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import type { Envelope } from "#shared/registry/command-envelope.ts";
 import type { CommandResult, StoredResult } from "#shared/registry/state.ts";
 
 /** How long a forwarded request may take before the leader counts as stuck and the commands are sent again. */

@@ -1,8 +1,8 @@
 import type { AppError } from "#shared/errors/app-error.ts";
 import { PENDING_COMMANDS_MAX } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import type { Expectation } from "#shared/registry/envelope.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import type { Expectation } from "#shared/registry/command-envelope.ts";
 import type { Via } from "#shared/registry/records/audit.ts";
 import type { Login } from "#shared/registry/records/user.ts";
 import type { StoredResult } from "#shared/registry/state.ts";

@@ -1,4 +1,4 @@
-import type { AclUser } from "./acl-users.ts";
+import type { AclUser } from "./acl-user-definitions.ts";
 
 /** A capability that a group of Redis commands provides. */
 interface Permission {

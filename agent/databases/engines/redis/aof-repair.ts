@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { readOutputTail } from "#agent/host/supervision/output-log.ts";
 import { isLinkable, runInSandbox } from "#agent/host/supervision/sandbox.ts";
-import { redisPrograms } from "./binaries.ts";
+import { redisPrograms } from "./binary-names.ts";
 
 /** Generous upper bound on the data written since the append-only file was last synced. */
 const TORN_BYTES_MAX = 64 * 1024 * 1024;

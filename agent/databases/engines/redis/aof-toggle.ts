@@ -2,11 +2,11 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { CfgRefused, EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
-import type { RedisCommands, TemporaryOverride } from "./commands.ts";
-import { isAofComplete, pollBackgroundSave, type DumpState } from "./dump.ts";
+import type { RedisCommands, TemporaryOverride } from "./typed-command-wrappers.ts";
+import { isAofComplete, pollBackgroundSave, type DumpState } from "./save-to-disk.ts";
 import type { Info } from "./parse-info.ts";
 import { APPEND_ONLY } from "./options.ts";
-import type { RedisContext } from "./context.ts";
+import type { RedisContext } from "./driver-context-type.ts";
 
 const RETRY_MS = 300_000;
 /** Space needed for a new append-only file, as a multiple of the data size: it doubles before a rewrite. */

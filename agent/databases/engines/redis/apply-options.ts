@@ -9,7 +9,7 @@ import {
   type OptionChange,
   type Options,
 } from "./options.ts";
-import type { RedisContext } from "./context.ts";
+import type { RedisContext } from "./driver-context-type.ts";
 import { isFenced } from "./read-only-fence.ts";
 
 /** Applies options, and rolls them back if Redis rejects one. */

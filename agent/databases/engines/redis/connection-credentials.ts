@@ -5,8 +5,12 @@ import { join } from "node:path";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { RedisFiles } from "#agent/ports/database-engines.ts";
 import { EngineUnreachable, type Login } from "#agent/databases/engines/engine-interface.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
-import { parseRedisFile, type RedisFile, type RedisFileContents } from "#shared/lib/redis-access-files.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
+import {
+  parseRedisFile,
+  type RedisFile,
+  type RedisFileContents,
+} from "#shared/lib/redis-credential-files.ts";
 
 export interface Access {
   /** Null if Redis needs no login, or uses the one that the agent generated. */

@@ -3,7 +3,7 @@ import { createClient, ErrorReply } from "redis";
 import type { Clock } from "#agent/ports/clock.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
-import { DEFAULT_USER } from "#shared/databases/port-users.ts";
+import { DEFAULT_USER } from "#shared/databases/proxy-user-variants.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { Access } from "./connection-credentials.ts";
 import { joinAddress } from "./address.ts";

@@ -4,7 +4,7 @@ import { glob } from "node:fs/promises";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
-import { POSITION_FILE } from "./position-file.ts";
+import { POSITION_FILE } from "./replication-position-file.ts";
 
 const DEFAULT_FILE_NAMES = {
   dbfilename: "dump.rdb",

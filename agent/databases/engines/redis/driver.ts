@@ -17,10 +17,10 @@ import {
 import { ENGINE_RESPONSE_MS_MAX, ENGINE_CALL_MS, ENGINE_LEASE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
 import type { Access } from "./connection-credentials.ts";
 import { AppendOnlyFile } from "./aof-toggle.ts";
-import { RedisCommands, type ConfigFilesState } from "./commands.ts";
+import { RedisCommands, type ConfigFilesState } from "./typed-command-wrappers.ts";
 import { RedisConnection } from "./connection.ts";
-import { pollDump, pollFlush, type DumpState } from "./dump.ts";
-import { requireNoForeignData, replicateFrom } from "./replication.ts";
+import { pollDump, pollFlush, type DumpState } from "./save-to-disk.ts";
+import { requireNoForeignData, replicateFrom } from "./set-replication-source.ts";
 import { writeFenceCommands, RAISE_CLIENT_LIMIT, notifyWatchdog } from "./lease-watchdog.ts";
 import { checkIncludes } from "./config-includes.ts";
 import {
@@ -43,13 +43,13 @@ import {
   setUsers,
   otherWriters,
   redirectOtherWriters,
-} from "./logins.ts";
+} from "./apply-acl-users.ts";
 import type { RedisStateFile } from "./local-state.ts";
-import { NOTED_BY, PositionTracker } from "./position-tracker.ts";
+import { NOTED_BY, PositionTracker } from "./replication-position-tracker.ts";
 import { APPEND_ONLY, optionsFor, optionsOf, type Options } from "./options.ts";
-import { describeUnreplicatedWrites } from "./divergence.ts";
+import { describeUnreplicatedWrites } from "./describe-unreplicated-writes.ts";
 import type { Ownership } from "./port-ownership.ts";
-import { writeErrorOf } from "./write-errors.ts";
+import { writeErrorOf } from "./predict-write-error.ts";
 import {
   admitReplicas,
   allowScripts,
@@ -61,10 +61,10 @@ import {
   scriptBlockingCommands,
   liftFence,
 } from "./read-only-fence.ts";
-import type { RedisContext } from "./context.ts";
+import type { RedisContext } from "./driver-context-type.ts";
 import { validateOptions, setOptions } from "./apply-options.ts";
-import { isIdleAfter } from "./replication-backlog.ts";
-import { adaptRulesToVersion, usersOf } from "./acl-users.ts";
+import { isIdleAfter } from "./backlog-idle-check.ts";
+import { adaptRulesToVersion, usersOf } from "./acl-user-definitions.ts";
 
 export { accessLoader } from "./connection-credentials.ts";
 export { WATCHDOG_SCRIPT, moveLegacyWatchdog } from "./lease-watchdog.ts";

@@ -2,7 +2,7 @@ import { basename, resolve } from "node:path";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
-import { isUnder } from "#shared/lib/paths.ts";
+import { isUnder } from "#shared/lib/file-path-checks.ts";
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { startOptions, type ConfigBase } from "./data-files.ts";
 import { configFileOf } from "./startup-config.ts";

@@ -2,9 +2,9 @@ import type { Clock } from "#agent/ports/clock.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { EngineUnreachable, type Lease } from "#agent/databases/engines/engine-interface.ts";
 import { ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
-import type { RedisCommands } from "./commands.ts";
+import type { RedisCommands } from "./typed-command-wrappers.ts";
 import { notifyWatchdog, waitUntilArmed } from "./lease-watchdog.ts";
-import { withExtraConnections } from "./connection-limit.ts";
+import { withExtraConnections } from "./raise-maxclients.ts";
 
 const WATCHDOG_RETRY_MS = 20;
 

@@ -12,7 +12,7 @@ import { readPidFile } from "#agent/host/supervision/pid-file.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { encode } from "#shared/databases/discovery/resp-encoder.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 
 /** The script that stops Redis writes on lease expiry. It documents its arguments and has its own directory. */
 export const WATCHDOG_SCRIPT = fileURLToPath(new URL("./guard.sh", import.meta.url));

@@ -1,5 +1,5 @@
 import { CfgRefused, type DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
-import { isOpen } from "#shared/databases/port-users.ts";
+import { isOpen } from "#shared/databases/proxy-user-variants.ts";
 import { DURABLE_REDIS_OPTIONS } from "#shared/model/durability-options.ts";
 
 /** Redis option values, keyed by their modern names. */

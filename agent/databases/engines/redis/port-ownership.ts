@@ -1,7 +1,7 @@
 import { connect } from "node:net";
 import { basename } from "node:path";
 
-import { nameOfUser } from "#agent/lib/files/ownership.ts";
+import { nameOfUser } from "#agent/lib/files/ownership-check.ts";
 import { processTreeOf } from "#agent/host/supervision/process-tree.ts";
 import { isAlive, ownUserOf, type ProcessIdentity } from "#agent/host/supervision/process-identity.ts";
 import {

@@ -8,13 +8,13 @@ import type {
   HostedEngine,
   HostingDeps,
   HostingOptions,
-} from "#agent/databases/engines/engine-kind.ts";
+} from "#agent/databases/engines/engine-hosting-interface.ts";
 import { syncData } from "#agent/databases/engines/data-files.ts";
 import { isolationOf } from "#agent/databases/engines/process-isolation.ts";
 import { runEngine } from "#agent/databases/engines/run-sandboxed.ts";
 import { isLoopback } from "./address.ts";
 import { redisFiles } from "./data-files.ts";
-import { redisPrograms } from "./binaries.ts";
+import { redisPrograms } from "./binary-names.ts";
 
 const LOAD_FILE = fileURLToPath(new URL("./load.sh", import.meta.url));
 

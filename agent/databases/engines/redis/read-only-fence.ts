@@ -1,4 +1,4 @@
-import { DEFAULT_USER } from "#shared/databases/port-users.ts";
+import { DEFAULT_USER } from "#shared/databases/proxy-user-variants.ts";
 import { incompleteAofOverrides } from "./aof-toggle.ts";
 import {
   withRestoredPermission,
@@ -9,12 +9,12 @@ import {
   SCRIPT_PERMISSION,
   WRITE_PERMISSION,
 } from "./acl-permissions.ts";
-import type { RedisCommands, TemporaryOverride } from "./commands.ts";
-import type { RedisContext } from "./context.ts";
+import type { RedisCommands, TemporaryOverride } from "./typed-command-wrappers.ts";
+import type { RedisContext } from "./driver-context-type.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import { isVersionAtLeast, primaryOf, positionOf, type Info } from "./parse-info.ts";
 import { REPLICA_LAG, REPLICAS_NEEDED, FENCE_REPLICA_COUNT } from "./options.ts";
-import { AGENT_USER, userCommand, type AclUser } from "./acl-users.ts";
+import { AGENT_USER, userCommand, type AclUser } from "./acl-user-definitions.ts";
 
 export async function isFenced(redis: RedisCommands): Promise<boolean> {
   return (await redis.options([REPLICAS_NEEDED]))[REPLICAS_NEEDED] === FENCE_REPLICA_COUNT;

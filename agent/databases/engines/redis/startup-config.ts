@@ -4,16 +4,16 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import { runTool } from "#agent/host/programs/run-tool.ts";
 import { readIfExists } from "#agent/databases/engines/state-file.ts";
-import { DEFAULT_USER } from "#shared/databases/port-users.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { DEFAULT_USER } from "#shared/databases/proxy-user-variants.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { parseConfig, type ConfigBase } from "./data-files.ts";
 import { inlineIncludes } from "./config-includes.ts";
 import { isVersionAtLeast } from "./parse-info.ts";
-import { ensureAgentPassword } from "./logins.ts";
-import { redisPrograms } from "./binaries.ts";
+import { ensureAgentPassword } from "./apply-acl-users.ts";
+import { redisPrograms } from "./binary-names.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import { repairAppendOnlyFile } from "./aof-repair.ts";
-import { AGENT_USER, passwordRule } from "./acl-users.ts";
+import { AGENT_USER, passwordRule } from "./acl-user-definitions.ts";
 
 const VERSION_MS_MAX = 5000;
 

@@ -6,7 +6,7 @@ import {
   type Login,
   type DesiredEngineState,
 } from "#agent/databases/engines/engine-interface.ts";
-import { portUser } from "#shared/databases/port-users.ts";
+import { portUser } from "#shared/databases/proxy-user-variants.ts";
 
 /** Tarantool's built-in users and roles. */
 const RESERVED: ReadonlySet<string> = new Set(["admin", "guest", "public", "replication", "super"]);

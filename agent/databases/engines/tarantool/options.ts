@@ -1,5 +1,5 @@
 import { CfgRefused } from "#agent/databases/engines/engine-interface.ts";
-import { isPriority } from "#shared/databases/ha/set-members.ts";
+import { isPriority } from "#shared/databases/ha/replica-set-members.ts";
 
 /** An option with its value; null stands for the engine's default. */
 export interface Option {

@@ -11,12 +11,12 @@ import type {
   HostedEngine,
   HostingDeps,
   HostingOptions,
-} from "#agent/databases/engines/engine-kind.ts";
+} from "#agent/databases/engines/engine-hosting-interface.ts";
 import { syncData } from "#agent/databases/engines/data-files.ts";
 import { isolationOf } from "#agent/databases/engines/process-isolation.ts";
 import { tarantoolFiles } from "./data-files.ts";
 import { INIT_FILE, TarantoolEngine } from "./driver.ts";
-import { rewriteIdentity } from "./rewrite-identity.ts";
+import { rewriteIdentity } from "./rewrite-data-uuids.ts";
 import { ConsoleOwnership } from "./console-ownership.ts";
 import { uuidOfTarantool } from "./instance-uuid.ts";
 import { isIntact, repairWal } from "./wal-repair.ts";

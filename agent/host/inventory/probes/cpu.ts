@@ -1,6 +1,6 @@
-import { cpuQuota } from "#agent/host/inventory/cgroup.ts";
+import { cpuQuota } from "#agent/host/inventory/cgroup-limits.ts";
 import type { Machine } from "#agent/host/inventory/system-reader.ts";
-import type { StaticFacts } from "#shared/model/hardware.ts";
+import type { StaticFacts } from "#shared/model/host-facts.ts";
 
 /** Parsed /proc/cpuinfo. Some architectures (arm64) report neither model nor topology. */
 export interface CpuInfo {

@@ -1,4 +1,4 @@
-import { memoryLimit } from "#agent/host/inventory/cgroup.ts";
+import { memoryLimit } from "#agent/host/inventory/cgroup-limits.ts";
 import type { Machine } from "#agent/host/inventory/system-reader.ts";
 
 /** Total and currently available memory for the agent and its children, in bytes. */

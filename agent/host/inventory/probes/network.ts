@@ -4,8 +4,8 @@ import ipaddr from "ipaddr.js";
 
 import type { Machine } from "#agent/host/inventory/system-reader.ts";
 import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
-import { byText } from "#shared/lib/canonical-order.ts";
-import type { HostAddress } from "#shared/model/hardware.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
+import type { HostAddress } from "#shared/model/host-facts.ts";
 
 /** Interface details are cached because reading the speed queries each driver. */
 const LINK_CACHE_TTL_MS = 60_000;

@@ -1,5 +1,5 @@
 import type { Machine } from "#agent/host/inventory/system-reader.ts";
-import type { LiveFacts, StaticFacts } from "#shared/model/hardware.ts";
+import type { LiveFacts, StaticFacts } from "#shared/model/host-facts.ts";
 
 /** Parses an os-release(5) file (freedesktop.org): shell-like assignments, optionally quoted. */
 export function parseOsRelease(text: string): ReadonlyMap<string, string> {

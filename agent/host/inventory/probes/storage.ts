@@ -8,11 +8,11 @@ import {
   underlyingMount,
   type Mount,
 } from "#agent/host/inventory/mounts.ts";
-import { Probe } from "#agent/host/inventory/probe.ts";
+import { Probe } from "#agent/host/inventory/cached-deadline-reader.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { StoragePaths } from "#agent/ports/inventory.ts";
 import type { Log } from "#agent/ports/log.ts";
-import type { StoragePath } from "#shared/model/hardware.ts";
+import type { StoragePath } from "#shared/model/host-facts.ts";
 
 /**
  * Probing stops once this many mounts hang: each permanently occupies one of the pool's four threads, which the Raft

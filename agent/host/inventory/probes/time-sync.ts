@@ -1,5 +1,5 @@
 import type { Machine } from "#agent/host/inventory/system-reader.ts";
-import type { LiveFacts } from "#shared/model/hardware.ts";
+import type { LiveFacts } from "#shared/model/host-facts.ts";
 
 /** Calls to `timedatectl` back off because each one starts a service that writes five journal lines. */
 const INITIAL_BACKOFF_MS = 60_000;

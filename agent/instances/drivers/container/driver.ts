@@ -10,7 +10,7 @@ import type {
   Runner,
   DriverStatus,
   RunningStatus,
-} from "#agent/instances/drivers/driver.ts";
+} from "#agent/instances/drivers/driver-interface.ts";
 import type { ImageCache } from "#agent/instances/drivers/guest/image-cache.ts";
 import { GuestStateFiles } from "#agent/instances/drivers/guest/state-files.ts";
 import type { TapDevices } from "#agent/instances/drivers/guest/tap-devices.ts";

@@ -3,7 +3,7 @@ import { mkdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import type { LaunchSpec, Runner } from "#agent/instances/drivers/driver.ts";
+import type { LaunchSpec, Runner } from "#agent/instances/drivers/driver-interface.ts";
 import type { Container } from "#agent/ports/privileged.ts";
 import { currentBoot } from "#agent/host/supervision/process-identity.ts";
 import { prepareFileSystem, waitForLoopRelease } from "./ext4-disks.ts";

@@ -10,7 +10,7 @@ import { download } from "#agent/lib/outbound/download.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Image } from "#agent/ports/instances.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 import { IMPORT_RESERVE_BYTES, IMPORT_RESERVE_RATIO } from "#shared/lib/limits.ts";
 
 const MIB = 1024 * 1024;

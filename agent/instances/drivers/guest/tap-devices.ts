@@ -1,7 +1,7 @@
 import { createHash } from "node:crypto";
 import { readFile } from "node:fs/promises";
 
-import type { Owner } from "#agent/instances/drivers/driver.ts";
+import type { Owner } from "#agent/instances/drivers/driver-interface.ts";
 import type { InstanceUsage } from "#agent/ports/instances.ts";
 import type { BridgePort, TapRequest } from "#agent/ports/privileged.ts";
 import { tapCommands } from "#agent/privileged/tap-devices.ts";

@@ -2,7 +2,7 @@
 import { mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 
-import { qemuImg } from "./disk-image.ts";
+import { qemuImg } from "./copy-disk-image.ts";
 
 /** Builds a cloud-init seed disk with these files. Creates and removes the temporary `directory`. */
 export async function seedDisk(files: Readonly<Record<string, string>>, directory: string): Promise<Buffer> {

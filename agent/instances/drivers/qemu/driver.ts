@@ -10,7 +10,7 @@ import type {
   DriverStatus,
   RunningStatus,
   DesiredInstance,
-} from "#agent/instances/drivers/driver.ts";
+} from "#agent/instances/drivers/driver-interface.ts";
 import type { InstancePortAllocator } from "#agent/instances/drivers/port-allocator.ts";
 import type { ImageCache } from "#agent/instances/drivers/guest/image-cache.ts";
 import type { TapDevices } from "#agent/instances/drivers/guest/tap-devices.ts";
@@ -27,7 +27,7 @@ import {
 } from "#shared/instances/qemu-config.ts";
 import type { MigrationRole } from "#shared/instances/migration-outcome.ts";
 import { parametersOf } from "#shared/model/hypervisor-parameters.ts";
-import { copyImage } from "./disk-image.ts";
+import { copyImage } from "./copy-disk-image.ts";
 import { QemuWorkDir } from "./working-directory.ts";
 import { changeDevices } from "./hot-plug.ts";
 import {

@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import type { HotPlugHooks, InstancePaths } from "#agent/instances/drivers/driver.ts";
+import type { HotPlugHooks, InstancePaths } from "#agent/instances/drivers/driver-interface.ts";
 import {
   backendName,
   nicBackend,

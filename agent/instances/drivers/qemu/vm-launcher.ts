@@ -8,7 +8,7 @@ import type {
   Runner,
   RunningStatus,
   DesiredInstance,
-} from "#agent/instances/drivers/driver.ts";
+} from "#agent/instances/drivers/driver-interface.ts";
 import type { TapDevices } from "#agent/instances/drivers/guest/tap-devices.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import { QEMU } from "#agent/host/programs/qemu-detection.ts";

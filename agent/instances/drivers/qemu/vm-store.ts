@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import type { RunningStatus } from "#agent/instances/drivers/driver.ts";
+import type { RunningStatus } from "#agent/instances/drivers/driver-interface.ts";
 import { GuestStateFiles } from "#agent/instances/drivers/guest/state-files.ts";
 import { VmHardware } from "#shared/instances/qemu-config.ts";
 import { MigrationRole } from "#shared/instances/migration-outcome.ts";

@@ -6,7 +6,7 @@ import { PassThrough } from "node:stream";
 
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { runTool } from "#agent/host/programs/run-tool.ts";
-import type { SystemUser } from "#agent/host/supervision/system-users.ts";
+import type { SystemUser } from "#agent/host/supervision/run-as-user.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { INSTANCE_FILES_MAX, IMPORT_RESERVE_BYTES, IMPORT_RESERVE_RATIO } from "#shared/lib/limits.ts";
 import { TarReader, type TarEntry } from "./tar-reader.ts";

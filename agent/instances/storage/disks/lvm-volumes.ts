@@ -1,13 +1,13 @@
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
-import { requirePlainUuid } from "#agent/instances/input-validation.ts";
+import { requirePlainUuid } from "#agent/instances/path-component-validation.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import { VOLUME_DEVICE_ROOT } from "#agent/privileged/lvm-volumes.ts";
 import { createVolumeRequester, type VolumeRequester } from "#agent/host/programs/lvm-requests.ts";
 import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import type { HostInstances } from "#shared/model/instances.ts";
-import type { Disk, DiskStore, DiskOwner, EnsureDiskOptions } from "./disk-store.ts";
+import type { HostInstances } from "#shared/model/instance-reports.ts";
+import type { Disk, DiskStore, DiskOwner, EnsureDiskOptions } from "./disk-store-interface.ts";
 
 /** The volume group's capacity changes only through outside actions, so it is measured rarely. */
 const MEASURE_EVERY_MS = 60_000;

@@ -3,9 +3,9 @@ import { dirname, join } from "node:path";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
-import { qemuImg } from "#agent/instances/drivers/qemu/disk-image.ts";
+import { qemuImg } from "#agent/instances/drivers/qemu/copy-disk-image.ts";
 import { listDiskFiles, rawFileOf, allocatedBytesOf } from "./raw-files.ts";
-import { SCRATCH_PREFIX, type DiskStore, type DiskOwner } from "./disk-store.ts";
+import { SCRATCH_PREFIX, type DiskStore, type DiskOwner } from "./disk-store-interface.ts";
 
 const MIB = 1024 * 1024;
 /** An imported archive cannot contain a file with this extension; see `ArchiveExtractor`. */

@@ -2,9 +2,9 @@ import { lstat, readdir } from "node:fs/promises";
 import { join } from "node:path";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
-import { isPlainUuid, requirePlainUuid } from "#agent/instances/input-validation.ts";
-import { errorCode } from "#shared/lib/error-code.ts";
-import type { DiskStore } from "./disk-store.ts";
+import { isPlainUuid, requirePlainUuid } from "#agent/instances/path-component-validation.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
+import type { DiskStore } from "./disk-store-interface.ts";
 
 const MIB = 1024 * 1024;
 /** The unit of the block count in stat(2). */

@@ -5,7 +5,7 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
-import { isRetiredKept } from "#shared/instances/disk-reserve.ts";
+import { isRetiredKept } from "#shared/instances/disk-space-reserve.ts";
 
 /** The directory, beside those of the instances, for files that a reinstall or a replacement has superseded. */
 export const RETIRED_DIRECTORY = "muster-retired";

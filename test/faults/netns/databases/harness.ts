@@ -16,7 +16,7 @@ import { pause } from "#test/faults/netns/load-generator.ts";
 import { NetnsHarness } from "#test/faults/netns/harness.ts";
 import type { Network } from "#test/faults/netns/network.ts";
 import type { DatabaseList } from "#shared/contract/databases.ts";
-import type { ReplicaSetStatus } from "#shared/contract/orchestrator.ts";
+import type { ReplicaSetStatus } from "#shared/contract/tarantool-orchestrator.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
 import { createClientFactory } from "./clients.ts";

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { call, callAndParse, CliError, callOrThrow, type Target } from "#agent/cli/api-client.ts";
-import { listMembers, membersTable } from "#agent/cli/members.ts";
+import { listMembers, membersTable } from "#agent/cli/members-client.ts";
 import { HTTP_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "muster-cli-"));

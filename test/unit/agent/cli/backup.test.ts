@@ -19,8 +19,8 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { packBackup } from "#agent/cluster/backup/serialization.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
-import { inspectBackup, formatBackupSummary } from "#agent/cli/backup-inspect.ts";
-import { saveBackup } from "#agent/cli/backup-save.ts";
+import { inspectBackup, formatBackupSummary } from "#agent/cli/registry-backup-inspect.ts";
+import { saveBackup } from "#agent/cli/registry-backup-save.ts";
 import type { Target } from "#agent/cli/api-client.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { RegistryState } from "#shared/registry/state.ts";

@@ -16,7 +16,7 @@ import {
   prepareDevAgent,
   type DevAgent,
 } from "#agent/cli/dev/agent-setup.ts";
-import { readConfig } from "#agent/config/read.ts";
+import { readConfig } from "#agent/config/read-config-sources.ts";
 import { freePorts } from "#test/support/fleet/free-port.ts";
 
 const root = mkdtempSync(join(tmpdir(), "muster-dev-"));

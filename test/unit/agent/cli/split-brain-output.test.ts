@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { yieldResultTable } from "#agent/cli/cluster.ts";
+import { yieldResultTable } from "#agent/cli/cluster-admin-client.ts";
 
 test("prints the backups and lost changes of the side that yielded after a split", () => {
   const only_here = { entries: 4, records: ["zones/hall 3", "users/eve"], more: 2 };

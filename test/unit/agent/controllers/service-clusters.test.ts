@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
 
 import { ServiceClusterController } from "#agent/controllers/service-clusters.ts";
-import type { ServiceReport } from "#shared/model/services.ts";
-import { serviceClusters } from "#shared/services/cluster-views.ts";
+import type { ServiceReport } from "#shared/model/service-reports.ts";
+import { serviceClusters } from "#shared/services/service-cluster-views.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { seedFacts } from "#test/support/fakes/fake-api.ts";
 import { FakeMembership } from "#test/support/fakes/fake-membership.ts";

@@ -2,9 +2,9 @@ import { pbkdf2Sync } from "node:crypto";
 
 import { describe, expect, test, vi } from "vitest";
 
-import { ScryptQueue } from "#agent/credentials/kdf.ts";
+import { ScryptQueue } from "#agent/credentials/scrypt-queue.ts";
 import { clientKeyOf, hmac, serverKeyOf, storedKeyOf } from "#agent/credentials/scram-keys.ts";
-import { ScryptPasswords } from "#agent/credentials/passwords.ts";
+import { ScryptPasswords } from "#agent/credentials/password-hashing.ts";
 import { clampScryptN, ScramSha256 } from "#agent/credentials/scram.ts";
 import type { ScramChallenge } from "#agent/ports/credentials.ts";
 import { isKind } from "#shared/errors/app-error.ts";

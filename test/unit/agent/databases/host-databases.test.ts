@@ -7,7 +7,7 @@ import { expect, test } from "vitest";
 import { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
 import { MeshEngineReports } from "#agent/databases/status-rpc.ts";
 import { Databases } from "#agent/databases/host-databases.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";

@@ -19,7 +19,7 @@ import { dirname, join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { chooseStagingDirectory } from "#agent/databases/backups/staging.ts";
+import { chooseStagingDirectory } from "#agent/databases/backups/dump-staging.ts";
 import { locatorOf } from "#agent/databases/engines/untrusted-paths.ts";
 import { redisFiles } from "#agent/databases/engines/redis/data-files.ts";
 import { inlineIncludes } from "#agent/databases/engines/redis/config-includes.ts";

@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { FakeDriver } from "#agent/instances/drivers/fake.ts";
+import { FakeDriver } from "#agent/instances/drivers/fake-driver.ts";
 import { StartTimings } from "#agent/instances/start-timings.ts";
 import { InstanceReconciler } from "#agent/instances/instance-reconciler.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { forAllKinds, makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";

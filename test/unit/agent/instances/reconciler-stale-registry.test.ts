@@ -4,7 +4,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 
-import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake.ts";
+import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake-driver.ts";
 import { InstanceReconciler } from "#agent/instances/instance-reconciler.ts";
 import { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import type { Driver, Drivers } from "#agent/instances/drivers/driver.ts";
+import type { Driver, Drivers } from "#agent/instances/drivers/driver-interface.ts";
 import { usageOnHost, type NamedUsage } from "#agent/instances/usage-sampling.ts";
 import type { InstanceUsage } from "#agent/ports/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 
-import { HostTasks } from "#agent/jobs/host-tasks.ts";
+import { HostTasks } from "#agent/jobs/host-task-dispatcher.ts";
 import { jobCommand, type StepSpec } from "#shared/jobs/job-spec.ts";
 import { hasEnded, type Job } from "#shared/registry/records/job.ts";
 import { FakeWork } from "#test/support/fakes/fake-task-handler.ts";

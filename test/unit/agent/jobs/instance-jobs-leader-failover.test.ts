@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
 
-import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake.ts";
-import type { LaunchSpec, RunningStatus } from "#agent/instances/drivers/driver.ts";
+import { FakeDriver, type FakeRuns } from "#agent/instances/drivers/fake-driver.ts";
+import type { LaunchSpec, RunningStatus } from "#agent/instances/drivers/driver-interface.ts";
 import { InstanceReconciler } from "#agent/instances/instance-reconciler.ts";
-import { HostTasks } from "#agent/jobs/host-tasks.ts";
+import { HostTasks } from "#agent/jobs/host-task-dispatcher.ts";
 import { moveInstance } from "#shared/instances/move-plans.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { SETTLE_TASK, type InstancePlan } from "#shared/instances/job-steps.ts";

@@ -8,7 +8,7 @@ import { ServiceClusterController } from "#agent/controllers/service-clusters.ts
 import { MembershipDriver } from "#agent/cluster/membership/swim-driver.ts";
 import { Services } from "#agent/services/service-manager.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import { serviceClusters } from "#shared/services/cluster-views.ts";
+import { serviceClusters } from "#shared/services/service-cluster-views.ts";
 import { parseService, type ServiceSetting } from "#shared/services/service-config.ts";
 import { seedFacts } from "#test/support/fakes/fake-api.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";

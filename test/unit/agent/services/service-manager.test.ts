@@ -10,7 +10,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { Services } from "#agent/services/service-manager.ts";
-import type { ServiceReport } from "#shared/model/services.ts";
+import type { ServiceReport } from "#shared/model/service-reports.ts";
 import { parseService, type ServiceSetting } from "#shared/services/service-config.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";

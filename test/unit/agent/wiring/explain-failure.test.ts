@@ -3,7 +3,7 @@ import { createServer, type Server } from "node:net";
 import { expect, test } from "vitest";
 
 import { explainFailure } from "#agent/wiring/explain-failure.ts";
-import { StoreDamaged, WriteFailed } from "#agent/ports/store.ts";
+import { StoreDamaged, WriteFailed } from "#agent/ports/cluster-stores.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 
 function listen(server: Server, port: number, address: string): Promise<Error | number> {

@@ -1,16 +1,16 @@
 import { expect, test } from "vitest";
 
 import { orderStep } from "#shared/databases/plans/plan-dispatch.ts";
-import { DROP_TASK, createDatabaseSteps, JOIN_TASK } from "#shared/databases/plans/create.ts";
-import { RESTORE_TASK } from "#shared/databases/plans/data-copy-jobs.ts";
+import { DROP_TASK, createDatabaseSteps, JOIN_TASK } from "#shared/databases/plans/provision-replica-set.ts";
+import { RESTORE_TASK } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { overdueOutcome } from "#shared/databases/plans/task-timeouts.ts";
 import { SWITCHOVER_TASK } from "#shared/databases/plans/switchover.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
-import { appliedConfiguration } from "#shared/registry/queries/configuration.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { awaitedStep } from "#shared/registry/queries/jobs.ts";
 import type { Job } from "#shared/registry/records/job.ts";
-import { requireRulesLevelFor } from "#shared/registry/level-requirements.ts";
+import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
 import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";
 
 /** Runs a database creation job until its replica set is applied and a primary is chosen. */

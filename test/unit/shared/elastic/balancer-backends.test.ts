@@ -1,8 +1,8 @@
 import { beforeEach, expect, test } from "vitest";
 
-import type { InstanceReport } from "#shared/model/instances.ts";
+import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import { balancerSpecFor } from "#shared/elastic/balancer-backends.ts";
-import { nodesOfCluster } from "#shared/registry/queries/elastic.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";
 import type { RegistryLog } from "#test/support/registry-log.ts";
 

@@ -4,7 +4,7 @@ import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { batchesOf } from "#shared/elastic/update-batches.ts";
 import { distributeByWeight } from "#shared/elastic/zone-distribution.ts";
-import { planNewInstances, planReplacementInstances } from "#shared/elastic/plans/scale-out.ts";
+import { planNewInstances, planReplacementInstances } from "#shared/elastic/plans/new-node-instances.ts";
 import { selectNodesToRemove } from "#shared/elastic/scale-in-selection.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";

@@ -11,10 +11,10 @@ import {
 } from "#shared/instances/block-ranges.ts";
 import { nextFailoverStep, whyNoFailover } from "#shared/instances/failover.ts";
 import { moveInstance } from "#shared/instances/move-plans.ts";
-import { replaceDisks } from "#shared/instances/replace-disks.ts";
+import { replaceDisks } from "#shared/instances/rebuild-disk-mirror.ts";
 import { createInstance, recreateDisks } from "#shared/instances/operation-plans.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { diskOwnerOf, hostLoads } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import {

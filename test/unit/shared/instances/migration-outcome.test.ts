@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { migrationOutcomeOf } from "#shared/instances/migration-outcome.ts";
 import { instanceView } from "#shared/instances/status-views.ts";
 import { Prng } from "#shared/lib/prng.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import {

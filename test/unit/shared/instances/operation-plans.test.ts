@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { allocate, type AllocationRequest } from "#shared/instances/host-allocation.ts";
+import { allocate, type AllocationRequest } from "#shared/instances/host-selection.ts";
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { instanceView, instanceViews, isRunning } from "#shared/instances/status-views.ts";
 import { evacuateHost, moveInstance } from "#shared/instances/move-plans.ts";
@@ -19,7 +19,7 @@ import {
   stopInstance,
 } from "#shared/instances/operation-plans.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
-import type { InstanceReport } from "#shared/model/instances.ts";
+import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Job } from "#shared/registry/records/job.ts";
 import {

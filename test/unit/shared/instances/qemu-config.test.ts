@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 
-import { allocate } from "#shared/instances/host-allocation.ts";
+import { allocate } from "#shared/instances/host-selection.ts";
 import type { ResolvedNic } from "#shared/instances/nics.ts";
 import { seedFiles } from "#shared/instances/cloud-init.ts";
 import { diffDevices, newVmHardware, type Hypervisor } from "#shared/instances/qemu-config.ts";

@@ -1,7 +1,7 @@
 import { beforeEach, describe, expect, test } from "vitest";
 
 import { migrationOutcomeOf } from "#shared/instances/migration-outcome.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 import { kindOf, type RegistryLog } from "#test/support/registry-log.ts";
 

@@ -13,7 +13,7 @@ import {
 import { epochMs } from "#shared/lib/time.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
-import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
+import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { FakeApi, SEED_TIME, seedFacts, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 

@@ -4,8 +4,8 @@ import { IssueList } from "#agent/telemetry/issues/issue-list.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import { findingsOf } from "#shared/issues/doctor-checks.ts";
 import { detectAgentIssues, withStartTimes, type CertificateStatus } from "#shared/issues/local-detection.ts";
-import type { ServiceReport } from "#shared/model/services.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { ServiceReport } from "#shared/model/service-reports.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { FakeApi, seedFacts, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 

@@ -1,10 +1,14 @@
 import { expect, test } from "vitest";
 
-import { CHANGE_TASK, FOLLOW_TASK, VALIDATE_TASK } from "#shared/databases/plans/change.ts";
-import { DROP_TASK, HOST_TASK, JOIN_TASK } from "#shared/databases/plans/create.ts";
-import { BACKUP_TASK, REINITIALIZE_TASK, RESTORE_TASK } from "#shared/databases/plans/data-copy-jobs.ts";
+import { CHANGE_TASK, FOLLOW_TASK, VALIDATE_TASK } from "#shared/databases/plans/update-replica-set.ts";
+import { DROP_TASK, HOST_TASK, JOIN_TASK } from "#shared/databases/plans/provision-replica-set.ts";
+import {
+  BACKUP_TASK,
+  REINITIALIZE_TASK,
+  RESTORE_TASK,
+} from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { SWITCHOVER_TASK } from "#shared/databases/plans/switchover.ts";
-import { COMPLETE_UPGRADE_TASK, UPGRADE_TASK } from "#shared/databases/plans/upgrade.ts";
+import { COMPLETE_UPGRADE_TASK, UPGRADE_TASK } from "#shared/databases/plans/upgrade-engine.ts";
 import { DELETION_HOOK_TASK } from "#shared/elastic/plans/deletion-hook.ts";
 import {
   PREPARE_TRANSFER_TASK,

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 
 import { isOlder, isVersion } from "#shared/lib/compare-versions.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 test.each(["0.1.0", "100.0.21-16135", "1.2.3-rc.1", SOFTWARE_VERSION])("%s is a version", (text) => {
   expect(isVersion(text)).toBe(true);

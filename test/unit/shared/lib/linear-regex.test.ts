@@ -2,7 +2,7 @@ import * as fc from "fast-check";
 import { expect, test } from "vitest";
 
 import { compileRegex } from "#shared/lib/linear-regex.ts";
-import { filterBudget } from "#shared/lib/record-filter.ts";
+import { filterBudget } from "#shared/lib/ganeti-query-filter.ts";
 
 /** Generates regular expressions over a small alphabet, so that random strings often match. */
 const { pattern } = fc.letrec<{ pattern: string }>((tie) => ({

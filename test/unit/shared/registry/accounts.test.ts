@@ -2,10 +2,10 @@ import { beforeEach, describe, expect, test } from "vitest";
 
 import { LOGIN_TOKENS_MAX, TOKEN_RETENTION_MS, TOKENS_MAX, USERS_MAX } from "#shared/registry/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import { objectsCreatedBy } from "#shared/registry/queries/created-by.ts";
-import { encodeState } from "#shared/registry/snapshot.ts";
-import type { JoinToken } from "#shared/registry/records/token.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { objectsCreatedBy } from "#shared/registry/queries/objects-created-by-user.ts";
+import { encodeState } from "#shared/registry/snapshot-codec.ts";
+import type { JoinToken } from "#shared/registry/records/join-token.ts";
 import { kindOf, makeCluster, makeMember, RegistryLog, VERIFIER } from "#test/support/registry-log.ts";
 
 const ADMIN = "admin@example.com";

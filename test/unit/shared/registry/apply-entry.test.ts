@@ -9,7 +9,7 @@ import {
 import { JSON_DEPTH_MAX } from "#shared/lib/limits.ts";
 import { applyEntry } from "#shared/registry/apply-entry.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
-import { encodeState } from "#shared/registry/snapshot.ts";
+import { encodeState } from "#shared/registry/snapshot-codec.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 import { kindOf, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 

@@ -1,12 +1,12 @@
 import { expect, test } from "vitest";
 
 import { epochMs } from "#shared/lib/time.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
 import { resolveInstance } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { recoverState } from "#shared/registry/recovery.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { recoverState } from "#shared/registry/build-recovered-state.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 import { kindOf, makeMember, type RegistryLog } from "#test/support/registry-log.ts";
 

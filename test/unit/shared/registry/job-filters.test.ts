@@ -1,8 +1,8 @@
 import { beforeEach, describe, expect, test } from "vitest";
 
 import { nextJobTransition } from "#shared/registry/queries/jobs.ts";
-import type { CommandOf } from "#shared/registry/commands.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { kindOf, makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
 // Follows the Ganeti design document "Filtering of jobs for the Ganeti job queue".

@@ -3,7 +3,7 @@ import { beforeEach, expect, test } from "vitest";
 import { epochMs } from "#shared/lib/time.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { JOB_PART_REASON_CHARS_MAX, JOB_PARTS_MAX } from "#shared/registry/limits.ts";
-import { nodeWaitsOf } from "#shared/registry/queries/job-node-timings.ts";
+import { nodeWaitsOf } from "#shared/registry/queries/elastic-node-wait-times.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";

@@ -1,10 +1,10 @@
 import { beforeEach, expect, test } from "vitest";
 
 import { jobCommand, type StepSpec } from "#shared/jobs/job-spec.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { JOB_STEPS_MAX, JOB_TIMES_MAX } from "#shared/registry/limits.ts";
 import type { Job, JobTime } from "#shared/registry/records/job.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { kindOf, makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
 const PROGRAM = { software_version: SOFTWARE_VERSION };

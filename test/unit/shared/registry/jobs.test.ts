@@ -1,13 +1,13 @@
 import { beforeEach, describe, expect, test } from "vitest";
 
 import { jobCommand, type JobSpec, type StepSpec } from "#shared/jobs/job-spec.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
 import { JOB_CHARS_MAX, JOBS_CHARS_MAX, JOBS_LIVE_MAX, JOBS_MAX } from "#shared/registry/limits.ts";
 import { nextJobTransition } from "#shared/registry/queries/jobs.ts";
 import { hasEnded, type Job, type TaskOutcome } from "#shared/registry/records/job.ts";
 import { loginOf } from "#shared/registry/permissions.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { kindOf, makeCluster, makeMember, RegistryLog, VERIFIER } from "#test/support/registry-log.ts";
 
 const ADMIN = "admin@example.com";

@@ -2,11 +2,11 @@ import { describe, expect, test } from "vitest";
 
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import type { Command, CommandOf } from "#shared/registry/commands.ts";
+import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import type { NewMember, Member } from "#shared/registry/records/member.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
 import { checkAdmission } from "#shared/registry/reducers/join-admission.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { kindOf, makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
 const GIB = 2 ** 30;

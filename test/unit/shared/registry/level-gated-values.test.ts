@@ -2,11 +2,11 @@ import { Type } from "typebox";
 import { afterAll, beforeAll, expect, test } from "vitest";
 
 import { epochMs } from "#shared/lib/time.ts";
-import { ruleOf, type Command } from "#shared/registry/commands.ts";
-import { decodeCommand } from "#shared/registry/decode.ts";
+import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
+import { decodeCommand } from "#shared/registry/decode-command.ts";
 import { valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
-import type { Rule } from "#shared/registry/reducers/command-rule.ts";
-import { checkRulesLevel } from "#shared/registry/level-requirements.ts";
+import type { Rule } from "#shared/registry/reducers/define-command.ts";
+import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import { makeCluster, RegistryLog } from "#test/support/registry-log.ts";
 
 // Extends `zone.create` with a fake enum field, one value of which requires a future rules level.

@@ -1,6 +1,6 @@
 import { beforeEach, expect, test } from "vitest";
 
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 import { withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 import { kindOf, makeMember, type RegistryLog } from "#test/support/registry-log.ts";

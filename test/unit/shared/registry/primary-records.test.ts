@@ -3,10 +3,10 @@ import { expect, test } from "vitest";
 import { RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
-import { detectedNode, detectedNodes } from "#shared/registry/queries/nodes.ts";
-import type { Primary } from "#shared/registry/records/primary.ts";
-import { recoverState } from "#shared/registry/recovery.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { detectedNode, detectedNodes } from "#shared/registry/queries/database-nodes.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
+import { recoverState } from "#shared/registry/build-recovered-state.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { kindOf, makeMember, type RegistryLog } from "#test/support/registry-log.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 

@@ -1,8 +1,8 @@
 import { beforeEach, expect, test } from "vitest";
 
-import { changesSince } from "#shared/registry/queries/changes.ts";
+import { changesSince } from "#shared/registry/queries/recent-changes.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { detectedNodes, instanceName, nodesByUuid } from "#shared/registry/queries/nodes.ts";
+import { detectedNodes, instanceName, nodesByUuid } from "#shared/registry/queries/database-nodes.ts";
 import { zonesById } from "#shared/registry/queries/zones.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 

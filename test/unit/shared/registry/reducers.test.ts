@@ -8,9 +8,9 @@ import {
   ZONES_MAX,
 } from "#shared/registry/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
-import { encodeState } from "#shared/registry/snapshot.ts";
+import { encodeState } from "#shared/registry/snapshot-codec.ts";
 import { POLICY_DEFAULT, SETTINGS_DEFAULT } from "#shared/registry/records/cluster.ts";
 import { kindOf, makeCluster, makeMember, RegistryLog, VERIFIER } from "#test/support/registry-log.ts";
 

@@ -4,15 +4,15 @@ import { describe, expect, test } from "vitest";
 
 import { LEVEL_WAIT_MS } from "#shared/registry/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
-import type { CommandOf } from "#shared/registry/commands.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";
 import { extendResultChain, stateHash } from "#shared/registry/state-hash.ts";
 import { SUPPORTED_LEVEL, levelOfVersion, versionOfLevel } from "#shared/registry/rules-level.ts";
-import { membersBlockingLevel } from "#shared/registry/queries/level-blockers.ts";
+import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
 import { applyEntry } from "#shared/registry/apply-entry.ts";
-import { checkRulesLevel } from "#shared/registry/level-requirements.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { kindOf, makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
 const NEW = { software_version: SOFTWARE_VERSION };

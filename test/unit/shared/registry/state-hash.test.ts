@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { Prng } from "#shared/lib/prng.ts";
 import { rehashAll, scrubRecords, stateHash } from "#shared/registry/state-hash.ts";
 import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 import { randomCommand } from "#test/sim/registry/command-generators.ts";
 

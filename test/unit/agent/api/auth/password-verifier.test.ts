@@ -1,7 +1,7 @@
 import { QueuedLoginThrottle } from "#agent/credentials/login-throttle.ts";
 import { beforeEach, describe, expect, test } from "vitest";
 
-import { parseBasic } from "#agent/api/auth/basic.ts";
+import { parseBasic } from "#agent/api/auth/basic-auth-header.ts";
 import { PasswordVerifier } from "#agent/api/auth/password-verifier.ts";
 import type { Principal } from "#agent/api/ports.ts";
 import { VERIFIED_CREDENTIALS_MAX } from "#shared/lib/limits.ts";

@@ -7,12 +7,12 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { ClusterCa } from "#agent/api/tls/cluster-ca.ts";
 import { CertificateRenewer } from "#agent/api/tls/certificate-renewer.ts";
-import { makeCertificate } from "#agent/api/tls/x509.ts";
-import { LoginKey } from "#agent/credentials/login-key.ts";
-import { LoginEncryption } from "#agent/credentials/login-encryption.ts";
+import { makeCertificate } from "#agent/api/tls/generate-certificate.ts";
+import { LoginKey } from "#agent/credentials/database-login-cipher.ts";
+import { LoginEncryption } from "#agent/credentials/database-login-keyring.ts";
 import { issuedValidityFrom } from "#shared/model/api-certificate.ts";
-import type { Command } from "#shared/registry/commands.ts";
-import { encodeState } from "#shared/registry/snapshot.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { encodeState } from "#shared/registry/snapshot-codec.ts";
 import { type CertificateSpec, issueTestCertificate } from "#test/support/certificates.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";

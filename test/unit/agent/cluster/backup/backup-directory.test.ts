@@ -20,17 +20,17 @@ import { BackupDirectory } from "#agent/cluster/backup/backup-directory.ts";
 import type { PackedBackup } from "#agent/cluster/backup/serialization.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import {
   BACKUP_BYTES_MAX,
   backupName,
   formatBackupHeader,
   checksummedHeader,
-} from "#shared/contract/backup.ts";
+} from "#shared/contract/registry-backup-format.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { BACKUPS_RETAINED } from "#shared/lib/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { encodeState } from "#shared/registry/snapshot.ts";
+import { encodeState } from "#shared/registry/snapshot-codec.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 import { syncsDuring } from "#test/support/fsync-recorder.ts";

@@ -4,7 +4,7 @@ import { packBackup } from "#agent/cluster/backup/serialization.ts";
 import { BackupScheduler } from "#agent/cluster/backup/scheduler.ts";
 import type { BackupFile } from "#agent/ports/registry-backup.ts";
 import type { RegistryStatus } from "#agent/ports/registry.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import type { RegistryState } from "#shared/registry/state.ts";

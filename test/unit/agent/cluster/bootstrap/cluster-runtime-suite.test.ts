@@ -1,4 +1,4 @@
-import { Cluster } from "#agent/wiring/participation.ts";
+import { Cluster } from "#agent/wiring/cluster-membership-sync.ts";
 import { MembershipDriver } from "#agent/cluster/membership/swim-driver.ts";
 import { RegistryNode } from "#agent/cluster/registry/registry-node.ts";
 import { RaftCore } from "#shared/cluster/consensus/raft-core.ts";

@@ -14,7 +14,7 @@ import {
   type MemberComponents,
 } from "#agent/wiring/member.ts";
 import type { Validation } from "#agent/ports/bootstrap.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
 import { RaftCore } from "#shared/cluster/consensus/raft-core.ts";

@@ -11,7 +11,7 @@ import {
   PULL_WAIT_MS_MAX,
   PULLS_WAITING_MAX,
 } from "#shared/lib/limits.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { openMemoryStores, MemoryDisk } from "#test/support/fakes/memory-store.ts";

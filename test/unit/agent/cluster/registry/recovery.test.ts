@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 
-import { StoreDamaged } from "#agent/ports/store.ts";
-import { encodeState } from "#shared/registry/snapshot.ts";
+import { StoreDamaged } from "#agent/ports/cluster-stores.ts";
+import { encodeState } from "#shared/registry/snapshot-codec.ts";
 
 import { RegistryCluster, type Host } from "./registry-cluster-fixture.ts";
 

@@ -8,7 +8,7 @@ import type { Wire } from "#agent/ports/mesh-transport.ts";
 import { fetchSnapshot } from "#agent/cluster/registry/snapshots/transfer.ts";
 import { initialStateOf } from "#agent/cluster/registry/initial-state.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
-import { encodeState, SnapshotTooNewError } from "#shared/registry/snapshot.ts";
+import { encodeState, SnapshotTooNewError } from "#shared/registry/snapshot-codec.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
 // An agent too old for the cluster's rules level must report that and leave the data untouched.

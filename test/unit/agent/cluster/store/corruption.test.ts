@@ -6,7 +6,7 @@ import { createInterface } from "node:readline";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { StoreDamaged, type Stores } from "#agent/ports/store.ts";
+import { StoreDamaged, type Stores } from "#agent/ports/cluster-stores.ts";
 import { openStores } from "#agent/cluster/store/open-stores.ts";
 import { KEYS, numberedKey, prefixRange } from "#agent/cluster/store/key-layout.ts";
 import { JournaledWriter } from "#agent/cluster/store/journaled-writer.ts";

@@ -3,7 +3,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import type { Stores } from "#agent/ports/store.ts";
+import type { Stores } from "#agent/ports/cluster-stores.ts";
 import { migrateFormat } from "#agent/cluster/store/format-migrations.ts";
 import { KEYS, numberedKey, prefixRange } from "#agent/cluster/store/key-layout.ts";
 import { encodeRecord } from "#agent/cluster/store/checksummed-record.ts";

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { explainFailure } from "#agent/wiring/explain-failure.ts";
-import { WriteFailed } from "#agent/ports/store.ts";
+import { WriteFailed } from "#agent/ports/cluster-stores.ts";
 import { openStores, type DiskStores } from "#agent/cluster/store/open-stores.ts";
 import type { Entry } from "#shared/cluster/consensus/raft-messages.ts";
 import { entry } from "#test/support/suites/store.ts";

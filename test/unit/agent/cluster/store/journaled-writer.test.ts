@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { Level } from "level";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import { WriteFailed } from "#agent/ports/store.ts";
+import { WriteFailed } from "#agent/ports/cluster-stores.ts";
 import { initBatchCounter, JournaledWriter } from "#agent/cluster/store/journaled-writer.ts";
 import type { Database } from "#agent/cluster/store/leveldb.ts";
 import { Journal } from "#agent/cluster/store/write-ahead-journal.ts";

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { StoreDamaged } from "#agent/ports/store.ts";
+import { StoreDamaged } from "#agent/ports/cluster-stores.ts";
 import { CHAIN_START, encodeEntry } from "#agent/cluster/store/log-entry-record.ts";
 import { KEYS, numberedKey } from "#agent/cluster/store/key-layout.ts";
 import { hashOf } from "#agent/cluster/store/checksummed-record.ts";

@@ -15,7 +15,7 @@ import { basename, join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { StoreDamaged, type Stores } from "#agent/ports/store.ts";
+import { StoreDamaged, type Stores } from "#agent/ports/cluster-stores.ts";
 import { openStores } from "#agent/cluster/store/open-stores.ts";
 import { entry } from "#test/support/suites/store.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import type { StoredClusterState } from "#agent/ports/store.ts";
+import type { StoredClusterState } from "#agent/ports/cluster-stores.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { entries, entry } from "#test/support/suites/store.ts";
 

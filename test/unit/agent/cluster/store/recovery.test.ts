@@ -4,7 +4,7 @@ import { basename, join } from "node:path";
 import { Level } from "level";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import type { StoredClusterState, Stores } from "#agent/ports/store.ts";
+import type { StoredClusterState, Stores } from "#agent/ports/cluster-stores.ts";
 import { Journal } from "#agent/cluster/store/write-ahead-journal.ts";
 import { KEYS, numberedKey, prefixRange } from "#agent/cluster/store/key-layout.ts";
 import { Prng } from "#shared/lib/prng.ts";

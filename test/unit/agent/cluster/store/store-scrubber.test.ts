@@ -3,7 +3,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { StoreDamaged } from "#agent/ports/store.ts";
+import { StoreDamaged } from "#agent/ports/cluster-stores.ts";
 import { openStores, type DiskStores } from "#agent/cluster/store/open-stores.ts";
 import { KEYS, numberedKey } from "#agent/cluster/store/key-layout.ts";
 import { entries } from "#test/support/suites/store.ts";

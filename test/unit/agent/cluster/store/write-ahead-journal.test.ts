@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { Level } from "level";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { StoreDamaged } from "#agent/ports/store.ts";
+import { StoreDamaged } from "#agent/ports/cluster-stores.ts";
 import { initBatchCounter, JournaledWriter } from "#agent/cluster/store/journaled-writer.ts";
 import type { Database, BatchOperation } from "#agent/cluster/store/leveldb.ts";
 import { Prng } from "#shared/lib/prng.ts";

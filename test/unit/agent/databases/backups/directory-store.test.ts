@@ -7,7 +7,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { checkBackupPath } from "#agent/cli/backup-path-check.ts";
 import { DirectoryStore } from "#agent/databases/backups/directory-store.ts";
-import { BackupDirectory } from "#agent/lib/files/backup-directory.ts";
+import { BackupDirectory } from "#agent/lib/files/mount-checked-backup-directory.ts";
 
 let [root, dataDir, share, path] = ["", "", "", ""];
 

@@ -3,7 +3,7 @@ import { Duplex } from "node:stream";
 
 import { expect, test } from "vitest";
 
-import { WorkQueue } from "#agent/lib/admission/work-queue.ts";
+import { WorkQueue } from "#agent/lib/fair-scheduling/work-queue.ts";
 import { SentinelConnection } from "#agent/databases/discovery/sentinel-connection.ts";
 import { SENTINEL_UNREAD_BYTES_MAX } from "#shared/lib/limits.ts";
 import { newSession, type SentinelContext } from "#shared/databases/discovery/sentinel-session.ts";

@@ -5,7 +5,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 
 import { WriteConfirmer } from "#agent/databases/proxy/write-confirmer.ts";
 import { CommandReader, type SentCommand } from "#shared/databases/proxy/redis-command-parser.ts";
-import type { ConfirmationGate } from "#shared/databases/proxy/reply-buffer.ts";
+import type { ConfirmationGate } from "#shared/databases/proxy/hold-replies-until-replicated.ts";
 
 const until = (condition: () => boolean) => vi.waitUntil(condition, { interval: 1, timeout: 60_000 });
 

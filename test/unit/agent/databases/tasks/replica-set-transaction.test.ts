@@ -1,14 +1,14 @@
 import { describe, expect, test } from "vitest";
 
-import { ReplicaSetCreator } from "#agent/databases/tasks/create.ts";
-import { CHANGE_TASK } from "#shared/databases/plans/change.ts";
-import { JOIN_TASK } from "#shared/databases/plans/create.ts";
+import { ReplicaSetCreator } from "#agent/databases/tasks/provision-replica-set.ts";
+import { CHANGE_TASK } from "#shared/databases/plans/update-replica-set.ts";
+import { JOIN_TASK } from "#shared/databases/plans/provision-replica-set.ts";
 import { overdueOutcome } from "#shared/databases/plans/task-timeouts.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
-import { appliedConfiguration, stagedConfiguration } from "#shared/registry/queries/configuration.ts";
-import { inClearText } from "#shared/registry/queries/logins.ts";
+import { appliedConfiguration, stagedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { inClearText } from "#shared/registry/queries/database-login-encryption.ts";
 import { withHosts } from "#test/support/instances/instance-builders.ts";
 
 const peer = "peer-1";

@@ -2,7 +2,7 @@ import { beforeEach, expect, test } from "vitest";
 
 import { switchOver } from "#agent/databases/tasks/switchover.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";

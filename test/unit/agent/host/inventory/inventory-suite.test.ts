@@ -1,4 +1,4 @@
-import { HostInventory } from "#agent/host/inventory/collect.ts";
+import { HostInventory } from "#agent/host/inventory/facts-collector.ts";
 import { inventorySuite } from "#test/support/suites/inventory.ts";
 import { seedFacts } from "#test/support/fakes/fake-api.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";

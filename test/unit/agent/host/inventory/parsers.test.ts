@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 
-import { cgroupAncestors, parseCgroups, parseCpuMax } from "#agent/host/inventory/cgroup.ts";
+import { cgroupAncestors, parseCgroups, parseCpuMax } from "#agent/host/inventory/cgroup-limits.ts";
 import { mountOf, parseMountInfo } from "#agent/host/inventory/mounts.ts";
 import { parseCpuInfo } from "#agent/host/inventory/probes/cpu.ts";
 import { parseMemInfo } from "#agent/host/inventory/probes/memory.ts";

@@ -6,8 +6,8 @@ import { Value } from "typebox/value";
 import { expect, test } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { HostInventory } from "#agent/host/inventory/collect.ts";
-import { HostFacts } from "#shared/model/hardware.ts";
+import { HostInventory } from "#agent/host/inventory/facts-collector.ts";
+import { HostFacts } from "#shared/model/host-facts.ts";
 import { df } from "#test/support/disk-space.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 

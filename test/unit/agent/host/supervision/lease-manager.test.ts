@@ -1,7 +1,7 @@
 import { beforeEach, expect, test } from "vitest";
 
 import { LEASE_TICK_MS, LeaseManager } from "#agent/host/supervision/lease-manager.ts";
-import { Loop } from "#agent/lib/loop.ts";
+import { Loop } from "#agent/lib/wakeable-loop.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";

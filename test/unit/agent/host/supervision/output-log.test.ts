@@ -7,7 +7,7 @@ import { expect, test } from "vitest";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { OUTPUT_BYTES_MAX } from "#agent/host/programs/child-environment.ts";
 import { rotateOutput } from "#agent/host/supervision/output-log.ts";
-import { start } from "#agent/host/supervision/launch.ts";
+import { start } from "#agent/host/supervision/start-or-adopt-process.ts";
 
 async function tempDirectory(): Promise<AsyncDisposable & { readonly path: string }> {
   const path = await mkdtemp(join(tmpdir(), "muster-output-"));

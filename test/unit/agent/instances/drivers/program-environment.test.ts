@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import type { LaunchSpec } from "#agent/instances/drivers/driver.ts";
+import type { LaunchSpec } from "#agent/instances/drivers/driver-interface.ts";
 import { resolveProgram } from "#agent/instances/drivers/program-environment.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 

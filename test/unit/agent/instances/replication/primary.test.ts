@@ -8,7 +8,7 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import type { DiskMirror } from "#agent/instances/drivers/qemu/disk-mirror.ts";
 import { ReplicationPrimary } from "#agent/instances/replication/primary.ts";
 import type { Submitted } from "#agent/ports/registry.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";

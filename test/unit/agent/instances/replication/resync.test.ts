@@ -14,7 +14,7 @@ import { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { Static } from "typebox";
 import { BLOCK_BYTES } from "#shared/instances/block-ranges.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { makeInstanceSpec, withHosts } from "#test/support/instances/instance-builders.ts";
 

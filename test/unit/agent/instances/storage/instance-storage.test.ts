@@ -6,7 +6,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { InstanceStorage } from "#agent/instances/storage/instance-storage.ts";
-import { isRetiredKept } from "#shared/instances/disk-reserve.ts";
+import { isRetiredKept } from "#shared/instances/disk-space-reserve.ts";
 
 let root: string;
 let storage: InstanceStorage;

@@ -5,7 +5,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { pack } from "#agent/instances/storage/archives/pack.ts";
+import { pack } from "#agent/instances/storage/archives/tar-writer.ts";
 import { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";
 import type { Transport, Wire } from "#agent/ports/mesh-transport.ts";
 import { AppError } from "#shared/errors/app-error.ts";

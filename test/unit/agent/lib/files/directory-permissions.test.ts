@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
-import { findOwnershipProblem } from "#agent/lib/files/ownership.ts";
+import { findOwnershipProblem } from "#agent/lib/files/ownership-check.ts";
 
 let dir: string;
 beforeEach(async () => {

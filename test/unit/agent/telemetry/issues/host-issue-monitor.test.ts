@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import { HostIssueMonitor } from "#agent/telemetry/issues/host-issue-monitor.ts";
-import type { HostInstances, InstanceReport } from "#shared/model/instances.ts";
+import type { HostInstances, InstanceReport } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import { PLAINTEXT_LOGINS } from "#test/support/fakes/plaintext-logins.ts";
 import { FakeApi, SELF_PEER } from "#test/support/fakes/fake-api.ts";

@@ -1,14 +1,14 @@
 import { describe, expect, test } from "vitest";
 
 import type { Engine } from "#agent/databases/engines/engine-interface.ts";
-import type { Driver } from "#agent/instances/drivers/driver.ts";
+import type { Driver } from "#agent/instances/drivers/driver-interface.ts";
 import { AgentMetrics } from "#agent/telemetry/metrics/agent-metrics.ts";
 import { TimingMetrics } from "#agent/telemetry/metrics/timing-metrics.ts";
 import type { SetBackupStatus } from "#agent/ports/database-backups.ts";
 import type { Split } from "#shared/cluster/bootstrap/split-brain.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { FakeBootstrap } from "#test/support/fakes/fake-bootstrap.ts";
 import { FakeMembership } from "#test/support/fakes/fake-membership.ts";

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
-import { Cluster } from "#agent/wiring/participation.ts";
-import type { HostFacts } from "#shared/model/hardware.ts";
+import { Cluster } from "#agent/wiring/cluster-membership-sync.ts";
+import type { HostFacts } from "#shared/model/host-facts.ts";
 import type { PeerAddresses } from "#agent/ports/mesh-transport.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { FakeMembership } from "#test/support/fakes/fake-membership.ts";

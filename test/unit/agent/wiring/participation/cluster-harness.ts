@@ -1,7 +1,7 @@
 import { Departure } from "#agent/cluster/bootstrap/leaving/member-departure.ts";
 import { SplitBrainTracker } from "#agent/cluster/bootstrap/leaving/split-brain-tracker.ts";
 import { NonMemberServer } from "#agent/cluster/bootstrap/non-member-server.ts";
-import { Cluster } from "#agent/wiring/participation.ts";
+import { Cluster } from "#agent/wiring/cluster-membership-sync.ts";
 import { QueuedLoginThrottle } from "#agent/credentials/login-throttle.ts";
 import { MembershipDriver } from "#agent/cluster/membership/swim-driver.ts";
 import type { JoinTransport } from "#agent/ports/mesh-transport.ts";
@@ -10,7 +10,7 @@ import { RaftCore } from "#shared/cluster/consensus/raft-core.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { epochMs } from "#shared/lib/time.ts";
-import { recoverState } from "#shared/registry/recovery.ts";
+import { recoverState } from "#shared/registry/build-recovered-state.ts";
 import { FakeBootstrap } from "#test/support/fakes/fake-bootstrap.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { FakeMesh, type FakeTransport } from "#test/support/fakes/fake-mesh.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { Cluster } from "#agent/wiring/participation.ts";
+import { Cluster } from "#agent/wiring/cluster-membership-sync.ts";
 import type { PeerAddresses } from "#agent/ports/mesh-transport.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { FakeMembership } from "#test/support/fakes/fake-membership.ts";

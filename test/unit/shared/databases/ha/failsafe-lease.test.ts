@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import { ENGINE_LEASE_MS, ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
-import type { Primary } from "#shared/registry/records/primary.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { FailsafeGrant, failsafeGrantorsOf } from "#shared/databases/ha/failsafe-lease.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 

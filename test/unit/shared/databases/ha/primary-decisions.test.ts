@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 
 import type { EngineReport } from "#shared/model/engine-status.ts";
-import type { Primary } from "#shared/registry/records/primary.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { predatesRestore } from "#shared/databases/ha/restore-generations.ts";
 import {
   IDLE_MS_MAX,

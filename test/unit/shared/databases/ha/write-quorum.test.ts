@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import type { ConfigVersion } from "#shared/registry/records/config-version.ts";
+import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { intersectsEveryQuorum, majorityOf, quorumOf } from "#shared/databases/ha/write-quorum.ts";
 

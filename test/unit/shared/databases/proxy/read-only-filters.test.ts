@@ -2,7 +2,7 @@ import * as fc from "fast-check";
 import { expect, test } from "vitest";
 
 import { IprotoFilter } from "#shared/databases/proxy/tarantool-read-only-filter.ts";
-import { REFUSED, type RequestFilter } from "#shared/databases/proxy/request-filter.ts";
+import { REFUSED, type RequestFilter } from "#shared/databases/proxy/request-filter-interface.ts";
 import { RespFilter } from "#shared/databases/proxy/redis-read-only-filter.ts";
 
 const LARGE = "x".repeat(17_000);

@@ -6,7 +6,7 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import { authenticate } from "#agent/cluster/bootstrap/joining/join-client.ts";
 import { createJoinProver } from "#agent/cluster/bootstrap/joining/client-auth.ts";
-import { memberRecordOf } from "#agent/cluster/bootstrap/preflight/member-record.ts";
+import { memberRecordOf } from "#agent/cluster/bootstrap/preflight/build-member-record.ts";
 import { joinBinding } from "#agent/cluster/bootstrap/protocol/channel-binding.ts";
 import {
   JOIN_PROTOCOL_VERSION,

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { SOFTWARE_VERSION } from "#shared/lib/version.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import type { Validation } from "#agent/ports/bootstrap.ts";
 import type { Wire } from "#agent/ports/mesh-transport.ts";
 import type { FakeHost } from "#test/unit/agent/cluster/bootstrap/fake-host.ts";

@@ -4,7 +4,7 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, test } from "vitest";
 
-import { StoreDamaged } from "#agent/ports/store.ts";
+import { StoreDamaged } from "#agent/ports/cluster-stores.ts";
 import { RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 import { request } from "#test/unit/agent/cluster/bootstrap/fake-host.ts";
 import {

@@ -1,7 +1,7 @@
 import { beforeEach, expect, test } from "vitest";
 
 import { PostRecoveryFence } from "#agent/cluster/bootstrap/leaving/post-recovery-fence.ts";
-import type { MembershipReply } from "#agent/cluster/bootstrap/protocol/membership-messages.ts";
+import type { MembershipReply } from "#agent/cluster/bootstrap/protocol/membership-query-messages.ts";
 import type { PeerEvent, Wire } from "#agent/ports/mesh-transport.ts";
 import type { Split } from "#shared/cluster/bootstrap/split-brain.ts";
 import { epochMs } from "#shared/lib/time.ts";

@@ -3,10 +3,10 @@ import { beforeEach, describe, expect, test } from "vitest";
 
 import { RemovalDetector } from "#agent/cluster/bootstrap/leaving/removal-detector.ts";
 import { NonMemberServer } from "#agent/cluster/bootstrap/non-member-server.ts";
-import type { ClusterIdentity } from "#agent/ports/store.ts";
+import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import { noSplit, proofs, scram } from "#test/unit/agent/cluster/bootstrap/fake-host.ts";
 import { FakeJoinNetwork } from "#test/unit/agent/cluster/bootstrap/fake-join-network.ts";
-import type { Command } from "#shared/registry/commands.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { MemoryDisk, openMemoryStores } from "#test/support/fakes/memory-store.ts";

@@ -4,7 +4,7 @@ import { join } from "node:path";
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
-import { memberRecordOf } from "#agent/cluster/bootstrap/preflight/member-record.ts";
+import { memberRecordOf } from "#agent/cluster/bootstrap/preflight/build-member-record.ts";
 import { preflight } from "#agent/cluster/bootstrap/preflight/preflight.ts";
 import { storagePathsOf } from "#agent/cluster/bootstrap/preflight/storage-paths.ts";
 import { FakeHost, hostAddress, request } from "#test/unit/agent/cluster/bootstrap/fake-host.ts";

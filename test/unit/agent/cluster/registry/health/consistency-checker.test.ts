@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 
 import { rehashAll } from "#shared/registry/state-hash.ts";
-import { decodeState, encodeState } from "#shared/registry/snapshot.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 import { RegistryCluster, type Host } from "#test/unit/agent/cluster/registry/registry-cluster-fixture.ts";

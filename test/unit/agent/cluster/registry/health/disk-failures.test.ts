@@ -1,8 +1,8 @@
 import { describe, expect, test } from "vitest";
 
-import { StoreDamaged, WriteFailed } from "#agent/ports/store.ts";
+import { StoreDamaged, WriteFailed } from "#agent/ports/cluster-stores.ts";
 import { DiskMonitor, type MonitoredConsensus } from "#agent/cluster/registry/health/disk-monitor.ts";
-import { DiskSpace } from "#agent/cluster/registry/health/disk-space.ts";
+import { DiskSpace } from "#agent/cluster/registry/health/disk-space-reserve.ts";
 import { loadInitialState } from "#agent/cluster/registry/initial-state.ts";
 import { isKind } from "#shared/errors/app-error.ts";
 import { emptyState } from "#shared/registry/empty-state.ts";

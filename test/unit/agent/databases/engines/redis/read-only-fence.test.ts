@@ -1,9 +1,9 @@
 import { expect, test } from "vitest";
 
-import type { RedisCommands } from "#agent/databases/engines/redis/commands.ts";
+import type { RedisCommands } from "#agent/databases/engines/redis/typed-command-wrappers.ts";
 import { parseInfo } from "#agent/databases/engines/redis/parse-info.ts";
 import { scriptBlockingCommands } from "#agent/databases/engines/redis/read-only-fence.ts";
-import { parseUsers } from "#agent/databases/engines/redis/acl-users.ts";
+import { parseUsers } from "#agent/databases/engines/redis/acl-user-definitions.ts";
 
 const USERS = [
   "user default on nopass ~* +@all",

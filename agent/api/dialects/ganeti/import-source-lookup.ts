@@ -1,0 +1,95 @@
+import type { Queries } from "#agent/api/ports.ts";
+import { findExport } from "#shared/instances/export-lookup.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { InstanceExport } from "#shared/model/instance-reports.ts";
+import type { JobOp } from "#shared/registry/records/job.ts";
+
+import { HYPERVISORS } from "./hypervisors.ts";
+import { parseDiskSize } from "./instance-spec-parser.ts";
+import { findNode } from "./name-lookup.ts";
+import type { OpcodeParams } from "./opcode-param-validation.ts";
+import { type OrFailure, unknownNode, wrongInput } from "./failing-job-steps.ts";
+
+/** The export to import from, and the request parameters with the export's defaults applied. */
+interface Source {
+  readonly from: { readonly peer: MemberId; readonly name: string };
+  readonly params: OpcodeParams;
+}
+
+const REPORT_TIMEOUT_MS = 5000;
+
+/** Waits until a host reports the export, since the export job can finish before that report arrives. */
+export async function waitForExportReport(
+  queries: Pick<Queries, "registry" | "membership">,
+  params: OpcodeParams,
+): Promise<void> {
+  if (params["mode"] !== "import") return;
+  const name = nameIn(params).toLowerCase();
+  const isReported = (): boolean => findExport(queries, name) !== null;
+  const isFinishedExport = ({ name: opcode, status, params: of }: JobOp): boolean =>
+    opcode === "OP_BACKUP_EXPORT" &&
+    status === "success" &&
+    `${name}.`.startsWith(`${String(of["instance_name"]).toLowerCase()}.`);
+  if (isReported() || !queries.registry.jobs.values().some(({ ops }) => ops.some(isFinishedExport))) return;
+  const { promise, resolve } = Promise.withResolvers<void>();
+  const timer = setTimeout(resolve, REPORT_TIMEOUT_MS);
+  using _subscription = queries.membership.onChange(() => {
+    if (isReported()) resolve();
+  });
+  await promise;
+  clearTimeout(timer);
+}
+
+function nameIn(params: OpcodeParams): string {
+  const path = params["src_path"] as string | undefined;
+  return path?.split("/").findLast((part) => part !== "") ?? String(params["instance_name"]);
+}
+
+/** Finds the export by path or name (default: the new instance's name), on `src_node` or any node. */
+export function resolveImportSource(queries: Queries, params: OpcodeParams): OrFailure<Source> {
+  const name = nameIn(params);
+  const nodeName = params["src_node"] as string | undefined;
+  const node = nodeName === undefined ? undefined : findNode(queries, nodeName);
+  if (nodeName !== undefined && node === undefined) return { fails: unknownNode(nodeName) };
+  const known = findExport(queries, name, node === undefined ? undefined : [node]);
+  if (known === null) return { fails: wrongInput(`No export found for relative path ${name}`) };
+  const { host, found } = known;
+  const disks = disksOf(found, params["disks"] as readonly OpcodeParams[]);
+  if ("fails" in disks) return disks;
+  return {
+    from: { peer: host.peer, name: found.name },
+    params: { ...withExportDefaults(found, params), ...disks },
+  };
+}
+
+function withExportDefaults(found: InstanceExport, params: OpcodeParams): OpcodeParams {
+  const { memory, vcpus, spindles, networks } = found;
+  const nics = params["nics"] as readonly unknown[];
+  // The exported instance's addresses may have been reassigned, so draw new ones from the pool.
+  const defaultNics = networks.map((network) => (network === null ? {} : { network, ip: "pool" }));
+  const overrides = params["beparams"] as OpcodeParams | undefined;
+  const sizes = overrides?.["memory"] === undefined ? { minmem: memory.min, maxmem: memory.max } : {};
+  const template = params["disk_template"] ?? found.diskTemplate;
+  const keepsFormat = found.diskFormat !== undefined && template === found.diskTemplate;
+  return {
+    os_type: found.system,
+    hypervisor: HYPERVISORS[found.kind],
+    disk_template: found.diskTemplate,
+    ...(keepsFormat && { file_driver: found.diskFormat }),
+    ...params,
+    mode: "create",
+    beparams: { ...sizes, vcpus, spindle_use: spindles, ...overrides },
+    nics: nics.length === 0 ? defaultNics : nics,
+  };
+}
+
+function disksOf(
+  { disks }: InstanceExport,
+  given: readonly OpcodeParams[],
+): OrFailure<{ readonly disks: readonly OpcodeParams[] }> {
+  if (given.length === 0) return { disks: disks.map((size) => ({ size })) };
+  const fits =
+    given.length >= disks.length && disks.every((size, i) => parseDiskSize(given[i] ?? {}) >= size);
+  if (fits) return { disks: given };
+  return { fails: wrongInput(`The export has disks of ${disks.join(", ")} MiB, which need as much room`) };
+}

@@ -1,0 +1,112 @@
+import { Type } from "typebox";
+
+import { DryRunEnded, isDryRun } from "#agent/api/http/dry-run.ts";
+import { disconnectSignal } from "#agent/api/http/client-disconnect.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { BOOTSTRAP_ACTIONS, isMember, type BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
+import { requestedLoss } from "#shared/model/data-loss-warning.ts";
+
+import { BOOTSTRAP_STATUS, BOOTSTRAP_START, defineRoutes } from "./route-access.ts";
+import { LocalNodeInfo, toLocalNodeInfo } from "./host-facts.ts";
+import { BootstrapBody } from "./bootstrap-schemas.ts";
+import { BootstrapStatus, STATE_NAMES, toStatus, stateNameOf } from "./bootstrap-status.ts";
+import { toBootstrapRequest } from "./bootstrap-request.ts";
+
+/** The Redis Enterprise docs use all three, with `/v1/boostrap` in a table and `/bootstrap` in examples. */
+export const BOOTSTRAP_PATHS = ["/v1/bootstrap", "/v1/boostrap", "/bootstrap"] as const;
+
+export const BootstrapView = Type.Object({
+  bootstrap_status: BootstrapStatus,
+  local_node_info: Type.Optional(LocalNodeInfo),
+});
+
+/** `wait` is handled by the hook in agent/api/bootstrap-long-poll.ts. */
+const WaitQuery = Type.Object({
+  wait: Type.Optional(Type.String()),
+  state: Type.Optional(Type.Enum([...STATE_NAMES])),
+});
+
+const START_DOCS = {
+  create_cluster: [
+    "createCluster",
+    "Create a cluster",
+    "Needs `cluster.name`, and `credentials.username` and `credentials.password` of its first administrator.",
+  ],
+  join_cluster: [
+    "joinCluster",
+    "Join a cluster",
+    "Needs a join token in `credentials.token`, or addresses in `cluster.nodes` and an administrator's `credentials`.",
+  ],
+  recover_cluster: [
+    "recoverCluster",
+    "Recover a cluster that has lost its majority",
+    "Takes the best copy that is left, or the backup `recovery_filename`.",
+  ],
+} as const;
+
+/** Routes that report and start this host's bootstrap. */
+export const bootstrapRoutes = defineRoutes("Bootstrap", (route, { commands, queries, clock }, app) => {
+  const statusContext = () => ({
+    now: clock.now(),
+    leaderKnown: queries.status().leader !== null,
+    steps: queries.bootstrap.steps,
+  });
+  const waitsFor = (state: BootstrapState): string => stateNameOf(state, statusContext());
+
+  for (const path of BOOTSTRAP_PATHS) {
+    const schema = { querystring: WaitQuery, response: { 200: BootstrapView } };
+    route(`GET ${path}`, { dialect: "redis", gate: BOOTSTRAP_STATUS, waitsFor }, schema)
+      .describe("getBootstrap", "How far the bootstrap is, and what this host has")
+      .about(
+        "With `wait`, such as `30s`, it answers once the state is another than `state`, or than it is now.",
+      )
+      .handle(async ({ principal }) => {
+        const { state, uid } = queries.bootstrap;
+        // An anonymous caller, admitted before the host joined or by `bootstrap.open_status`, gets only the state.
+        if (principal === null && isMember(state)) {
+          return { bootstrap_status: { state: stateNameOf(state, statusContext()) } };
+        }
+        return {
+          bootstrap_status: toStatus(state, statusContext()),
+          local_node_info: toLocalNodeInfo(queries.agent, uid, queries.inventory.current()),
+        };
+      });
+
+    for (const action of BOOTSTRAP_ACTIONS) {
+      const [id, summary, needs] = START_DOCS[action];
+      route(`POST ${path}/${action}`, BOOTSTRAP_START, { body: BootstrapBody })
+        .describe(id, summary, { responses: { 200: { means: "Started; no body." } } })
+        .about(
+          `${needs} The work continues in the background: read \`GET /v1/bootstrap\` until the state is \`completed\` or \`error\`.`,
+        )
+        .handle(async (request, reply) => {
+          const desired = toBootstrapRequest(action, request.body);
+          if (isDryRun(request)) {
+            const found = await commands.validateBootstrap(action, desired, disconnectSignal(request));
+            if (!found.ok)
+              throw new AppError("change_refused", {
+                what: "recover the cluster",
+                reason: found.failure.details.message,
+              });
+            throw new DryRunEnded((found.recovery?.losses ?? []).map((text) => requestedLoss("data", text)));
+          }
+          await commands.startBootstrap(action, desired);
+          // Send no body: a client script treats any body, even `{}`, as an error.
+          return reply.code(200).send();
+        });
+    }
+
+    // Without these routes, a mistyped action would get a misleading "not in a cluster" error.
+    for (const unknown of [`${path}/:action`, `${path}/validate/:action`]) {
+      const config = { ...BOOTSTRAP_START, isErrorStub: true } as const;
+      app.post<{ Params: { action: string } }>(unknown, { config }, async ({ params: { action } }) => {
+        const what = `the bootstrap action ${action}`;
+        throw new AppError(
+          "not_found",
+          { what },
+          `${what} does not exist; there are ${BOOTSTRAP_ACTIONS.join(", ")}`,
+        );
+      });
+    }
+  }
+});

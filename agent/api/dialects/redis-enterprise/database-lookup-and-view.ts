@@ -1,0 +1,131 @@
+import type { Queries } from "#agent/api/ports.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { liveReportOf } from "#shared/instances/cluster-view.ts";
+import { parseSizeMib } from "#shared/lib/parse-size.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import { hasEnded } from "#shared/registry/records/job.ts";
+import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+
+import { listActions, type Action } from "./database-action-view.ts";
+import { storageSettingsOf } from "./database-persistence.ts";
+import { FIXED_BDB_FIELDS, type BdbSettings, type BdbView } from "./database-response-schemas.ts";
+import { RedisApiError } from "./errors.ts";
+
+const MIB = 2 ** 20;
+
+/** A Redis Enterprise database (BDB): any Redis replica set, or one that is being created. */
+export interface Bdb {
+  /** Replica set UUID. */
+  readonly replicaset: string;
+  /** Null if the replica set does not exist, or not yet. */
+  readonly set: ReplicaSet | null;
+  /** The running action, if any. */
+  readonly action: Action | null;
+  readonly settings: BdbSettings;
+  readonly status: BdbView["status"];
+}
+
+export function listBdbs({ registry }: Queries): readonly Bdb[] {
+  const locations = nodeLocationsOf(registry);
+  const actions = listActions(registry);
+  const found: Bdb[] = [];
+  for (const set of registry.replicaSets.values()) {
+    const { uid } = set;
+    const isRedis = set.nodes.some(({ uuid }) => locations.get(uuid)?.engine === "redis");
+    if (uid === undefined || !isRedis) continue;
+    const racks = set.nodes.map(({ uuid }) => registry.members.get(locations.get(uuid)?.peer ?? "")?.rack_id);
+    const isIsolated = registry.cluster?.rackAware === true && new Set(racks).size === racks.length;
+    const own = actions.filter(({ replicaset }) => replicaset === set.uuid);
+    const action = own.find(({ job }) => !hasEnded(job)) ?? null;
+    const nodes = set.nodes.flatMap(({ uuid }) => registry.nodes.get(uuid) ?? []);
+    const settings = settingsOf(set, uid, { nodes, isIsolated });
+    found.push({ replicaset: set.uuid, set, action, settings, status: statusOf(action) });
+  }
+  const names = new Set(found.map(({ settings }) => settings.name));
+  const seen = new Set(registry.replicaSets.keys());
+  // For sets that do not exist, the latest action decides. Only the newest failed creation per name is listed.
+  for (const action of actions.toReversed()) {
+    const { desired: settings, replicaset, job, name } = action;
+    if (seen.has(replicaset)) continue;
+    seen.add(replicaset);
+    const isLive = !hasEnded(job);
+    const hasFailed = name === "SMCreateBDB" && !isLive && job.status !== "success";
+    if (settings === null || !(isLive || (hasFailed && !names.has(settings.name)))) continue;
+    names.add(settings.name);
+    const status = isLive ? statusOf(action) : "creation-failed";
+    found.push({ replicaset, set: null, action: isLive ? action : null, settings, status });
+  }
+  return found.toSorted((a, b) => a.settings.uid - b.settings.uid);
+}
+
+export function requireBdb(queries: Queries, uid: string): Bdb {
+  const found = listBdbs(queries).find(({ settings }) => String(settings.uid) === uid);
+  if (found === undefined)
+    throw new RedisApiError("db_not_found", "not_found", { what: `the database ${uid}` });
+  return found;
+}
+
+export function toBdb(queries: Queries, bdb: Bdb): BdbView {
+  const { settings, action, status } = bdb;
+  return {
+    ...settings,
+    ...FIXED_BDB_FIELDS,
+    status,
+    ...(action === null ? {} : { action_uid: String(action.job.id) }),
+    // Never empty: clients take the last endpoint without checking that there is one.
+    endpoints: [endpointOf(queries, bdb)],
+  };
+}
+
+function statusOf(action: Action | null): BdbView["status"] {
+  if (action === null) return "active";
+  if (action.name === "SMCreateBDB") return "pending";
+  return action.name === "SMDeleteBDB" ? "delete-pending" : "active-change-pending";
+}
+
+function settingsOf(
+  set: ReplicaSet,
+  uid: number,
+  { nodes, isIsolated }: { readonly nodes: readonly RegisteredNode[]; readonly isIsolated: boolean },
+): BdbSettings {
+  const cfg = nodes[0]?.cfg ?? {};
+  const nodeCount = set.nodes.length;
+  return {
+    uid,
+    name: set.name ?? set.uuid,
+    memory_size: nodeCount * parseBytes(cfg[ENGINES.redis.memory.option]),
+    port: set.port ?? 0,
+    replication: nodeCount > 1,
+    rack_aware: isIsolated && nodeCount > 1,
+    ...storageSettingsOf(cfg, set.promise),
+  };
+}
+
+/** Redis also accepts sizes with units, such as `100mb`. */
+function parseBytes(value: unknown): number {
+  const plain = Number(value ?? 0);
+  return Number.isFinite(plain) ? plain : (parseSizeMib(value) ?? 0) * MIB;
+}
+
+/** Lists every healthy host, as each proxies to the primary. A set without a proxy port lists the primary. */
+function endpointOf(queries: Queries, { set, settings }: Bdb): BdbView["endpoints"][number] {
+  const { registry, membership } = queries;
+  const { uid, port } = settings;
+  if (set !== null && set.port === undefined) {
+    const primary = registry.masters.get(set.uuid)?.node ?? set.master;
+    const [, host, own] = /^\[?(.*?)\]?:(\d+)$/.exec(registry.nodes.get(primary)?.uri ?? "") ?? [];
+    return endpoint(uid, host === undefined ? [] : [host], Number(own ?? 0));
+  }
+  const addresses = membersByUid(registry).flatMap(({ peer, addr, external_addrs: outer }) => {
+    const isClosed = membership.view(peer).report?.closedPorts?.some((one) => one.port === port) ?? false;
+    const isOpen = liveReportOf({ registry, membership }, peer) !== null && !isClosed;
+    return isOpen ? (outer.length > 0 ? outer : [addr]) : [];
+  });
+  return endpoint(uid, addresses, port);
+}
+
+function endpoint(uid: number, addr: string[], port: number): BdbView["endpoints"][number] {
+  return { uid: `${uid}:1`, dns_name: addr[0] ?? "", addr, port };
+}

@@ -1,0 +1,210 @@
+import { Type, type Static } from "typebox";
+
+import { described, type OperationDetails, Text } from "#agent/api/openapi/operation.ts";
+import type { Queries } from "#agent/api/ports.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
+import { databaseSteps, databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
+import type { SetSpec } from "#shared/databases/plans/provision-replica-set.ts";
+import { backupJobSpec, lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { isKind, AppError } from "#shared/errors/app-error.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
+import { advertisedSets } from "#shared/databases/discovery/advertised-sets.ts";
+
+import { requireBdb, listBdbs, toBdb, type Bdb } from "./database-lookup-and-view.ts";
+import { storageSettingsOf } from "./database-persistence.ts";
+import { BdbView, type BdbSettings } from "./database-response-schemas.ts";
+import { BdbBody, DEFAULT_USER, setSpecOf } from "./database-spec.ts";
+import { unavailable, RedisApiError, NotAcceptable } from "./errors.ts";
+import { READ, READ_BDBS, WRITE, defineRoutes } from "./route-access.ts";
+import { hasKnownLeader } from "./member-liveness.ts";
+import { retryAfterJoin } from "./retry-after-join.ts";
+import { DryRunQuery, hasDryRunFlag, DRY_RUN_NOTE } from "./cluster.ts";
+
+export const BdbPath = Type.Object({ uid: Type.String({ maxLength: 16 }) });
+const Fields = Type.Object({ fields: Type.Optional(Type.String({ maxLength: 4096 })) });
+/** Partial because the `fields` parameter can select a subset. */
+const PartialBdb = Type.Partial(BdbView);
+
+const FIELDS_QUERY: OperationDetails = {
+  query: { fields: described(Text, "Only these fields, with commas between them.") },
+};
+
+/** Database routes. A database is a Redis replica set that the cluster places on hosts. */
+export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
+  const { commands, queries, jobs } = deps;
+  route("GET /v1/bdbs", READ_BDBS, { querystring: Fields, response: { 200: Type.Array(PartialBdb) } })
+    .describe("listDatabases", "List databases", FIELDS_QUERY)
+    .handle(async ({ query }) =>
+      listBdbs(queries).map((bdb) => pickFields(toBdb(queries, bdb), query.fields)),
+    );
+
+  const one = { params: BdbPath, querystring: Fields, response: { 200: PartialBdb } };
+  route("GET /v1/bdbs/:uid", READ_BDBS, one)
+    .describe("getDatabase", "One database", FIELDS_QUERY)
+    .handle(async ({ params, query }) =>
+      pickFields(toBdb(queries, requireBdb(queries, params.uid)), query.fields),
+    );
+
+  route("POST /v1/bdbs", WRITE, { body: BdbBody, querystring: DryRunQuery, response: { 200: PartialBdb } })
+    .describe("createDatabase", "Create a database")
+    .about(
+      `Needs \`name\` and \`memory_size\`, in bytes of all copies. Without \`authentication_redis_pass\` it asks for no login. It serves once its \`status\` is \`active\`. ${DRY_RUN_NOTE}`,
+    )
+    .handle(async (request) => {
+      const { body } = request;
+      const context = writeContext(request);
+      const set = await retryAfterJoin(deps, () => validateCreation(queries, body), context.signal);
+      if (hasDryRunFlag(request.query)) return toBdb(queries, pendingBdb(set, body));
+      const [first = ""] = set.copies;
+      const login = `${DEFAULT_USER}:${body.authentication_redis_pass ?? ""}`;
+      const user = await queries.logins.encrypt(login, first, context.signal);
+      const uid = await reserveUid(body.uid);
+      const settings = settingsOf({ ...set, uid }, body);
+      const spec = databaseJobSpec({ what: "create_database", set: { ...set, uid, user } }, set.name);
+      const ops = spec.ops.map((op) => ({ ...op, params: { ...op.params, database: settings } }));
+      const job = await jobs.submit({ ...spec, ops }, context);
+      return { ...toBdb(queries, pendingBdb({ ...set, uid }, body)), action_uid: String(job) };
+
+      async function reserveUid(desired: number | undefined): Promise<number> {
+        const command = {
+          type: "replicaset.reserve_uid",
+          ...(desired === undefined ? {} : { uid: desired }),
+        } as const;
+        // No idempotency key: a repeated request asks for another database.
+        const { key: _key, ...rest } = context;
+        try {
+          return (await commands.submit(command, rest)).result.value.uid;
+        } catch (error) {
+          if (!isKind(error, "bad_request")) throw error;
+          throw new RedisApiError("uid_exists", "bad_request", error.facts);
+        }
+      }
+    });
+
+  route("POST /v1/bdbs/dry-run", WRITE, { body: BdbBody, response: { 200: PartialBdb } })
+    .describe("validateDatabase", "Check a new database without creating it")
+    .handle(async ({ body }) => toBdb(queries, pendingBdb(validateCreation(queries, body), body)));
+
+  const noData = { params: BdbPath, response: { 200: Type.Object({}) } };
+  route("DELETE /v1/bdbs/:uid", WRITE, noData)
+    .describe("deleteDatabase", "Back a database up and delete it")
+    .handle(async (request) => {
+      const bdb = requireBdb(queries, request.params.uid);
+      requireIdle(bdb);
+      const { replicaset, set, settings } = bdb;
+      const { name } = settings;
+      // A failed creation left no replica set, so a no-op job just removes it from the list.
+      const steps = [{ do: "answer", result: {} } as const];
+      const noOpDeletion = {
+        ops: [{ name: "DELETE_DATABASE", params: { name, replicaset }, steps }],
+        locks: [lockOf(replicaset)],
+      };
+      const order = { what: "delete_database", replicaset } as const;
+      const spec =
+        set === null ? noOpDeletion : databaseJobSpec(order, name, { before: lastBackup(queries, set) });
+      const ops = spec.ops.map((op) => ({ ...op, params: { ...op.params, database: settings } }));
+      await jobs.submit({ ...spec, ops }, writeContext(request));
+      return {};
+    });
+
+  route("GET /v1/bdbs/:uid/availability", READ, noData)
+    .describe("checkDatabase", "200 while it takes writes, else 503")
+    .handle(async ({ params }) => {
+      requireWritable(queries, requireBdb(queries, params.uid), "bdb_unavailable");
+      return {};
+    });
+  route("GET /v1/local/bdbs/:uid/endpoint/availability", READ, noData)
+    .describe("checkEndpoint", "200 while it takes writes through the asked node, else 503")
+    .handle(async ({ params }) => {
+      const bdb = requireBdb(queries, params.uid);
+      requireWritable(queries, bdb, "bdb_endpoint_unavailable");
+      const { port } = bdb.settings;
+      const closed = queries.membership.view(queries.agent.peer).report?.closedPorts ?? [];
+      const reason = closed.find((one) => one.port === port)?.reason;
+      if (reason === undefined) return {};
+      throw unavailable("bdb_endpoint_unavailable", `the port ${port}`, `is not open here: ${reason}`);
+    });
+});
+
+function requireWritable(
+  queries: Queries,
+  { replicaset, settings }: Bdb,
+  code: "bdb_unavailable" | "bdb_endpoint_unavailable",
+): void {
+  const { registry, membership } = queries;
+  if (!hasKnownLeader(queries))
+    throw new RedisApiError("no_quorum", "quorum_lost", { leader: null, missing: [] });
+  const sets = advertisedSets(registry, (peer) => membership.isAlive(peer));
+  const seen = sets.find(({ uuid }) => uuid === replicaset);
+  if (seen?.takesWrites === true && seen.master.isUp) return;
+  throw unavailable(code, `the database ${settings.name}`, "takes no writes at the moment");
+}
+
+/** Returns the replica set spec if it can be created now. Throws `NotAcceptable` or the planner's error. */
+function validateCreation(queries: Queries, body: BdbBody): SetSpec {
+  const { registry, membership } = queries;
+  requireRulesLevelFor(registry, { type: "config.apply_set", uuid: "" });
+  const set = setSpecOf(registry, body);
+  const view = { registry, membership };
+  const planningError = (spec: SetSpec): AppError | null => {
+    const [first] = databaseSteps(view, { what: "create_database", set: spec }).steps;
+    return first?.do === "fail" ? AppError.of(first.error) : null;
+  };
+  const error = planningError(set);
+  if (error === null) return set;
+  if (error.kind !== "change_refused") throw error;
+  const { reason: rule } = error.facts as { readonly reason: string };
+  const fitsUnreplicated =
+    set.copies.length > 1 && planningError({ ...set, apart: false, copies: set.copies.slice(0, 1) }) === null;
+  if (!fitsUnreplicated) throw new NotAcceptable("insufficient_resources", { field: "memory_size", rule });
+  if (set.apart === true && planningError({ ...set, apart: false }) === null)
+    throw new NotAcceptable("rack_awareness_violation", { field: "rack_aware", rule });
+  throw new NotAcceptable("invalid_replication", { field: "replication", rule });
+}
+
+function pendingBdb(set: SetSpec, body: BdbBody): Bdb {
+  const settings = settingsOf(set, body);
+  return { replicaset: set.replicaset, set: null, action: null, settings, status: "pending" };
+}
+
+function settingsOf(
+  { uid = 0, name, port, copies, apart: rackAware = false, cfg = {} }: SetSpec,
+  body: BdbBody,
+): BdbSettings {
+  return {
+    uid,
+    name,
+    memory_size: body.memory_size ?? 0,
+    port: port ?? 0,
+    replication: copies.length > 1,
+    rack_aware: rackAware,
+    ...storageSettingsOf(cfg),
+  };
+}
+
+export function requireIdle({ action, settings }: Bdb): void {
+  if (action === null) return;
+  const what = `change the database ${settings.name}`;
+  throw new RedisApiError("busy", "change_refused", {
+    what,
+    reason: `action ${action.job.id} is at work on it; try again`,
+  });
+}
+
+/** Callers of this API expect the deletion to succeed. If the backup fails, the planner keeps the files instead. */
+function lastBackup({ registry }: Queries, { master, nodes }: NonNullable<Bdb["set"]>): readonly StepSpec[] {
+  const locations = nodeLocationsOf(registry);
+  const node = [master, ...nodes.map(({ uuid }) => uuid)].find((uuid) => locations.has(uuid)) ?? master;
+  const peer = locations.get(node)?.peer;
+  if (peer === undefined) return [];
+  const steps = backupJobSpec(peer, node).ops.flatMap((op) => op.steps);
+  return steps.map((step) => (step.do === "hosts" ? { ...step, lenient: true } : step));
+}
+
+function pickFields(view: BdbView, fields = ""): Static<typeof PartialBdb> {
+  if (fields.trim() === "") return view;
+  const desired = fields.split(",").map((field) => field.trim());
+  return Object.fromEntries(Object.entries(view).filter(([name]) => desired.includes(name)));
+}

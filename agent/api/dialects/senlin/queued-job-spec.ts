@@ -1,0 +1,41 @@
+import type { JobSpec } from "#shared/jobs/job-spec.ts";
+import {
+  queueLockOf,
+  orderJobSpec,
+  type ElasticOrder,
+  type ActionSubject,
+  type ActionRequest,
+} from "#shared/elastic/action-job-specs.ts";
+import { liveJobs } from "#shared/registry/queries/jobs.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+import { senlinError } from "./errors.ts";
+
+const RETRY_AFTER_S = 5;
+
+interface QueueOptions {
+  readonly order: ElasticOrder;
+  readonly subject: ActionSubject;
+  /** Limit on the cluster's queued actions of any kind; `what` names them in the error. */
+  readonly maxQueued: number;
+  readonly what: string;
+}
+
+/** Builds a job that is planned once earlier actions on its cluster finish. It stays queued however long that takes. */
+export function queuedJobSpec(
+  registry: Readonly<RegistryState>,
+  request: ActionRequest,
+  cluster: Pick<ElasticCluster, "id" | "name">,
+  { order, subject, maxQueued, what }: QueueOptions,
+): JobSpec {
+  const queueLock = queueLockOf(cluster);
+  const waiting = liveJobs(registry).filter(({ locks }) =>
+    locks.some(({ object }) => object === queueLock.object),
+  );
+  if (waiting.length >= maxQueued) {
+    const why = `${waiting.length} ${what} wait for the cluster '${cluster.name}' already.`;
+    throw senlinError("ActionConflict", why, RETRY_AFTER_S);
+  }
+  return { ...orderJobSpec(request, subject, order), locks: [queueLock] };
+}

@@ -1,0 +1,35 @@
+import { Texts } from "#agent/api/openapi/operation.ts";
+import type { Target } from "#agent/api/ports.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
+import { routersByUuid } from "#shared/registry/queries/replica-sets.ts";
+
+import { READ_ROUTERS, WRITE, defineRoutes } from "./route-access.ts";
+import { NodePath, RouterBody } from "./body-schemas.ts";
+import { DONE, ok } from "./response-views.ts";
+import { enveloped, NO_DATA } from "./operation-docs.ts";
+
+const ROUTERS: Target = { topic: "routers", id: "" };
+
+/** Router nodes: Orchestrator API reference, "Routers API". */
+export const routerRoutes = defineRoutes("Nodes", (route, { commands, queries }) => {
+  route("GET /api/v1/routers", READ_ROUTERS)
+    .describe("listRouters", "Uuids of the routers", enveloped(Texts))
+    .handle(async () => ok(routersByUuid(queries.registry).map(({ uuid }) => uuid)));
+
+  route("POST /api/v1/routers", WRITE, { body: RouterBody })
+    .describe("addRouter", "Make a node a router", NO_DATA)
+    .handle(async (request) => {
+      const { uuid } = request.body;
+      await commands.submit({ type: "router.assign", uuid }, writeContext(request, ROUTERS));
+      return DONE;
+    });
+
+  route("DELETE /api/v1/routers/:node", WRITE, { params: NodePath })
+    .describe("removeRouter", "Make it none", NO_DATA)
+    .handle(async (request) => {
+      const uuid = request.params.node;
+      const context = writeContext(request, { topic: "routers", id: uuid });
+      await commands.submit({ type: "router.release", uuid }, context);
+      return DONE;
+    });
+});

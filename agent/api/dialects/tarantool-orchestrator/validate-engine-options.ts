@@ -1,0 +1,24 @@
+import type { Queries } from "#agent/api/ports.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
+import { appliedConfiguration, stagedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+
+/**
+ * Has the databases validate changed options first, so that a version is not applied by only some of them. Unresponsive
+ * databases are skipped; their errors surface later. Throws `cfg_error`.
+ */
+export async function requireValidOptions({ registry, engines }: Queries): Promise<void> {
+  const locations = nodeLocationsOf(registry);
+  const before = new Map(appliedConfiguration(registry)?.nodes.map(({ uuid, cfg }) => [uuid, cfg]));
+  const changed = stagedConfiguration(registry).nodes.flatMap(({ uuid, cfg }) => {
+    const peer = locations.get(uuid)?.peer;
+    const isSame = canonicalJson(cfg) === canonicalJson(before.get(uuid) ?? {});
+    return peer === undefined || isSame ? [] : [{ peer, uuid, cfg }];
+  });
+  const byPeer = Map.groupBy(changed, ({ peer }) => peer);
+  const cfgs = new Map([...byPeer].map(([peer, all]) => [peer, all.map(({ uuid, cfg }) => ({ uuid, cfg }))]));
+  const [error] = (await engines?.validateOptions?.(cfgs)) ?? [];
+  if (error === undefined) return;
+  throw new AppError("cfg_error", { where: `the cfg of the node ${error.uuid}`, reason: error.reason });
+}

@@ -1,0 +1,150 @@
+import type { FastifyRequest } from "fastify";
+import { Type } from "typebox";
+
+import { quotaKeyOf } from "#agent/api/auth/caller-network-origin.ts";
+import { routesIn } from "#agent/api/http/declare-route.ts";
+import type { IndexStamps } from "#agent/api/qualified-log-indexes.ts";
+import { described, returnsText, Text } from "#agent/api/openapi/operation.ts";
+import { RecentEvents } from "#shared/contract/issues-and-diagnostics.ts";
+import { AppError, isKind } from "#shared/errors/app-error.ts";
+import { EVENT_QUEUE_MAX, EVENT_STREAMS_MAX } from "#shared/lib/limits.ts";
+import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
+
+import { EventStream } from "./event-stream.ts";
+import { ChangeFeed } from "./change-feed.ts";
+import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
+import { recordName } from "./name-lookup.ts";
+
+const KEEP_ALIVE_MS = 15_000;
+
+/** A log index, or an event id: an index prefixed with the cluster id and incarnation. */
+const PositionText = Type.String({
+  minLength: 1,
+  maxLength: 128,
+  pattern: String.raw`^([\x21-\x7e]+-)?\d{1,15}$`,
+});
+const Query = Type.Object({ from: Type.Optional(PositionText) });
+const RECENT = 50;
+const Recent = Type.Object({
+  after: Type.Optional(Type.Integer({ minimum: 0 })),
+  limit: Type.Optional(Type.Integer({ minimum: 1, maximum: EVENT_QUEUE_MAX })),
+});
+/** Sent by a reconnecting EventSource. */
+const Headers = Type.Object({ "last-event-id": Type.Optional(PositionText) });
+
+/** GET events: every change of the registry after an index (`from`, or Last-Event-ID), as it is applied here. */
+export const eventRoutes = defineRoutes("Troubles", (route, { registry, clock }, app) => {
+  const agentRoute = routesIn(app, "Agent");
+  const feed = new ChangeFeed({ registry });
+  const streams = new Map<EventStream, FastifyRequest>();
+  const slots = new FairShareLimiter(EVENT_STREAMS_MAX);
+  // Subscribed before the feed, so that a user who loses access does not receive that change either.
+  const usersChange = registry.onChange((changes) => {
+    if (changes.some(({ topic }) => topic === "users" || topic === "loginTokens")) endForbidden();
+  });
+  feed.start();
+  // Subscribed after the feed, so that clients receive their `reset` first.
+  const usersReset = registry.onReset(() => endForbidden());
+  const subscription = feed.onAdvance(() => {
+    for (const stream of streams.keys()) stream.advance();
+  });
+  const keepAlive = clock.every(KEEP_ALIVE_MS, () => {
+    endForbidden(); // Tokens expire.
+    for (const stream of streams.keys()) stream.keepAlive();
+  });
+  app.addHook("preClose", async () => {
+    keepAlive[Symbol.dispose]();
+    subscription[Symbol.dispose]();
+    feed[Symbol.dispose]();
+    usersChange[Symbol.dispose]();
+    usersReset[Symbol.dispose]();
+    for (const stream of streams.keys()) stream.end();
+  });
+
+  function endForbidden(): void {
+    for (const [stream, request] of streams) {
+      try {
+        app.accessControl.reauthorize(request);
+      } catch {
+        stream.end();
+      }
+    }
+  }
+
+  const recent = { querystring: Recent, response: { 200: RecentEvents } };
+  route("GET /events/recent", { ...READ_CLUSTER, routine: "probe" }, recent)
+    .describe("listRecentEvents", "The newest changes of the registry, or those after the index `after`")
+    .handle(async ({ query }) => {
+      const { after = 0, limit = RECENT } = query;
+      const all = feed
+        .recent(after, limit)
+        .flatMap(({ changes, ...when }) => changes.map((change) => ({ ...when, ...change })));
+      const events = all
+        .slice(-limit)
+        .map((event) => ({ ...event, name: recordName(registry.state, event) }));
+      return { index: feed.position, events };
+    });
+
+  agentRoute("GET /events", { ...READ_CLUSTER, routine: "stream" }, { querystring: Query, headers: Headers })
+    .describe("streamEvents", "Follow the changes of the registry", {
+      query: { from: described(Text, "An index or the id of an event. Default: now.") },
+      ...returnsText("text/event-stream"),
+    })
+    .about(`Server-Sent Events, each with JSON as its data:
+
+- \`start\` \`{index}\`: changes after this index follow.
+- \`changes\` \`{index, at_ms, changes: [{topic, op, id}]}\`: what one entry of the log changed; \`op\` is \`set\` or \`delete\`.
+- \`reset\` \`{index}\`: earlier changes cannot be told. Read everything anew with this \`min_index\`.`)
+    .handle(async (request, reply) => {
+      reply.type("text/event-stream");
+      if (request.method === "HEAD") return reply.send();
+      const out = reply.raw;
+      // The client disconnected during authentication.
+      if (out.closed) return reply.hijack();
+      const release = slots.take(quotaKeyOf(request));
+      if (release === null) throw new AppError("overloaded", { what: "the number of event streams" });
+      const requested = request.headers["last-event-id"] ?? request.query.from ?? null;
+      reply.hijack();
+      out.writeHead(200, reply.getHeaders() as Record<string, string>);
+      const stream = new EventStream({ feed, out, clock, history: app.history });
+      streams.set(stream, request);
+      const closed = new AbortController();
+      out.on("close", () => {
+        streams.delete(stream);
+        release();
+        stream.end();
+        closed.abort();
+      });
+      out.on("error", () => out.destroy());
+      stream.open();
+      void begin(stream, requested === null ? "now" : positionOf(requested, app.history), closed.signal);
+    });
+
+  /** Waits for the client's position first, as it may come from an agent that is ahead. Avoids gaps and duplicates. */
+  async function begin(stream: EventStream, from: Position | "now", signal: AbortSignal): Promise<void> {
+    if (from === "now" || from === "unknown") return stream.begin(from);
+    const timeoutMs = from.isStamped ? CATCH_UP_MS_MAX : AHEAD_MS_MAX;
+    try {
+      await registry.waitForIndex(from.index, { timeoutMs, signal });
+    } catch (error) {
+      // A disconnected client reconnects with its last position.
+      if (from.isStamped || !isKind(error, "index_not_reached")) return stream.end();
+      return stream.begin("unknown");
+    }
+    stream.begin(from.index);
+  }
+});
+
+/** How long to wait for this agent to reach a client's event id. */
+const CATCH_UP_MS_MAX = 60_000;
+/** How long to wait for a bare index, which may be from another cluster incarnation. */
+const AHEAD_MS_MAX = 2000;
+
+/** A client's stream position. `isStamped`: it names this cluster incarnation. `unknown`: it names another. */
+type Position = { readonly index: number; readonly isStamped: boolean } | "unknown";
+
+function positionOf(text: string, history: IndexStamps): Position {
+  if (/^\d+$/.test(text)) return { index: Number(text), isStamped: false };
+  const index = history.indexOf(text);
+  return index === null ? "unknown" : { index, isStamped: true };
+}

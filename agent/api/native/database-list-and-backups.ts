@@ -1,0 +1,271 @@
+import type { FastifyContextConfig } from "fastify";
+import { Type } from "typebox";
+
+import type { Queries } from "#agent/api/ports.ts";
+import type { FoundBackup } from "#agent/ports/database-backups.ts";
+import type { JobSpec } from "#shared/jobs/job-spec.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
+import type { EngineStatus } from "#shared/model/engine-status.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
+import {
+  BackupList,
+  DatabaseList,
+  ReinitializeRequest,
+  RestoreRequest,
+  StartedJob,
+} from "#shared/contract/databases.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
+import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
+import { isOwnBackup } from "#shared/databases/backup-ids.ts";
+import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
+import {
+  backupJobSpec,
+  reinitializeJobSpec,
+  restoreJobSpec,
+} from "#shared/databases/plans/backup-restore-reinitialize.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+
+import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
+import { JOB_NOTE } from "./jobs.ts";
+
+/** Data reported by hosts is not in the registry. */
+const READ_LIVE: FastifyContextConfig = {
+  ...READ_CLUSTER,
+  shows: { topics: ["configVersions"], hasLiveData: true },
+};
+
+const READ_DATABASES: FastifyContextConfig = {
+  ...READ_CLUSTER,
+  shows: { topics: ["members", "configVersions"], hasLiveData: true },
+};
+
+const Params = Type.Object({ node: Type.String({ minLength: 1, maxLength: 128 }) });
+
+/** Routes that list, reinitialize, back up and restore databases. */
+export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries }) => {
+  const reinitialize = { params: Params, body: ReinitializeRequest, response: { 202: StartedJob } };
+  route("POST /databases/:node/renew", OPERATE, reinitialize)
+    .describe("renewDatabaseCopy", "Make one copy anew from its master")
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const { node } = request.params;
+      const location = nodeLocationsOf(queries.registry).get(node);
+      if (location === undefined) throw new AppError("not_found", { what: `the database ${node}` });
+      const spec = reinitializeJobSpec(location.peer, { node, keeps: request.body?.keep_copy ?? true });
+      const job = await jobs.submit(spec, writeContext(request));
+      reply.code(202);
+      return { job };
+    });
+
+  route("POST /databases/:node/backup", OPERATE, { params: Params, response: { 202: StartedJob } })
+    .describe("backUpDatabase", "Back a database up now")
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const spec = await backupJobOnBestNode(queries, request.params.node);
+      const job = await jobs.submit(spec, writeContext(request));
+      reply.code(202);
+      return { job };
+    });
+
+  const restore = { params: Params, body: RestoreRequest, response: { 202: StartedJob } };
+  route("POST /databases/:node/restore", WRITE, restore)
+    .describe("restoreDatabase", "Give a database the data of a backup")
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const { registry, databaseBackups } = queries;
+      const node = resolvePrimary(registry, request.params.node);
+      const { backup } = request.body;
+      const peer = activeSetMembers(registry, node).find(({ uuid }) => uuid === node)?.peer;
+      const set = setOf(registry, node);
+      if (peer === undefined || set === undefined)
+        throw new AppError("not_found", { what: `a replica set with the database ${node}` });
+      // Check for version support now, instead of failing after the backup is fetched.
+      requireRulesLevelFor(registry, { type: "master.restore", replicaset: set.uuid, node, job: 0 });
+      const pick = (found: readonly FoundBackup[] = []) => found.find(({ id }) => id === backup);
+      // A backup on another host is transferred over the mesh.
+      const { peer: from } =
+        pick(await databaseBackups?.of([peer])) ?? (await pickBackup(queries, backup, pick));
+      const job = await jobs.submit(
+        restoreJobSpec(peer, set.uuid, { node, backup, from }),
+        writeContext(request),
+      );
+      reply.code(202);
+      return { job };
+    });
+
+  route("GET /databases", READ_DATABASES, { response: { 200: DatabaseList } })
+    .describe("listDatabases", "List the copies of all databases")
+    .handle(async () => {
+      const { registry, engines } = queries;
+      const statuses = await engines?.of(aliveDatabaseHosts(queries));
+      return { databases: listDatabases(registry, statuses), late: overdueBackups(registry, statuses) };
+    });
+
+  route("GET /databases/backups", READ_LIVE, { response: { 200: BackupList } })
+    .describe("listDatabaseBackups", "List backups, the newest first")
+    .handle(async () => {
+      const { registry, engines } = queries;
+      const [{ backups, unreached }, statuses] = await Promise.all([
+        listAllBackups(queries),
+        engines?.of(aliveDatabaseHosts(queries)),
+      ]);
+      return {
+        backups: backups.map((one) => toWire(registry, one)),
+        late: overdueBackups(registry, statuses),
+        not_reached: unreached,
+      };
+    });
+});
+
+/** Builds a backup job for a node's set, on a healthy replica or else the primary. Rejects with `not_found`. */
+export async function backupJobOnBestNode({ registry, engines }: Queries, node: string): Promise<JobSpec> {
+  const members = activeSetMembers(registry, node);
+  const statuses = await engines?.of(members.map(({ peer }) => peer));
+  const rankOf = ({ peer, uuid }: (typeof members)[number]): number => {
+    const status = statuses?.get(peer)?.find((one) => one.uuid === uuid);
+    if (status === undefined || status.report === null) return 3;
+    return status.error === null ? Number(status.report.takesWrites) : 2;
+  };
+  const [best] = members.toSorted((a, b) => rankOf(a) - rankOf(b));
+  if (best === undefined)
+    throw new AppError("not_found", { what: `a replica set with the database ${node}` });
+  return backupJobSpec(best.peer, best.uuid);
+}
+
+/** Finds a backup by id, or the newest one of a named, possibly deleted, database. Rejects with `not_found`. */
+export function requireBackup(queries: Queries, text: string): Promise<FoundBackup> {
+  const set = setOf(queries.registry, text)?.uuid ?? text;
+  return pickBackup(
+    queries,
+    text,
+    (newestFirst) =>
+      newestFirst.find(({ id }) => id === text) ??
+      newestFirst.find(({ replicaset }) => replicaset === set) ??
+      // Another cluster that shares the backup store may have a database with the same name.
+      newestFirst.find((one) => one.node === text && isOwnBackup(queries.registry, one)) ??
+      newestFirst.find(({ node }) => node === text),
+  );
+}
+
+/** Selects a backup from all hosts. The `not_found` error lists unreachable hosts, which may have it. */
+async function pickBackup(
+  queries: Queries,
+  text: string,
+  pick: (newestFirst: readonly FoundBackup[]) => FoundBackup | undefined,
+): Promise<FoundBackup> {
+  const { backups, unreached } = await listAllBackups(queries);
+  const found = pick(backups);
+  if (found !== undefined) return found;
+  const suffix = unreached.length === 0 ? "" : ` (no answer from ${formatNameList(unreached)})`;
+  throw new AppError("not_found", { what: `the backup ${text}${suffix}` });
+}
+
+/** Lists backups and the unreachable hosts. Queries all hosts, since backups stay behind when a database moves. */
+async function listAllBackups(queries: Queries) {
+  const queried = aliveHosts(queries);
+  const { backups = [], silent = [] } = (await queries.databaseBackups?.survey(queried)) ?? {};
+  const reported = new Set(queried).difference(new Set(silent));
+  const unreached = membersByUid(queries.registry).filter(({ peer }) => !reported.has(peer));
+  return { backups, unreached: unreached.map(({ name }) => name) };
+}
+
+function setOf(registry: Queries["registry"], text: string) {
+  const sets = appliedConfiguration(registry)?.replicaSets ?? [];
+  const withNode = sets.find(({ nodes }) => nodes.some(({ uuid }) => uuid === text));
+  return withNode ?? sets.find(({ uuid }) => uuid === text) ?? sets.find(({ name }) => name === text);
+}
+
+/** Resolves a replica set's name or UUID to its primary node. Other input is returned unchanged. */
+function resolvePrimary(registry: Queries["registry"], text: string): string {
+  const set = setOf(registry, text);
+  if (set === undefined || set.nodes.some(({ uuid }) => uuid === text)) return text;
+  return registry.masters.get(set.uuid)?.node ?? set.master;
+}
+
+function activeSetMembers(registry: Queries["registry"], node: string) {
+  const locations = nodeLocationsOf(registry);
+  return (setOf(registry, node)?.nodes ?? []).flatMap(({ uuid, off }) => {
+    const peer = locations.get(uuid)?.peer;
+    return off || peer === undefined ? [] : [{ uuid, peer }];
+  });
+}
+
+function toWire(registry: Queries["registry"], found: FoundBackup): BackupList["backups"][number] {
+  const { id, replicaset, engine, engineVersion, node, host, at, position, bytes, sha256, checked, peer } =
+    found;
+  const called = setOf(registry, replicaset)?.name ?? null;
+  const what = {
+    id,
+    replicaset,
+    called,
+    engine,
+    engine_version: engineVersion,
+    node,
+    host,
+    at_ms: at,
+    position,
+  };
+  return { ...what, bytes, sha256, checked, found_at: nameOf(registry, peer) };
+}
+
+function aliveHosts({ registry, membership }: Queries): readonly MemberId[] {
+  return [...registry.members.keys()].filter((peer) => membership.isAlive(peer));
+}
+
+function aliveDatabaseHosts({ registry, membership }: Queries): readonly MemberId[] {
+  const hosts = [...registry.members.values()].filter(({ engines = [] }) => engines.length > 0);
+  return hosts.map(({ peer }) => peer).filter((peer) => membership.isAlive(peer));
+}
+
+type StatusesByHost = ReadonlyMap<MemberId, readonly EngineStatus[]>;
+
+function listDatabases(
+  registry: Queries["registry"],
+  statuses: StatusesByHost = new Map(),
+): DatabaseList["databases"] {
+  const sets = appliedConfiguration(registry)?.replicaSets ?? [];
+  return membersByUid(registry).flatMap(({ peer, name: host, engines = [] }) =>
+    engines.map(({ uuid, name, engine }) => {
+      const set = sets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid));
+      const { report = null, error = null } = statuses.get(peer)?.find((one) => one.uuid === uuid) ?? {};
+      return {
+        uuid,
+        name,
+        host,
+        engine,
+        replicaset: set?.uuid ?? null,
+        called: set?.name ?? null,
+        version: report?.version ?? null,
+        takes_writes: report?.takesWrites ?? null,
+        data_bytes: report?.dataBytes ?? null,
+        error,
+        warning: report?.warning ?? null,
+      };
+    }),
+  );
+}
+
+function overdueBackups(
+  registry: Queries["registry"],
+  statuses: StatusesByHost = new Map(),
+): BackupList["late"] {
+  const reported = new Map([...statuses.values()].flat().map((status) => [status.uuid, status.backup]));
+  const applied = appliedConfiguration(registry);
+  return (applied?.replicaSets ?? []).flatMap(({ uuid: replicaset, name, nodes }) => {
+    const backups = mergeBackupStatuses(nodes.flatMap(({ uuid }) => reported.get(uuid) ?? []));
+    if (backups?.isAlarm !== true) return [];
+    const names = nodes.map(({ uuid }) => applied?.nodes.find((node) => node.uuid === uuid)?.name ?? uuid);
+    return [
+      {
+        replicaset,
+        ...(name !== undefined && { name }),
+        nodes: names,
+        newest_ms: backups.newestMs,
+        error: backups.error,
+      },
+    ];
+  });
+}

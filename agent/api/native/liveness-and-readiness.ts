@@ -1,0 +1,72 @@
+import { Type, type Static } from "typebox";
+
+import { described, Flag, Text } from "#agent/api/openapi/operation.ts";
+import type { Queries } from "#agent/api/ports.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { durationMs } from "#shared/lib/duration.ts";
+import { Health } from "#shared/contract/native-api.ts";
+
+import { PROBE, defineRoutes } from "./route-access.ts";
+
+const live = { response: { 200: Health } };
+/** Extra readiness conditions. `writes`: writes can succeed. `max_age`: maximum staleness, such as `10s`. */
+const ReadinessQuery = Type.Object({
+  writes: Type.Optional(Type.Boolean()),
+  max_age: Type.Optional(Type.String({ maxLength: 16 })),
+});
+const ready = { querystring: ReadinessQuery, response: { 200: Health, 503: Health } };
+
+/** Liveness and readiness probes. */
+export const healthRoutes = defineRoutes("Agent", (route, { queries }) => {
+  route("GET /health/live", PROBE, live)
+    .describe("checkLive", "Whether the process answers")
+    .handle(async () => ({ status: "live" as const, reason: null }));
+
+  route("GET /health/ready", PROBE, ready)
+    .describe("checkReady", "Whether to send requests to this agent", {
+      query: {
+        writes: described(Flag, "Ready only while writes can succeed."),
+        max_age: described(Text, "Ready only while its copy is no older than this, such as `10s`."),
+      },
+      responses: { 503: { means: "Not ready; `reason` says why.", body: Health } },
+    })
+    .handle(async ({ query }, reply) => {
+      const reason = notReadyReason(queries) ?? unmetRequirement(queries, query);
+      if (reason === null) return { status: "ready" as const, reason };
+      return reply.code(503).header("retry-after", "1").send({ status: "not_ready", reason });
+    });
+});
+
+function unmetRequirement(
+  queries: Queries,
+  { writes = false, max_age }: Static<typeof ReadinessQuery>,
+): string | null {
+  const maxMs = max_age === undefined ? Infinity : durationMs(max_age);
+  if (maxMs === null) {
+    throw new AppError("bad_request", {
+      field: "max_age",
+      rule: "must be a duration such as 500ms, 10s or 1m",
+    });
+  }
+  if (!writes && maxMs === Infinity) return null;
+  if (queries.bootstrap.state.name !== "completed") return "this host is in no cluster";
+  const { quorum, diskFull, ageMs } = queries.status();
+  if (writes && !quorum) return "writes are refused: no majority of the voters can be reached";
+  if (writes && diskFull !== undefined) return "writes are refused: the disk is full";
+  if (ageMs !== null && ageMs > maxMs) return `what is served here is ${Math.round(ageMs / 1000)} s old`;
+  return null;
+}
+
+/**
+ * Returns why the agent is not ready, or null. An agent awaiting bootstrap is ready. A member is ready once its
+ * registry has caught up with a leader at least once.
+ */
+function notReadyReason(queries: Queries): string | null {
+  const { state } = queries.bootstrap;
+  const { halted, ageMs } = queries.status();
+  if (halted !== null) return halted;
+  if (state.name === "initiated" || state.name === "running") return "the bootstrap is under way";
+  if (state.name !== "completed") return null;
+  if (queries.registry.cluster === null || ageMs === null) return "the registry has not caught up yet";
+  return null;
+}

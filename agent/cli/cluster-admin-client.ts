@@ -1,0 +1,66 @@
+import { callAndParse, parserOf, type Target } from "./api-client.ts";
+import { table, formatTime, keyValueTable } from "./format-table.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+import { Cluster, Leader, Left, YieldedCluster, type ClusterPatch } from "#shared/contract/native-api.ts";
+
+export function readCluster(target: Target): Promise<Cluster> {
+  return callAndParse(target, "GET", "/muster/v1/cluster", parserOf(Cluster));
+}
+
+export function changeCluster(
+  target: Target,
+  settings: NonNullable<ClusterPatch["settings"]>,
+): Promise<Cluster> {
+  return callAndParse(target, "PATCH", "/muster/v1/cluster", parserOf(Cluster), { settings });
+}
+
+/** Transfers leadership to the named host, or else to the best voter, and returns the new leader. */
+export function transferLeadership(target: Target, to: string | undefined): Promise<Leader> {
+  return callAndParse(target, "POST", "/muster/v1/leader", parserOf(Leader), { to });
+}
+
+export function leaveCluster(target: Target, force: boolean): Promise<Left> {
+  return callAndParse(target, "POST", `/muster/v1/leave${force ? "?force=true" : ""}`, parserOf(Left));
+}
+
+/** Resolves a split cluster: all hosts of the target agent's incarnation abandon it for the other one. */
+export function yieldCluster(target: Target): Promise<YieldedCluster> {
+  return callAndParse(target, "POST", "/muster/v1/cluster/yield", parserOf(YieldedCluster));
+}
+
+export function yieldResultTable({ cluster, incarnation, hosts, not_reached }: YieldedCluster): string {
+  const backups = hosts.map(({ host, backup }) => [host, backup]);
+  const known = hosts.flatMap(({ only_here }) => (only_here === null ? [] : [only_here]));
+  const [most] = known.toSorted((a, b) => b.entries - a.entries);
+  const more = most === undefined || most.more === 0 ? "" : ` and ${most.more} more`;
+  const only =
+    most === undefined
+      ? "What only they had is not known."
+      : `Only they had ${most.entries} log entries, which changed: ${most.records.join(", ") || "nothing"}${more}`;
+  const missed = `Not reached: ${not_reached.join(", ")}; run this command there when they are back`;
+  return [
+    table(["HOST", "BACKUP"], backups),
+    escapeControls(only),
+    `${escapeControls(cluster)} lives on as incarnation ${incarnation}; let these hosts join it again, each with its uid`,
+    ...(not_reached.length === 0 ? [] : [escapeControls(missed)]),
+  ].join("\n");
+}
+
+export function clusterTable(cluster: Cluster): string {
+  const { id, name, rack_aware, incarnation, recovered_at_ms, settings } = cluster;
+  const recovered = recovered_at_ms === null ? "" : `, recovered ${formatTime(recovered_at_ms)}`;
+  const rows: (readonly [string, string])[] = [
+    ["name", name],
+    ["id", id],
+    ["incarnation", `${incarnation}${recovered}`],
+    ["rack-aware", rack_aware ? "yes" : "no"],
+    ["candidate pool size", String(settings.candidate_pool_size)],
+    ["failed after", `${settings.failed_after_ms} ms`],
+    ["repair policy", settings.repair_policy],
+    ["automatic failover", settings.automatic_failover === false ? "off" : "on"],
+    ...(settings.copy_after_ms === undefined
+      ? []
+      : [["copies made anew after", `${settings.copy_after_ms} ms`] as const]),
+  ];
+  return keyValueTable(rows);
+}

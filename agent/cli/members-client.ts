@@ -1,0 +1,35 @@
+import { callAndParse, callOrThrow, parserOf, type Target } from "./api-client.ts";
+import { bytes, table } from "./format-table.ts";
+import { MemberList, type Member } from "#shared/contract/native-api.ts";
+
+const PATH = "/muster/v1/members";
+
+export async function listMembers(target: Target): Promise<readonly Member[]> {
+  return (await callAndParse(target, "GET", PATH, parserOf(MemberList))).members;
+}
+
+/** Removes a member permanently. Removing a live member requires `force`. */
+export async function removeMember(target: Target, name: string, force: boolean): Promise<void> {
+  await callOrThrow(target, "DELETE", `${PATH}/${encodeURIComponent(name)}${force ? "?force=true" : ""}`);
+}
+
+export function membersTable(members: readonly Member[]): string {
+  return table(
+    ["NAME", "ROLE", "STATUS", "RACK", "CORES", "MEMORY", "ADDRESS", "URL"],
+    members.map((member) => [
+      member.name,
+      member.role,
+      conditionOf(member),
+      member.rack_id ?? "-",
+      String(member.cores ?? "-"),
+      bytes(member.total_memory),
+      member.addr,
+      member.api_urls.find((url) => url.startsWith("http")) ?? "-",
+    ]),
+  );
+}
+
+function conditionOf({ status, liveness, failed_since_ms }: Member): string {
+  if (status === "joining") return status;
+  return failed_since_ms === null ? liveness : `${liveness}, failed`;
+}

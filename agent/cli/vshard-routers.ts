@@ -1,0 +1,80 @@
+import type { Command } from "commander";
+
+import { ReplicaSetStatus } from "#shared/contract/tarantool-orchestrator.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+
+import { parserOf, type Target } from "./api-client.ts";
+import {
+  print,
+  targetOf,
+  fetchAndPrint,
+  type ConnectionOptions,
+  clientCommand,
+  defaultCommand,
+} from "./connection-options.ts";
+import { findRegistered, listNodes, type Node } from "./database-nodes.ts";
+import { callOrchestrator, APPLY_HINT, writeOrchestrator } from "./orchestrator-client.ts";
+import { table } from "./format-table.ts";
+
+type Router = Node & { readonly status: string | null; readonly total_rps: number | null };
+
+export function routerCommands(program: Command): void {
+  const routers = program.command("routers").description("list, add or remove the nodes that route");
+
+  defaultCommand(routers, "list", "list the routers").action(fetchAndPrint(listRouters, routersTable));
+
+  clientCommand(routers, "add", "make registered nodes routers")
+    .argument("<nodes...>", "by name, HOSTNAME:NAME or uuid")
+    .action((texts: readonly string[], options: ConnectionOptions) =>
+      change(options, texts, "is a router", (target, uuid) =>
+        writeOrchestrator(target, "POST", "routers", { uuid }),
+      ),
+    );
+
+  clientCommand(routers, "remove", "let nodes route no more; they stay registered")
+    .argument("<nodes...>", "by name, HOSTNAME:NAME or uuid")
+    .action((texts: readonly string[], options: ConnectionOptions) =>
+      change(options, texts, "is no router", (target, uuid) =>
+        writeOrchestrator(target, "DELETE", `routers/${encodeURIComponent(uuid)}`),
+      ),
+    );
+}
+
+async function change(
+  options: ConnectionOptions,
+  texts: readonly string[],
+  message: string,
+  send: (target: Target, uuid: string) => Promise<void>,
+): Promise<void> {
+  const target = await targetOf(options);
+  const known = await listNodes(target);
+  const nodes = texts.map((text) => findRegistered(known, text));
+  for (const { uuid } of nodes) await send(target, uuid);
+  print(options, { changed: nodes.map(({ uuid }) => uuid) }, () =>
+    [...nodes.map(({ name }) => `${escapeControls(name)} ${message}`), APPLY_HINT].join("\n"),
+  );
+}
+
+async function listRouters(target: Target): Promise<readonly Router[]> {
+  const { cluster } = await callOrchestrator(target, "GET", "replicaset/status", parserOf(ReplicaSetStatus));
+  const nodes = await listNodes(target);
+  return cluster.routers.flatMap(({ uuid, status, total_rps }) => {
+    const node = nodes.find((one) => one.uuid === uuid);
+    return node === undefined ? [] : [{ ...node, status, total_rps }];
+  });
+}
+
+function routersTable(routers: readonly Router[]): string {
+  if (routers.length === 0) return "there is no router yet; muster routers add NODE makes one";
+  return table(
+    ["NODE", "HOST", "ZONE", "STATUS", "REQUESTS/S", "URI"],
+    routers.map(({ name, hostname, zone, status, total_rps, uri }) => [
+      name,
+      hostname,
+      zone ?? "-",
+      status ?? "unreachable",
+      total_rps === null ? "-" : String(Math.round(total_rps)),
+      uri ?? "-",
+    ]),
+  );
+}

@@ -1,0 +1,142 @@
+import { Type } from "typebox";
+
+import type { Boot, SystemSetting } from "#agent/ports/instances.ts";
+import { fieldErrors, normalizeFields, type Fields } from "#shared/model/field-validation.ts";
+import { INSTANCE_KINDS, InstanceKind } from "#shared/model/instance-reports.ts";
+import { isRecord } from "#shared/lib/json.ts";
+
+const FILE = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "is no absolute path" };
+
+/** Default timeout for the scripts of an OS definition. */
+const DEFINITION_TIMEOUT_MS = 3_600_000;
+const DEFINITION_TIMEOUT_MS_MAX = 6 * 3_600_000;
+
+const BOOT_FIELDS: Fields = {
+  image: {
+    schema: Type.String({ pattern: "^(?:/|[Hh][Tt][Tt][Pp][Ss]?://[^/@\\s]+/)", maxLength: 4096 }),
+    rule: "is neither an absolute path nor a URL of http or https without a login",
+  },
+  checksum: {
+    schema: Type.String({ pattern: "^(?:[Ss][Hh][Aa]-?(?:256|512)[:=])?(?:[0-9A-Fa-f]{64}){1,2}$" }),
+    rule: "is not what sha256sum or sha512sum prints",
+  },
+  definition: {
+    schema: Type.String({ pattern: "^(?:/(?!\\.\\.?(?:/|$))[\\w.+-]+)+/?$", maxLength: 4096 }),
+    rule: "is not the absolute path of a folder, like /usr/share/ganeti/os/debootstrap",
+  },
+  timeout_ms: {
+    schema: Type.Integer({ minimum: 1000, maximum: DEFINITION_TIMEOUT_MS_MAX }),
+    rule: `is not a number from 1000 to ${DEFINITION_TIMEOUT_MS_MAX}`,
+  },
+  kernel: FILE,
+  initrd: FILE,
+  kernel_args: {
+    schema: Type.String({ pattern: "^[ -~]*$", maxLength: 1024 }),
+    rule: "is not one line of ASCII",
+  },
+};
+
+const FIELDS: Fields = {
+  name: {
+    schema: Type.String({ pattern: "^[A-Za-z0-9]([A-Za-z0-9._+-]*[A-Za-z0-9])?$", maxLength: 64 }),
+    rule: "is not a name of at most 64 letters, digits, dots, dashes, underscores and plus signs",
+  },
+  kind: { schema: InstanceKind, rule: `is none of ${InstanceKind.enum.join(", ")}` },
+  command: {
+    schema: Type.Array(Type.String({ minLength: 1, maxLength: 4096 }), { minItems: 1, maxItems: 64 }),
+    rule: 'is not a list of a program and its arguments, like ["/usr/bin/python3", "-m", "http.server"]',
+  },
+  user: {
+    schema: Type.String({ pattern: "^[A-Za-z_][A-Za-z0-9_.-]*$", maxLength: 32 }),
+    rule: "is not the name of a user",
+  },
+  ...BOOT_FIELDS,
+};
+
+const KINDS: Readonly<
+  Record<
+    InstanceKind,
+    { readonly required: readonly string[]; readonly forbidden: readonly string[]; readonly label: string }
+  >
+> = {
+  process: { required: ["name", "command"], forbidden: Object.keys(BOOT_FIELDS), label: "a program" },
+  vm: { required: ["name"], forbidden: ["command"], label: "a virtual machine" },
+  container: {
+    required: ["name", "image", "command"],
+    forbidden: ["user", "definition", "timeout_ms", "kernel", "initrd", "kernel_args"],
+    label: "a container",
+  },
+  fake: {
+    required: ["name"],
+    forbidden: ["command", ...Object.keys(BOOT_FIELDS)],
+    label: "a fake, which runs nothing",
+  },
+};
+
+type SystemEntry = Partial<Pick<SystemSetting, "command" | "user">> &
+  Pick<SystemSetting, "name"> & { readonly timeout_ms?: number } & Partial<
+    Record<"definition" | "image" | "checksum" | "kernel" | "initrd" | "kernel_args", string>
+  >;
+
+/** Parses the `number`th entry of the `systems` setting, or returns its validation errors. */
+export function parseSystem(item: unknown, number: number): SystemSetting | readonly string[] {
+  if (!isRecord(item))
+    return [`entry ${number} is no object like {"name": "web", "command": ["/usr/bin/nginx"]}`];
+  const given = normalizeFields(item, FIELDS);
+  const name = typeof given["name"] === "string" ? ` (${given["name"]})` : "";
+  const kind = InstanceKind.enum.find((one) => one === given["kind"]) ?? impliedKind(given);
+  const errors = [...fieldErrors(given, FIELDS, KINDS[kind].required), ...findFieldConflicts(given, kind)];
+  if (errors.length > 0) return errors.map((rule) => `entry ${number}${name}: ${rule}`);
+  const { command = null, user = null, ...entry } = given as unknown as SystemEntry;
+  const { isGuest } = INSTANCE_KINDS[kind];
+  const { definition: directory, timeout_ms: timeoutMs = DEFINITION_TIMEOUT_MS } = entry;
+  return {
+    name: entry.name,
+    kind,
+    command,
+    user,
+    ...(isGuest && { boot: bootOf(entry) }),
+    ...(directory !== undefined && { definition: { directory: directory.replace(/\/$/, ""), timeoutMs } }),
+  };
+}
+
+function impliedKind(given: object): InstanceKind {
+  const has = (key: string): boolean => Object.hasOwn(given, key);
+  if (has("image") && has("command")) return "container";
+  return has("image") || has("kernel") || has("definition") ? "vm" : "process";
+}
+
+function* findFieldConflicts(
+  given: Readonly<Record<string, unknown>>,
+  kind: InstanceKind,
+): Generator<string> {
+  const { forbidden, label } = KINDS[kind];
+  const has = (key: string): boolean => Object.hasOwn(given, key);
+  for (const key of forbidden.filter(has)) yield `\`${key}\` is not for ${label}`;
+  if (forbidden.includes("image")) return;
+  if (/^http/i.test(String(given["image"])) && !has("checksum"))
+    yield "`checksum` is missing: an image from a server needs one";
+  if (has("checksum") && !has("image")) yield "`checksum` is of no `image`";
+  if (has("definition") && has("image") && !forbidden.includes("definition"))
+    yield "`definition` and `image` both fill its disks: take one";
+  if (has("timeout_ms") && !has("definition") && !forbidden.includes("definition"))
+    yield "`timeout_ms` is of no `definition`";
+  for (const key of ["initrd", "kernel_args"].filter(has))
+    if (!has("kernel") && !forbidden.includes(key)) yield `\`${key}\` needs \`kernel\``;
+}
+
+function bootOf({ image, checksum, kernel, initrd, kernel_args: args = "" }: SystemEntry): Boot {
+  const digest = checksum?.replace(/^.*[:=]/, "").toLowerCase() ?? null;
+  return {
+    image: image === undefined ? null : { source: image, checksum: digest },
+    kernel: kernel === undefined ? null : { path: kernel, initrd: initrd ?? null, args },
+  };
+}
+
+export function* findSystemConflicts(systems: readonly SystemSetting[]): Generator<string> {
+  const seen = new Set<string>();
+  for (const { name } of systems) {
+    if (seen.has(name)) yield `two systems have the name ${name}`;
+    seen.add(name);
+  }
+}

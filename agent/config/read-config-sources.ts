@@ -1,0 +1,232 @@
+import { readFileSync } from "node:fs";
+import { hostname } from "node:os";
+import { parseArgs, type ParseArgsOptionsConfig } from "node:util";
+
+import { parseLenientJson } from "#shared/lib/lenient-json.ts";
+import { TextEncodingError, decodeTextFile } from "#shared/lib/decode-text.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
+import { closestMatch } from "#shared/lib/closest-match.ts";
+import { isRecord } from "#shared/lib/json.ts";
+import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
+import type { Config, EffectiveSettings } from "./config.ts";
+
+import { resolveConfig } from "./resolve-config.ts";
+import { helpText } from "./help-text.ts";
+import type { RawSetting } from "./raw-settings.ts";
+import { flagOf, SETTING_KEYS, SETTINGS, variableOf, type SettingKey } from "./schema.ts";
+
+export type { Config } from "./config.ts";
+
+const DEFAULT_CONFIG_FILE = "/etc/muster/muster.json";
+const CONFIG_FILE_BYTES_MAX = 1024 * 1024;
+
+/** The action that the command line selects. Each of `problems` names an invalid key and its source. */
+export type Outcome =
+  | { readonly type: "run"; readonly config: Config }
+  | { readonly type: "print"; readonly text: string }
+  | { readonly type: "refused"; readonly problems: readonly string[] };
+
+/**
+ * Reads the configuration: the file, then `MUSTER_*` variables, then flags; the later one wins, key by key.
+ * Nothing else in the agent reads settings from the environment.
+ */
+export function readConfig(
+  argv: readonly string[],
+  env: Readonly<Record<string, string | undefined>>,
+): Outcome {
+  const flags = readFlags(argv);
+  if (flags.action === "help") return { type: "print", text: helpText() };
+  if (flags.action === "version") return { type: "print", text: SOFTWARE_VERSION };
+
+  const variables = readVariables(env);
+  const named = flags.configFile ?? variables.configFile;
+  const file = readFile(named ?? DEFAULT_CONFIG_FILE, named === null);
+  const problems = [...file.problems, ...variables.problems, ...flags.problems];
+  if (problems.length > 0) return { type: "refused", problems };
+
+  const result = resolveConfig(
+    new Map([...file.settings, ...variables.settings, ...flags.settings]),
+    hostname(),
+  );
+  if ("problems" in result) return { type: "refused", problems: result.problems };
+  if (flags.action === "print-config") return { type: "print", text: unflatten(result.effective) };
+  return { type: "run", config: result.config };
+}
+
+/** Variables that configure the `muster` CLI client. They may also be set in an agent's environment. */
+const CLI_CLIENT_VARIABLES = new Set([
+  "MUSTER_URL",
+  "MUSTER_USER",
+  "MUSTER_PASSWORD_FILE",
+  "MUSTER_LOGIN_TOKEN_FILE",
+  "MUSTER_CA",
+]);
+
+/** Settings and parse errors from one source: the file, the environment or flags. */
+class Source {
+  readonly settings = new Map<SettingKey, RawSetting>();
+  readonly problems: string[] = [];
+  configFile: string | null = null;
+  action: "help" | "version" | "print-config" | null = null;
+}
+
+function readFile(path: string, optional: boolean): Source {
+  const source = new Source();
+  const invalid = (problem: string): Source => {
+    source.problems.push(`${path}: ${problem}`);
+    return source;
+  };
+  let text: string;
+  try {
+    text = decodeTextFile(readFileSync(path));
+  } catch (error) {
+    if (error instanceof TextEncodingError) return invalid(error.message);
+    const code = errorCode(error);
+    if (optional && (code === "ENOENT" || code === "ENOTDIR")) return source;
+    return invalid(`cannot be read (${code})`);
+  }
+  if (text.length > CONFIG_FILE_BYTES_MAX) return invalid(`is larger than ${CONFIG_FILE_BYTES_MAX} bytes`);
+  if (text.trim() === "") return source;
+  const saved = parseLenientJson(text);
+  if ("fault" in saved) return invalid(saved.fault);
+  const parsed = saved.value;
+  if (!isRecord(parsed)) return invalid("must hold one JSON object");
+  for (const [key, value] of flatten(parsed)) {
+    if (value === null || (value === "" && isSetting(key) && !isList(key))) continue; // Treat an unfilled template value as unset.
+    const origin = `${path}: \`${key}\``;
+    if (isSetting(key)) {
+      const typed = typeof value === "string" && !isList(key) ? fromText(key, value) : value;
+      source.settings.set(key, { value: typed, origin });
+    } else source.problems.push(`${origin} is not a known key${didYouMean(key, SETTING_KEYS)}`);
+  }
+  return source;
+}
+
+function readVariables(env: Readonly<Record<string, string | undefined>>): Source {
+  const source = new Source();
+  const keys = new Map(SETTING_KEYS.map((key) => [variableOf(key), key]));
+  for (const [variable, value] of Object.entries(env)) {
+    if (!variable.startsWith("MUSTER_") || value === undefined || isServiceLink(variable, value)) continue;
+    if (CLI_CLIENT_VARIABLES.has(variable)) continue;
+    const key = keys.get(variable);
+    if (variable === "MUSTER_CONFIG") source.configFile = value;
+    else if (key !== undefined && value === "" && !isList(key)) continue;
+    else if (key !== undefined) source.settings.set(key, { value: fromText(key, value), origin: variable });
+    else source.problems.push(`${variable} is not a known variable${didYouMean(variable, [...keys.keys()])}`);
+  }
+  return source;
+}
+
+/**
+ * Whether a variable was injected by a container platform for a service named muster, and so is not a setting:
+ * `MUSTER_SERVICE_HOST`, `MUSTER_PORT=tcp://10.0.0.1:9443`, `MUSTER_PORT_9443_TCP_ADDR`, and Docker's links
+ * `MUSTER_NAME=/web/muster` and `MUSTER_ENV_PATH`.
+ */
+function isServiceLink(variable: string, value: string): boolean {
+  if (/^MUSTER_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_\w+)?)$/.test(variable))
+    return true;
+  if (/^MUSTER_(\w+_)?PORT$/.test(variable)) return /^(tcp|udp|sctp):\/\//.test(value);
+  return variable.startsWith("MUSTER_ENV_") || (variable === "MUSTER_NAME" && /^\/[^/]+\/[^/]+$/.test(value));
+}
+
+function readFlags(argv: readonly string[]): Source {
+  const source = new Source();
+  const keys = new Map(SETTING_KEYS.map((key) => [flagOf(key).slice(2), key]));
+  const options: ParseArgsOptionsConfig = {
+    config: { type: "string" },
+    "print-config": { type: "boolean" },
+    help: { type: "boolean", short: "h" },
+    version: { type: "boolean", short: "V" },
+  };
+  for (const flag of keys.keys()) options[flag] = { type: "string" };
+  const { tokens } = parseArgs({
+    args: [...argv],
+    options,
+    strict: false,
+    allowPositionals: true,
+    tokens: true,
+  });
+  const given = new Map<string, string[]>();
+  let afterInvalidFlag = false; // The argument after an invalid flag is not a second error.
+  for (const token of tokens) {
+    if (token.kind === "positional" && !afterInvalidFlag) {
+      source.problems.push(`${token.value}: only flags are understood here`);
+    }
+    afterInvalidFlag = false;
+    if (token.kind !== "option") continue;
+    const { name, value } = token;
+    if (options[name] === undefined) {
+      const known = Object.keys(options).map((option) => `--${option}`);
+      source.problems.push(`${token.rawName} is not a known flag${didYouMean(token.rawName, known)}`);
+      afterInvalidFlag = true;
+    } else if (options[name].type === "boolean") {
+      source.action ??= name as "help" | "version" | "print-config";
+    } else if (value === undefined || (value.startsWith("--") && !token.inlineValue)) {
+      source.problems.push(`--${name} needs a value`);
+      afterInvalidFlag = true;
+    } else {
+      given.set(name, [...(given.get(name) ?? []), value]);
+    }
+  }
+  for (const [flag, values] of given) {
+    const key = keys.get(flag);
+    const origin = `--${flag}`;
+    if (values.length > 1 && (key === undefined || !isList(key)))
+      source.problems.push(`${origin} is given twice`);
+    else if (key === undefined) source.configFile = values[0] ?? null;
+    else if (isList(key))
+      source.settings.set(key, { value: values.flatMap((one) => fromText(key, one)), origin });
+    else source.settings.set(key, { value: fromText(key, values[0] ?? ""), origin });
+  }
+  return source;
+}
+
+/** Converts a string to the setting's type. Invalid input is left unchanged for validation to reject. */
+function fromText(key: SettingKey, text: string): unknown {
+  if (isList(key)) return text === "" ? [] : text.split(",").map((item) => item.trim());
+  const { kind } = SETTINGS[key];
+  if (kind === "json") return fromJson(text);
+  if (kind === "choice") return text.normalize("NFKC").trim().toLowerCase();
+  return kind === "integer" && /^\s*\d{1,15}\s*$/.test(text) ? Number(text) : text;
+}
+
+function fromJson(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return text;
+  }
+}
+
+/** Flattens `{"log": {"level": …}}` to `log.level`. An object that is not a known section is left as a value. */
+function* flatten(file: Record<string, unknown>): Generator<readonly [string, unknown]> {
+  const sections = new Set(SETTING_KEYS.filter((key) => key.includes(".")).map((key) => key.split(".")[0]));
+  for (const [key, value] of Object.entries(file)) {
+    if (!sections.has(key) || !isRecord(value)) yield [key, value];
+    else for (const [inner, innerValue] of Object.entries(value)) yield [`${key}.${inner}`, innerValue];
+  }
+}
+
+/** Nests dotted keys into sections and formats them as JSON for `--print-config`. */
+function unflatten(effective: EffectiveSettings): string {
+  const file: Record<string, unknown> = {};
+  for (const [key, value] of Object.entries(effective)) {
+    const [section = key, inner] = key.split(".");
+    if (inner === undefined) file[key] = value;
+    else file[section] = { ...(file[section] as object | undefined), [inner]: value };
+  }
+  return JSON.stringify(file, null, 2);
+}
+
+function isList(key: SettingKey): boolean {
+  return SETTINGS[key].kind === "list";
+}
+
+function isSetting(key: string): key is SettingKey {
+  return Object.hasOwn(SETTINGS, key);
+}
+
+function didYouMean(given: string, known: readonly string[]): string {
+  const candidate = closestMatch(given, known);
+  return candidate === null ? "" : `; did you mean ${candidate}?`;
+}

@@ -1,0 +1,139 @@
+import { randomInt } from "node:crypto";
+
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Controller, ControllerView } from "#agent/ports/controllers.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Membership } from "#agent/ports/membership.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { jobCommand } from "#shared/jobs/job-spec.ts";
+import { Prng } from "#shared/lib/prng.ts";
+import { nodesToRecover, type RecoveryCandidate } from "#shared/elastic/auto-recovery.ts";
+import { nodeSubject, orderJobSpec } from "#shared/elastic/action-job-specs.ts";
+import { evaluateNodes, type NodeObservation } from "#shared/elastic/node-status.ts";
+import { prepareJob } from "#shared/planner/job-planner.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
+import { liveJobs } from "#shared/registry/queries/jobs.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+/** Minimum interval between node checks while no node operation is in progress. */
+const IDLE_INTERVAL_MS = 1000;
+/** Operations that complete within this window are handled in one batch. */
+const DEBOUNCE_MS = 20;
+const RECOVERIES_MAX = 32;
+
+interface Deps {
+  readonly registry: Pick<Registry, "submit" | "state" | "onChange">;
+  readonly membership: Pick<Membership, "view" | "onChange">;
+  readonly clock: Pick<Clock, "now">;
+  readonly log: Log;
+}
+
+/**
+ * Records the status of elastic cluster nodes from their hosts' instance reports, which completes the actions waiting
+ * on them. Also unlocks clusters whose action was canceled or timed out, and recovers nodes as health policies require.
+ */
+export class ElasticClusterController implements Controller {
+  readonly #deps: Deps;
+  readonly #seen = new Map<string, NodeObservation>();
+  #isDue = true;
+  /** Whether a node's status can change merely because time passes. */
+  #hasPendingTimeout = true;
+  #lastCheck = { at: "", ms: -Infinity };
+  #isChanging = false;
+  /** Null while this agent is not the leader. */
+  #runAgain: ControllerView["runAgain"] | null = null;
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+    // Running instances appear in host reports; deleted ones appear as registry changes.
+    deps.membership.onChange(() => this.#handleChange());
+    deps.registry.onChange((changes) => {
+      if (changes.some(({ topic }) => topic === "instances")) this.#handleChange();
+    });
+  }
+
+  /** Schedules a check, since an operation that an action waits for may have completed. */
+  #handleChange(): void {
+    this.#isDue = true;
+    if (this.#runAgain !== null && hasBusyNodes(this.#deps.registry.state)) this.#runAgain(DEBOUNCE_MS);
+  }
+
+  run({ state, nowMs, runAgain }: Pick<ControllerView, "state" | "nowMs" | "runAgain">): void {
+    const { elasticClusters, elasticNodes, topicVersions } = state;
+    this.#runAgain = runAgain;
+    if (elasticClusters.size + elasticNodes.size === 0 || this.#isChanging) return;
+    if (!hasBusyNodes(state) && nowMs - this.#lastCheck.ms < IDLE_INTERVAL_MS) return;
+    const topics = ["elasticClusters", "elasticNodes", "instances", "jobs"] as const;
+    const at = topics.map((topic) => topicVersions[topic]).join(" ");
+    if (!this.#isDue && !this.#hasPendingTimeout && at === this.#lastCheck.at) return;
+    this.#isDue = false;
+    this.#lastCheck = { at, ms: nowMs };
+    const next = this.#nextCommands(state, nowMs);
+    if (next.length > 0) void this.#submit(next, runAgain);
+  }
+
+  reset(): void {
+    this.#seen.clear();
+    this.#isDue = true;
+    this.#runAgain = null;
+  }
+
+  #nextCommands(state: Readonly<RegistryState>, nowMs: number): readonly Command[] {
+    const { membership, clock } = this.#deps;
+    const clusterView = { registry: state, membership };
+    const live = new Set(liveJobs(state).map(({ ops }) => ops[0]?.params["id"] as string));
+    const all = evaluateNodes(clusterView, this.#seen, { nowMs, live });
+    this.#hasPendingTimeout = all.needsRecheck;
+    // Nodes that do not fit in one command are picked up by the next run.
+    const finished = all.finished.slice(0, ELASTIC_CLUSTER_NODES_MAX);
+    const found = all.found.slice(0, ELASTIC_CLUSTER_NODES_MAX);
+    const nodeUpdates: Command[] = [
+      ...(finished.length === 0 ? [] : [{ type: "elasticnode.finished" as const, nodes: finished }]),
+      ...(found.length === 0 ? [] : [{ type: "elasticnode.found" as const, nodes: found }]),
+    ];
+    const endedActions = [...state.elasticClusters.values()].flatMap(({ id, action }): Command[] =>
+      action === null || live.has(action) ? [] : [{ type: "elasticcluster.end", id, action }],
+    );
+    if (nodeUpdates.length + endedActions.length > 0)
+      return [...nodeUpdates, ...endedActions, { type: "job.advance" }];
+    const failed = nodesToRecover(state, clock.now()).slice(0, RECOVERIES_MAX);
+    return failed.map((failedNode) => this.#recoveryCommand(state, failedNode));
+  }
+
+  #recoveryCommand(
+    state: Readonly<RegistryState>,
+    { node, recovery: operation }: RecoveryCandidate,
+  ): Command {
+    const { membership, clock, log } = this.#deps;
+    log.warn({ node: node.name, instance: node.instance, operation }, "recovering a failed node");
+    const desired = {
+      action: crypto.randomUUID(),
+      cause: "Health Policy",
+      inputs: { operation },
+    } as const;
+    const order = { what: "recover_node", node: node.id, operation, check: false } as const;
+    const clusterView = { registry: state, membership };
+    const planning = { clusterView, at: clock.now(), random: new Prng(randomInt(2 ** 32)) };
+    const spec = prepareJob(planning, orderJobSpec(desired, nodeSubject(node), order));
+    return jobCommand(spec, { name: "agent" });
+  }
+
+  /** Never rejects. A later run retries if the commit fails. */
+  async #submit(commands: readonly Command[], runAgain: (inMs: number) => void): Promise<void> {
+    const { registry, log } = this.#deps;
+    this.#isChanging = true;
+    try {
+      for (const command of commands) await registry.submit(command, { by: "agent" });
+    } catch (error) {
+      log.warn({ err: error }, "failed to record the status of elastic cluster nodes");
+    }
+    this.#isChanging = false;
+    this.#isDue = true;
+    runAgain(0);
+  }
+}
+
+function hasBusyNodes({ elasticNodes }: Pick<RegistryState, "elasticNodes">): boolean {
+  return elasticNodes.values().some(({ work }) => work !== null);
+}

@@ -1,0 +1,181 @@
+import { startTimer } from "#agent/lib/timeouts.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { LoginKeys, Logins, LoginsStatus, Secrets } from "#agent/ports/database-logins.ts";
+import type { Registry, SubmitOptions, Submitted } from "#agent/ports/registry.ts";
+import { AppError, isKind } from "#shared/errors/app-error.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { digestOfRequest, scopedKey } from "#shared/registry/idempotency-keys.ts";
+import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
+import { loginKeyOf, LOGINS_LEVEL } from "#shared/registry/queries/database-login-encryption.ts";
+import {
+  LOGIN_FIELDS,
+  type DecryptedNode,
+  type RegisteredNode,
+  type EncryptedLogin,
+} from "#shared/registry/records/database-node.ts";
+import type { LoginKeyFiles } from "./database-login-key-files.ts";
+import { keyIdOf, type LoginKey } from "./database-login-cipher.ts";
+import {
+  hasLogins,
+  keyIdsOf,
+  decryptLogin,
+  encryptCommandLogins,
+  encryptLogin,
+} from "./database-node-login-encryption.ts";
+
+// The leader generates the login key once no host runs 0.1.0, and activates it when every live voter has it on disk.
+// Joining hosts fetch it from a member. When a host leaves or is removed, the cluster rotates the key and re-encrypts
+// all logins. Logins that predate the first key are encrypted when it is activated, and each member purges the
+// plaintext from its store; remnants in the file system or SSD cannot be erased. A login's user name and approximate
+// password length are visible without the key.
+
+/** How long a command waits for a login key that is still being created, or fetched after a join. */
+const KEY_WAIT_MS_MAX = 10_000;
+
+interface Deps {
+  readonly registry: Pick<Registry, "state" | "submit" | "onChange" | "onReset">;
+  readonly files: Pick<LoginKeyFiles, "keys" | "onAdded">;
+  readonly exchange: Pick<LoginKeys, "isLost"> & { requestKey(id: string): void };
+  readonly clock: Clock;
+}
+
+/** Encrypts database logins before they enter the registry and decrypts them for authorized readers. */
+export class LoginEncryption implements Logins {
+  readonly #deps: Deps;
+  /** Node records are immutable, so each is decrypted once and cached. */
+  readonly #decrypted = new WeakMap<RegisteredNode, DecryptedNode>();
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+  }
+
+  readonly open = (node: RegisteredNode): DecryptedNode => {
+    const cached = this.#decrypted.get(node);
+    if (cached !== undefined) return cached;
+    const { user: _user, replUser: _replUser, ...rest } = node;
+    const logins: { user?: string; replUser?: string } = {};
+    for (const field of LOGIN_FIELDS) {
+      const stored = node[field];
+      if (stored === undefined) continue;
+      const result = decryptLogin(node, field, stored, this.#deps.files.keys);
+      if ("damaged" in result) {
+        throw unavailable(`that of ${nameOf(node)} is not what was encrypted; register it anew`);
+      }
+      if ("missing" in result) {
+        this.#deps.exchange.requestKey(result.missing);
+        throw unavailable(this.#whyMissing(result.missing));
+      }
+      logins[field] = result.login;
+    }
+    const open = { ...rest, ...logins };
+    this.#decrypted.set(node, open);
+    return open;
+  };
+
+  submit = async <C extends Command>(command: C, options: SubmitOptions): Promise<Submitted<C>> => {
+    const { registry } = this.#deps;
+    const key = hasLogins(command) ? await this.#waitForActiveKey(options.signal) : null;
+    if (key === null) return registry.submit(command, options);
+    try {
+      return await registry.submit(encryptCommandLogins(command, key), options);
+    } catch (error) {
+      const earlier = isKind(error, "idempotency_key_reused")
+        ? this.#findEarlierResult(command, options)
+        : null;
+      if (earlier === null) throw error;
+      return earlier;
+    }
+  };
+
+  encrypt = async (login: string, node: string, signal?: AbortSignal): Promise<EncryptedLogin> => {
+    const key = await this.#waitForActiveKey(signal);
+    if (key === null) throw unavailable("the cluster has no key for them yet");
+    return encryptLogin(login, node, "user", key);
+  };
+
+  readonly secrets: Secrets = {
+    canEncrypt: () => this.#deps.files.keys.has(loginKeyOf(this.#deps.registry.state)?.id ?? ""),
+    encrypt: async (secret, what) => {
+      const key = await this.#waitForActiveKey(undefined);
+      if (key === null) throw unavailable("the cluster has no key for them yet");
+      return key.encrypt(secret, { node: what, field: "user" });
+    },
+    open: (encrypted, what) => {
+      const key = this.#deps.files.keys.get(keyIdOf(encrypted));
+      if (key === undefined) this.#deps.exchange.requestKey(keyIdOf(encrypted));
+      return key?.decrypt(encrypted, { node: what, field: "user" }) ?? null;
+    },
+    isCurrent: (encrypted) => keyIdOf(encrypted) === loginKeyOf(this.#deps.registry.state)?.id,
+    onKey: (listener) => this.#deps.files.onAdded(listener),
+  };
+
+  status(): LoginsStatus {
+    const { registry, files } = this.#deps;
+    const inUse = loginKeyOf(registry.state);
+    let missing = inUse === null || files.keys.has(inUse.id) ? null : inUse.id;
+    const unreadable: string[] = [];
+    for (const node of registry.state.nodes.values()) {
+      const missingId = keyIdsOf(node).find((id) => !files.keys.has(id));
+      if (missingId === undefined) continue;
+      missing = missingId;
+      unreadable.push(nameOf(node));
+    }
+    const reason = missing === null ? null : this.#whyMissing(missing);
+    return { encrypted: inUse !== null, reason, unreadable: unreadable.toSorted() };
+  }
+
+  /**
+   * Waits for the active login key. Null while a member's version does not support encrypted logins. Rejects with
+   * `logins_unavailable` on timeout.
+   */
+  async #waitForActiveKey(signal: AbortSignal | undefined): Promise<LoginKey | null> {
+    const { registry, files, clock } = this.#deps;
+    const timedOut = Promise.withResolvers<true>();
+    using _timer = startTimer(clock, KEY_WAIT_MS_MAX, () => timedOut.resolve(true));
+    for (;;) {
+      signal?.throwIfAborted();
+      const { state } = registry;
+      const inUse = loginKeyOf(state);
+      const key = inUse === null ? undefined : files.keys.get(inUse.id);
+      if (key !== undefined) return key;
+      const hasOlderMembers =
+        inUse === null && membersBlockingLevel(state, LOGINS_LEVEL, clock.now()).length > 0;
+      if (hasOlderMembers || state.cluster === null) return null;
+      const changed = Promise.withResolvers<false>();
+      const notify = (): void => changed.resolve(false);
+      using watches = new DisposableStack();
+      watches.use(registry.onChange(notify));
+      watches.use(registry.onReset(notify));
+      watches.use(files.onAdded(notify));
+      if (await Promise.race([changed.promise, timedOut.promise])) {
+        throw unavailable(
+          inUse === null ? "the cluster has no key for them yet" : this.#whyMissing(inUse.id),
+        );
+      }
+    }
+  }
+
+  /** Finds the result of an idempotent request first submitted with cleartext logins or under another key. */
+  #findEarlierResult<C extends Command>(command: C, { by, key, expect }: SubmitOptions): Submitted<C> | null {
+    const { registry, files } = this.#deps;
+    const cached = key === undefined ? undefined : registry.state.keys.get(scopedKey(by, key));
+    if (cached === undefined) return null;
+    const forms = [command, ...[...files.keys.values()].map((one) => encryptCommandLogins(command, one))];
+    if (!forms.some((form) => digestOfRequest(form, expect) === cached.digest)) return null;
+    return { index: cached.index, result: cached.result } as Submitted<C>;
+  }
+
+  #whyMissing(id: string): string {
+    return this.#deps.exchange.isLost(id)
+      ? `no member has their key; put ${id}.key into the folder login-keys of any host, or give the logins anew`
+      : "this agent does not have their key yet, and asks the other members for it";
+  }
+}
+
+function nameOf({ hostname, name }: RegisteredNode): string {
+  return `${hostname}:${name}`;
+}
+
+function unavailable(reason: string): AppError {
+  return new AppError("logins_unavailable", { reason });
+}

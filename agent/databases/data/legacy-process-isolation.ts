@@ -1,0 +1,97 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { Loop } from "#agent/lib/wakeable-loop.ts";
+import type { EngineStatus } from "#shared/model/engine-status.ts";
+import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
+import { nextToIsolate } from "#shared/databases/plans/legacy-process-isolation.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+
+const CHECK_INTERVAL_MS = 2000;
+/** Loop interval when there is nothing to isolate before the agent's next start. */
+const IDLE_MS = 3_600_000;
+
+const STANDALONE_WARNING =
+  "it runs as the agent's user until its next start, so whoever gets into it can read what the agent keeps: end its process when its clients can wait for a moment, and it starts again";
+
+interface Deps {
+  readonly registry: Pick<Registry, "state">;
+  readonly clock: Clock;
+  readonly log: Log;
+  /** Returns a node's status from its host's agent, or null if the agent does not respond. */
+  readonly statusOf: (uuid: string) => Promise<EngineStatus | null>;
+  /** Whether the process runs as the agent's user although it could be isolated. */
+  readonly needsIsolation: () => boolean;
+  readonly whyNotIsolated: () => string | null;
+  readonly restart: () => Promise<void>;
+  readonly switchOver: (reason: string, signal: AbortSignal) => Promise<unknown>;
+}
+
+/**
+ * Databases started by agents before 0.3.0 run as the agent's user and can read its files. This restarts them in
+ * isolation, one set member at a time. A database without replicas runs until the operator stops it.
+ */
+export class LegacyIsolator implements AsyncDisposable {
+  readonly #deps: Deps;
+  readonly #uuid: string;
+  readonly #loop: Loop;
+  #isAlone = false;
+
+  constructor(deps: Deps, { uuid }: { readonly uuid: string }) {
+    this.#deps = deps;
+    this.#uuid = uuid;
+    this.#loop = new Loop(deps, (signal) => this.#reconcile(signal));
+  }
+
+  get needsIsolation(): boolean {
+    return this.#deps.needsIsolation();
+  }
+
+  get warning(): string | null {
+    const why = this.#deps.whyNotIsolated();
+    if (why !== null) return `it runs as the agent's user, and can do all that the agent can: ${why}`;
+    return this.needsIsolation && this.#isAlone ? STANDALONE_WARNING : null;
+  }
+
+  start(): void {
+    this.#loop.start();
+  }
+
+  /** Called when the database's process has started or was found running. */
+  wake(): void {
+    this.#loop.wake();
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#loop[Symbol.asyncDispose]();
+  }
+
+  async #reconcile(signal: AbortSignal): Promise<number> {
+    const { log, needsIsolation, restart, switchOver } = this.#deps;
+    if (!needsIsolation()) return IDLE_MS;
+    try {
+      if ((await this.#nextToRestart()) !== this.#uuid || signal.aborted) return CHECK_INTERVAL_MS;
+      const own = await this.#deps.statusOf(this.#uuid);
+      if (own?.report?.takesWrites === true) {
+        await switchOver("it is to run apart from the agent", signal);
+        return CHECK_INTERVAL_MS;
+      }
+      log.info({}, "restarting a database to isolate it from the agent");
+      await restart();
+    } catch (err) {
+      if (!signal.aborted) log.warn({ err }, "failed to isolate a database from the agent");
+    }
+    return CHECK_INTERVAL_MS;
+  }
+
+  async #nextToRestart(): Promise<string | null> {
+    const { registry, statusOf } = this.#deps;
+    const { state } = registry;
+    const engine = nodeLocationsOf(state).get(this.#uuid)?.engine;
+    const nodes = appliedSetOf(state, this.#uuid)?.nodes.filter(({ off }) => !off) ?? [];
+    this.#isAlone = nodes.length < 2;
+    if (this.#isAlone || engine === undefined) return null;
+    const fetchStatuses = () => Promise.all(nodes.map(({ uuid }) => statusOf(uuid)));
+    return nextToIsolate(engine, await fetchStatuses(), await fetchStatuses());
+  }
+}

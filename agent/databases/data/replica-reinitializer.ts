@@ -1,0 +1,356 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { EngineSetting } from "#agent/ports/database-engines.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
+import { Loop } from "#agent/lib/wakeable-loop.ts";
+import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import type { DataFiles } from "#agent/databases/engines/data-files.ts";
+import {
+  EngineUnreachable,
+  type Engine,
+  type EngineReport,
+} from "#agent/databases/engines/engine-interface.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
+import type { Generation } from "#shared/model/engine-status.ts";
+import { hasEnded } from "#shared/registry/records/job.ts";
+import { primaryRoleOf } from "#shared/databases/ha/desired-replication-role.ts";
+import { retainedDataToRemove } from "#shared/databases/plans/old-data-retention.ts";
+import { RetainedCopies, type CopyOnDisk } from "./retained-copies.ts";
+import type { LocalStateStore } from "#agent/databases/local-state.ts";
+import { raceAbort } from "#agent/lib/timeouts.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+import { StagedBackup } from "./restore-staging.ts";
+
+const CLEANUP_INTERVAL_MS = 60_000;
+const RETRY_MS = 15_000;
+const FLUSH_POLL_INTERVAL_MS = 200;
+const FLUSH_MS_MAX = 3_600_000;
+/** SIGTERM is repeated, because Redis ignores it while creating an append-only file. */
+export const STOP_OPTIONS = { timeoutMs: 60_000, sigtermIntervalMs: 1000 };
+const RELEASE_POLL_INTERVAL_MS = 100;
+/** The reason recorded with data that is retained because of a restore. */
+export const RESTORE_REASON = "a backup took its place";
+/** Disk space to leave free: a fraction of the disk, up to a maximum. */
+const RESERVE = { part: 0.05, bytesMax: 1024 ** 3 };
+
+interface Deps {
+  readonly registry: Pick<Registry, "state" | "readBarrier">;
+  readonly self: MemberId;
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly supervisor: Pick<Supervisor, "end">;
+  readonly engine: Pick<Engine, "fenceWrites" | "flush" | "resetDataState">;
+  readonly localState: LocalStateStore;
+  /** Starts the process. Null for an unmanaged database. */
+  readonly run: (() => void) | null;
+  readonly data: () => Promise<DataFiles>;
+  /** Makes the database start without a replication source. See `HostedEngine`. */
+  readonly clearUpstream: () => Promise<void>;
+  /** Returns a node's report from its host's agent, or null if there is no response. */
+  readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
+}
+
+/** An explicit request to reinitialize a database, even if it could keep replicating. */
+export interface ReinitializeRequest {
+  readonly reason: string;
+  /** The requesting job's id, which makes the request idempotent. */
+  readonly job: number;
+  /** Whether to retain a copy of the current data. */
+  readonly keeps: boolean;
+  /** Called once: with null when the database has restarted empty, or with the reason why it keeps its data. */
+  readonly resolve: (obstacle: string | null) => void;
+}
+
+/**
+ * Reinitializes a diverged replica: moves its files aside and restarts it empty, to sync from the primary. Also owns
+ * process startup, so that a database never starts with partial data.
+ */
+export class Reinitializer implements AsyncDisposable {
+  readonly #deps: Deps;
+  readonly #setting: EngineSetting;
+  readonly #copies: RetainedCopies;
+  readonly staged: StagedBackup;
+  readonly #loop: Loop;
+  #queue: Promise<unknown> = Promise.resolve();
+  #isRunning = false;
+  pendingRequest: ReinitializeRequest | null = null;
+  isBusy = false;
+  /** Retained copies of earlier data, oldest first. */
+  copies: readonly CopyOnDisk[] = [];
+
+  constructor(deps: Deps, setting: EngineSetting) {
+    this.#deps = deps;
+    this.#setting = setting;
+    this.#copies = new RetainedCopies(deps);
+    this.staged = new StagedBackup(deps);
+    this.#loop = new Loop(deps, () => this.#reconcile());
+  }
+
+  start(): void {
+    if (this.#deps.run !== null) this.#loop.start();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#loop[Symbol.asyncDispose]();
+    await this.#queue;
+  }
+
+  /**
+   * Restarts the database empty, to sync from the given primary. Resolves with null, or with the reason why it must
+   * keep its data for now. Never rejects.
+   */
+  reinitialize(reason: string, primary: string | null, signal: AbortSignal): Promise<string | null> {
+    return this.#enqueue(async () => {
+      this.isBusy = true;
+      const obstacle = await this.#reinitialize(reason, primary, signal).catch(errorMessage);
+      this.pendingRequest?.resolve(obstacle);
+      this.pendingRequest = null;
+      this.isBusy = false;
+      return obstacle;
+    });
+  }
+
+  /** Whether this agent runs the database, and may change its files. */
+  get isManaged(): boolean {
+    return this.#deps.run !== null;
+  }
+
+  async isEmpty(): Promise<boolean> {
+    return (await this.#copies.dataBytes()) === 0;
+  }
+
+  restart(): Promise<void> {
+    return this.#enqueue(async () => {
+      await this.#deps.supervisor.end(this.#setting.workDir, STOP_OPTIONS);
+      await this.#run();
+    });
+  }
+
+  /** Replaces the data with the staged backup, retaining the old data. Returns the failure reason or null. */
+  restore(job: number, generation: Generation, signal: AbortSignal): Promise<string | null> {
+    return this.#enqueue(async () => {
+      this.isBusy = true;
+      try {
+        await this.#restore(job, generation, signal);
+        return null;
+      } catch (error) {
+        return errorMessage(error);
+      } finally {
+        this.isBusy = false;
+      }
+    });
+  }
+
+  async #restore(job: number, generation: Generation, signal: AbortSignal): Promise<void> {
+    const { registry, self, clock, localState } = this.#deps;
+    while (primaryRoleOf(registry.state, localState.current.uuid, self).type !== "none")
+      await clock.sleep(RELEASE_POLL_INTERVAL_MS, signal);
+    const staged = await this.staged.readMetadata();
+    if (staged?.job !== job)
+      throw new Error("the files of the backup are not beside its data any more: restore it once more");
+    await this.#flush(signal, true);
+    await localState.change({ follows: null, promoted: null });
+    await this.staged.commit(staged, generation);
+    this.#isRunning = false;
+    await this.#run();
+    this.copies = await this.#copies.list();
+  }
+
+  /** Completes a possibly interrupted restore, so that the database starts with either the old data or the backup. */
+  async #finishRestore(): Promise<void> {
+    const { supervisor, engine, localState, log, clearUpstream } = this.#deps;
+    const staged = await this.staged.readMetadata();
+    if (staged?.generation === undefined) return;
+    log.warn({ job: staged.job }, "restoring a database from a backup");
+    await supervisor.end(this.#setting.workDir, STOP_OPTIONS);
+    await engine.resetDataState();
+    await clearUpstream();
+    await this.staged.moveIn(staged, async () => {
+      const metadata = this.#copyMetadata(RESTORE_REASON);
+      if (!(await this.isEmpty())) await this.#copies.setAside(metadata);
+    });
+    await localState.change({ generation: staged.generation });
+    await this.staged.remove();
+  }
+
+  async #reinitialize(reason: string, primary: string | null, signal: AbortSignal): Promise<string | null> {
+    const source = primary === null ? null : await this.#deps.reportOf(primary);
+    const obstacle = await this.#whyDataMustStay(primary, source, signal);
+    if (obstacle !== null) return obstacle;
+    // All data will come from the primary, so adopt its restore generation.
+    await this.#restartEmpty(reason, source?.generation, signal);
+    return null;
+  }
+
+  /** Returns why the data must not be discarded now, or null. No node may need it, and a sync source must exist. */
+  async #whyDataMustStay(
+    primary: string | null,
+    report: EngineReport | null,
+    signal: AbortSignal,
+  ): Promise<string | null> {
+    const { registry, localState, self, run } = this.#deps;
+    const { uuid } = localState.current;
+    if (run === null) {
+      const { directory, names } = await this.#deps
+        .data()
+        .catch(() => ({ directory: { text: "its directory" }, names: [] }));
+      const files = names.length === 0 ? "its data files" : names.join(", ");
+      return `muster does not run it: end it, move ${files} out of ${directory.text}, and start it; it then joins with the data of its master`;
+    }
+    const { whyNotReplaceable } = await this.#deps.data();
+    if (whyNotReplaceable !== undefined) return whyNotReplaceable;
+    // The local registry may be stale.
+    await registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS, signal });
+    if (primaryRoleOf(registry.state, uuid, self).type !== "none")
+      return "it is the master of its set; appoint another one first";
+    if (primary === null || primary === uuid) return "it follows nobody whose data it could take";
+    if (report?.takesWrites !== true) return "its data stays until its master takes writes";
+    // After a restore, even an empty primary is authoritative.
+    const isRestored = (report.generation?.index ?? 0) > (localState.current.generation?.index ?? 0);
+    if ((report.history ?? []).length === 0 && !isRestored) return "its data stays, as its master has none";
+    return this.#checkResyncSpace(report.dataBytes ?? 0);
+  }
+
+  async #checkResyncSpace(primaryBytes: number): Promise<string | null> {
+    const { spaceFactor } = await this.#deps.data();
+    const ownBytes = await this.#copies.dataBytes();
+    const keeps = this.pendingRequest?.keeps ?? true;
+    const shortage = await this.#checkSpace(
+      Math.max(ownBytes, primaryBytes) * spaceFactor - (keeps ? 0 : ownBytes),
+    );
+    return (
+      shortage &&
+      `its data stays, as ${shortage} to keep a copy of it: make room, or do without (muster databases renew NODE --discard)`
+    );
+  }
+
+  /** Rejects if the disk cannot hold a backup in addition to the current data. */
+  async requireSpaceFor(backupBytes: number): Promise<void> {
+    const shortage = await this.#checkSpace(backupBytes * (await this.#deps.data()).spaceFactor);
+    if (shortage !== null) throw new Error(`${shortage} for it beside the data that it has: make room`);
+  }
+
+  /** Frees space by deleting old retained copies if that helps. Returns a message if space is still short. */
+  async #checkSpace(bytes: number): Promise<string | null> {
+    const directory = (await this.#deps.data()).directory.text;
+    const { totalBytes } = await readDiskSpace(directory);
+    const neededBytes = bytes + Math.min(totalBytes * RESERVE.part, RESERVE.bytesMax);
+    const missingBytes = async (): Promise<number> =>
+      neededBytes - (await readDiskSpace(directory)).freeBytes;
+    await this.#pruneCopies(await missingBytes());
+    if ((await missingBytes()) <= 0) return null;
+    const [free, needed] = [(await readDiskSpace(directory)).freeBytes, neededBytes].map(mib);
+    return `${directory} has ${free} left and needs ${needed}`;
+  }
+
+  async #restartEmpty(
+    reason: string,
+    generation: Generation | undefined,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { supervisor, localState, engine, log, clearUpstream } = this.#deps;
+    const { pendingRequest } = this;
+    await this.#flush(signal);
+    log.warn({ reason }, "reinitializing a database from its primary");
+    // Whatever the outcome, the database is not a set member until it replicates from its primary again.
+    await localState.change({ follows: null, promoted: null, renewedBy: pendingRequest?.job ?? null });
+    this.#isRunning = false;
+    try {
+      await raceAbort(supervisor.end(this.#setting.workDir, STOP_OPTIONS), signal);
+      await engine.resetDataState();
+      await clearUpstream();
+      await this.#copies.setAside(this.#copyMetadata(reason));
+      if (generation !== undefined) await localState.change({ generation });
+    } finally {
+      // If the agent is stopping, its next run resumes from the state on disk.
+      if (!signal.aborted) await this.#run();
+    }
+    this.copies = await this.#copies.list();
+    const copy = this.copies.at(-1);
+    if (pendingRequest?.keeps === false && copy !== undefined) await this.#copies.remove(copy.name);
+    else
+      log.warn({ copy: copy?.path, bytes: copy?.bytes }, "retained a copy of the database's previous data");
+    this.copies = await this.#copies.list();
+  }
+
+  #copyMetadata(reason: string) {
+    const { clock, localState } = this.#deps;
+    return { at: clock.now(), reason, engine: this.#setting.engine, uuid: localState.current.uuid };
+  }
+
+  /**
+   * Fences and flushes the database. An explicit request tolerates an unreachable one, since a database that cannot
+   * start has nothing in memory.
+   */
+  async #flush(signal: AbortSignal, isRequested = this.pendingRequest !== null): Promise<void> {
+    const { engine, clock } = this.#deps;
+    const deadlineMs = clock.monotonicMs() + FLUSH_MS_MAX;
+    try {
+      await engine.fenceWrites();
+      while (!(await engine.flush())) {
+        if (clock.monotonicMs() >= deadlineMs)
+          throw new Error("it does not write its data to the disk in time");
+        await clock.sleep(FLUSH_POLL_INTERVAL_MS, signal);
+      }
+    } catch (error) {
+      if (!isRequested || !(error instanceof EngineUnreachable)) throw error;
+    }
+  }
+
+  /** Finishes pending file moves, then starts the process. Rejects without starting it if they fail. */
+  async #run(): Promise<void> {
+    await this.#copies.finish();
+    await this.#finishRestore();
+    this.#deps.run?.();
+    this.#isRunning = true;
+  }
+
+  /** Removes a staged backup whose job ended before recording the restore in the registry. */
+  async #dropStaged(): Promise<void> {
+    if (this.staged.isInUse) return;
+    const metadata = await this.staged.readMetadata();
+    const { jobs, masters } = this.#deps.registry.state;
+    const job = metadata === null ? undefined : jobs.get(metadata.job);
+    const isAwaited = [...masters.values()].some(
+      ({ restore }) => restore?.awaited === true && restore.job === metadata?.job,
+    );
+    if (metadata === null || (job !== undefined && hasEnded(job) && !isAwaited)) await this.staged.remove();
+  }
+
+  #reconcile(): Promise<number> {
+    return this.#enqueue(async () => {
+      try {
+        if (!this.#isRunning) await this.#run();
+        await this.#dropStaged();
+        await this.#pruneCopies(0);
+        return CLEANUP_INTERVAL_MS;
+      } catch (err) {
+        this.#deps.log.warn({ err }, "failed to maintain a database's data files");
+        return RETRY_MS;
+      }
+    });
+  }
+
+  async #pruneCopies(lacksBytes: number): Promise<void> {
+    const { clock, log } = this.#deps;
+    this.copies = await this.#copies.list();
+    const surplus = retainedDataToRemove(this.copies, { nowMs: clock.now(), lacksBytes });
+    for (const name of surplus) {
+      await this.#copies.remove(name);
+      log.info({ name }, "deleted an old copy of a database's data");
+    }
+    if (surplus.length > 0) this.copies = await this.#copies.list();
+  }
+
+  #enqueue<T>(work: () => Promise<T>): Promise<T> {
+    const result = this.#queue.then(work);
+    this.#queue = result.catch(() => undefined);
+    return result;
+  }
+}
+
+function mib(bytes: number): string {
+  return `${Math.ceil(bytes / 1024 ** 2)} MiB`;
+}

@@ -1,7 +1,0 @@
-import type { RedisCommands } from "./commands.ts";
-import type { RedisStateFile } from "./local-state.ts";
-
-export interface RedisContext {
-  readonly redis: RedisCommands;
-  readonly localState: RedisStateFile;
-}

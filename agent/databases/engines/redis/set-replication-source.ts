@@ -1,0 +1,28 @@
+import { CfgRefused, type DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
+import type { RedisCommands } from "./typed-command-wrappers.ts";
+import { historiesOf, primaryOf } from "./parse-info.ts";
+import type { RedisContext } from "./driver-context-type.ts";
+
+/** Sets the replication source if it differs. Null stops replication. */
+export async function replicateFrom(
+  redis: RedisCommands,
+  address: string | null,
+): Promise<readonly string[]> {
+  if (primaryOf(await redis.info()) === address) return [];
+  await redis.replicateFrom(address);
+  return ["replicaof"];
+}
+
+/** Throws `CfgRefused` if the database has data from outside this replica set, which a sync would erase. */
+export async function requireNoForeignData(
+  { redis, localState }: RedisContext,
+  { uuid, master, peers }: NonNullable<DesiredEngineState["replicaSet"]>,
+): Promise<void> {
+  const info = await redis.info();
+  const upstream = primaryOf(info);
+  const isMember = [master, ...peers].some(({ address }) => address === upstream);
+  if (isMember || (await localState.read()).set === uuid || historiesOf(info).length === 0) return;
+  const advice =
+    "make it the master if its data is the newest; or empty its folder and end it without saving, and it joins the set";
+  throw new CfgRefused("replicaof", `it has data of its own, which ${master.address} lacks: ${advice}`);
+}

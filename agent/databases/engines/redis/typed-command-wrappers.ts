@@ -1,0 +1,150 @@
+import { ErrorReply } from "redis";
+
+import { CfgRefused } from "#agent/databases/engines/engine-interface.ts";
+import { splitAddress } from "./address.ts";
+import type { Send } from "./connection.ts";
+import { parseInfo, type Info } from "./parse-info.ts";
+import type { Options } from "./options.ts";
+import { parseUsers, userCommand, type AclUser } from "./acl-user-definitions.ts";
+
+const NUMERIC_OPTIONS = ["maxmemory-samples", "hz"] as const;
+
+export interface ConfigFilesState {
+  /** True while Redis's config or ACL file may lack a runtime change. */
+  isDirty: boolean;
+}
+
+export interface TemporaryOverride {
+  readonly set: readonly string[];
+  readonly undo: readonly string[];
+}
+
+/** Typed wrappers for the Redis commands that the driver uses. */
+export class RedisCommands {
+  readonly #send: Send;
+  readonly #files: ConfigFilesState;
+
+  constructor(send: Send, files: ConfigFilesState) {
+    this.#send = send;
+    this.#files = files;
+  }
+
+  async info(): Promise<Info> {
+    return parseInfo((await this.#send(["INFO"])) as string);
+  }
+
+  /** Returns the options' current values, omitting options that Redis does not support. */
+  async options(names: readonly string[]): Promise<Options> {
+    const responses = await Promise.all(names.map((name) => this.#send(["CONFIG", "GET", name])));
+    return Object.fromEntries((responses as string[][]).filter(({ length }) => length === 2));
+  }
+
+  /**
+   * Throws `CfgRefused` if Redis would reject the value. Since 7.0, `CONFIG SET` is atomic across options, so adding an
+   * invalid second option validates the first without applying it. Older versions accept only one option and validate
+   * nothing here.
+   */
+  async validateOption(name: string, value: string): Promise<void> {
+    const other = NUMERIC_OPTIONS.find((one) => one !== name) ?? NUMERIC_OPTIONS[0];
+    try {
+      await this.#send(["CONFIG", "SET", name, value, other, "none"]);
+    } catch (error) {
+      if (!(error instanceof ErrorReply)) throw error;
+      const [, named, reason] = /argument '([^']+)'\) - (.*)$/.exec(error.message) ?? [];
+      if (named === name) throw new CfgRefused(name, reason ?? "Redis refuses the value");
+    }
+  }
+
+  async setOption(name: string, value: string): Promise<void> {
+    try {
+      await this.#change(["CONFIG", "SET", name, value]);
+    } catch (error) {
+      if (!(error instanceof ErrorReply)) throw error;
+      // Use only the error text after the dash: the rest may quote the value, which may be a secret.
+      throw new CfgRefused(name, / - (.*)$/.exec(error.message)?.[1] ?? "Redis refuses the value");
+    }
+  }
+
+  async users(): Promise<readonly AclUser[]> {
+    return parseUsers((await this.#send(["ACL", "LIST"])) as string[]);
+  }
+
+  async setUser(user: AclUser): Promise<void> {
+    await this.#change(userCommand(user));
+  }
+
+  /** Replaces a user and closes its connections in one pipeline, so that its clients look up the primary again. */
+  async setUserAndDisconnect(user: AclUser): Promise<void> {
+    await Promise.all([this.setUser(user), this.disconnect(user.name)]);
+  }
+
+  /** Closes a user's connections, except the current one. */
+  async disconnect(name: string): Promise<void> {
+    await this.#send(["CLIENT", "KILL", "TYPE", "normal", "USER", name]);
+  }
+
+  /** Adds ACL rules to a user's existing rules. */
+  async changeUser(name: string, ...rules: readonly string[]): Promise<void> {
+    await this.#change(["ACL", "SETUSER", name, ...rules]);
+  }
+
+  async removeUser(name: string): Promise<void> {
+    await this.#change(["ACL", "DELUSER", name]);
+  }
+
+  /** Sets the replication source. Null stops replication. */
+  async replicateFrom(address: string | null): Promise<void> {
+    const { host, port } = address === null ? { host: "NO", port: "ONE" } : splitAddress(address);
+    await this.#change(["REPLICAOF", host, port]);
+  }
+
+  /** Starts a background save. Returns false if Redis cannot start one now, for example during another. */
+  async dump(): Promise<boolean> {
+    return this.#send(["BGSAVE"]).then(
+      () => true,
+      (error: unknown) => {
+        if (error instanceof ErrorReply) return false;
+        throw error;
+      },
+    );
+  }
+
+  /** Closes all connections except replication links and the current connection. */
+  async disconnectClients(): Promise<void> {
+    for (const type of ["normal", "pubsub"])
+      await this.#send(["CLIENT", "KILL", "TYPE", type, "SKIPME", "yes"]);
+  }
+
+  /**
+   * Rewrites Redis's config and ACL files, so that changes survive a restart.
+   *
+   * @param overrides Settings that go into the files but are never visible to clients.
+   */
+  async save(overrides: readonly TemporaryOverride[] = []): Promise<void> {
+    const { aclfile = "" } = await this.options(["aclfile"]);
+    const commands = [
+      ...overrides.map(({ set }) => set),
+      ["CONFIG", "REWRITE"],
+      ...(aclfile === "" ? [] : [["ACL", "SAVE"]]),
+      ...overrides.map(({ undo }) => undo),
+    ];
+    try {
+      const responses = await this.#sendAll([["MULTI"], ...commands, ["EXEC"]]);
+      const failed = (responses.at(-1) as unknown[]).find((response) => response instanceof Error);
+      if (failed !== undefined) throw failed;
+    } catch (error) {
+      if (!(error instanceof ErrorReply && error.message.startsWith("OOM "))) throw error;
+      // Redis rejects transactions when out of memory, but still runs a single pipeline without interleaving.
+      await this.#sendAll(commands);
+    }
+  }
+
+  #sendAll(commands: readonly (readonly string[])[]): Promise<readonly unknown[]> {
+    return Promise.all(commands.map((command) => this.#send(command)));
+  }
+
+  async #change(command: readonly string[]): Promise<void> {
+    this.#files.isDirty = true;
+    await this.#send(command);
+  }
+}

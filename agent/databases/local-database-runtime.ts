@@ -1,0 +1,379 @@
+import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { EngineSetting } from "#agent/ports/database-engines.ts";
+import type { HostTask } from "#agent/ports/jobs.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Timings } from "#agent/ports/metrics.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { CfgRefused, EngineUnreachable, type Engine } from "#agent/databases/engines/engine-interface.ts";
+import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
+import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
+import type { BackupScheduler } from "./backups/scheduler.ts";
+import type { BackupSource } from "./backups/store-interface.ts";
+import type { HostedEngine } from "./engines/engine-hosting-interface.ts";
+import { Configurator } from "#agent/databases/ha/engine-config-reconciler.ts";
+import { FAILSAFE_LEASE_MS, FailsafeGrant } from "#shared/databases/ha/failsafe-lease.ts";
+import type { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
+import { describeBlockedElection } from "#shared/databases/ha/blocked-election-message.ts";
+import { HangMonitor } from "#agent/databases/ha/hang-monitor.ts";
+import { InSyncMonitor } from "#agent/databases/ha/in-sync-monitor.ts";
+import { fence } from "#agent/databases/ha/fence-unresponsive-database.ts";
+import { DRIVERS } from "./engines/supported-engines.ts";
+import { ExitReason } from "./exit-reason.ts";
+import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
+import { PrimaryRoleReconciler } from "#agent/databases/ha/primary-reconciler.ts";
+import { LegacyIsolator } from "#agent/databases/data/legacy-process-isolation.ts";
+import type { LocalStateStore } from "./local-state.ts";
+import { runReinitializeTask } from "#agent/databases/tasks/reinitialize-replica.ts";
+import { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
+import { runRestoreTask } from "#agent/databases/tasks/restore-backup.ts";
+import { PrimaryLease, type ServingTerm } from "#agent/databases/ha/primary-lease.ts";
+import { Sharder } from "#agent/databases/tasks/apply-sharding.ts";
+import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts";
+import { uptimeMs } from "#agent/host/supervision/uptime.ts";
+import { raceTimeout } from "#agent/lib/timeouts.ts";
+
+const REPORT_MS_MAX = 2000;
+const TEXT_CHARS_MAX = 500;
+
+interface Deps {
+  readonly registry: Registry;
+  readonly self: MemberId;
+  readonly clock: Clock;
+  readonly log: Log;
+  readonly supervisor: Supervisor;
+  readonly leaseManager: LeaseManager;
+  readonly failsafeLeases: FailsafeLeaseRpc;
+  readonly localState: LocalStateStore;
+  readonly openLogins: DecryptLogins;
+  readonly timings?: Timings;
+  /** Whether the stopping agent is about to start again. See `PrimaryRoleReconciler`. */
+  readonly willRestart: () => Promise<boolean>;
+  readonly busyTimeoutMs: number;
+  /** Returns a node's report from its host's agent, or null if there is no response. */
+  readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
+  /** Returns the version of an engine installed on this host, or null if unknown. */
+  readonly installedVersion: (kind: EngineKind) => Promise<string | null>;
+  readonly statusOf: (uuid: string) => Promise<EngineStatus | null>;
+  /** Describes which two databases in the node's replica set have diverged; null if none have. */
+  readonly describeDivergence: (uuid: string) => Promise<string | null>;
+  /** Explains why the node belongs to another host; null if it belongs to this host. */
+  readonly describeOtherOwner: (uuid: string) => string | null;
+}
+
+interface TaskParts {
+  readonly clock: Clock;
+  readonly registry: Registry;
+  readonly kind: EngineKind;
+  readonly configurator: Configurator;
+  readonly reinitializer: Reinitializer;
+  /** Returns the engine version that a restart would run, or null if unknown. */
+  readonly installed: () => Promise<string | null>;
+  readonly completeUpgrade: HostedEngine["completeUpgrade"];
+  readonly report: () => Promise<EngineReport | null>;
+}
+
+interface Options {
+  readonly setting: EngineSetting;
+  /** The agent's state directory for this database. */
+  readonly directory: string;
+  readonly locate: Locate;
+}
+
+/** A local database: its engine driver and the loops that manage it. */
+export class Database implements AsyncDisposable {
+  readonly name: string;
+  readonly kind: EngineKind;
+  readonly managed: boolean;
+  readonly workDir: string;
+  readonly agentDir: string;
+  readonly locate: Locate;
+  readonly engine: Engine;
+  readonly #clock: Clock;
+  readonly #localState: LocalStateStore;
+  readonly #registry: Registry;
+  readonly #hosted: HostedEngine;
+  readonly #installed: () => Promise<string | null>;
+  readonly #failsafeLease: FailsafeGrant;
+  readonly #configurator: Configurator;
+  readonly #primaryRole: PrimaryRoleReconciler;
+  readonly #hangMonitor: HangMonitor;
+  readonly #inSyncMonitor: InSyncMonitor;
+  readonly #exitReason: ExitReason;
+  readonly #reinitializer: Reinitializer;
+  readonly #legacyIsolator: LegacyIsolator;
+  readonly #sharder: Sharder | null;
+  /** The report request in flight, shared by concurrent callers. */
+  #pendingReport: Promise<EngineReport | null> | null = null;
+  #lastReport: EngineReport | null = null;
+  /** Why the agent cannot access the database, if the cause needs operator action. */
+  #accessError: string | null = null;
+
+  private constructor(deps: Deps, options: Options, hosted: HostedEngine, exitReason: ExitReason) {
+    const { setting } = options;
+    const { managed, workDir } = setting;
+    const { uuid } = deps.localState.current;
+    const engine = timedCalls(hosted.engine, deps.clock, ({ call, ...how }) =>
+      deps.timings?.recordDriverCall(setting.engine, call, how),
+    );
+    this.name = setting.name;
+    this.kind = setting.engine;
+    this.managed = managed;
+    this.workDir = workDir;
+    this.agentDir = options.directory;
+    this.locate = options.locate;
+    this.engine = engine;
+    this.#clock = deps.clock;
+    this.#localState = deps.localState;
+    this.#registry = deps.registry;
+    this.#hosted = hosted;
+    this.#exitReason = exitReason;
+    // A custom command may run any binary, so the installed version does not apply to it.
+    const isOwn = managed && setting.command === null;
+    this.#installed = async () => (isOwn ? deps.installedVersion(setting.engine) : null);
+    const { shard } = hosted;
+    this.#sharder = shard && new Sharder({ ...deps, shard }, { uuid, workDir });
+    this.#reinitializer = new Reinitializer({ ...deps, ...hosted, engine }, setting);
+    this.#configurator = new Configurator({
+      ...deps,
+      engine,
+      reinitializer: this.#reinitializer,
+      isPrimary: async (primary) => (await deps.reportOf(primary))?.takesWrites === true,
+      describeDivergence: () => deps.describeDivergence(uuid),
+      describeOtherOwner: () => deps.describeOtherOwner(uuid),
+    });
+    // Unmanaged processes send no start event, so polling detects restarts.
+    const restarted = managed ? () => {} : () => this.#onProcessStart();
+    this.#hangMonitor = new HangMonitor(
+      { ...deps, engine, restarted, diverged: () => this.#configurator.wake() },
+      setting,
+    );
+    this.#inSyncMonitor = new InSyncMonitor(
+      { ...deps, engine, onWriteError: (reason) => this.#primaryRole.setWriteError(reason) },
+      { uuid },
+    );
+    this.#failsafeLease = new FailsafeGrant(
+      deps.localState.current.consented === null ? undefined : uptimeMs() + FAILSAFE_LEASE_MS,
+    );
+    const reportedReplicas = () => this.#inSyncMonitor.reported;
+    this.#primaryRole = new PrimaryRoleReconciler({
+      ...deps,
+      uptimeMs,
+      engine,
+      leases: new PrimaryLease({ ...deps, uptimeMs, reportedReplicas }, { node: uuid }),
+      hasGrantedFailsafeLease: () => this.#failsafeLease.isActive(uptimeMs()),
+      findCandidate: (waitMs) => this.#inSyncMonitor.bestCandidate(waitMs),
+      isActive: activityProbe(deps.supervisor, workDir),
+      startWatchdog: () => hosted.startWatchdog(),
+      hasEnded: async () => managed && deps.supervisor.hasEnded(workDir),
+      fence: (leaseMs) => fence(deps, setting, leaseMs),
+      onPromoted: () => {
+        this.#inSyncMonitor.wake();
+        this.#configurator.wake();
+        this.#sharder?.wake();
+      },
+    });
+    this.#legacyIsolator = new LegacyIsolator(
+      {
+        ...deps,
+        needsIsolation: () => deps.supervisor.isLegacyUnisolated(workDir),
+        whyNotIsolated: () => deps.supervisor.whyNotIsolated(workDir),
+        restart: () => this.#reinitializer.restart(),
+        switchOver: (reason, signal) => this.#primaryRole.switchOver(reason, signal),
+      },
+      { uuid },
+    );
+  }
+
+  static async start(deps: Deps, options: Options): Promise<Database> {
+    const { setting, directory, locate } = options;
+    // Process events can arrive before the components that handle them are constructed.
+    const ready = Promise.withResolvers<Database>();
+    const exitReason = new ExitReason(setting.workDir);
+    const hosted = await DRIVERS[setting.engine].host(deps, setting, {
+      uuid: deps.localState.current.uuid,
+      directory,
+      locate,
+      watcher: {
+        started: () => void ready.promise.then((one) => one.#onProcessStart()),
+        ended: (reason) => {
+          exitReason.record(reason);
+          void ready.promise.then((one) => one.#primaryRole.wake());
+        },
+      },
+    });
+    const database = new Database(deps, options, hosted, exitReason);
+    ready.resolve(database);
+    database.#reinitializer.start();
+    database.#configurator.start();
+    database.#sharder?.start();
+    database.#primaryRole.start();
+    database.#inSyncMonitor.start();
+    database.#hangMonitor.start();
+    database.#legacyIsolator.start();
+    return database;
+  }
+
+  #onProcessStart(): void {
+    this.#configurator.started();
+    this.#primaryRole.wake();
+    this.#legacyIsolator.wake();
+    this.#sharder?.wake();
+  }
+
+  get uuid(): string {
+    return this.#localState.current.uuid;
+  }
+
+  /**
+   * Returns whether the primary may keep accepting writes without a quorum. While the grant lasts, this database
+   * accepts none.
+   */
+  async grantFailsafeLease({ replicaset, term }: ServingTerm): Promise<boolean> {
+    if (!this.#failsafeLease.grant(this.#registry.state.masters.get(replicaset), term, uptimeMs()))
+      return false;
+    await this.#localState.change({ consented: { replicaset, term } });
+    return true;
+  }
+
+  reinitialize(task: HostTask): Promise<unknown> {
+    return runReinitializeTask(task, { ...this.parts, localState: this.#localState });
+  }
+
+  restore(task: HostTask, source: BackupSource, encryptionKeyFile: string | undefined): Promise<unknown> {
+    const { data } = this.#hosted;
+    return runRestoreTask(task, { ...this.parts, uuid: this.uuid, data, source, encryptionKeyFile });
+  }
+
+  get parts(): TaskParts {
+    return {
+      clock: this.#clock,
+      registry: this.#registry,
+      kind: this.kind,
+      configurator: this.#configurator,
+      reinitializer: this.#reinitializer,
+      installed: this.#installed,
+      completeUpgrade: this.#hosted.completeUpgrade,
+      report: () => this.#report(),
+    };
+  }
+
+  /** Notifies the database's loops of a registry change. */
+  wake(): void {
+    this.#primaryRole.wake();
+    this.#configurator.onRegistryChange();
+    this.#inSyncMonitor.wake();
+    this.#sharder?.wake();
+  }
+
+  /** Returns why the engine would reject these options; null if they are valid or cannot be checked now. */
+  async validateOptions(cfg: Readonly<Record<string, unknown>>): Promise<string | null> {
+    try {
+      await this.engine.validateOptions(cfg);
+      return null;
+    } catch (error) {
+      return error instanceof CfgRefused ? truncate(error.message) : null;
+    }
+  }
+
+  async status(backups: Pick<BackupScheduler, "backupStatusOf"> | null = null): Promise<EngineStatus> {
+    const [report, installed] = await Promise.all([this.#report(), this.#installed().catch(() => null)]);
+    if (report !== null) this.#exitReason.clear();
+    const { applied, error } = this.#configurator;
+    const { copies } = this.#reinitializer;
+    const backup = backups?.backupStatusOf(this.uuid);
+    const isOlder = installed !== null && report !== null && report.version !== installed;
+    return {
+      uuid: this.uuid,
+      applied,
+      error: truncate(
+        this.#accessError ??
+          (await this.#exitReason.describe()) ??
+          describeBlockedElection(this.#registry.state, this.uuid, {
+            dataBytes: report?.dataBytes,
+            generation: this.#localState.current.generation,
+            until: report?.dataAt === undefined ? undefined : new Date(report.dataAt).toISOString(),
+          }) ??
+          error ??
+          this.#primaryRole.error ??
+          this.#sharder?.error ??
+          null,
+      ),
+      report,
+      ...(isOlder ? { installed } : {}),
+      ...(this.#legacyIsolator.needsIsolation ? { beside: true } : {}),
+      ...(copies.length === 0 ? {} : { copies: [...copies] }),
+      ...(backup === undefined ? {} : { backup }),
+    };
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#legacyIsolator[Symbol.asyncDispose]();
+    const parts = [
+      this.#configurator,
+      this.#primaryRole,
+      this.#hangMonitor,
+      this.#inSyncMonitor,
+      this.#sharder,
+    ].filter((part) => part !== null);
+    await Promise.all(parts.map((part) => part[Symbol.asyncDispose]()));
+    await this.#reinitializer[Symbol.asyncDispose]();
+    await this.engine[Symbol.asyncDispose]();
+  }
+
+  /** Returns the engine's report, or null if the engine does not respond in time. */
+  async #report(): Promise<EngineReport | null> {
+    this.#pendingReport ??= this.engine
+      .report()
+      .then(
+        (report) => {
+          this.#accessError = null;
+          return report;
+        },
+        (error: unknown) => {
+          this.#accessError =
+            error instanceof EngineUnreachable && error.needsOperator ? error.message : null;
+          return null;
+        },
+      )
+      .finally(() => {
+        this.#pendingReport = null;
+      });
+    const response = await raceTimeout(this.#clock, REPORT_MS_MAX, this.#pendingReport, () => null);
+    if (response !== null) this.#lastReport = response;
+    // A busy engine will resume in the same state, so reuse its last report.
+    const report = response ?? (this.#primaryRole.isBusy ? this.#lastReport : null);
+    if (report === null) return null;
+    const replication = report.replication.map((link) => ({ ...link, error: truncate(link.error) }));
+    const { generation } = this.#localState.current;
+    const warning = truncate(
+      [report.warning, this.#legacyIsolator.warning].filter(Boolean).join("; ") || null,
+    );
+    return {
+      ...report,
+      ...(warning === null ? {} : { warning }),
+      ...(generation === undefined ? {} : { generation }),
+      ...(this.#failsafeLease.isActive(uptimeMs()) ? { agreed: true } : {}),
+      ...(this.#configurator.hasDiverged ? { diverged: true } : {}),
+      replication,
+    };
+  }
+}
+
+/** Returns a probe for whether the process has used CPU since the last call or is waiting for the disk. */
+function activityProbe(supervisor: Supervisor, workDir: string): () => Promise<boolean> {
+  let before: number | null = null;
+  return async () => {
+    const now = await supervisor.activityOf(workDir);
+    const worked = now !== null && (now.waitsForDisk || (before !== null && now.cpuTicks !== before));
+    before = now?.cpuTicks ?? null;
+    return worked;
+  };
+}
+
+function truncate(text: string | null): string | null {
+  return text?.slice(0, TEXT_CHARS_MAX) ?? null;
+}

@@ -1,0 +1,183 @@
+import { isDeepStrictEqual } from "node:util";
+import { createServer, isIPv6, type Server, type Socket } from "node:net";
+
+import { IprotoFilter } from "#shared/databases/proxy/tarantool-read-only-filter.ts";
+import { implicitLogin, LoginRewriter } from "#shared/databases/proxy/login-rewriter.ts";
+import type { PortReport, Route } from "#shared/databases/proxy/control-messages.ts";
+import { RespFilter } from "#shared/databases/proxy/redis-read-only-filter.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
+import { hostInUrl } from "#shared/lib/host-in-url.ts";
+
+import { WriteConfirmer } from "./write-confirmer.ts";
+import { ProxyConnection, type Upstream } from "./connection.ts";
+
+const RECONNECT_DELAY_MS = 200;
+const REPORT_FAILURE_AFTER_MS = 15_000;
+/** Key for errors about the primary. All other errors are keyed by listen address. */
+const PRIMARY_ERROR_KEY = "master";
+const NO_IPV6_ERRORS = ["EAFNOSUPPORT", "EADDRNOTAVAIL"];
+
+interface Deps {
+  /** Takes a connection slot and returns its release function, or null if the address is over its share. */
+  readonly admit: (address: string) => (() => void) | null;
+  /** Called when the port's error status changes. */
+  readonly onChange: () => void;
+}
+
+/** The port of one replica set on this host. */
+export class ReplicaSetPort {
+  readonly #deps: Deps;
+  readonly #servers = new Map<string, Server>();
+  readonly #errors = new Map<string, string>();
+  readonly #connections = new Set<ProxyConnection>();
+  #route: Route;
+  #upstream: Upstream | null = null;
+  #confirmer: WriteConfirmer | null = null;
+  #retry: NodeJS.Timeout | undefined;
+  /** Since when the write confirmer has been unable to reach the primary. Null if it is not failing. */
+  #failingSinceMs: number | null = null;
+  #accepted = 0;
+  #refused = 0;
+  /** Byte totals of closed connections. */
+  #sent = 0;
+  #received = 0;
+
+  constructor(deps: Deps, route: Route) {
+    this.#deps = deps;
+    this.#route = route;
+    this.#reroute();
+  }
+
+  get report(): PortReport {
+    const { replicaset, port } = this.#route;
+    const open = [...this.#connections];
+    return {
+      replicaset,
+      port,
+      trouble: this.#errors.size === 0 ? null : [...this.#errors.values()].join("; "),
+      open: open.length,
+      taken: this.#accepted,
+      refused: this.#refused,
+      sent: open.reduce((sum, { sent }) => sum + sent, this.#sent),
+      got: open.reduce((sum, { received }) => sum + received, this.#received),
+    };
+  }
+
+  setRoute(route: Route): void {
+    const before = this.#route;
+    this.#route = route;
+    if (isDeepStrictEqual({ ...before, peers: [] }, { ...route, peers: [] }))
+      this.#confirmer?.setPeers(route.peers);
+    else this.#reroute();
+  }
+
+  /** Listens on exactly these addresses, closing any other listeners. Idempotent. */
+  listen(addresses: readonly string[]): void {
+    for (const [address, server] of this.#servers) {
+      if (addresses.includes(address)) continue;
+      server.close();
+      this.#servers.delete(address);
+    }
+    for (const address of this.#errors.keys())
+      if (address !== PRIMARY_ERROR_KEY && !addresses.includes(address)) this.#setError(address, null);
+    for (const address of addresses) if (!this.#servers.has(address)) this.#open(address);
+  }
+
+  close({ disconnectClients }: { readonly disconnectClients: boolean }): void {
+    this.listen([]);
+    if (disconnectClients) this.setRoute({ ...this.#route, target: null });
+  }
+
+  #reroute(): void {
+    clearTimeout(this.#retry);
+    this.#confirmer?.close();
+    this.#confirmer = null;
+    const { target, safe, peers, readOnly } = this.#route;
+    if (target === null || safe === null) {
+      this.#setUpstream(target === null ? null : { target, confirmer: null, ...filtering(readOnly) });
+      return;
+    }
+    this.#setUpstream(null);
+    // Skip the confirmer while there are no clients, so that a primary need not serve every host.
+    if (this.#connections.size === 0) {
+      this.#failingSinceMs = null;
+      this.#setError(PRIMARY_ERROR_KEY, null);
+      return;
+    }
+    const confirmer = new WriteConfirmer(target, safe, {
+      onReady: (user) => {
+        this.#failingSinceMs = null;
+        this.#setError(PRIMARY_ERROR_KEY, null);
+        const filter = user && (() => new LoginRewriter(user));
+        this.#setUpstream({ target, confirmer, login: user && implicitLogin(user), filter });
+      },
+      onLost: (reason) => {
+        this.#setUpstream(null);
+        this.#failingSinceMs ??= performance.now();
+        // Shorter outages are not reported, since a failover is probably in progress.
+        if (performance.now() - this.#failingSinceMs > REPORT_FAILURE_AFTER_MS)
+          this.#setError(
+            PRIMARY_ERROR_KEY,
+            `its master cannot be asked whether others have its writes: ${reason}`,
+          );
+        this.#retry = setTimeout(() => this.#reroute(), RECONNECT_DELAY_MS);
+      },
+    });
+    confirmer.setPeers(peers);
+    this.#confirmer = confirmer;
+  }
+
+  #setUpstream(upstream: Upstream | null): void {
+    this.#upstream = upstream;
+    for (const connection of this.#connections) connection.setUpstream(upstream);
+  }
+
+  #open(address: string): void {
+    const server = createServer({ allowHalfOpen: true }, (client) => this.#accept(client));
+    this.#servers.set(address, server);
+    const { port } = this.#route;
+    server.on("error", (error) => {
+      const code = errorCode(error) ?? String(error);
+      if (!server.listening) {
+        if (this.#servers.get(address) === server) this.#servers.delete(address);
+        if (isIPv6(address) && NO_IPV6_ERRORS.includes(code)) return;
+      }
+      const cause = code === "EADDRINUSE" ? "another program has the port" : code;
+      this.#setError(address, `${hostInUrl(address)}:${port}: ${cause}`);
+    });
+    server.listen({ host: address, port, ipv6Only: isIPv6(address) }, () => this.#setError(address, null));
+  }
+
+  #setError(address: string, message: string | null): void {
+    if ((this.#errors.get(address) ?? null) === message) return;
+    if (message === null) this.#errors.delete(address);
+    else this.#errors.set(address, message);
+    this.#deps.onChange();
+  }
+
+  #accept(client: Socket): void {
+    const release = this.#deps.admit(client.remoteAddress ?? "");
+    if (release === null) {
+      this.#refused += 1;
+      client.destroy();
+      return;
+    }
+    this.#accepted += 1;
+    const connection = new ProxyConnection(client, this.#upstream, (hadServer) => {
+      release();
+      this.#connections.delete(connection);
+      this.#sent += connection.sent;
+      this.#received += connection.received;
+      if (!hadServer) this.#refused += 1;
+    });
+    this.#connections.add(connection);
+    if (this.#confirmer === null && this.#route.safe !== null && this.#upstream === null) this.#reroute();
+  }
+}
+
+function filtering(readOnly: Route["readOnly"]): Pick<Upstream, "login" | "filter"> {
+  if (readOnly === undefined) return { login: null, filter: null };
+  const { protocol, login } = readOnly;
+  if (protocol === "iproto") return { login: null, filter: () => new IprotoFilter(login?.name ?? null) };
+  return { login: login && implicitLogin({ login, role: "read" }), filter: () => new RespFilter(login) };
+}

@@ -1,0 +1,62 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { HostTask } from "#agent/ports/jobs.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { EngineReport } from "#shared/model/engine-status.ts";
+import type { ReinitializeParams } from "#shared/databases/plans/backup-restore-reinitialize.ts";
+import type { Configurator } from "#agent/databases/ha/engine-config-reconciler.ts";
+import type { LocalStateStore } from "#agent/databases/local-state.ts";
+import type { Reinitializer, ReinitializeRequest } from "#agent/databases/data/replica-reinitializer.ts";
+
+const FIND_PRIMARY_TIMEOUT_MS = 60_000;
+const POLL_INTERVAL_MS = 500;
+
+interface Parts {
+  readonly clock: Clock;
+  readonly localState: LocalStateStore;
+  readonly configurator: Pick<Configurator, "applied" | "error" | "wake">;
+  readonly reinitializer: Pick<Reinitializer, "pendingRequest" | "isBusy" | "copies">;
+  readonly report: () => Promise<EngineReport | null>;
+}
+
+/** Reinitializes a replica for a job, and resolves once it has its primary's data. */
+export async function runReinitializeTask(
+  { job, params, signal, appendLog }: HostTask,
+  parts: Parts,
+): Promise<object> {
+  const { clock, localState, configurator, reinitializer, report } = parts;
+  const { keeps } = params as unknown as ReinitializeParams;
+  if (localState.current.renewedBy !== job) {
+    const spec = { job, keeps, reason: "somebody has asked for it" };
+    const obstacle = await requestReinitialize(spec, signal, parts);
+    if (obstacle !== null) throw new AppError("change_refused", { what: "make it anew", reason: obstacle });
+  }
+  const copy = keeps ? (reinitializer.copies.at(-1) ?? null) : null;
+  if (copy !== null) appendLog(`The data that it had is kept in ${copy.path}.`);
+  const hasData = async (): Promise<boolean> => ((await report())?.history ?? []).length > 0;
+  while (configurator.applied === null || !(await hasData())) await clock.sleep(POLL_INTERVAL_MS, signal);
+  return { copy: copy?.path ?? null };
+}
+
+/** Resolves with null on success, or with the reason why the database must keep its data. */
+async function requestReinitialize(
+  spec: Omit<ReinitializeRequest, "resolve">,
+  signal: AbortSignal,
+  { clock, configurator, reinitializer }: Parts,
+): Promise<string | null> {
+  const outcome = Promise.withResolvers<string | null>();
+  const request: ReinitializeRequest = { ...spec, resolve: outcome.resolve };
+  const cancelTimeout = new AbortController();
+  const timeout = async (): Promise<string> => {
+    do await clock.sleep(FIND_PRIMARY_TIMEOUT_MS, AbortSignal.any([signal, cancelTimeout.signal]));
+    while (reinitializer.isBusy);
+    return configurator.error ?? "it follows no master";
+  };
+  reinitializer.pendingRequest = request;
+  configurator.wake();
+  try {
+    return await Promise.race([outcome.promise, timeout()]);
+  } finally {
+    cancelTimeout.abort();
+    if (reinitializer.pendingRequest === request) reinitializer.pendingRequest = null;
+  }
+}

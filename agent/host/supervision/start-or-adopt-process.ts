@@ -1,0 +1,184 @@
+import { spawn } from "node:child_process";
+import { mkdir, stat, utimes } from "node:fs/promises";
+
+import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { PrivilegedResponse, StartUnitRequest } from "#agent/ports/privileged.ts";
+import { childEnvironment } from "#agent/host/programs/child-environment.ts";
+import { identify, isAlive, type ProcessIdentity } from "./process-identity.ts";
+import { whyNotShareable, type IsolationTrial } from "./unit-isolation-fallback.ts";
+import { rotateOutput, openOutput, outputLogPath } from "./output-log.ts";
+import { readOwnPidFile, writePidFile } from "./pid-file.ts";
+import type { Privileged } from "./root-helper-client.ts";
+
+/** A program to run under supervision. */
+export interface Command {
+  /** Program and arguments, run without a shell. The program must stay in the foreground. */
+  readonly command: readonly [string, ...string[]];
+  /** Working directory, created if missing. */
+  readonly workDir: string;
+  /** Called before each start. Returns extra arguments. */
+  readonly prepare?: () => Promise<readonly string[]>;
+  /** Runs the program as this systemd unit, confined to these directories, if the host supports isolation. */
+  readonly isolated?: Pick<StartUnitRequest, "unit" | "folders" | "lowPorts">;
+  /** Reason to run as the agent's user even though isolation is configured. */
+  readonly exempt?: string;
+  /** Enables a fallback for a program that may not work in a systemd unit. */
+  readonly trial?: IsolationTrial;
+}
+
+export interface RunningProcess {
+  readonly pid: number;
+  /** Whether the process runs in its own systemd unit. */
+  readonly isIsolated: boolean;
+  /** Resolves with a human-readable exit reason. */
+  readonly ended: Promise<string>;
+}
+
+interface Deps {
+  readonly clock: Clock;
+  /** If null, every program runs as the agent's user. */
+  readonly privileged: Privileged | null;
+}
+
+/** Poll interval for a process that is not the agent's child, since its exit raises no event. */
+const POLL_INTERVAL_MS = 250;
+/** The root helper sets this bit on a directory while a unit has its files. */
+const STICKY = 0o1000;
+
+/** Adopts the process that an earlier agent started; null if it has exited. `ended` rejects on abort. */
+export async function adopt(
+  directory: string,
+  deps: Deps,
+  signal: AbortSignal,
+): Promise<RunningProcess | null> {
+  const identity = await readOwnPidFile(directory);
+  if (identity === null || !isAlive(identity)) return null;
+  try {
+    writePidFile(directory, identity); // Claim the process for this agent.
+  } catch {
+    // On a full disk the pid file keeps naming the previous agent, which is gone.
+  }
+  const isIsolated = identity.unit !== undefined;
+  return { pid: identity.pid, isIsolated, ended: waitForExit(directory, identity, deps, signal) };
+}
+
+async function waitForExit(
+  directory: string,
+  identity: ProcessIdentity,
+  { clock, privileged }: Deps,
+  signal: AbortSignal,
+): Promise<string> {
+  while (isAlive(identity)) await clock.sleep(POLL_INTERVAL_MS, signal);
+  const { unit } = identity;
+  return unit === undefined || privileged === null ? "ended" : collectUnitExit(directory, unit, privileged);
+}
+
+/** Returns a unit's exit reason, and saves its output to the usual log file with the exit time as mtime. */
+export async function collectUnitExit(
+  directory: string,
+  unit: string,
+  privileged: Privileged,
+): Promise<string> {
+  const { ended = "ended", output = "", at = Date.now() } = await privileged({ do: "tell", unit });
+  await writeFileAtomic(outputLogPath(directory), output, 0o600);
+  await utimes(outputLogPath(directory), at / 1000, at / 1000);
+  return ended;
+}
+
+/** Returns why a command cannot be isolated although the root helper is present, or null. Creates its directory. */
+export async function isolationObstacle(
+  { workDir, isolated, exempt, trial }: Command,
+  { privileged }: Deps,
+): Promise<string | null> {
+  if (privileged === null || isolated === undefined) return null;
+  await mkdir(workDir, { recursive: true, mode: 0o700 });
+  return exempt ?? (await whyNotShareable(isolated.folders)) ?? (await trial?.obstacle()) ?? null;
+}
+
+/** Starts a process that outlives the agent. Rejects if the program is missing or the signal aborts first. */
+export async function start(
+  command: Command,
+  deps: Deps,
+  { mayIsolate, signal }: { readonly mayIsolate: boolean; readonly signal: AbortSignal },
+): Promise<RunningProcess> {
+  const { workDir, isolated } = command;
+  const { privileged } = deps;
+  await mkdir(workDir, { recursive: true, mode: 0o700 });
+  if (privileged === null || isolated === undefined) return startAsAgentUser(command, signal);
+  if (mayIsolate) return startIsolated({ ...command, ...isolated }, { ...deps, privileged }, signal);
+  const { unit, folders: directories } = isolated;
+  if (((await stat(workDir)).mode & STICKY) !== 0 && (await whyNotShareable(directories)) === null) {
+    const { pid } = await privileged({ do: "take", unit, folders: directories, forget: true });
+    if (pid !== undefined) throw new Error(`the unit muster-${unit} is still running`);
+  }
+  return startAsAgentUser(command, signal);
+}
+
+async function startIsolated(
+  {
+    command,
+    workDir,
+    unit,
+    folders: directories,
+    lowPorts = false,
+    prepare = async () => [],
+  }: Command & NonNullable<Command["isolated"]>,
+  deps: Deps & { readonly privileged: Privileged },
+  signal: AbortSignal,
+): Promise<RunningProcess> {
+  const { privileged } = deps;
+  const begin = async (): Promise<PrivilegedResponse> => {
+    const extraArgs = await prepare();
+    signal.throwIfAborted();
+    const request = {
+      do: "start",
+      unit,
+      command: [...command, ...extraArgs],
+      workDir,
+      folders: directories,
+      lowPorts,
+    } as const;
+    return privileged({ ...request, variables: childEnvironment("hosted", { HOME: workDir }) });
+  };
+  // Reuse a unit that is still running after a previous agent lost track of it.
+  const { pid = (await begin()).pid ?? 0 } = await privileged({ do: "take", unit, folders: directories });
+  const identity = identify(pid);
+  if (identity === null) throw new Error(await collectUnitExit(workDir, unit, privileged));
+  const known = { ...identity, unit };
+  writePidFile(workDir, known);
+  return { pid, isIsolated: true, ended: waitForExit(workDir, known, deps, signal) };
+}
+
+async function startAsAgentUser(
+  { command, workDir, prepare = async () => [] }: Command,
+  signal: AbortSignal,
+): Promise<RunningProcess> {
+  const extraArgs = await prepare();
+  // Rotate the log here too, since a crash-looping process may never be running at a periodic check.
+  await rotateOutput(workDir);
+  await using output = await openOutput(workDir);
+  signal.throwIfAborted();
+  const [program, ...args] = command;
+  const child = spawn(program, [...args, ...extraArgs], {
+    cwd: workDir,
+    detached: true,
+    stdio: ["ignore", output.fd, output.fd],
+    env: childEnvironment("hosted", { HOME: workDir }),
+  });
+  child.unref();
+  const ended = new Promise<string>((resolve, reject) => {
+    child.once("error", reject);
+    child.once("exit", (code, killedBy) => resolve(killedBy ?? `exit code ${code}`));
+  });
+  const { pid } = child;
+  const identity = pid === undefined ? null : identify(pid);
+  if (pid === undefined || identity === null) throw new Error(await ended);
+  try {
+    writePidFile(workDir, identity);
+  } catch (error) {
+    child.kill("SIGKILL"); // Without a pid file the process would be orphaned.
+    throw error;
+  }
+  return { pid, isIsolated: false, ended };
+}

@@ -1,0 +1,152 @@
+import type { InstanceUsage } from "#agent/ports/instances.ts";
+import type { Container } from "#agent/ports/privileged.ts";
+import type { ResolvedNic } from "#shared/instances/nics.ts";
+import type { MigrationRole } from "#shared/instances/migration-outcome.ts";
+import type { DiskForm, InstanceKind } from "#shared/model/instance-reports.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+
+/** An instance's resource limits. Memory is in MiB. */
+export interface Limits {
+  readonly memory: number;
+  readonly vcpus: number;
+}
+
+export interface InstancePaths {
+  /** The instance's working directory. */
+  readonly home: string;
+  readonly disks: readonly { readonly uuid: string; readonly path: string; readonly size: number }[];
+  /** The disk format. Raw files if omitted. */
+  readonly form?: DiskForm;
+}
+
+/** An instance's desired configuration, from the registry. */
+export interface DesiredInstance
+  extends Limits, Pick<Instance, "uuid" | "name" | "system" | "nics" | "params" | "installed" | "hvparams"> {
+  /** Log index of the command that requested this run; see `Instance`. */
+  readonly run: number;
+  /** The instance's `nics`, resolved against this host's networks. */
+  readonly cards: readonly ResolvedNic[];
+  /** Set if the disks have or may get a replica. The VM then starts paused until it is released. */
+  readonly isMirrored?: true;
+}
+
+/** A program that the VM or container driver passes to a runner. */
+interface Program {
+  /** @param port The port assigned to the instance. */
+  readonly command: (port: number) => readonly [string, ...string[]];
+  /** The system user to run as; see `SystemSetting`. */
+  readonly user: string | null;
+  /** Set if the program needs access to the virtualization devices. */
+  readonly isMachine?: true;
+  readonly container?: Container;
+}
+
+export interface LaunchSpec extends DesiredInstance, InstancePaths {
+  /** Defaults to the program configured for the instance's system. */
+  readonly program?: Program;
+  /**
+   * Lease expiry in milliseconds since boot. The instance must not start later, however long the start is delayed. Null
+   * if it needs no lease.
+   */
+  readonly untilMs: number | null;
+}
+
+export interface RunningStatus extends Limits {
+  readonly state: "up";
+  readonly run: number;
+  /** The port assigned to the instance to listen on, if any. */
+  readonly port?: number;
+  /** Set if the VM is or was the source or target of a migration, in which case it may be paused. */
+  readonly migration?: MigrationRole;
+  /** Set if the process runs no guest and only receives writes for the disk replica of this epoch. */
+  readonly replicaEpoch?: number;
+}
+
+/** An instance's actual state on this host, regardless of which agent run started it. */
+export type DriverStatus = { readonly state: "absent" } | RunningStatus | ExitedStatus;
+
+/** Status of an exited instance. `well` means that it exited on its own and successfully. */
+export interface ExitedStatus {
+  readonly state: "ended";
+  readonly run: number;
+  readonly well: boolean;
+  readonly why: string;
+  /** The exit code. Omitted if unknown or if a signal killed the process. */
+  readonly code?: number;
+  /** Exit time in Unix milliseconds, if it was recorded. */
+  readonly at?: number;
+  readonly outputTail?: string;
+}
+
+/**
+ * Runs instances of one kind on this host. Instances outlive the agent, which adopts them after a restart from the
+ * state in their directories. Every instance process has `MUSTER_INSTANCE` set to that directory, so that the fence
+ * script can find it.
+ */
+export interface Driver extends AsyncDisposable {
+  readonly kind: InstanceKind;
+  /** Returns the UUIDs of all instances for which the driver has state. */
+  list(): Promise<readonly string[]>;
+  inspect(uuid: string): Promise<DriverStatus>;
+  /**
+   * Starts a stopped instance. Resolves once it runs and could be adopted after an agent restart. Rejects with a
+   * message meant for operators.
+   */
+  start(launch: LaunchSpec): Promise<RunningStatus>;
+  /** Requests a graceful stop, which the instance may delay or ignore. */
+  requestStop(uuid: string): Promise<void>;
+  /** Kills the instance and its child processes, and resolves once all are gone. Idempotent. */
+  kill(uuid: string): Promise<void>;
+  /** Kills the instance, which stays down until it is explicitly started. `why` is reported as the reason. */
+  killAndKeepStopped(uuid: string, why: string): Promise<void>;
+  /** Returns the host disk space that the instance uses in `directory`, including its own disks. */
+  diskUsageBytes(uuid: string, directory: string): Promise<number>;
+  /** Returns false if the new limits only take effect at the next start. */
+  setLimits(uuid: string, limits: Limits): Promise<boolean>;
+  usage(): Promise<readonly InstanceUsage[]>;
+  /** Removes the driver's recorded state of a stopped instance. */
+  clearState(uuid: string): Promise<void>;
+  /** Permanently removes a stopped instance's recorded state and output. */
+  remove(uuid: string): Promise<void>;
+  /** Installs the instance's system on new disks. If a driver omits this, the disks stay empty. */
+  install?(
+    desired: Pick<DesiredInstance, "system">,
+    paths: InstancePaths,
+    signal: AbortSignal,
+  ): Promise<void>;
+  /**
+   * Applies disk and NIC changes to a running instance, which keeps running if this rejects. If a driver omits this,
+   * changes take effect at the next start.
+   */
+  hotPlug?(desired: DesiredInstance, disks: Instance["disks"], hooks: HotPlugHooks): Promise<void>;
+  /** Resumes a VM on this host after its migration has ended with this host as the owner. */
+  finishMigration?(uuid: string): Promise<void>;
+  /** Waits for in-flight writes to the instance's disk replica on this host. */
+  drainReplica?(uuid: string): Promise<void>;
+}
+
+/** The user that a program runs as: a systemd unit's user, or a numeric UID. */
+export type Owner = { readonly unit: string } | { readonly uid: number };
+
+/** A chunk of program output and the cursor that follows it. */
+export interface OutputChunk {
+  readonly data: Buffer;
+  readonly next: string;
+}
+
+/** A driver that runs programs, including those of the VM and container drivers. */
+export interface Runner extends Driver {
+  /** Returns the user that the instance will run as, given the `user` of its `SystemSetting`. */
+  ownerOf(of: Pick<LaunchSpec, "uuid" | "home">, user: string | null): Promise<Owner>;
+  /** @param after A cursor from an earlier call, or null to start shortly before the end of the output. */
+  readOutput(uuid: string, after: string | null): Promise<OutputChunk>;
+}
+
+export type Drivers = Readonly<Record<InstanceKind, Driver>>;
+
+export interface HotPlugHooks {
+  /** Brings the instance's disks on this host in line with the registry. */
+  readonly ensureDisks: () => Promise<InstancePaths>;
+  /** Called before a device is removed. Rejects unless the current registry still requires the removal. */
+  readonly confirm: () => Promise<void>;
+}

@@ -1,0 +1,318 @@
+import { mkdir, readdir, readFile, rm, stat } from "node:fs/promises";
+import { basename, dirname, join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+
+import { Type, type Static } from "typebox";
+import { Value } from "typebox/value";
+
+import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
+import type { InstanceUsage, SystemSetting } from "#agent/ports/instances.ts";
+import { currentBoot, identify, isAlive, isThisBoot } from "#agent/host/supervision/process-identity.ts";
+import { whyNotShareable } from "#agent/host/supervision/unit-isolation-fallback.ts";
+import { readOutputTail, outputLogPath } from "#agent/host/supervision/output-log.ts";
+import type { Privileged } from "#agent/host/supervision/root-helper-client.ts";
+import { collectUnitExit } from "#agent/host/supervision/start-or-adopt-process.ts";
+import { isUnder } from "#shared/lib/file-path-checks.ts";
+import type {
+  ExitedStatus,
+  LaunchSpec,
+  Limits,
+  Owner,
+  OutputChunk,
+  Runner,
+  DriverStatus,
+  RunningStatus,
+} from "./driver-interface.ts";
+import { writeStopMarker } from "./stop-marker.ts";
+import type { InstancePortAllocator } from "./port-allocator.ts";
+import { resolveProgram, instanceEnvironment, requestedPort } from "./program-environment.ts";
+import { UnitTraffic } from "./systemd-network-usage.ts";
+import { usageOf, type UsageTarget } from "./resource-usage.ts";
+import { exists } from "./file-exists.ts";
+
+const BEGIN_FILE = fileURLToPath(new URL("./begin.sh", import.meta.url));
+const CGROUP_ROOT = "/sys/fs/cgroup";
+const LIVENESS_POLL_MS = 250;
+const KILL_TIMEOUT_MS = 10_000;
+const KILL_POLL_MS = 50;
+
+/** Persisted record of how an instance's unit was started. */
+const StartRecord = Type.Object({
+  run: Type.Integer(),
+  memory: Type.Integer(),
+  vcpus: Type.Integer(),
+  port: Type.Integer(),
+  pid: Type.Integer(),
+  startTicks: Type.String(),
+  bootId: Type.String(),
+  boot: Type.String(),
+  folders: Type.Array(Type.Object({ path: Type.String(), names: Type.Array(Type.String()) })),
+});
+type StartRecord = Readonly<Static<typeof StartRecord>>;
+
+interface Deps {
+  readonly privileged: Privileged;
+  /** Fallback runner for instances that cannot be isolated or that were already running without isolation. */
+  readonly unisolated: Runner;
+  readonly ports: InstancePortAllocator;
+  readonly onEnd: (uuid: string) => void;
+}
+
+interface Options {
+  /** Contains one subdirectory per instance. */
+  readonly directory: string;
+  /** Directory for the home directories and disks that are local to this host. */
+  readonly local: string;
+  readonly systems: readonly SystemSetting[];
+  /** Per-instance quota in MiB for files other than disks. Unlimited if 0 or omitted. */
+  readonly homeMb?: number;
+}
+
+/** Runs programs as systemd units, each with its own user and directory and no access to agent files. */
+export class IsolatedDriver implements Runner {
+  readonly kind = "process";
+  readonly #deps: Deps;
+  readonly #options: Options;
+  readonly #records = new Map<string, StartRecord>();
+  readonly #ended = new Map<string, ExitedStatus>();
+  /** Instances whose directories the agent has reclaimed from the unit's user. */
+  readonly #reclaimed = new Set<string>();
+  readonly #traffic = new UnitTraffic();
+  readonly #shutdown = new AbortController();
+
+  constructor(deps: Deps, options: Options) {
+    this.#deps = deps;
+    this.#options = options;
+  }
+
+  async list(): Promise<readonly string[]> {
+    const names = await readdir(this.#options.directory).catch(() => []);
+    const own = await Promise.all(names.map(async (uuid) => ((await this.#loadRecord(uuid)) ? [uuid] : [])));
+    return [...new Set([...own.flat(), ...(await this.#deps.unisolated.list())])];
+  }
+
+  async inspect(uuid: string): Promise<DriverStatus> {
+    const record = await this.#loadRecord(uuid);
+    if (record === null) return this.#deps.unisolated.inspect(uuid);
+    const { run, memory, vcpus, port } = record;
+    if (isAlive(record)) return { state: "up", run, memory, vcpus, port };
+    const known = this.#ended.get(uuid);
+    if (known !== undefined) return known;
+    const ended: ExitedStatus = { state: "ended", run, ...(await this.#exitStatusOf(uuid, record)) };
+    this.#ended.set(uuid, ended);
+    return ended;
+  }
+
+  async start(launch: LaunchSpec): Promise<RunningStatus> {
+    const { uuid, run, memory, vcpus, home, disks, untilMs } = launch;
+    const { privileged, unisolated, ports } = this.#deps;
+    const { directory, local, systems, homeMb = 0 } = this.#options;
+    const { command, user } = await resolveProgram(launch, systems);
+    const own = dirname(home);
+    if (!(await this.#runsIsolated(home, user, launch.program !== undefined)))
+      return unisolated.start(launch);
+
+    await this.#drop(uuid);
+    await mkdir(join(directory, uuid), { recursive: true, mode: 0o700 });
+    const port = requestedPort(launch) ?? (await ports.allocate(uuid));
+    const [files, volumes] = launch.form === "volume" ? [[], disks] : [disks, []];
+    const directories = [{ path: own, names: [basename(home), ...files.map(({ path }) => basename(path))] }];
+    const isLocal = isUnder(own, local);
+    if (untilMs !== null) await privileged({ do: "fence", unit: "fence-instances", folder: directory });
+    const until = untilMs === null ? "-" : String(Math.floor(untilMs / 1000));
+    const { isMachine, container } = launch.program ?? {};
+    const { pid = 0 } = await privileged({
+      do: "start",
+      unit: unitOf(uuid),
+      command: [...(container ? [] : ["/bin/sh", BEGIN_FILE, until]), ...command(port)],
+      workDir: home,
+      folders: directories,
+      variables: instanceEnvironment(launch, { directory: join(directory, uuid), port }),
+      limits: { memory, vcpus },
+      ...(isMachine && { isMachine }),
+      ...(container && { container }),
+      ...(volumes.length > 0 && { volumes: volumes.map(({ path }) => path) }),
+      room: homeMb === 0 || !isLocal ? 0 : files.reduce((sum, { size }) => sum + size, homeMb),
+    });
+    // The process may already have exited.
+    const boot = currentBoot();
+    const identity = identify(pid) ?? { pid, startTicks: "", bootId: boot };
+    // Never reclaim shared directories: by then the instance may be running on another host as the same user.
+    const record = { run, memory, vcpus, port, ...identity, boot, folders: isLocal ? directories : [] };
+    await this.#saveRecord(uuid, record);
+    this.#watch(uuid, record);
+    return { state: "up", run, memory, vcpus, port };
+  }
+
+  async ownerOf(of: Pick<LaunchSpec, "uuid" | "home">, user: string | null): Promise<Owner> {
+    return (await this.#runsIsolated(of.home, user, true))
+      ? { unit: unitOf(of.uuid) }
+      : this.#deps.unisolated.ownerOf(of, user);
+  }
+
+  /**
+   * Returns whether to isolate an instance. On shared storage, plain programs run as the agent's user for
+   * compatibility; VMs and containers do not.
+   */
+  async #runsIsolated(home: string, user: string | null, isGuest: boolean): Promise<boolean> {
+    const own = dirname(home);
+    return (
+      user === null &&
+      (isGuest || isUnder(own, this.#options.local)) &&
+      (await whyNotShareable([{ path: own }])) === null
+    );
+  }
+
+  async readOutput(uuid: string, after: string | null): Promise<OutputChunk> {
+    const { privileged, unisolated } = this.#deps;
+    const known = await this.#loadRecord(uuid);
+    if (known === null) return unisolated.readOutput(uuid, after);
+    const from = after ?? "";
+    const { output = "", cursor = from } = await privileged({ do: "tell", unit: unitOf(uuid), after: from });
+    return { data: Buffer.from(output), next: cursor };
+  }
+
+  async requestStop(uuid: string): Promise<void> {
+    const record = await this.#loadRecord(uuid);
+    if (record === null) return this.#deps.unisolated.requestStop(uuid);
+    if (!isAlive(record)) return;
+    writeStopMarker(this.#path(uuid, "asked"));
+    await this.#deps.privileged({ do: "signal", unit: unitOf(uuid), signal: "SIGTERM" });
+  }
+
+  async kill(uuid: string): Promise<void> {
+    const { privileged, unisolated } = this.#deps;
+    const record = await this.#loadRecord(uuid);
+    if (record === null) return unisolated.kill(uuid);
+    if (this.#reclaimed.has(uuid)) return;
+    // Record the exit status first, because cleaning up the unit discards it.
+    if (isAlive(record)) writeStopMarker(this.#path(uuid, "asked"));
+    else await this.inspect(uuid);
+    const unit = unitOf(uuid);
+    await privileged({ do: "signal", unit, signal: "SIGKILL" });
+    const deadlineMs = performance.now() + KILL_TIMEOUT_MS;
+    while ((await privileged({ do: "take", unit, folders: record.folders })).pid !== undefined) {
+      if (performance.now() > deadlineMs) throw new Error("its processes do not end");
+      await sleep(KILL_POLL_MS);
+    }
+    this.#reclaimed.add(uuid);
+  }
+
+  async killAndKeepStopped(uuid: string, why: string): Promise<void> {
+    const record = await this.#loadRecord(uuid);
+    if (record === null) return this.#deps.unisolated.killAndKeepStopped(uuid, why);
+    if (!isAlive(record)) return;
+    writeStopMarker(this.#path(uuid, "reason"), why);
+    await this.#deps.privileged({ do: "signal", unit: unitOf(uuid), signal: "SIGKILL" });
+  }
+
+  async diskUsageBytes(uuid: string, directory: string): Promise<number> {
+    const record = await this.#loadRecord(uuid);
+    if (record === null) return this.#deps.unisolated.diskUsageBytes(uuid, directory);
+    const { privileged } = this.#deps;
+    return (await privileged({ do: "weigh", unit: unitOf(uuid), folders: record.folders })).bytes ?? 0;
+  }
+
+  async setLimits(uuid: string, limits: Limits): Promise<boolean> {
+    const record = await this.#loadRecord(uuid);
+    if (record === null) return this.#deps.unisolated.setLimits(uuid, limits);
+    const { memory, vcpus } = limits;
+    await this.#deps.privileged({ do: "limit", unit: unitOf(uuid), limits: { memory, vcpus } });
+    await this.#saveRecord(uuid, { ...record, memory, vcpus });
+    return true;
+  }
+
+  async usage(): Promise<readonly InstanceUsage[]> {
+    const running: UsageTarget[] = [];
+    for (const [uuid, record] of this.#records) {
+      if (!isAlive(record)) continue;
+      const cgroupText = await readFile(`/proc/${record.pid}/cgroup`, "utf8").catch(() => "");
+      const [, group = ""] = /^0::(\/.+)$/m.exec(cgroupText) ?? [];
+      running.push({ uuid, pid: record.pid, groups: group === "" ? [] : [join(CGROUP_ROOT, group)] });
+    }
+    const traffic = await this.#traffic.of(running.map(({ uuid }) => serviceOf(uuid)));
+    const own = (await usageOf(running)).map((one) => ({ ...one, ...traffic.get(serviceOf(one.uuid)) }));
+    return [...own, ...(await this.#deps.unisolated.usage())];
+  }
+
+  async clearState(uuid: string): Promise<void> {
+    const record = await this.#loadRecord(uuid);
+    if (record !== null)
+      await this.#deps.privileged({ do: "take", unit: unitOf(uuid), folders: record.folders, forget: true });
+    await this.#drop(uuid);
+  }
+
+  async remove(uuid: string): Promise<void> {
+    await this.clearState(uuid);
+    await this.#deps.unisolated.remove(uuid);
+  }
+
+  async #drop(uuid: string): Promise<void> {
+    this.#records.delete(uuid);
+    this.#ended.delete(uuid);
+    this.#reclaimed.delete(uuid);
+    this.#deps.ports.release(uuid);
+    await this.#deps.unisolated.clearState(uuid);
+    for (const name of ["apart.json", "reason"]) await rm(this.#path(uuid, name), { force: true });
+  }
+
+  /** Stops monitoring and leaves the instances running. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#shutdown.abort();
+    await this.#deps.unisolated[Symbol.asyncDispose]();
+  }
+
+  #path(uuid: string, name: string): string {
+    return join(this.#options.directory, uuid, name);
+  }
+
+  async #saveRecord(uuid: string, record: StartRecord): Promise<void> {
+    await writeFileAtomic(this.#path(uuid, "apart.json"), JSON.stringify(record), 0o600);
+    this.#records.set(uuid, record);
+  }
+
+  async #loadRecord(uuid: string): Promise<StartRecord | null> {
+    const known = this.#records.get(uuid);
+    if (known !== undefined) return known;
+    const text = await readFile(this.#path(uuid, "apart.json"), "utf8").catch(() => null);
+    if (text === null) return null;
+    try {
+      const found = Value.Parse(StartRecord, JSON.parse(text));
+      this.#records.set(uuid, found);
+      this.#deps.ports.reserve(uuid, found.port);
+      this.#watch(uuid, found);
+      return found;
+    } catch {
+      // Ignore a corrupt record. If the instance is running, it is killed when its lease expires and then restarted.
+      return null;
+    }
+  }
+
+  async #exitStatusOf(uuid: string, record: StartRecord): Promise<Omit<ExitedStatus, "state" | "run">> {
+    if (!isThisBoot(record.boot)) return { well: false, why: "its host was restarted" };
+    const directory = join(this.#options.directory, uuid);
+    const exitCause = await collectUnitExit(directory, unitOf(uuid), this.#deps.privileged);
+    if (await exists(this.#path(uuid, "asked"))) return { well: false, why: "it was asked to end" };
+    const outputTail = await readOutputTail(directory);
+    const reason = await readFile(this.#path(uuid, "reason"), "utf8").catch(() => null);
+    if (reason !== null) return { well: true, why: reason || "it was ended", outputTail };
+    const at = Math.round((await stat(outputLogPath(directory))).mtimeMs);
+    const [, code] = /^exit code (\d+)$/.exec(exitCause) ?? [];
+    if (code === undefined) return { well: false, why: `it was ended by ${exitCause}`, at, outputTail };
+    return { well: code === "0", why: `it ended with ${exitCause}`, code: Number(code), at, outputTail };
+  }
+
+  /** Polls for the process's exit. It is not a child of the agent, so there is no exit event. */
+  #watch(uuid: string, record: StartRecord): void {
+    const { signal } = this.#shutdown;
+    const watch = async (): Promise<void> => {
+      while (isAlive(record)) await sleep(LIVENESS_POLL_MS, undefined, { signal, ref: false });
+      this.#deps.onEnd(uuid);
+    };
+    watch().catch(() => undefined); // Aborted at agent shutdown.
+  }
+}
+
+const unitOf = (uuid: string): string => `instance-${uuid}`;
+const serviceOf = (uuid: string): string => `muster-${unitOf(uuid)}.service`;

@@ -1,0 +1,183 @@
+import { readdir, rename } from "node:fs/promises";
+import { join } from "node:path";
+
+import { Type, type Static } from "typebox";
+import { Value } from "typebox/value";
+
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { BackupDirectory } from "#agent/lib/files/mount-checked-backup-directory.ts";
+import { makeDirectory } from "#agent/lib/files/make-directory.ts";
+import { syncDirectory, writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
+import type { HostTask } from "#agent/ports/jobs.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { SystemUser } from "#agent/host/supervision/run-as-user.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { exportOf, importDifferences, settingsNotImported } from "#shared/instances/export-lookup.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
+import { EXPORTS_PER_HOST_MAX, INSTANCE_KINDS, InstanceExport } from "#shared/model/instance-reports.ts";
+import { Peer } from "#shared/registry/records/shared-field-schemas.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { ARRIVING_SUFFIX } from "#agent/instances/storage/instance-storage.ts";
+import {
+  parseOrBadRequest,
+  PlainName,
+  PlainUuid,
+  requireInstance,
+} from "#agent/instances/path-component-validation.ts";
+import { adoptDirectory, renameDisks } from "#agent/instances/storage/received-disks.ts";
+import type { DiskTransfers } from "./disk-transfers.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+
+const MANIFEST = "instance.json";
+const SUBMIT_TIMEOUT_MS = 10_000;
+
+const Manifest = Type.Object({
+  ...InstanceExport.properties,
+  /** UUIDs of the exported disks, which determine their file names. */
+  files: Type.Array(PlainUuid),
+  params: Type.Record(Type.String(), Type.String()),
+  hvparams: Type.Optional(Type.Record(Type.String(), Type.String())),
+  /** Id of the cluster that wrote the export. Absent before 0.4. */
+  cluster: Type.Optional(Type.String()),
+  /** Instance settings that an import does not restore; see `settingsNotImported`. Absent before 0.4. */
+  settings: Type.Optional(Type.Record(Type.String(), Type.String())),
+});
+type Manifest = Static<typeof Manifest>;
+
+/** Task parameters: the instance to export or import into, and the host that holds the source data. */
+const ExportParams = Type.Object({ uuid: PlainUuid, from: Peer });
+const ImportParams = Type.Object({ ...ExportParams.properties, export: PlainName });
+
+interface Deps {
+  readonly registry: Pick<Registry, "state" | "submit">;
+  readonly transfers: Pick<DiskTransfers, "download">;
+  /** Locates and locks an instance's disks on this host; see `InstanceReconciler`. */
+  readonly directoryOf: (uuid: string) => string;
+  readonly hold: (uuid: string, signal: AbortSignal) => Promise<Disposable>;
+  readonly ownerOf: (system: string) => Promise<SystemUser | null>;
+}
+
+/** Instance exports stored on this host: one directory per instance name, with its disks and a manifest. */
+export class Exports {
+  readonly #deps: Deps;
+  readonly #rootDirectory: string;
+  readonly #directory: BackupDirectory;
+
+  constructor(deps: Deps, options: { readonly directory: string; readonly dataDir: string }) {
+    this.#deps = deps;
+    this.#rootDirectory = options.directory;
+    this.#directory = new BackupDirectory({ path: options.directory, dataDir: options.dataDir });
+  }
+
+  directoryOf(name: string): string {
+    return join(this.#rootDirectory, name.toLowerCase());
+  }
+
+  async list(): Promise<readonly InstanceExport[]> {
+    const names = await readdir(this.#rootDirectory).catch(() => []);
+    const found = await Promise.all(
+      names.filter(isComplete).map((name) => readManifest(join(this.#rootDirectory, name)).catch(() => null)),
+    );
+    return found
+      .flatMap((one) => (one === null ? [] : [Value.Clean(InstanceExport, one) as InstanceExport]))
+      .slice(0, EXPORTS_PER_HOST_MAX);
+  }
+
+  /** Runs the export task on the host that will store the export. */
+  async write({ params, signal }: HostTask): Promise<null> {
+    const { uuid, from } = parseOrBadRequest(ExportParams, params);
+    const instance = requireInstance(this.#deps.registry, uuid);
+    const directory = this.directoryOf(instance.name);
+    const unfinished = join(this.#rootDirectory, `${UNFINISHED_PREFIX}${uuid}`);
+    await this.#requireReplaceable(instance.name);
+    await makeDirectory(this.#rootDirectory, 0o700);
+    const arrival = { into: unfinished, disks: instance.disks, signal };
+    try {
+      await this.#deps.transfers.download({ kind: "instance", of: uuid }, from, arrival);
+      // Check again, because copying can take hours.
+      await this.#requireReplaceable(instance.name);
+    } catch (error) {
+      // Remove the partial export: it may never be retried, and can be as large as the disks.
+      await WorkloadPath.entry(unfinished).remove();
+      throw error;
+    }
+    const cluster = this.#deps.registry.state.cluster?.id;
+    const manifest = `${JSON.stringify({ ...manifestOf(instance), cluster }, null, 2)}\n`;
+    await writeFileAtomic(join(unfinished, MANIFEST), manifest, 0o600);
+    // The previous export is deleted only once the new one is in place.
+    const previous = `${unfinished}.previous`;
+    await WorkloadPath.entry(previous).remove();
+    await rename(directory, previous).catch(ignoreMissing);
+    await rename(unfinished, directory);
+    await syncDirectory(this.#rootDirectory);
+    await WorkloadPath.entry(previous).remove();
+    return null;
+  }
+
+  /** Rejects if the share is not mounted, or if the export would replace anything but an earlier export of this cluster. */
+  async #requireReplaceable(name: string): Promise<void> {
+    const directory = this.directoryOf(name);
+    try {
+      await this.#directory.requireMounted();
+      if (((await readdir(directory).catch(ignoreMissing)) ?? []).length === 0) return;
+      const found = await readManifest(directory).catch(() => null);
+      const isOwn = [undefined, this.#deps.registry.state.cluster?.id].includes(found?.cluster);
+      if (!isOwn || found?.name.toLowerCase() !== name.toLowerCase())
+        throw new Error(`${directory} is not this cluster's export of that instance: move it away first`);
+    } catch (error) {
+      throw new AppError("change_refused", { what: `export ${name}`, reason: errorMessage(error) });
+    }
+  }
+
+  /** Runs the import task on the new instance's host, restoring the export's disks and parameters. */
+  async read({ params, signal, appendLog }: HostTask): Promise<null> {
+    const { uuid, export: name, from } = parseOrBadRequest(ImportParams, params);
+    const { registry, transfers, directoryOf, hold, ownerOf } = this.#deps;
+    using _held = await hold(uuid, signal);
+    const directory = directoryOf(uuid);
+    const unfinished = `${directory}${ARRIVING_SUFFIX}`;
+    await using cleanup = new AsyncDisposableStack();
+    cleanup.defer(() => WorkloadPath.entry(unfinished).remove());
+    const { disks, system } = requireInstance(registry, uuid);
+    const arrival = { into: unfinished, disks, owner: await ownerOf(system), signal };
+    await transfers.download({ kind: "export", of: name }, from, arrival);
+    const { files, params: exportedParams, hvparams, settings } = await readManifest(unfinished);
+    const instance = requireInstance(registry, uuid);
+    await new WorkloadPath(unfinished).below(MANIFEST).remove();
+    await renameDisks(unfinished, instance.disks, files);
+    await adoptDirectory(unfinished, directory, instance);
+    const hasVmParams = hvparams !== undefined && INSTANCE_KINDS[instance.kind].isVm;
+    const change = {
+      type: "instance.change",
+      uuid,
+      params: { ...exportedParams, ...instance.params },
+      ...(hasVmParams && { hvparams: { ...hvparams, ...instance.hvparams } }),
+    } as const;
+    const { result } = await registry.submit(change, { by: "agent", timeoutMs: SUBMIT_TIMEOUT_MS });
+    if (!result.ok) throw AppError.of(result.refusal);
+    for (const line of importDifferences(settings, instance)) appendLog(line);
+    return null;
+  }
+}
+
+/** No instance name can start with this prefix. */
+const UNFINISHED_PREFIX = ".arriving-";
+
+function ignoreMissing(error: unknown): undefined {
+  if (errorCode(error) !== "ENOENT") throw error;
+}
+
+function isComplete(name: string): boolean {
+  return !name.startsWith(UNFINISHED_PREFIX);
+}
+
+async function readManifest(directory: string): Promise<Manifest> {
+  return Value.Parse(Manifest, JSON.parse(await new WorkloadPath(directory).below(MANIFEST).readText()));
+}
+
+function manifestOf(instance: Instance): Manifest {
+  const files = instance.disks.map(({ uuid }) => uuid);
+  const { params, hvparams } = instance;
+  const settings = settingsNotImported(instance);
+  return { ...exportOf(instance), files, params, settings, ...(hvparams && { hvparams }) };
+}

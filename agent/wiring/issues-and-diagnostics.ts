@@ -1,0 +1,68 @@
+import { join } from "node:path";
+
+import type { ClusterCa } from "#agent/api/tls/cluster-ca.ts";
+import type { CertificateRenewer } from "#agent/api/tls/certificate-renewer.ts";
+import { CERTIFICATE_FILE } from "#agent/api/tls/load-or-create-certificate.ts";
+import type { Databases } from "#agent/databases/host-databases.ts";
+import type { ClusterComponents } from "./cluster.ts";
+import type { WiringContext, Host } from "./host.ts";
+import { MeshAgentLogs } from "#agent/telemetry/issues/agent-logs-rpc.ts";
+import { MeshDiagnostics } from "#agent/telemetry/issues/diagnostics-rpc.ts";
+import { IssueList } from "#agent/telemetry/issues/issue-list.ts";
+import { HistoryRecorder } from "#agent/telemetry/issues/metric-history-recorder.ts";
+import { HostIssueMonitor } from "#agent/telemetry/issues/host-issue-monitor.ts";
+import { issueMetrics } from "#agent/telemetry/metrics/issue-metrics.ts";
+import type { BackupHealth } from "#agent/ports/registry-backup.ts";
+import type { LocalInstances } from "#agent/ports/instances.ts";
+import type { WorkloadLogQuery } from "#agent/ports/issues-and-diagnostics.ts";
+
+export interface LocalWorkloads {
+  readonly databases: Pick<Databases, "settingOf">;
+  readonly instances: LocalInstances;
+}
+
+/** Builds issue detection and diagnostics for operators. Nothing is checked until this host is running. */
+export function openIssues(
+  { config, clock, stack, part, logBuffer, timings }: WiringContext,
+  { inventory }: Host,
+  { mesh, replica: registry, membership, split, engines, databaseBackups, logins }: ClusterComponents,
+  parts: LocalWorkloads & {
+    readonly backups: BackupHealth;
+    readonly certificate: Pick<CertificateRenewer, "notAfter" | "maker" | "forbidden">;
+    readonly authority: Pick<ClusterCa, "isUnreadable">;
+  },
+) {
+  const { databases, instances, backups } = parts;
+  const path = join(config.dataDir, CERTIFICATE_FILE);
+  const certificate = () => {
+    const { notAfter, maker, forbidden } = parts.certificate;
+    if (notAfter === null || maker === null) return null;
+    return { path, notAfter, origin: maker, forbidden, lacksKey: parts.authority.isUnreadable };
+  };
+  const known = { self: mesh.self, registry, membership, inventory, clock, certificate };
+  const own = { engines, databaseBackups, instances, logins, backups, log: part("issues") };
+  const backsUp = config.database.backups.intervalMs > 0;
+  const hostIssues = stack.use(new HostIssueMonitor({ ...known, ...own }, { backsUp }));
+  hostIssues.start();
+  const issues = new IssueList({ ...known, split: () => split.current, refresh: () => hostIssues.refresh() });
+  timings.add(issueMetrics(issues));
+
+  const programOf = ({ kind, uuid }: WorkloadLogQuery) => {
+    if (kind === "database") {
+      const setting = databases.settingOf(uuid);
+      return setting?.managed === true
+        ? { directory: setting.workDir, unit: `database-${setting.name}` }
+        : null;
+    }
+    const { output, instances: here } = instances.reports();
+    const isHere = output !== undefined && here.some((one) => one.uuid === uuid);
+    return isHere ? { directory: join(output, uuid), unit: `instance-${uuid}` } : null;
+  };
+  const diagnostics = new MeshDiagnostics({ ...known, transport: mesh, programOf }, config);
+  diagnostics.start();
+  const agentLogs = new MeshAgentLogs({ ...known, transport: mesh, logBuffer });
+  agentLogs.start();
+  const metricHistory = stack.use(new HistoryRecorder({ ...known, transport: mesh }));
+  metricHistory.start();
+  return { hostIssues, issues, diagnostics, agentLogs, metricHistory };
+}

@@ -1,0 +1,127 @@
+import type { MemberId } from "#shared/lib/ids.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { inClearText, type DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
+import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { confirmsAtPort, PORT_USERS_LEVEL } from "#shared/databases/proxy-user-variants.ts";
+import type { Login, Peer, DesiredEngineState } from "#shared/databases/desired-state.ts";
+
+type State = Readonly<RegistryState>;
+
+/** What the applied configuration requires of a database node. */
+export interface Assignment {
+  readonly version: number;
+  readonly replicaset: string;
+  /** The current or most recent primary, which may not accept writes yet. Null if none was ever chosen. */
+  readonly master: string | null;
+  /**
+   * Returns the node's desired state under the given primary, or null if that primary no longer replicates.
+   *
+   * @param older Configuration version to take options and logins from, if it is still retained.
+   */
+  readonly desiredState: (primary: string, older?: number | null) => DesiredEngineState | null;
+}
+
+/**
+ * Returns null if the node is in no applied replica set and should be left alone. A node that is `off` is its own
+ * primary, without peers. Errors of `decryptLogins` propagate from `desiredState`.
+ */
+export function assignmentOf(
+  state: State,
+  uuid: string,
+  decryptLogins: DecryptLogins = inClearText,
+): Assignment | null {
+  const applied = appliedConfiguration(state);
+  const set = applied?.replicaSets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid));
+  const self = applied?.nodes.find((node) => node.uuid === uuid);
+  if (applied === null || set === undefined || self === undefined) return null;
+
+  const known = state.masters.get(set.uuid);
+  const isOff = set.nodes.some((node) => node.uuid === uuid && node.off);
+  const peers = set.nodes
+    .filter((node) => (isOff ? node.uuid === uuid : !node.off))
+    .flatMap((node): Peer[] => {
+      const address = applied.nodes.find((other) => other.uuid === node.uuid)?.uri;
+      return address === undefined ? [] : [{ uuid: node.uuid, address }];
+    });
+  return {
+    version: applied.version,
+    replicaset: set.uuid,
+    master: isOff ? uuid : (known?.node ?? known?.former ?? null),
+    desiredState: (uuidOfPrimary, older = null) => {
+      const master = peers.find((peer) => peer.uuid === uuidOfPrimary);
+      if (master === undefined) return null;
+      const before = older === null ? undefined : state.configVersions.get(older);
+      return {
+        ...optionsOf(decryptLogins(before?.nodes.find((node) => node.uuid === uuid) ?? self)),
+        replicaSet: {
+          uuid: set.uuid,
+          master,
+          peers: peers.filter((peer) => peer.uuid !== uuid),
+          exists: isOff || known?.begun === true,
+          ...(known?.node === uuidOfPrimary && known.position !== null ? { from: known.position } : {}),
+          ...(set.promise === undefined ? {} : { promise: set.promise }),
+          ...(state.level >= PORT_USERS_LEVEL && confirmsAtPort(applied, set) && { writesViaPort: true }),
+          ...(state.level >= PORT_USERS_LEVEL && set.readPort !== undefined && { hasReadPort: true }),
+          ...(isOff ? { isOff } : {}),
+        },
+      };
+    },
+  };
+}
+
+function optionsOf({ user, replUser, cfg }: DecryptedNode): Omit<DesiredEngineState, "replicaSet"> {
+  return { user: loginOf(user), replUser: loginOf(replUser), cfg };
+}
+
+/** Parses `name:password`. The password may contain colons, the name may not. */
+export function loginOf(text: string | undefined): Login | null {
+  if (text === undefined || text === "") return null;
+  const [name = ""] = text.split(":", 1);
+  return { name, password: text.slice(name.length + 1) };
+}
+
+/** Whether a node holds, or must release, the primary role of its replica set. */
+export type PrimaryRole =
+  /** The node may accept writes while its agent holds the lease, once its data reaches `position`. */
+  | {
+      readonly type: "holds";
+      readonly replicaset: string;
+      readonly term: number;
+      readonly position: string | null;
+      /** Whether another node could take over as primary. */
+      readonly hasOthers: boolean;
+      /** Whether any node can have data of this replica set yet. */
+      readonly hasBegun: boolean;
+      /**
+       * Configuration version to record when another node takes over, so that a version naming this node causes no
+       * failback. See `Primary`.
+       */
+      readonly version: number;
+      /** Current lease duration, if it is longer than the default. */
+      readonly leaseMs: number | null;
+    }
+  /** The node must stop accepting writes and confirm that it has. */
+  | { readonly type: "releases"; readonly replicaset: string; readonly term: number }
+  | { readonly type: "none" };
+
+export type Held = Extract<PrimaryRole, { type: "holds" }>;
+
+/**
+ * Returns the node's primary role. A pending release takes precedence.
+ *
+ * @param host The calling host. The node has no role on any other host that declares it.
+ */
+export function primaryRoleOf(state: State, uuid: string, host: MemberId): PrimaryRole {
+  const primaries = [...state.masters.values()].filter((primary) => primary.host === host);
+  const left = primaries.find(({ node, former, released }) => node === null && former === uuid && !released);
+  if (left !== undefined) return { type: "releases", replicaset: left.replicaset, term: left.term };
+  const held = primaries.find(({ node }) => node === uuid);
+  if (held === undefined) return { type: "none" };
+  const { replicaset, term, position, version, begun: hasBegun = false, leaseMs = null } = held;
+  const applied = appliedConfiguration(state);
+  const set = applied?.replicaSets.find((one) => one.uuid === replicaset);
+  const followed = applied !== null && set?.master === uuid ? applied.version : version;
+  const hasOthers = set?.nodes.some((node) => node.uuid !== uuid && !node.off) ?? false;
+  return { type: "holds", replicaset, term, position, hasOthers, hasBegun, version: followed, leaseMs };
+}

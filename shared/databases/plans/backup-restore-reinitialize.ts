@@ -1,0 +1,71 @@
+import { Type } from "typebox";
+
+import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
+import { Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+
+// Jobs that reinitialize, back up and restore databases.
+
+export const REINITIALIZE_TASK = "databases.renew";
+
+export const BACKUP_TASK = "databases.backup";
+
+export const RESTORE_TASK = "databases.restore";
+
+export interface RestoreParams {
+  /** Uuid of the node that gets the data first. */
+  readonly node: string;
+  /** Id of the backup, and a host that can reach it. */
+  readonly backup: string;
+  readonly from: string;
+}
+
+export interface ReinitializeParams {
+  readonly node: string;
+  /** Whether to retain a copy of the node's current data. */
+  readonly keeps: boolean;
+}
+/** Request to restore a backup into a replica set. The primary receives the data first. */
+export const RestoreSpec = Type.Object({
+  replicaset: Uuid,
+  /** Id of the backup, and a host that can reach it. */
+  backup: Type.String({ minLength: 1, maxLength: 512 }),
+  from: Peer,
+});
+
+const COPY_MS_MAX = 6 * 3_600_000;
+
+export function reinitializeJobSpec(peer: string, params: ReinitializeParams): JobSpec {
+  return singleTaskJob("DATABASE_RENEW", REINITIALIZE_TASK, peer, { ...params });
+}
+
+export function backupJobSpec(peer: string, node: string): JobSpec {
+  return singleTaskJob("DATABASE_BACKUP", BACKUP_TASK, peer, { node });
+}
+
+/** @param replicaset The node's replica set, which is locked to prevent concurrent restores. */
+export function restoreJobSpec(peer: string, replicaset: string, params: RestoreParams): JobSpec {
+  const { locks = [], ...rest } = singleTaskJob("DATABASE_RESTORE", RESTORE_TASK, peer, { ...params });
+  return { ...rest, locks: [...locks, lockOf(replicaset)] };
+}
+
+function singleTaskJob(
+  name: string,
+  work: string,
+  peer: string,
+  params: { readonly node: string } & Readonly<Record<string, unknown>>,
+): JobSpec {
+  return { ops: [{ name, params, steps: [copyStep(work, peer, params)] }], locks: [lockOf(params.node)] };
+}
+
+export function restoreStep(peer: string, params: RestoreParams): StepSpec {
+  return copyStep(RESTORE_TASK, peer, { ...params });
+}
+
+function copyStep(work: string, peer: string, params: Readonly<Record<string, unknown>>): StepSpec {
+  return { do: "hosts", work, timeout_ms: COPY_MS_MAX, tasks: [{ peer, params }] };
+}
+
+/** Returns the job lock for a node or replica set, by uuid or name. */
+export function lockOf(id: string): { readonly object: string } {
+  return { object: `databases/${id}` };
+}

@@ -1,0 +1,112 @@
+import { Type, type Static } from "typebox";
+
+import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
+import { PLAN_MS_MAX } from "#shared/instances/job-steps.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
+import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { refused, type PlacedSet, type Plan } from "./provision-replica-set.ts";
+import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
+import { placedReplicasOf, isPromotable } from "./switchover.ts";
+
+// Plans a rolling restart onto the installed engine version: replicas first, then the primary after a switchover.
+
+/** Host tasks that restart an outdated replica, and migrate what the older engine version left behind. */
+export const UPGRADE_TASK = "databases.upgrade";
+export const COMPLETE_UPGRADE_TASK = "databases.complete_upgrade";
+
+const Nodes = Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX });
+
+export const UpgradeSpec = Type.Object({
+  replicaset: Uuid,
+  /** Also restarts replicas that already run the installed version. */
+  restart: Type.Optional(Type.Literal(true)),
+  /** Replicas that have already been processed. */
+  done: Type.Optional(Nodes),
+});
+export type UpgradeSpec = Readonly<Static<typeof UpgradeSpec>>;
+
+export const ReplicaUpgradeParams = Type.Object({
+  replicaset: Uuid,
+  node: Uuid,
+  restart: Type.Boolean(),
+  /** Switchover candidates, in case this node is the primary. */
+  to: Nodes,
+  /** For the job's log, if the replica is restarted: why writes stop meanwhile. */
+  warning: Type.Optional(Type.String()),
+});
+export type ReplicaUpgradeParams = Readonly<Static<typeof ReplicaUpgradeParams>>;
+
+/** Timeout for a restarted replica to load its data. */
+const LOAD_MS_MAX = 3_600_000;
+
+export function upgradeSteps(
+  view: ClusterView,
+  placed: PlacedSet,
+  { restart, done = [] }: UpgradeSpec,
+): Plan {
+  const { uuid: replicaset, name = replicaset } = placed.set;
+  const all = placedReplicasOf(view, placed);
+  const writer = view.registry.masters.get(replicaset)?.node ?? null;
+  const reachable = all.flatMap((replica) => {
+    const peer = replica.place?.peer ?? "";
+    return liveReportOf(view, peer) === null ? [] : [{ ...replica, peer }];
+  });
+  if (reachable.length === 0) return refused(`upgrade the database ${name}`, "none of its hosts answers");
+  const left = reachable.filter(({ uuid }) => !done.includes(uuid));
+  const replicas = left.filter(({ uuid }) => uuid !== writer);
+  const next = replicas.length > 0 ? replicas : left;
+  const warning = whyWritesStop(view, placed, reachable);
+  const steps = next.map(({ uuid: node, peer }): StepSpec => {
+    const to = all
+      .filter((replica) => replica.uuid !== node && isPromotable(view, replica))
+      .map(({ uuid }) => uuid);
+    const params: ReplicaUpgradeParams = {
+      replicaset,
+      node,
+      restart: restart === true,
+      to,
+      ...(warning !== null && { warning }),
+    };
+    const task = { peer, params: { ...params } };
+    return { do: "hosts", work: UPGRADE_TASK, timeout_ms: LOAD_MS_MAX, tasks: [task] };
+  });
+  const unreachable =
+    done.length > 0 ? [] : all.filter((replica) => !reachable.some(({ uuid }) => uuid === replica.uuid));
+  const log = unreachable.map(({ node }) => `${node.hostname} does not answer: its copy stays as it is`);
+  if (left.length > next.length) {
+    // Plan the rest later, since the primary may have changed by then.
+    const order = {
+      what: "upgrade_database",
+      replicaset,
+      ...(restart === true && { restart }),
+      done: [...done, ...next.map(({ uuid }) => uuid)],
+    };
+    return { steps: [...steps, { do: "plan", order, timeout_ms: PLAN_MS_MAX }], log };
+  }
+  const tasks = reachable.map(({ uuid: node, peer }) => ({ peer, params: { node } }));
+  return {
+    steps: [
+      ...steps,
+      { do: "hosts", work: COMPLETE_UPGRADE_TASK, timeout_ms: LOAD_MS_MAX, tasks },
+      { do: "answer", result: { replicaset, name } },
+    ],
+    log,
+  };
+}
+
+/** Returns why writes stop while a reachable replica restarts, or null if they continue. */
+function whyWritesStop(
+  view: ClusterView,
+  { set }: PlacedSet,
+  reachable: ReturnType<typeof placedReplicasOf>,
+): string | null {
+  const head = `Database ${set.name ?? set.uuid} takes no writes while`;
+  const primary = view.registry.masters.get(set.uuid)?.node ?? set.master;
+  const available = reachable.filter(({ off }) => !off).length;
+  const quorum = majorityOf(set.nodes.filter(({ off }) => !off).length);
+  if (set.promise === "safe" && quorum > 1 && available <= quorum)
+    return `${head} a replica restarts and loads its data: safe needs ${quorum} replicas, and ${available} are available. Add a replica first to avoid this.`;
+  if (reachable.some((replica) => replica.uuid !== primary && isPromotable(view, replica))) return null;
+  return `${head} its primary restarts and loads its data: no replica can take over.`;
+}

@@ -1,0 +1,105 @@
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticNode, NodeTemplate } from "#shared/registry/records/elastic-node.ts";
+import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
+import type { NodePlacement } from "#shared/registry/reducers/elastic-state-updates.ts";
+import type { EffectivePolicies } from "#shared/elastic/effective-policies.ts";
+import { colocationNodes } from "#shared/elastic/colocation.ts";
+import { placeNodes, type PlacedNodes } from "#shared/elastic/node-placement.ts";
+import type { RegionAndZone } from "#shared/elastic/regions.ts";
+import { templateOf, zoneOfProfile } from "#shared/elastic/profile-instance-template.ts";
+
+/** Template for nodes that no host can run. It is never started. */
+const PLACEHOLDER_TEMPLATE: NodeTemplate = {
+  kind: "fake",
+  system: "none",
+  memory: { min: 0, max: 0 },
+  vcpus: 1,
+  params: {},
+  disks: [],
+  disk_template: "diskless",
+};
+
+interface Growth {
+  readonly template: NodeTemplate;
+  readonly nodes: readonly PlacedNodes[];
+}
+
+interface PlacementContext {
+  /** The cluster's remaining nodes. */
+  readonly nodes: readonly ElasticNode[];
+  readonly policies: Pick<EffectivePolicies, "regions" | "zones" | "affinity">;
+  /** The nodes' previous region and zone. Omitted for new nodes. */
+  readonly spot?: RegionAndZone;
+}
+
+/** Placement context for nodes that are not, or not yet, in a cluster. */
+export const STANDALONE_PLACEMENT: PlacementContext = {
+  nodes: [],
+  policies: { regions: null, zones: null, affinity: null },
+};
+
+/** Plans instances of a profile for `count` nodes. Returns an error message if the policies cannot be satisfied. */
+export function planNewInstances(
+  view: ClusterView,
+  profile: Profile,
+  count: number,
+  { nodes, policies, spot }: PlacementContext,
+): Growth | string {
+  const colocateWith = colocationNodes(view.registry, profile);
+  if (typeof colocateWith === "string") return unplaceable(count, colocateWith);
+  const template = templateOf(view, profile);
+  if (typeof template === "string") return unplaceable(count, template);
+  const desired = { region: spot?.region ?? null, zone: spot?.zone ?? zoneOfProfile(profile) };
+  const found =
+    count === 0 ? [] : placeNodes(view, template, count, { nodes, policies, spot: desired, colocateWith });
+  return typeof found === "string" ? found : { template, nodes: found };
+}
+
+/** Plans replacement instances for nodes of one region and zone: there if capacity allows, otherwise anywhere. */
+export function planReplacementInstances(
+  view: ClusterView,
+  profile: Profile,
+  nodes: readonly ElasticNode[],
+): Growth | string {
+  const [spot] = nodes;
+  const placement = spot === undefined ? STANDALONE_PLACEMENT : { ...STANDALONE_PLACEMENT, spot };
+  const near = planNewInstances(view, profile, nodes.length, placement);
+  const hasCapacity = typeof near !== "string" && near.nodes.every(({ place }) => place.host !== null);
+  return hasCapacity ? near : planNewInstances(view, profile, nodes.length, STANDALONE_PLACEMENT);
+}
+
+function unplaceable(count: number, failure: string): Growth {
+  const place: NodePlacement = { host: null, failure };
+  return {
+    template: PLACEHOLDER_TEMPLATE,
+    nodes: count === 0 ? [] : [{ count, region: null, zone: null, place }],
+  };
+}
+
+/**
+ * Returns the command that adds the planned nodes to the cluster. Options: `action` if another action holds the
+ * cluster, `profile` to override the cluster's, and `id` to set a single node's ID.
+ */
+export function growCommand(
+  { id, nextIndex }: Pick<ElasticCluster, "id" | "nextIndex">,
+  { template, nodes }: Growth,
+  { id: node, ...own }: { readonly action?: string; readonly profile?: string; readonly id?: string } = {},
+): readonly Command[] {
+  if (nodes.length === 0) return [];
+  const only = node === undefined ? own : { ...own, node };
+  return [{ type: "elasticcluster.grow", id, next_index: nextIndex, template, nodes: [...nodes], ...only }];
+}
+
+export function assignPlacements(
+  { nodes }: Growth,
+  ids: readonly string[],
+): { ids: string[]; place: NodePlacement }[] {
+  let from = 0;
+  return nodes.map(({ count, place }) => {
+    const some = ids.slice(from, from + count);
+    from += count;
+    return { ids: some, place };
+  });
+}

@@ -1,0 +1,187 @@
+import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
+import { INSTANCE_KINDS, type InstanceKind } from "#shared/model/instance-reports.ts";
+import {
+  INSTANCE_PARAM_CHARS_MAX,
+  INSTANCE_PARAMS_MAX,
+  INSTANCE_TEXT_CHARS_MAX,
+  PROFILE_TEXT_CHARS_MAX,
+} from "#shared/registry/limits.ts";
+import type { NodeTemplate } from "#shared/registry/records/elastic-node.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { textOf, type Values } from "./spec-property-resolver.ts";
+import { profileType, propertiesOf } from "./profile-policy-validation.ts";
+import type { ProfileType } from "./spec-types/profile-types.ts";
+
+/** Nova's default flavors: vCPUs, memory in MiB, disk in GiB. The first five also have the IDs 1 to 5. */
+const FLAVORS: Readonly<Record<string, readonly [vcpus: number, memory: number, disk: number]>> = {
+  "m1.tiny": [1, 512, 1],
+  "m1.small": [1, 2048, 20],
+  "m1.medium": [2, 4096, 40],
+  "m1.large": [4, 8192, 80],
+  "m1.xlarge": [8, 16_384, 160],
+  "m1.nano": [1, 64, 1],
+  "m1.micro": [1, 128, 1],
+};
+const DEFAULT_ROOT_DISK_MIB = 10 * 1024;
+
+/** Parses a flavor name, an ID, or vCPUs and MiB as in `2x4096`. Returns null if unknown. */
+function flavorOf(text: string): Pick<ProfileSettings, "vcpus" | "memory" | "rootDisk"> | null {
+  const [, cpus, mib] = /^([1-9]\d{0,3})x([1-9]\d{0,8})$/.exec(text) ?? [];
+  if (cpus !== undefined && mib !== undefined)
+    return { vcpus: Number(cpus), memory: Number(mib), rootDisk: DEFAULT_ROOT_DISK_MIB };
+  const name = /^[1-5]$/.test(text) ? Object.keys(FLAVORS)[Number(text) - 1] : text;
+  const known = name !== undefined && Object.hasOwn(FLAVORS, name) ? FLAVORS[name] : undefined;
+  return known === undefined ? null : { vcpus: known[0], memory: known[1], rootDisk: known[2] * 1024 };
+}
+
+/** Returns a profile's instance template, given the systems that hosts now offer, or an error message. */
+export function templateOf(
+  view: ClusterView,
+  { type, spec }: Pick<Profile, "type" | "spec">,
+): NodeTemplate | string {
+  const known = profileType(type);
+  const parse = known === undefined ? undefined : PROFILE_PARSERS.get(known.name);
+  if (known === undefined || parse === undefined) return `The profile type ${type} is not known.`;
+  const settings = parse(propertiesOf(known, spec));
+  if (typeof settings === "string") return settings;
+  const [long] = Object.keys(longParamsOf(settings.params));
+  if (long !== undefined && view.registry.level < LONG_PARAMS_SINCE)
+    return `The '${long}' may have ${INSTANCE_PARAM_CHARS_MAX} characters until all hosts have been upgraded.`;
+  const kind = kindOf(view, settings.system);
+  return kind === null
+    ? `No host offers the system '${settings.system}'.`
+    : buildTemplate({ kind, ...settings });
+}
+
+/** The rules level from which agents read long instance parameters from the profile. */
+const LONG_PARAMS_SINCE = 3;
+
+/** Returns the parameters too long for an instance record. The host reads them from the profile instead. */
+function longParamsOf(params: Readonly<Record<string, string>>): Record<string, string> {
+  return Object.fromEntries(
+    Object.entries(params).filter(([, value]) => value.length > INSTANCE_PARAM_CHARS_MAX),
+  );
+}
+
+/** Returns an instance's parameters, including the long ones from its elastic node's profile. */
+export function paramsOf(
+  { profiles, elasticNodes }: Pick<RegistryState, "profiles" | "elasticNodes">,
+  { uuid, params, metadata }: Pick<Instance, "uuid" | "params" | "metadata">,
+): Readonly<Record<string, string>> {
+  const node = elasticNodes.get(metadata["elastic_node"] ?? "");
+  const profile = node?.instance === uuid ? profiles.get(node.profile) : undefined;
+  const known = profile === undefined ? undefined : profileType(profile.type);
+  if (profile === undefined || known === undefined) return params;
+  const settings = PROFILE_PARSERS.get(known.name)?.(propertiesOf(known, profile.spec));
+  return settings === undefined || typeof settings === "string"
+    ? params
+    : { ...longParamsOf(settings.params), ...params };
+}
+
+/** Checks the profile constraints that field schemas cannot express. Returns an error message or null. */
+export function validateProfile({ name }: Pick<ProfileType, "name">, properties: Values): string | null {
+  if (
+    name === "os.heat.stack" &&
+    properties["template"] === null &&
+    textOf(properties["template_url"]) === ""
+  )
+    return "Both template and template_url are not specified.";
+  const settings = PROFILE_PARSERS.get(name)?.(properties);
+  return settings === undefined || typeof settings === "string" ? null : validateParams(settings.params);
+}
+
+function validateParams(params: Readonly<Record<string, string>>): string | null {
+  const names = Object.keys(params);
+  if (names.length > INSTANCE_PARAMS_MAX)
+    return `An instance can be told ${INSTANCE_PARAMS_MAX} texts at most, and these are ${names.length}`;
+  const long = names.find((one) => one === "" || one.length > INSTANCE_TEXT_CHARS_MAX);
+  if (long !== undefined)
+    return `The name '${long.slice(0, INSTANCE_TEXT_CHARS_MAX)}' must have 1 to ${INSTANCE_TEXT_CHARS_MAX} characters`;
+  const large = names.find((one) => (params[one] ?? "").length > PROFILE_TEXT_CHARS_MAX);
+  return large === undefined ? null : `The '${large}' may have ${PROFILE_TEXT_CHARS_MAX} characters at most`;
+}
+
+/** Returns an error message if the flavor is unknown. Such a profile can be stored but creates no instances. */
+export function validateFlavor({ name }: Pick<ProfileType, "name">, properties: Values): string | null {
+  const flavor = textOf(properties["flavor"]);
+  if (name !== "os.nova.server" || flavorOf(flavor) !== null) return null;
+  return `The flavor '${flavor}' is not known; VCPUSxMIB, such as 1x512, is any size.`;
+}
+
+interface ProfileSettings extends Pick<NodeTemplate, "system" | "vcpus" | "params"> {
+  /** Memory and disk sizes are in MiB. */
+  readonly memory: number;
+  readonly disks: readonly number[];
+  /** Root disk size for a guest whose profile type cannot specify disks. */
+  readonly rootDisk?: number;
+}
+
+/** Resources for instances whose profile type cannot specify any. */
+const DEFAULT_RESOURCES = { memory: 128, vcpus: 1, disks: [], rootDisk: DEFAULT_ROOT_DISK_MIB } as const;
+
+const PROFILE_PARSERS = new Map<string, (properties: Values) => ProfileSettings | string>([
+  [
+    "muster.instance",
+    (properties) => ({
+      system: textOf(properties["system"]),
+      memory: Number(properties["memory"]),
+      vcpus: Number(properties["vcpus"]),
+      disks: (properties["disks"] ?? []) as readonly number[],
+      params: stringifyValues(properties["params"] as Values | null),
+    }),
+  ],
+  [
+    "os.nova.server",
+    (properties) => {
+      const flavor = flavorOf(textOf(properties["flavor"]));
+      if (flavor === null) return validateFlavor({ name: "os.nova.server" }, properties) ?? "";
+      const params = stringifyValues({
+        ...(properties["metadata"] as Values),
+        ...pickIfSet(properties, "user_data"),
+      });
+      return { system: textOf(properties["image"]), ...flavor, params, disks: [] };
+    },
+  ],
+  [
+    "container.dockerinc.docker",
+    (properties) => ({
+      system: textOf(properties["image"]),
+      ...DEFAULT_RESOURCES,
+      params: stringifyValues(pickIfSet(properties, "command")),
+    }),
+  ],
+  ["os.heat.stack", () => "There is no Heat here that could make a stack."],
+]);
+
+function pickIfSet(properties: Values, name: string): Values {
+  return properties[name] === null ? {} : { [name]: properties[name] };
+}
+
+/** Returns the node group that a profile requires for its nodes, or null for any. */
+export function zoneOfProfile({ spec }: Pick<Profile, "spec">): string | null {
+  const zone = (spec["properties"] as Values | undefined)?.["availability_zone"];
+  return typeof zone === "string" && zone !== "" ? zone : null;
+}
+
+function buildTemplate(settings: ProfileSettings & Pick<NodeTemplate, "kind">): NodeTemplate {
+  const { memory, disks: named, rootDisk, ...own } = settings;
+  const disks = rootDisk !== undefined && INSTANCE_KINDS[own.kind].isGuest ? [rootDisk] : named;
+  const disk_template = disks.length === 0 ? "diskless" : "file";
+  const long = longParamsOf(own.params);
+  const params = Object.fromEntries(Object.entries(own.params).filter(([name]) => !(name in long)));
+  return { ...own, params, memory: { min: memory, max: memory }, disks: [...disks], disk_template };
+}
+
+function stringifyValues(values: Values | null): Record<string, string> {
+  return Object.fromEntries(Object.entries(values ?? {}).map(([name, value]) => [name, textOf(value)]));
+}
+
+function kindOf(view: ClusterView, system: string): InstanceKind | null {
+  for (const peer of view.registry.members.keys()) {
+    const offered = liveReportOf(view, peer)?.instances?.systems.find(({ name }) => name === system);
+    if (offered !== undefined) return offered.kind;
+  }
+  return null;
+}

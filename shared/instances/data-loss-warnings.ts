@@ -1,0 +1,121 @@
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { formatBytes } from "#shared/lib/human-readable-format.ts";
+import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
+import { requestedLoss, sideEffectLoss, type Loss } from "#shared/model/data-loss-warning.ts";
+import { levelOfVersion } from "#shared/registry/rules-level.ts";
+import { isReplaced } from "#shared/registry/queries/elastic-clusters.ts";
+import { hasUnreplicatedData, assignedHostOf } from "#shared/registry/queries/instances.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { findExport } from "./export-lookup.ts";
+import type { ClusterView } from "./cluster-view.ts";
+import { EXPORT_TASK, RECREATE_DISKS_TASK } from "./operation-plans.ts";
+
+const MIB = 2 ** 20;
+
+type State = Readonly<RegistryState>;
+
+const dataLoss = (text: string): Loss => requestedLoss("data", text);
+const uptimeLoss = (text: string): Loss => requestedLoss("uptime", text);
+
+/** Returns the data and uptime that an instance loses between `before` and the state after a plan's commands. */
+export function instanceLosses(before: Instance, state: State): Loss[] {
+  const { uuid, name, disks } = before;
+  const after = state.instances.get(uuid);
+  if (after === before || before.deleting) return [];
+  if (after === undefined || after.deleting) {
+    const text = isReplaced(state, before)
+      ? `Instance ${name} is replaced by a new one, without ${contentOf(disks)}. ${retention(state, before)}`
+      : `Instance ${name} is deleted with ${contentOf(disks)}.`;
+    return [dataLoss(text)];
+  }
+  if (after.installed > before.installed) return [reinstallLoss(state, before, after)];
+  const removed = disks.flatMap((disk, i) =>
+    after.disks.some((one) => one.uuid === disk.uuid)
+      ? []
+      : dataLoss(`Disk ${i} of instance ${name} (${formatBytes(disk.size * MIB)}) is deleted.`),
+  );
+  return [...removed, ...replicaLosses(state, before, after), ...downtime(before, after)];
+}
+
+export function instanceTaskLosses(
+  view: ClusterView,
+  { work, tasks }: Extract<StepSpec, { do: "hosts" }>,
+): Loss[] {
+  return tasks.flatMap(({ peer, params }) => {
+    const instance = view.registry.instances.get(String(params["uuid"]));
+    const host = view.registry.members.get(peer);
+    if (instance === undefined || host === undefined) return [];
+    const { name, wanted: desired } = instance;
+    if (work === RECREATE_DISKS_TASK)
+      return dataLoss(`Missing disks of instance ${name} are replaced by empty ones.`);
+    if (work !== EXPORT_TASK) return [];
+    const overwrites = findExport(view, name, [host]) !== null;
+    return [
+      ...(overwrites ? [dataLoss(`The former export of ${name} on ${host.name} is replaced.`)] : []),
+      ...(desired === "up" ? [uptimeLoss(`Instance ${name} is stopped during the export.`)] : []),
+    ];
+  });
+}
+
+/** Returns the data and uptime that a host's instances lose if it leaves the cluster. */
+export function instanceDepartureLosses(state: State, peer: string): Loss[] {
+  const host = nameOf(state, peer);
+  return [...state.instances.values()].flatMap((instance) => {
+    const { name, replica } = instance;
+    if (replica?.host === peer) return dataLoss(`Instance ${name} loses its replica on ${host}.`);
+    if (assignedHostOf(instance) !== peer) return [];
+    return hasUnreplicatedData(instance)
+      ? dataLoss(`Instance ${name} loses its disks, which only ${host} has. The files stay there.`)
+      : uptimeLoss(`Instance ${name} stops on ${host}.`);
+  });
+}
+
+function reinstallLoss(state: State, before: Instance, after: Instance): Loss {
+  const { name, disks } = before;
+  const host = nameOf(state, assignedHostOf(before) ?? "");
+  if (assignedHostOf(after) !== assignedHostOf(before))
+    return dataLoss(`Instance ${name} gets empty disks, and gives up ${contentOf(disks)} on ${host}.`);
+  if (disks.length > 1 && !keepsFiles(state, before))
+    return sideEffectLoss(
+      `All disks of instance ${name} are erased, because ${host} runs a muster older than 0.4.0.`,
+    );
+  const erased = disks.length === 0 ? "directory" : "first disk and the directory";
+  const others = disks.length > 1 ? " Its other disks are kept." : "";
+  return dataLoss(
+    `The reinstall erases the ${erased} of instance ${name}.${others} ${retention(state, before)}`,
+  );
+}
+
+function replicaLosses(state: State, { name, replica }: Instance, { replica: next }: Instance): Loss[] {
+  if (replica === undefined || next === undefined) return [];
+  const host = nameOf(state, replica.host);
+  if (next.madeAt !== replica.madeAt)
+    return [dataLoss(`The replica of instance ${name} on ${host} is discarded before a new one is built.`)];
+  const isTrusted = replica.state === "behind" && next.state !== "behind";
+  return isTrusted ? [dataLoss(`Instance ${name} loses the writes that its replica on ${host} lacks.`)] : [];
+}
+
+function downtime(before: Instance, after: Instance): Loss[] {
+  if (before.wanted !== "up") return [];
+  if (after.wanted !== "up") return [uptimeLoss(`Instance ${before.name} stops.`)];
+  const restarts = after.restarted > before.restarted || after.host !== before.host;
+  return restarts ? [uptimeLoss(`Instance ${before.name} restarts.`)] : [];
+}
+
+function contentOf(disks: Instance["disks"]): string {
+  if (disks.length === 0) return "its directory";
+  const size = formatBytes(disks.reduce((sum, disk) => sum + disk.size, 0) * MIB);
+  return disks.length === 1 ? `its disk (${size})` : `its ${disks.length} disks (${size})`;
+}
+
+function retention(state: State, instance: Instance): string {
+  return keepsFiles(state, instance) && !DISK_TEMPLATES[instance.diskTemplate].inVolumes
+    ? "The former files stay on the host for a day, if there is free space."
+    : "The former content is not kept.";
+}
+
+function keepsFiles({ members }: State, instance: Instance): boolean {
+  return levelOfVersion(members.get(assignedHostOf(instance) ?? "")?.software_version ?? "") >= 4;
+}

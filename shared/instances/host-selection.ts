@@ -1,0 +1,288 @@
+import type { MemberId } from "#shared/lib/ids.ts";
+import { DISK_TEMPLATES, type DiskTemplate, type InstanceKind } from "#shared/model/instance-reports.ts";
+import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
+import { volumeGroupUsageOf } from "#shared/registry/queries/instance-disks.ts";
+import { groupOf } from "#shared/registry/queries/host-groups.ts";
+import { policyOf } from "#shared/registry/queries/instance-policy.ts";
+import {
+  hostLoads,
+  hasLocalDisks,
+  loadOf,
+  NO_LOAD,
+  assignedHostOf,
+  missingReplicaReason,
+  type HostLoad,
+} from "#shared/registry/queries/instances.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { InstancePolicy } from "#shared/registry/records/instance-policy.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import { utilization, hostCapacityOf, type HostCapacity } from "./host-capacity.ts";
+import { liveReportOf, whyUnschedulable, type ClusterView } from "./cluster-view.ts";
+
+/** The instance fields that determine where it can be placed. */
+export type AllocationRequest = Pick<
+  Instance,
+  "uuid" | "name" | "kind" | "system" | "memory" | "vcpus" | "spindles" | "disks" | "nics" | "wanted"
+> &
+  Pick<Instance, "hvparams"> & { readonly kind: InstanceKind; readonly diskTemplate: DiskTemplate };
+
+export interface PlacementConstraints {
+  /** Restricts placement to these hosts. */
+  readonly among?: ReadonlySet<MemberId>;
+  readonly without?: ReadonlySet<MemberId>;
+  /** Soft anti-affinity: prefer a different zone from these hosts, or failing that a different host. */
+  readonly spreadFrom?: readonly MemberId[];
+  /** Allows an instance size that violates the instance policy. */
+  readonly ignorePolicy?: boolean;
+  /** The host for a new instance's disk replica. */
+  readonly secondary?: MemberId;
+  /** Allows a host whose disk replica is behind. */
+  readonly evenIfBehind?: boolean;
+  /** Allows a host without a replica, because the disks will be recreated empty. */
+  readonly recreatesDisks?: boolean;
+}
+
+export interface Allocation {
+  readonly host: Member;
+  /** The replica host, for a new instance with mirrored disks. */
+  readonly secondary?: Member;
+  /** Total memory that the host's instances may use, in MiB. */
+  readonly memoryCapacity: number;
+  /** Lines for the job log that explain the choice of host. */
+  readonly log: readonly string[];
+}
+
+/** No host fits. Lists why each was rejected. */
+export interface AllocationFailure {
+  readonly host: null;
+  readonly reasons: readonly string[];
+}
+
+interface Candidate {
+  readonly host: Member;
+  readonly capacity: HostCapacity;
+  /** Scores are compared lexicographically, and the lower one wins. */
+  readonly score: readonly number[];
+  readonly fullness: number;
+}
+
+/**
+ * Chooses a host for each instance, counting the earlier ones as already placed. Deterministic, so agents with the same
+ * view choose the same hosts.
+ */
+export function allocate(
+  view: ClusterView,
+  guests: readonly AllocationRequest[],
+  specs: PlacementConstraints = {},
+): readonly (Allocation | AllocationFailure)[] {
+  const loads = new Map(hostLoads(view.registry));
+  const near = [...(specs.spreadFrom ?? [])];
+  return guests.map((guest) => {
+    const known = view.registry.instances.get(guest.uuid);
+    const whyNot = (peer: MemberId): string | null =>
+      known === undefined ||
+      specs.recreatesDisks === true ||
+      (specs.evenIfBehind === true && known.replica?.host === peer)
+        ? null
+        : missingReplicaReason(known, peer);
+    const without = new Set([...(specs.without ?? []), specs.secondary ?? ""]);
+    const first = choose(view, guest, { ...specs, without, spreadFrom: near, whyNot }, loads);
+    const isPair = known === undefined && DISK_TEMPLATES[guest.diskTemplate].isMirrored;
+    const found = isPair && first.host !== null ? withReplicaHost(view, guest, first, specs, loads) : first;
+    if (found.host === null) return found;
+    const { peer } = found.host;
+    loads.set(peer, withGuest(loads.get(peer) ?? NO_LOAD, guest));
+    if (guests.length > 1) near.push(peer);
+    return found;
+  });
+}
+
+/** Chooses a new host for an instance's disk replica: one that could run it now, by default in the same node group. */
+export function allocateReplica(
+  view: ClusterView,
+  instance: Instance,
+  host: Member,
+  constraints: PlacementConstraints,
+): Allocation | AllocationFailure {
+  const specs = replicaConstraintsOf(view, host, constraints);
+  const without = new Set([...specs.without, instance.replica?.host ?? ""]);
+  return choose(view, instance, { ...specs, without, ignorePolicy: true }, hostLoads(view.registry));
+}
+
+function withReplicaHost(
+  view: ClusterView,
+  guest: AllocationRequest,
+  first: Allocation,
+  specs: PlacementConstraints,
+  loads: Map<MemberId, HostLoad>,
+): Allocation | AllocationFailure {
+  const { secondary, ignorePolicy = false } = specs;
+  const constraints = { ignorePolicy, ...(secondary !== undefined && { among: new Set([secondary]) }) };
+  const second = choose(view, guest, replicaConstraintsOf(view, first.host, constraints), loads);
+  if (second.host === null)
+    return { host: null, reasons: ["a second host has to take its replica", ...second.reasons] };
+  const load = loads.get(second.host.peer) ?? NO_LOAD;
+  loads.set(second.host.peer, { ...load, disk: load.disk + localDiskMibOf(guest) });
+  return { ...first, secondary: second.host, log: [...first.log, `${second.host.name} takes its replica`] };
+}
+
+function replicaConstraintsOf({ registry }: ClusterView, host: Member, constraints: PlacementConstraints) {
+  const group = groupOf(registry, host);
+  const groupMembers = membersByUid(registry).filter((one) => groupOf(registry, one)?.uuid === group?.uuid);
+  const among = constraints.among ?? new Set(groupMembers.map(({ peer }) => peer));
+  return { ...constraints, among, without: new Set([host.peer]), spreadFrom: [host.peer] };
+}
+
+function choose(
+  view: ClusterView,
+  guest: AllocationRequest,
+  specs: PlacementConstraints & { readonly whyNot?: (peer: MemberId) => string | null },
+  loads: ReadonlyMap<MemberId, HostLoad>,
+): Allocation | AllocationFailure {
+  const candidates: Candidate[] = [];
+  const reasons = new Map<string, string[]>();
+  for (const host of membersByUid(view.registry)) {
+    if (specs.among?.has(host.peer) === false) continue;
+    const load = loads.get(host.peer) ?? NO_LOAD;
+    const evaluation = specs.whyNot?.(host.peer) ?? evaluateHost(view, guest, host, load, specs);
+    if (typeof evaluation !== "string") candidates.push(evaluation);
+    else reasons.set(evaluation, [...(reasons.get(evaluation) ?? []), host.name]);
+  }
+  const rejections = [...reasons].map(([reason, names]) => `${formatNames(names)} ${reason}`);
+  const [best] = candidates.sort(byScore);
+  if (best === undefined)
+    return { host: null, reasons: rejections.length === 0 ? ["there is no such host"] : rejections };
+  const { host, capacity } = best;
+  const percent = Math.round(best.fullness * 100);
+  const chosen = `${host.name} takes ${guest.name}: of ${candidates.length} hosts that could it has most room, and is ${percent} % full with it`;
+  return { host, memoryCapacity: capacity.memory, log: [chosen, ...rejections] };
+}
+
+/** Scores a host for an instance, or returns why it is unsuitable as a phrase to follow the host's name. */
+function evaluateHost(
+  view: ClusterView,
+  guest: AllocationRequest,
+  host: Member,
+  load: HostLoad,
+  specs: PlacementConstraints,
+): Candidate | string {
+  if (specs.without?.has(host.peer) === true) return "is to be left out";
+  const unfit = whyUnschedulable(view, host);
+  if (unfit !== null) return unfit;
+  const offer = liveReportOf(view, host.peer)?.instances;
+  const offered = offer?.systems.find(({ name, kind }) => name === guest.system && kind === guest.kind);
+  if (offered === undefined) return `does not offer ${guest.system} (${guest.kind})`;
+  const kvm = guest.hvparams?.["kvm_flag"];
+  if (offered.emulated && kvm === "enabled") return "has no KVM";
+  if (DISK_TEMPLATES[guest.diskTemplate].isShared && !sharesDisks(view, guest, offer?.shared ?? null))
+    return "does not share the folder of its disks";
+  const capacity = hostCapacityOf(view, host);
+  if (capacity === null) return "does not answer";
+  const { inVolumes } = DISK_TEMPLATES[guest.diskTemplate];
+  if (inVolumes && capacity.volumes === null) return "has no volume group (muster config check says why)";
+  const group = groupOf(view.registry, host);
+  // An explicitly requested host may be in an unallocable group.
+  if (group?.allocPolicy === "unallocable" && specs.among === undefined) return "is in an unallocable group";
+  const policy = policyOf(view.registry, group);
+  const violation = specs.ignorePolicy === true ? null : policyViolation(policy, guest);
+  if (violation !== null) return violation;
+  const others = load.instances.filter(({ uuid }) => uuid !== guest.uuid);
+  const after = withGuest(
+    others.length === load.instances.length ? load : loadOf(others, load.replicas),
+    guest,
+  );
+  if (inVolumes && after.volumes > (capacity.volumes ?? 0)) return "has too little room in its volume group";
+  const short = exhaustedResource(capacity, after, policy);
+  if (short !== null) return `has too little ${short}`;
+  const full = utilization(capacity, after, policy["vcpu-ratio"]);
+  const near = (specs.spreadFrom ?? []).flatMap((peer) => view.registry.members.get(peer) ?? []);
+  const score = [
+    Number(offered.emulated === true && kvm !== "disabled"),
+    group?.allocPolicy === "last_resort" ? 1 : 0,
+    near.filter((one) => zoneOf(view, one) === zoneOf(view, host)).length,
+    near.filter(({ peer }) => peer === host.peer).length,
+    full,
+    host.uid,
+  ];
+  return { host, capacity, score, fullness: full };
+}
+
+/** Returns whether the shared directory with this ID holds the instance's disks, or could if they do not exist yet. */
+function sharesDisks(
+  { registry, membership }: ClusterView,
+  { uuid }: AllocationRequest,
+  shared: string | null,
+): boolean {
+  const known = registry.instances.get(uuid);
+  const peer = known?.made === true ? assignedHostOf(known) : null;
+  // Use the current host's last report even if it is unresponsive.
+  const theirs = peer === null ? null : (membership.view(peer).report?.instances?.shared ?? null);
+  return shared !== null && (theirs === null || theirs === shared);
+}
+
+function exhaustedResource(capacity: HostCapacity, after: HostLoad, policy: InstancePolicy): string | null {
+  if (after.memory > capacity.memory) return "memory";
+  if (after.disk > capacity.disk) return "disk";
+  if (after.vcpus > capacity.cores * policy["vcpu-ratio"]) return "processors";
+  if (after.spindles > capacity.spindles * policy["spindle-ratio"]) return "spindles";
+  return null;
+}
+
+/** Returns how an instance violates the policy, as a phrase to follow a host's name, or null if it complies. */
+function policyViolation(policy: InstancePolicy, guest: AllocationRequest): string | null {
+  const { diskTemplate, disks } = guest;
+  if (!policy["disk-templates"].includes(diskTemplate))
+    return `allows no instances with the disk template ${diskTemplate}`;
+  const values = {
+    "memory-size": [guest.memory.min, guest.memory.max],
+    "cpu-count": [guest.vcpus],
+    "nic-count": [guest.nics.length],
+    "spindle-use": [guest.spindles],
+    "disk-count": DISK_TEMPLATES[diskTemplate].hasDisks ? [disks.length] : [],
+    "disk-size": disks.map(({ size }) => size),
+  };
+  const names = Object.keys(values) as (keyof typeof values)[];
+  const breaches = policy.minmax.map(({ min, max }) =>
+    names.find((name) => values[name].some((value) => value < min[name] || value > max[name])),
+  );
+  const [first] = breaches;
+  return breaches.includes(undefined)
+    ? null
+    : `allows no instances with the ${first} ${values[first ?? "disk-size"].join()}`;
+}
+
+/** Returns a host's failure domain: its registered zone, else its rack, else null. */
+function zoneOf({ registry }: ClusterView, { uuid, rack_id }: Member): string | null {
+  const zone = registry.nodes.get(uuid)?.zoneId;
+  return zone === undefined ? (rack_id?.toLowerCase() ?? null) : `zone ${zone}`;
+}
+
+function withGuest(load: HostLoad, guest: AllocationRequest): HostLoad {
+  const live = guest.wanted !== "offline";
+  const isStored = load.replicas.some(({ uuid }) => uuid === guest.uuid);
+  return {
+    ...load,
+    memory: load.memory + (live ? guest.memory.max : 0),
+    disk: load.disk + (isStored ? 0 : localDiskMibOf(guest)),
+    volumes: load.volumes + volumeGroupUsageOf(guest),
+    vcpus: load.vcpus + (live ? guest.vcpus : 0),
+    spindles: load.spindles + (live ? guest.spindles : 0),
+  };
+}
+
+function localDiskMibOf(guest: AllocationRequest): number {
+  return hasLocalDisks(guest) && !DISK_TEMPLATES[guest.diskTemplate].inVolumes
+    ? guest.disks.reduce((sum, { size }) => sum + size, 0)
+    : 0;
+}
+
+function byScore(a: Candidate, b: Candidate): number {
+  const at = a.score.findIndex((value, i) => value !== b.score[i]);
+  return at === -1 ? 0 : (a.score[at] ?? 0) - (b.score[at] ?? 0);
+}
+
+export function formatNames(names: readonly string[]): string {
+  const joined = names.slice(0, REFUSAL_NAMES_MAX).join(", ");
+  return names.length > REFUSAL_NAMES_MAX ? `${joined} and ${names.length - REFUSAL_NAMES_MAX} more` : joined;
+}

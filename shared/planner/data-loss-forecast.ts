@@ -1,0 +1,140 @@
+import {
+  hostRemovalLosses,
+  promotionLosses,
+  taskLosses,
+  versionLosses,
+  type DatabaseFacts,
+} from "#shared/databases/data-loss-warnings.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import type { Refusal } from "#shared/errors/kinds.ts";
+import {
+  instanceDepartureLosses,
+  instanceLosses,
+  instanceTaskLosses,
+} from "#shared/instances/data-loss-warnings.ts";
+import { commands } from "#shared/instances/job-steps.ts";
+import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
+import { requestedLoss, type Loss } from "#shared/model/data-loss-warning.ts";
+import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { beginTransaction } from "#shared/registry/state-transaction.ts";
+import { simulateJob, type PlanningContext } from "./job-planner.ts";
+
+// Runs the real plan and reducers on a dry-run state, so every API dialect forecasts the same losses.
+
+/** What a request is about to do: submit a job, commit a command, or take a host out of the cluster. */
+export type Intent =
+  | { readonly job: JobSpec }
+  | { readonly command: Command }
+  | { readonly departure: string };
+
+export interface Forecast {
+  readonly losses: readonly Loss[];
+  /** Why the request would fail before losing anything, or null if no failure is expected. */
+  readonly refusal: Refusal | null;
+}
+
+/** What a request would lose if it were carried out now. */
+export function forecast(
+  planning: PlanningContext,
+  intent: Intent,
+  statusOf: DatabaseFacts["statusOf"],
+): Forecast {
+  const { clusterView } = planning;
+  const { registry } = clusterView;
+  const facts = { registry, places: nodeLocationsOf(registry), statusOf };
+  if ("command" in intent) return simulateCommands(planning, facts, [intent.command]);
+  if ("departure" in intent) {
+    const { departure: peer } = intent;
+    return {
+      losses: [...hostRemovalLosses(facts, peer), ...instanceDepartureLosses(registry, peer)],
+      refusal: null,
+    };
+  }
+  const ops = intent.job.ops.map((op) => ({ ...op, steps: op.steps.flatMap(withPrecondition) }));
+  const planned = simulateJob(planning, { ops }, (_state, job) =>
+    job.ops.flatMap((op) => op.steps).filter((step) => !("only" in step)),
+  );
+  const failure = planned.find((step) => step.do === "fail");
+  // A job is not a transaction: the steps before a failure take effect.
+  const steps = failure === undefined ? planned : planned.slice(0, planned.indexOf(failure));
+  const onHosts = steps.filter((step) => step.do === "hosts");
+  const simulated = simulateCommands(
+    planning,
+    facts,
+    steps.flatMap((step) => (step.do === "commands" ? step.commands : [])),
+  );
+  const all = [
+    ...simulated.losses,
+    ...taskLosses(facts, onHosts),
+    ...onHosts.flatMap((step) => instanceTaskLosses(clusterView, step)),
+  ];
+  if (all.length === 0) return { losses: [], refusal: failure?.error ?? simulated.refusal };
+  if (ops.some((op) => op.steps.some(choosesVictims))) all.push(OTHER_VICTIMS);
+  return { losses: [...new Map(all.map((loss) => [loss.text, loss])).values()], refusal: null };
+}
+
+const OTHER_VICTIMS = requestedLoss(
+  "data",
+  "Nodes are chosen when the action runs. Without a deletion policy that orders them, others may go instead.",
+);
+
+function choosesVictims(step: StepSpec): boolean {
+  return ["resize", "scale"].includes(orderOf(step).what ?? "");
+}
+
+/** Simulates the stop that the CLI and dashboard perform after the forecast and before recreating disks. */
+function withPrecondition(step: StepSpec): StepSpec[] {
+  const { what, instance: uuid = "" } = orderOf(step);
+  return what === "remake_disks" ? [commands({ type: "instance.stop", uuid }), step] : [step];
+}
+
+function orderOf(step: StepSpec): { readonly what?: string; readonly instance?: string } {
+  return step.do === "plan" ? (step.order as object) : {};
+}
+
+function simulateCommands(
+  { clusterView: { registry }, at }: PlanningContext,
+  facts: DatabaseFacts,
+  all: readonly Command[],
+): Forecast {
+  const instances = [...registry.instances.values()];
+  const entry = { index: registry.index + 1, at, by: "agent" };
+  const transaction = beginTransaction(registry);
+  let refusal: Refusal | null = null;
+  let after;
+  try {
+    for (const command of all) {
+      const outcome = ruleOf(command.type)?.reduce(transaction.state, command, entry);
+      refusal ??=
+        checkRulesLevel(registry, command, undefined, at) ?? (outcome?.ok === false ? outcome.refusal : null);
+    }
+    after = {
+      losses: instances.flatMap((instance) => instanceLosses(instance, transaction.state)),
+      version: appliedConfiguration(transaction.state),
+      promoted: namedPrimaries(transaction.state),
+    };
+  } finally {
+    transaction.rollback();
+  }
+  const { losses, version, promoted } = after;
+  if (version !== null && version !== appliedConfiguration(registry))
+    losses.push(...versionLosses(facts, version), ...promoted.flatMap((set) => promotionLosses(facts, set)));
+  return { losses, refusal };
+}
+
+/** The sets without a primary for which the applied version names another replica than the last primary. */
+function namedPrimaries(state: Readonly<RegistryState>): readonly ReplicaSet[] {
+  const { replicaSets = [], version = 0 } = appliedConfiguration(state) ?? {};
+  return replicaSets.filter((set) => {
+    const primary = state.masters.get(set.uuid);
+    return (
+      primary?.node === null &&
+      primary.former !== set.master &&
+      version > (primary.endedIn ?? primary.version)
+    );
+  });
+}

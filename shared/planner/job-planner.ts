@@ -1,0 +1,208 @@
+import type { TObject } from "typebox";
+import { Value } from "typebox/value";
+
+import {
+  ELASTIC_ORDERS,
+  elasticSteps,
+  isElasticDue,
+  hasQueueLock,
+  type ElasticOrder,
+} from "#shared/elastic/action-job-specs.ts";
+import { DATABASE_ORDERS, databaseSteps, type DatabaseOrder } from "#shared/databases/plans/plan-dispatch.ts";
+import {
+  INSTANCE_ORDERS,
+  instanceSteps,
+  type InstanceOrder,
+} from "#shared/instances/leader-placement-steps.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
+import type { Prng } from "#shared/lib/prng.ts";
+import type { EpochMs } from "#shared/lib/time.ts";
+import { ruleOf, type CommandOf } from "#shared/registry/command-catalog.ts";
+import type { Expectation } from "#shared/registry/command-envelope.ts";
+import { JOB_CHARS_MAX, JOB_PLANS_MAX } from "#shared/registry/limits.ts";
+import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
+import { hasEnded, type Job, type JobOp } from "#shared/registry/records/job.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { beginTransaction } from "#shared/registry/state-transaction.ts";
+import { versionOf } from "#shared/registry/record-versions.ts";
+
+// An order is a job step that states a goal. When it is due, the leader expands it into concrete steps, because only
+// the leader has an up-to-date view of allocated resources.
+
+type Order = ElasticOrder | InstanceOrder | DatabaseOrder;
+export type Plans = Omit<CommandOf<"job.plans">, "type">;
+
+export interface PlanningContext {
+  readonly clusterView: ClusterView;
+  readonly random: Prng;
+  readonly at: EpochMs;
+}
+
+interface Plan {
+  readonly steps: readonly StepSpec[];
+  /** Job log lines that explain the plan. */
+  readonly log: readonly string[];
+}
+
+/** Plans all due orders, each on top of the effects of the previous ones. Returns null if none is due. */
+export function plansFor(planning: PlanningContext): Plans | null {
+  const { clusterView, at } = planning;
+  const { registry } = clusterView;
+  if (!liveJobs(registry).some((job) => dueOrderOf(registry, job) !== null)) return null;
+  const transaction = beginTransaction(registry);
+  const dryRunContext = { ...planning, clusterView: { ...clusterView, registry: transaction.state } };
+  const entry = { index: registry.index + 1, at, by: "agent" };
+  const plans: Plans["plans"] = [];
+  const expect = new Map<string, Expectation>();
+  const expectUnchanged = (topic: Expectation["topic"], id: string): void => {
+    expect.set(`${topic} ${id}`, { topic, id, version: versionOf(registry, topic, id) });
+  };
+  let chars = 0;
+  try {
+    while (plans.length < JOB_PLANS_MAX && chars < JOB_CHARS_MAX) {
+      const due = liveJobs(transaction.state).find((job) => dueOrderOf(transaction.state, job) !== null);
+      const order = due === undefined ? null : dueOrderOf(transaction.state, due);
+      if (due === undefined || order === null) break;
+      const { id, turn } = due;
+      const { steps, log } = planOf(dryRunContext, currentOpOf(due)?.params ?? {}, order);
+      const plan = { id, turn, steps: steps as Plans["plans"][number]["steps"], log: [...log] };
+      plans.push(plan);
+      chars += JSON.stringify(plan).length;
+      const cluster = elasticClusterIdOf(due);
+      if (cluster !== null) expectUnchanged("elasticClusters", cluster);
+      expectUnchanged("instances", "");
+      // Simulating a plan costs as much as applying it, so skip that when no other order is waiting.
+      if (!liveJobs(transaction.state).some((job) => job.id !== id && awaitedStep(job)?.do === "plan")) break;
+      ruleOf("job.plans")?.reduce(transaction.state, { plans: [plan], expect: [] }, entry);
+    }
+  } finally {
+    transaction.rollback();
+  }
+  return { plans, expect: [...expect.values()] };
+}
+
+/** First rules level at which every leader supports every order. */
+const ORDERS_SINCE = 3;
+
+/**
+ * Prepares a job spec for submission. Its orders are expanded immediately for a dry run, or if the leader may be too
+ * old for them; queued orders predate that rules level. Throws `bad_request` for an invalid order.
+ */
+export function prepareJob(planning: PlanningContext, spec: JobSpec): JobSpec {
+  const { level } = planning.clusterView.registry;
+  for (const { steps } of spec.ops)
+    for (const step of steps) if (step.do === "plan") requireValidOrder(step.order);
+  const isDeferred = spec.dry_run !== true && (level >= ORDERS_SINCE || hasQueueLock(spec));
+  return isDeferred ? spec : simulateJob(planning, spec, (_state, planned) => planned);
+}
+
+/** Simulates a job's start on the current state, and passes the resulting state and expanded spec to `inspect`. */
+export function simulateJob<T>(
+  planning: PlanningContext,
+  spec: JobSpec,
+  inspect: (state: Readonly<RegistryState>, planned: JobSpec) => T,
+): T {
+  const { clusterView, at } = planning;
+  const transaction = beginTransaction(clusterView.registry);
+  const dryRunContext = { ...planning, clusterView: { ...clusterView, registry: transaction.state } };
+  const entry = { index: clusterView.registry.index + 1, at, by: "agent" };
+  const planned = (op: JobSpec["ops"][number]): JobSpec["ops"][number] => {
+    let waits = false;
+    const log: string[] = [];
+    const steps: StepSpec[] = [];
+    const take = (step: StepSpec): void => {
+      steps.push(step);
+      if (step.do !== "commands") waits ||= step.do !== "answer";
+      else if (!waits)
+        for (const command of step.commands) ruleOf(command.type)?.reduce(transaction.state, command, entry);
+    };
+    for (const step of op.steps) {
+      if (step.do !== "plan") {
+        take(step);
+        continue;
+      }
+      const plan = planOf(dryRunContext, op.params, step.order);
+      log.push(...plan.log);
+      for (const one of plan.steps) take(one);
+    }
+    return { ...op, steps, log: [...log, ...(op.log ?? [])] };
+  };
+  try {
+    const ops = spec.ops.map(planned);
+    return inspect(transaction.state, { ...spec, ops });
+  } finally {
+    transaction.rollback();
+  }
+}
+
+function dueOrderOf(registry: Readonly<RegistryState>, job: Job): unknown {
+  const step = awaitedStep(job);
+  if (step?.do !== "plan") return null;
+  const order = parseOrder(step.order);
+  const isDue = order === null || !isElastic(order) || isElasticDue(registry, order, elasticClusterIdOf(job));
+  return isDue ? step.order : null;
+}
+
+/** Plans one order. An error becomes a failing step, so that other orders are still planned. */
+function planOf(planning: PlanningContext, params: JobOp["params"], rawOrder: unknown): Plan {
+  const order = parseOrder(rawOrder);
+  if (order === null) return failedPlan("the agent that leads does not know such an order");
+  try {
+    return planFor(planning, params, order);
+  } catch (error) {
+    return failedPlan(error instanceof Error ? error.message : "it has no plan");
+  }
+}
+
+function failedPlan(reason: string): Plan {
+  const facts = { what: "plan what was ordered", reason };
+  return { steps: [{ do: "fail", error: { kind: "change_refused", facts } }], log: [] };
+}
+
+function planFor({ clusterView, random, at }: PlanningContext, params: JobOp["params"], order: Order): Plan {
+  if (isDatabaseOrder(order)) return databaseSteps(clusterView, order);
+  if (!isElastic(order)) return instanceSteps(clusterView, order);
+  const { id, cluster } = params;
+  const elasticContext = { clusterView, action: String(id), random };
+  return { steps: elasticSteps(elasticContext, order, { cluster: textOrNull(cluster), at }), log: [] };
+}
+
+const KINDS = new Map<unknown, TObject>(
+  Object.entries({ ...ELASTIC_ORDERS, ...INSTANCE_ORDERS, ...DATABASE_ORDERS }),
+);
+
+/** Returns null for an order that is invalid or unknown to this version. */
+function parseOrder(order: unknown): Order | null {
+  const body = KINDS.get((order as Order | null)?.what);
+  return body !== undefined && Value.Check(body, order) ? (order as Order) : null;
+}
+
+function requireValidOrder(order: unknown): void {
+  if (parseOrder(order) !== null) return;
+  const body = KINDS.get((order as Order | null)?.what);
+  const [error] = body === undefined ? [] : Value.Errors(body, order);
+  const field = `order${error?.instancePath.replaceAll("/", ".") ?? ""}`;
+  throw new AppError("bad_request", { field, rule: error?.message ?? "is of no known kind" });
+}
+
+function isDatabaseOrder(order: Order): order is DatabaseOrder {
+  return Object.hasOwn(DATABASE_ORDERS, order.what);
+}
+
+function isElastic(order: Order): order is ElasticOrder {
+  return Object.hasOwn(ELASTIC_ORDERS, order.what);
+}
+
+function currentOpOf({ ops }: Job): JobOp | undefined {
+  return ops.find((op) => !hasEnded(op));
+}
+
+function elasticClusterIdOf(job: Job): string | null {
+  return textOrNull(currentOpOf(job)?.params["cluster"]);
+}
+
+function textOrNull(value: unknown): string | null {
+  return typeof value === "string" ? value : null;
+}

@@ -1,0 +1,225 @@
+import { AppError } from "#shared/errors/app-error.ts";
+import { RECOVERY_ID_GAP, RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
+import { epochMs, type EpochMs } from "#shared/lib/time.ts";
+import { rehashRecords } from "./state-hash.ts";
+import { LOG_TIME_JUMP_MS_MAX } from "./limits.ts";
+import { instancesByName, isPinned } from "#shared/registry/queries/instances.ts";
+import type { Replica } from "#shared/registry/records/instance.ts";
+import { ownsMemberSlot, membersByUid } from "#shared/registry/queries/members.ts";
+import { tokensById } from "#shared/registry/queries/join-tokens.ts";
+import {
+  inheritedMemberFields,
+  pickMemberFields,
+  type Member,
+  type NewMember,
+} from "#shared/registry/records/member.ts";
+import { rackOf, sharedSettings, findDuplicateMember } from "#shared/registry/reducers/join-admission.ts";
+import { recordSet, recordDeleted, type Touched } from "#shared/registry/reducers/result-types.ts";
+import { vacateMemberSlot } from "#shared/registry/reducers/member-replacement.ts";
+import type { RegistryState } from "./state.ts";
+import { COLLECTIONS, collectionsAt, type Collections } from "./tables.ts";
+import { updateRecordVersions } from "./record-versions.ts";
+import { deleteJoinTokens } from "#shared/registry/reducers/join-token.ts";
+
+/** Default uid of a recovering host, as in Redis Enterprise's bootstrap requests. */
+const FIRST_UID = 1;
+
+export interface Recovery {
+  /** Current details of the recovering host. */
+  readonly member: NewMember;
+  /** The member uid that the host assumes. If null: the member with its peer ID, UUID or name, else uid 1. */
+  readonly uid: number | null;
+  /** Allows the host's rack to differ from that of the member it replaces. */
+  readonly overrideRackId?: boolean;
+  readonly at: EpochMs;
+  readonly incarnation: number;
+}
+
+/**
+ * Builds the state with which a single host recovers a cluster from a registry copy after quorum is lost. Does not
+ * modify the copy.
+ *
+ * Nothing that lost members hold may match the new state: the index and ID counters jump, the term increases, and all
+ * other members are failed until they rejoin. Unfinished joins are dropped with their peer IDs, as are unused join
+ * tokens, which pin lost members. Primaries are cleared because they may have changed since the copy; the leader waits,
+ * then picks the most advanced node. Idempotency keys and other members' sessions are retained, so retries stay
+ * idempotent.
+ *
+ * Throws an `AppError`: `config_error` for `node.identity.uid` if the host cannot assume that uid, or an admission
+ * error for settings and racks.
+ */
+export function recoverState(copy: Readonly<RegistryState>, recovery: Recovery): RegistryState {
+  const { cluster } = copy;
+  if (cluster === null) {
+    throw new AppError("config_error", { field: "action", rule: "the copy holds no cluster" });
+  }
+  const state = cloneState(copy);
+  advance(state, recovery.at);
+  const { slot, record } = ownRecord(state, recovery);
+  // The host's start count may have been reset; a lower session number would be rejected as stale forever.
+  state.sessions.delete(record.peer);
+  state.cluster = { ...cluster, incarnation: recovery.incarnation, recoveredAt: state.at };
+  const touched: readonly Touched[] = [
+    recordSet("cluster", ""),
+    ...takeSlot(state, slot, record),
+    ...failOthers(state, record),
+    ...dropTokens(state),
+    ...resetPrimaries(state),
+    ...unassignInstances(state),
+  ];
+  updateRecordVersions(state, touched);
+  rehashRecords(state, touched);
+  return state;
+}
+
+/** Copies all mutable containers of the state. Records are immutable and stay shared. */
+function cloneState(copy: Readonly<RegistryState>): RegistryState {
+  const { fingerprint } = copy;
+  const collections = COLLECTIONS.map(({ name }) => [name, new Map<unknown, unknown>(copy[name])]);
+  return {
+    ...copy,
+    ...(Object.fromEntries(collections) as Collections),
+    tombstones: new Map(copy.tombstones),
+    sessions: new Map(
+      [...copy.sessions].map(([peer, one]) => [peer, { ...one, results: new Map(one.results) }]),
+    ),
+    keys: new Map(copy.keys),
+    versions: new Map(copy.versions),
+    topicVersions: { ...copy.topicVersions },
+    fingerprint: { ...fingerprint, recordHashes: new Map(fingerprint.recordHashes) },
+  };
+}
+
+/** Advances log time as an entry would: never backwards, and a clock jump expires nothing early. */
+function advance(state: RegistryState, at: EpochMs): void {
+  const passedMs = Math.max(0, at - state.at);
+  state.at = epochMs(state.at + passedMs);
+  state.elapsedMs += Math.min(passedMs, LOG_TIME_JUMP_MS_MAX);
+  state.index += RECOVERY_INDEX_GAP;
+  state.term += 1;
+  // A snapshot has no counters for collections of later rules levels.
+  for (const { name, counter } of collectionsAt(state.level)) {
+    // Audit entry IDs are never referenced, so they need no gap.
+    if (counter !== null && name !== "audit") state[counter] += RECOVERY_ID_GAP;
+  }
+}
+
+/** Returns the member slot that the recovering host takes, and its new record. Rejects duplicate identities. */
+function ownRecord(
+  state: Readonly<RegistryState>,
+  { member, uid, overrideRackId = false }: Recovery,
+): { readonly slot: Member; readonly record: Member } {
+  const { peer } = member;
+  if (state.tombstones.has(peer)) throw new AppError("member_removed", { peer });
+  const slot = findSlot(state, member, uid);
+  const duplicate = findDuplicateMember(state, member, slot);
+  if (duplicate !== undefined) {
+    throw invalidUidError(
+      `this host has the name or the uuid of the node ${duplicate.uid} (${duplicate.name})`,
+    );
+  }
+  const settings = sharedSettings(state, member);
+  if (!settings.ok) throw AppError.of(settings.refusal);
+  const rack = rackOf(state, member, slot, overrideRackId);
+  if (!rack.ok) throw AppError.of(rack.refusal);
+  const isSamePeer = slot.peer === peer;
+  const tookOverAt = isSamePeer ? slot.tookOverAt : state.at;
+  const record: Member = {
+    ...pickMemberFields(member),
+    ...settings.inherited,
+    rack_id: rack.rackId,
+    uid: slot.uid,
+    status: "active",
+    addedAt: isSamePeer ? slot.addedAt : state.at,
+    failedAt: null,
+    ...(tookOverAt === undefined ? {} : { tookOverAt }),
+    ...inheritedMemberFields(slot, state.level),
+  };
+  return { slot, record };
+}
+
+function findSlot(
+  state: Readonly<RegistryState>,
+  { peer, uuid, name }: NewMember,
+  uid: number | null,
+): Member {
+  const members = membersByUid(state);
+  const itself = state.members.get(peer);
+  if (itself !== undefined) {
+    if (uid === null || uid === itself.uid) return itself;
+    throw invalidUidError(`this host is the node ${itself.uid} of the cluster already`);
+  }
+  const alike = members.find((one) => one.uuid === uuid) ?? members.find((one) => one.name === name);
+  const targetUid = uid ?? alike?.uid ?? FIRST_UID;
+  const slot = members.find((one) => one.uid === targetUid);
+  if (slot === undefined) throw invalidUidError(`the copy has no node ${targetUid}`);
+  return slot;
+}
+
+function takeSlot(state: RegistryState, slot: Member, record: Member): Touched[] {
+  const cleared = slot.peer === record.peer ? [] : vacateMemberSlot(state, slot, record, state.index);
+  state.members.set(record.peer, record);
+  return [...cleared, recordSet("members", record.peer)];
+}
+
+/** Marks all other members failed; those already failed keep their `failedAt`. */
+function failOthers(state: RegistryState, own: Member): Touched[] {
+  const others = membersByUid(state).filter(({ peer, failedAt }) => peer !== own.peer && failedAt === null);
+  return others.map((other): Touched => {
+    const { peer } = other;
+    if (ownsMemberSlot(other)) {
+      state.members.set(peer, { ...other, failedAt: state.at });
+      return recordSet("members", peer);
+    }
+    state.members.delete(peer);
+    state.tombstones.set(peer, state.index);
+    return recordDeleted("members", peer);
+  });
+}
+
+function dropTokens(state: RegistryState): Touched[] {
+  const unused = tokensById(state).filter(({ usedBy }) => usedBy === null);
+  return deleteJoinTokens(state, unused);
+}
+
+/** Clears all primaries. Their terms jump with the index, which invalidates reports about earlier terms. */
+function resetPrimaries(state: RegistryState): Touched[] {
+  const primaries = [...state.masters.values()].toSorted((a, b) => byText(a.replicaset, b.replicaset));
+  // The in-sync replicas may have changed since the copy was taken.
+  for (const { synced: _synced, among: _among, endedIn: _endedIn, ...existing } of primaries) {
+    const former = existing.node ?? existing.former;
+    const free = { node: null, former, next: null, released: false, position: null };
+    state.masters.set(existing.replicaset, { ...existing, ...free, term: state.index });
+  }
+  return primaries.map(({ replicaset }) => recordSet("masters", replicaset));
+}
+
+/**
+ * Unassigns instances, which may have moved since the copy; the leader waits until old leases expire. Instances with
+ * disks on only one host stay assigned. All disk replicas are marked as behind.
+ */
+function unassignInstances(state: RegistryState): Touched[] {
+  const held = instancesByName(state).filter((one) => one.host !== null && !isPinned(one));
+  for (const existing of held) {
+    const { host } = existing;
+    state.instances.set(existing.uuid, {
+      ...existing,
+      host: null,
+      former: host,
+      next: host,
+      term: state.index,
+    });
+  }
+  const mirrored = instancesByName(state).filter((one) => one.replica !== undefined);
+  for (const existing of mirrored) {
+    const replica = { ...(existing.replica as Replica), state: "behind", epoch: state.index } as const;
+    state.instances.set(existing.uuid, { ...existing, replica, next: existing.former });
+  }
+  const uuids = new Set([...held, ...mirrored].map(({ uuid }) => uuid));
+  return [...uuids].map((uuid) => recordSet("instances", uuid));
+}
+
+function invalidUidError(rule: string): AppError {
+  return new AppError("config_error", { field: "node.identity.uid", rule });
+}

@@ -1,0 +1,91 @@
+import type { Static } from "typebox";
+
+import { auditRules } from "#shared/registry/reducers/audit.ts";
+import { authorityRules } from "#shared/registry/reducers/certificate-authority.ts";
+import { clusterRules } from "#shared/registry/reducers/cluster.ts";
+import { configurationRules } from "#shared/registry/reducers/database-config.ts";
+import { pendingNodeRemovalRules } from "#shared/registry/reducers/pending-elastic-node-removal.ts";
+import { elasticClusterRules } from "#shared/registry/reducers/elastic-cluster.ts";
+import { elasticNodeRules } from "#shared/registry/reducers/elastic-node.ts";
+import { groupRules } from "#shared/registry/reducers/host-group.ts";
+import { instanceRules } from "#shared/registry/reducers/instance.ts";
+import { instanceMigrationRules } from "#shared/registry/reducers/instance-migration.ts";
+import { instanceReplicaRules } from "#shared/registry/reducers/instance-disk-replica.ts";
+import { jobFilterRules } from "#shared/registry/reducers/job-filter.ts";
+import { jobRules } from "#shared/registry/reducers/job.ts";
+import { levelRules } from "#shared/registry/reducers/rules-level.ts";
+import { loginRules } from "#shared/registry/reducers/database-login-encryption.ts";
+import { loginTokenRules } from "#shared/registry/reducers/login-token.ts";
+import { primaryRules } from "#shared/registry/reducers/replica-set-primary.ts";
+import { memberRoleRules } from "#shared/registry/reducers/member-role.ts";
+import { memberRules } from "#shared/registry/reducers/member.ts";
+import { networkRules } from "#shared/registry/reducers/network.ts";
+import { nodeRules } from "#shared/registry/reducers/database-node.ts";
+import { profileRules } from "#shared/registry/reducers/elastic-profile-and-policy.ts";
+import { receiverRules } from "#shared/registry/reducers/elastic-webhook-receiver.ts";
+import { replicaSetRules } from "#shared/registry/reducers/replica-set.ts";
+import { replicaSetTransactionRules } from "#shared/registry/reducers/replica-set-transaction.ts";
+import { revocationRules } from "#shared/registry/reducers/user-revocation.ts";
+import { routerRules } from "#shared/registry/reducers/vshard-router.ts";
+import type { Rule } from "#shared/registry/reducers/define-command.ts";
+import { serviceClusterRules } from "#shared/registry/reducers/service-cluster.ts";
+import { tagRules } from "#shared/registry/reducers/tag.ts";
+import { tokenRules } from "#shared/registry/reducers/join-token.ts";
+import { userRules } from "#shared/registry/reducers/user.ts";
+import { zoneRules } from "#shared/registry/reducers/zone.ts";
+
+/**
+ * All commands that change the registry. Each carries its own IDs, verifiers and times, because reducers must be
+ * deterministic.
+ */
+export const RULES = {
+  ...clusterRules,
+  ...auditRules,
+  ...authorityRules,
+  ...memberRules,
+  ...userRules,
+  ...revocationRules,
+  ...tokenRules,
+  ...zoneRules,
+  ...nodeRules,
+  ...groupRules,
+  ...tagRules,
+  ...memberRoleRules,
+  ...replicaSetRules,
+  ...replicaSetTransactionRules,
+  ...routerRules,
+  ...configurationRules,
+  ...primaryRules,
+  ...serviceClusterRules,
+  ...instanceRules,
+  ...instanceMigrationRules,
+  ...instanceReplicaRules,
+  ...profileRules,
+  ...elasticClusterRules,
+  ...elasticNodeRules,
+  ...pendingNodeRemovalRules,
+  ...receiverRules,
+  ...jobRules(ruleOf),
+  ...loginRules,
+  ...loginTokenRules,
+  ...networkRules,
+  ...jobFilterRules,
+  ...levelRules,
+};
+
+type CommandType = keyof typeof RULES;
+export type CommandOf<T extends CommandType> = { readonly type: T } & Static<(typeof RULES)[T]["body"]>;
+export type Command = { readonly [T in CommandType]: CommandOf<T> }[CommandType];
+
+export type ResponseOf<T extends CommandType> = Extract<
+  ReturnType<(typeof RULES)[T]["reduce"]>,
+  { readonly ok: true }
+>["value"];
+
+/** Returns the rule for a command type; undefined if this version does not support it. */
+export function ruleOf(type: string): Rule | undefined {
+  return BY_TYPE.get(type);
+}
+
+/** A map, because indexing `RULES` with freshly parsed JSON strings makes V8 deoptimize several times a second. */
+const BY_TYPE = new Map(Object.entries(RULES) as [string, Rule][]);

@@ -1,0 +1,60 @@
+import {
+  LOGIN_FIELDS,
+  type DecryptedNode,
+  type RegisteredNode,
+} from "#shared/registry/records/database-node.ts";
+import type { LoginKey } from "#shared/registry/records/database-login-encryption-key.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+/** The first rules level at which database logins are encrypted. */
+export const LOGINS_LEVEL = 2;
+
+/** Returns the active login encryption key; null before the first. */
+export function loginKeyOf({ loginKeys }: Pick<RegistryState, "loginKeys">): LoginKey | null {
+  for (const key of loginKeys.values()) return key;
+  return null;
+}
+
+/** Whether a removed host may still have this login key. */
+export function isKeyExposed({ tombstones }: Pick<RegistryState, "tombstones">, { asOf }: LoginKey): boolean {
+  for (const removedAt of tombstones.values()) if (removedAt > asOf) return true;
+  return false;
+}
+
+export function holdsClearLogins({ nodes, configVersions }: Readonly<RegistryState>): boolean {
+  const isClear = (node: RegisteredNode): boolean =>
+    LOGIN_FIELDS.some((field) => typeof node[field] === "string");
+  for (const node of nodes.values()) if (isClear(node)) return true;
+  for (const version of configVersions.values()) if (version.nodes.some(isClear)) return true;
+  return false;
+}
+
+/** Decrypts a node's logins, or throws. */
+export type DecryptLogins = (node: RegisteredNode) => DecryptedNode;
+
+/** Reads logins in a registry that never had an encryption key. */
+export const inClearText: DecryptLogins = (node) => {
+  const { user, replUser, ...rest } = node;
+  if (typeof user === "object" || typeof replUser === "object") throw new Error("these logins are encrypted");
+  return {
+    ...rest,
+    ...(user === undefined ? {} : { user }),
+    ...(replUser === undefined ? {} : { replUser }),
+  };
+};
+
+const NONCE_AND_TAG_BYTES = 28;
+
+/** Returns the characters that login encryption adds to a node record. Size limits apply to the cleartext. */
+export function encryptionOverhead(node: RegisteredNode): number {
+  let excess = 0;
+  for (const field of LOGIN_FIELDS) {
+    const login = node[field];
+    if (typeof login !== "object") continue;
+    const { sealed: encrypted } = login;
+    const bytes =
+      Math.floor(((encrypted.length - encrypted.lastIndexOf(".") - 1) * 3) / 4) - NONCE_AND_TAG_BYTES;
+    excess += JSON.stringify(login).length - bytes;
+  }
+  return excess;
+}

@@ -1,0 +1,99 @@
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
+import { membersByUid } from "./members.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+/** A node that could be registered. */
+export interface DetectedNode {
+  readonly uuid: string;
+  readonly hostname: string;
+  readonly name: string;
+}
+
+/**
+ * Returns all unregistered agents and declared databases, oldest host first (Orchestrator API reference). Omits failed
+ * hosts, and an agent named like one of its host's databases, because the name would be ambiguous.
+ */
+export function detectedNodes(state: Readonly<RegistryState>): DetectedNode[] {
+  return membersByUid(state)
+    .filter(({ failedAt }) => failedAt === null)
+    .flatMap((member) => {
+      const [own, ...engines] = nodesOfHost(member);
+      return engines.some(({ name }) => name === own.name) ? engines : [own, ...engines];
+    })
+    .filter(({ uuid }) => !state.nodes.has(uuid));
+}
+
+function nodesOfHost(member: Member): readonly [agent: DetectedNode, ...engines: DetectedNode[]] {
+  const { uuid, name: hostname, engines = [] } = member;
+  const own = { uuid, hostname, name: instanceName(hostname) };
+  return [own, ...engines.map((engine) => ({ uuid: engine.uuid, hostname, name: engine.name }))];
+}
+
+/**
+ * Returns a node's host and name. If several hosts declare it, as after its directory was copied, prefers the host
+ * where it was last primary, then the oldest.
+ */
+export function detectedNode(
+  state: Readonly<RegistryState>,
+  uuid: string,
+): (DetectedNode & { readonly peer: MemberId }) | undefined {
+  const primaryHost = hostsOfPrimaries(state).get(uuid);
+  const found = membersByUid(state).flatMap((member) =>
+    nodesOfHost(member)
+      .filter((node) => node.uuid === uuid)
+      .map((node) => ({ ...node, peer: member.peer })),
+  );
+  return found.find(({ peer }) => peer === primaryHost) ?? found[0];
+}
+
+/** Maps each replica set's current or last primary to its host, if that host still declares it. */
+export function hostsOfPrimaries({
+  masters,
+  members,
+}: Pick<RegistryState, "masters" | "members">): ReadonlyMap<string, MemberId> {
+  const hosts = new Map<string, MemberId>();
+  const oldestFirst = [...masters.values()].toSorted(
+    (a, b) => a.term - b.term || byText(a.replicaset, b.replicaset),
+  );
+  for (const { node, former, host } of oldestFirst) {
+    const uuid = node ?? former;
+    const member = members.get(host ?? "");
+    if (uuid === null || member === undefined) continue;
+    if (nodesOfHost(member).some((one) => one.uuid === uuid)) hosts.set(uuid, member.peer);
+  }
+  return hosts;
+}
+
+/** Maps each declared database to its engine kind. Registered nodes not in the map are configured externally. */
+export function enginesByUuid({ members }: Pick<RegistryState, "members">): ReadonlyMap<string, EngineKind> {
+  return new Map(
+    [...members.values()].flatMap(({ engines = [] }) => engines.map(({ uuid, engine }) => [uuid, engine])),
+  );
+}
+
+export function nodesByUuid(state: Readonly<RegistryState>): RegisteredNode[] {
+  return [...state.nodes.values()].toSorted((a, b) => byText(a.uuid, b.uuid));
+}
+
+/** The node's short name: the first label of its hostname (Orchestrator API reference: `tnt2` on `tnt2.public.i`). An address stays whole. */
+export function instanceName(hostname: string): string {
+  const label = hostname.split(".", 1)[0] ?? "";
+  return label === "" || /^\d+$/.test(label) ? hostname : label;
+}
+
+/** Finds a node by `HOSTNAME:INSTANCE_NAME`, preferring a current member's node over a departed host's. */
+export function findNodeByName(
+  { nodes, members }: Pick<RegistryState, "nodes" | "members">,
+  text: string,
+): RegisteredNode | undefined {
+  const matching = [...nodes.values()]
+    .filter(({ hostname, name }) => text === `${hostname}:${name}`)
+    .toSorted((a, b) => byText(a.uuid, b.uuid));
+  if (matching.length < 2) return matching[0];
+  const present = new Set([...members.values()].flatMap(nodesOfHost).map(({ uuid }) => uuid));
+  return matching.find(({ uuid }) => present.has(uuid)) ?? matching[0];
+}

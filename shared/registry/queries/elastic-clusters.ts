@@ -1,0 +1,78 @@
+import { Prng } from "#shared/lib/prng.ts";
+import { fnv1a52, fnv1a64 } from "#shared/registry/fnv-hash.ts";
+import { ELASTIC_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+export function nodesOfCluster(
+  { elasticNodes }: Pick<RegistryState, "elasticNodes">,
+  cluster: string,
+): readonly ElasticNode[] {
+  return [...elasticNodes.values()]
+    .filter((node) => node.cluster === cluster)
+    .sort((a, b) => a.index - b.index);
+}
+
+/** Derives an idle elastic cluster's status from its number of active nodes (Senlin clusters API). */
+export function idleClusterStatus(
+  { minSize, maxSize, desired, actionName }: ElasticCluster,
+  active: number,
+): Pick<ElasticCluster, "status" | "reason"> {
+  const formatReason = (rule: string): string => `${actionName}: number of active nodes is ${rule}.`;
+  if (active < minSize) return { status: "error", reason: formatReason(`below min_size (${minSize})`) };
+  if (active < desired)
+    return { status: "warning", reason: formatReason(`below desired_capacity (${desired})`) };
+  if (maxSize < 0 || active <= maxSize)
+    return { status: "active", reason: formatReason(`equal or above desired_capacity (${desired})`) };
+  return { status: "warning", reason: formatReason(`above max_size (${maxSize})`) };
+}
+
+/** Returns a unique version 8 UUID (RFC 9562) for a record that a reducer creates; identical on every agent. */
+export function deterministicId(kind: string, of: string, index: number): string {
+  // Hash the most variable input first so that ID prefixes, which users type as short IDs, differ.
+  const hex = fnv1a64(`${index} ${of} ${kind}`) + fnv1a64(`${kind} ${of} ${index}`);
+  const variant = "89ab"[Number.parseInt(hex.charAt(16), 16) % 4];
+  return [
+    hex.slice(0, 8),
+    hex.slice(8, 12),
+    `8${hex.slice(13, 16)}`,
+    `${variant}${hex.slice(17, 20)}`,
+    hex.slice(20),
+  ].join("-");
+}
+
+const NAME_FORMAT = "node-$8R";
+const LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+/** Maximum width of a random or zero-padded part of a node name. */
+const PART_CHARS_MAX = 64;
+
+/**
+ * Generates a node name from the cluster's `node.name.format`: `$nR` is n random characters starting with a letter,
+ * `$nr` is the lower-case form, and `$nI` is the node's index padded to n digits.
+ */
+export function nodeName({ config }: Pick<ElasticCluster, "config">, index: number, id: string): string {
+  const given = config["node.name.format"];
+  const format = typeof given === "string" && given !== "" ? given : NAME_FORMAT;
+  const prng = new Prng(fnv1a52(id) % 0x1_0000_0000);
+  const name = format.replaceAll(/\$(\d*)([RrI])/g, (_part, digits: string, kind: string) => {
+    const width = Math.min(digits === "" ? 0 : Number(digits), PART_CHARS_MAX);
+    if (kind === "I") return String(index).padStart(width, "0");
+    const text = Array.from({ length: width || 8 }, (_, i) => {
+      const alphabet = i === 0 ? LETTERS : `${LETTERS}0123456789`;
+      return alphabet.charAt(prng.below(alphabet.length));
+    }).join("");
+    return kind === "R" ? text : text.toLowerCase();
+  });
+  return name.slice(0, ELASTIC_NAME_CHARS_MAX);
+}
+
+/** Whether the elastic node of this instance has been given another instance, by an update or a recovery. */
+export function isReplaced(
+  { elasticNodes }: Pick<RegistryState, "elasticNodes">,
+  { uuid, metadata }: Pick<Instance, "uuid" | "metadata">,
+): boolean {
+  const node = elasticNodes.get(metadata["elastic_node"] ?? "");
+  return node !== undefined && node.instance !== uuid;
+}

@@ -1,0 +1,224 @@
+import { Type } from "typebox";
+
+import { byText, canonicalJson } from "#shared/lib/canonical-json.ts";
+import { BUCKETS_MAX, CONFIG_BYTES_MAX, CONFIG_VERSIONS_MAX, NODES_MAX } from "#shared/registry/limits.ts";
+import { validateConfiguration } from "#shared/registry/queries/validate-database-config.ts";
+import {
+  appliedConfiguration,
+  changesBetween,
+  effectiveConfiguration,
+  CONFIG_LIST_KEYS,
+  mergeByKey,
+  stagedConfiguration,
+  type ListName,
+} from "#shared/registry/queries/database-config.ts";
+import {
+  findConfigConflict,
+  managedPart,
+  preserveManagedSets,
+} from "#shared/registry/queries/managed-replica-sets.ts";
+import { enginesByUuid } from "#shared/registry/queries/database-nodes.ts";
+import { encryptionOverhead } from "#shared/registry/queries/database-login-encryption.ts";
+import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import type { ConfigVersion, Configuration } from "#shared/registry/records/database-config.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { done, refuse, recordSet, recordDeleted, type Refused, type Touched } from "./result-types.ts";
+import { newSince, ruleSince } from "./define-command.ts";
+import { withUids } from "./replica-set-uids.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { recordsOf, type AnyKey, type AnyRecord } from "#shared/registry/tables.ts";
+
+/** Key of the single sharding record. */
+const SHARDING = "default";
+/** vshard's default bucket count. */
+const BUCKETS_DEFAULT = 3000;
+
+const Buckets = Type.Optional(Type.Integer({ minimum: 1, maximum: BUCKETS_MAX }));
+
+/** Enables sharding. `force` confirms that data sharded with a different bucket count has been deleted. */
+const setSharding = ruleSince(
+  2,
+  { bucket_count: Buckets, force: Type.Optional(Type.Boolean()) },
+  (state, { bucket_count, force = false }) => {
+    const existing = state.shardings.get(SHARDING);
+    const appliedBuckets = appliedConfiguration(state)?.buckets;
+    const bucketCount = bucket_count ?? existing?.bucketCount ?? appliedBuckets ?? BUCKETS_DEFAULT;
+    const replaces = force && appliedBuckets !== bucketCount ? appliedBuckets : undefined;
+    if (existing?.bucketCount === bucketCount && (replaces ?? existing.replaces) === existing.replaces)
+      return done([]);
+    state.shardings.set(SHARDING, {
+      name: SHARDING,
+      bucketCount,
+      ...(replaces === undefined ? {} : { replaces }),
+    });
+    return done([recordSet("shardings", SHARDING)]);
+  },
+);
+
+/** Publishes the staged configuration as the next version, which the databases then apply. */
+const applyConfig = ruleSince(2, {}, (state, _command, { at }) => {
+  const staged = stagedConfiguration(state);
+  return checkApplicable(state, staged) ?? addVersion(state, { createdAt: at, ...staged });
+});
+
+function checkApplicable(state: RegistryState, desired: Configuration): Refused | null {
+  const applied = appliedConfiguration(state);
+  const error = validateConfiguration(desired, { buckets: applied?.buckets, engines: enginesByUuid(state) });
+  if (error !== null) return refuse("cfg_error", error);
+  const overhead = desired.nodes.reduce((sum, node) => sum + encryptionOverhead(node), 0);
+  return canonicalJson(desired).length - overhead > CONFIG_BYTES_MAX
+    ? refuse("too_large", { what: "the configuration", limit_bytes: CONFIG_BYTES_MAX })
+    : null;
+}
+
+/**
+ * Publishes a version with only one replica set's staged changes: the set and its nodes, or its deletion. All other
+ * staged changes stay unapplied.
+ */
+const applySet = ruleSince(3, { uuid: Uuid }, (state, { uuid }, { at }) => {
+  const applied = appliedConfiguration(state);
+  const staged = stagedConfiguration(state);
+  const before = applied ?? { ...staged, nodes: [], replicaSets: [], routers: [], shardings: [] };
+  const set = staged.replicaSets.filter((one) => one.uuid === uuid);
+  const former = before.replicaSets.filter((one) => one.uuid === uuid);
+  const members = new Set([...set, ...former].flatMap(({ nodes }) => nodes.map((node) => node.uuid)));
+  const own = staged.nodes.filter((node) =>
+    set.some(({ nodes }) => nodes.some((one) => one.uuid === node.uuid)),
+  );
+  const zones = staged.zones.filter(({ id }) => own.some(({ zoneId }) => zoneId === id));
+  const content: Configuration = {
+    zones: mergeByKey(before.zones, zones, ({ id }) => id),
+    weights: before.weights,
+    nodes: mergeByKey(
+      before.nodes.filter((node) => !members.has(node.uuid)),
+      own,
+      (node) => node.uuid,
+    ),
+    replicaSets: mergeByKey(
+      before.replicaSets.filter((one) => one.uuid !== uuid),
+      set,
+      (one) => one.uuid,
+    ),
+    routers: before.routers,
+    shardings: before.shardings,
+  };
+  const refused = checkApplicable(state, content);
+  const others = state.level < 4 ? [] : content.replicaSets.filter((one) => one.uuid !== uuid);
+  return refused ?? addVersion(state, { createdAt: at, ...content }, others);
+});
+
+/** UUIDs of the managed replica sets that the command may change. If absent, it may change all. */
+const Included = newSince(4, Type.Optional(Type.Array(Uuid, { maxItems: NODES_MAX })));
+
+/** Rolls back to an older version by staging and republishing it. The bucket count stays that of the existing data. */
+const restoreConfig = ruleSince(
+  2,
+  { version: Count, included: Included },
+  (state, { version, included }, { at }) => {
+    const existing = state.configVersions.get(version);
+    if (existing === undefined) return refuse("not_found", { what: `the configuration version ${version}` });
+    const appliedBuckets = appliedConfiguration(state)?.buckets;
+    const target =
+      included === undefined
+        ? existing
+        : preserveManagedSets(existing, effectiveConfiguration(state), included);
+    const preserved = included === undefined ? [] : managedPart(target, included).replicaSets;
+    const conflict = preserved.length === 0 ? null : findConfigConflict(target);
+    if (conflict !== null) {
+      const reason = `that version uses ${conflict}, which a managed database has now`;
+      return refuse("change_refused", { what: `roll back to version ${version}`, reason });
+    }
+    const { zones, weights, nodes, routers } = target;
+    const replicaSets = withUids(state, target.replicaSets);
+    const shardings = existing.shardings.map(({ name, bucketCount }) => ({
+      name,
+      bucketCount: appliedBuckets ?? bucketCount,
+    }));
+    const content = { zones, weights, nodes, replicaSets, routers, shardings };
+    const restored = stage(state, content);
+    const added = addVersion(state, { createdAt: at, restores: version, ...content }, preserved);
+    return done([...restored, ...added.touched], added.value);
+  },
+);
+
+/** Clears the staged configuration and, if `nodes` is set, the node registrations. Zones and weights stay. */
+const cleanConfig = ruleSince(
+  2,
+  { nodes: Type.Boolean(), included: Included },
+  (state, { nodes, included }) => {
+    const staged = stagedConfiguration(state);
+    const empty = { ...staged, replicaSets: [], routers: [], shardings: [], ...(nodes && { nodes: [] }) };
+    return done(stage(state, included === undefined ? empty : preserveManagedSets(empty, staged, included)));
+  },
+);
+
+/** @param unaffectedSets Replica sets that the new version carries over unchanged. */
+function addVersion(
+  state: RegistryState,
+  content: Omit<ConfigVersion, "version">,
+  unaffectedSets: readonly ReplicaSet[] = [],
+) {
+  const version = state.nextConfigVersion;
+  const carried = unaffectedSets.flatMap(({ uuid }) => carryOver(state, uuid, version));
+  const buckets = bucketsAfter(content) ?? appliedConfiguration(state)?.buckets;
+  state.nextConfigVersion += 1;
+  state.configVersions.set(version, { version, ...content, ...(buckets === undefined ? {} : { buckets }) });
+  const touched: Touched[] = [recordSet("configVersions", String(version)), ...carried];
+  const newestFirst = [...state.configVersions.keys()].toSorted((a, b) => b - a);
+  for (const old of newestFirst.slice(CONFIG_VERSIONS_MAX)) {
+    state.configVersions.delete(old);
+    touched.push(recordDeleted("configVersions", String(old)));
+  }
+  const sets = new Set(content.replicaSets.map(({ uuid }) => uuid));
+  const gone = [...state.masters.keys()].filter((uuid) => !sets.has(uuid));
+  for (const replicaset of gone.toSorted(byText)) {
+    state.masters.delete(replicaset);
+    touched.push(recordDeleted("masters", replicaset));
+  }
+  return done(touched, { version });
+}
+
+/**
+ * Marks a new version as already applied for a replica set that it does not affect. Otherwise it would count as an
+ * operator's request for the primary it names, undoing a failover or promoting a stale replica.
+ */
+function carryOver(state: RegistryState, replicaset: string, version: number): Touched[] {
+  const primary = state.masters.get(replicaset);
+  const applied = appliedConfiguration(state);
+  if (primary === undefined || applied === null) return [];
+  if (applied.replicaSets.some((set) => set.uuid === replicaset && set.master === primary.node)) return [];
+  const followed = {
+    ...(primary.version === applied.version && { version }),
+    ...(primary.endedIn === applied.version && { endedIn: version }),
+  };
+  if (Object.keys(followed).length === 0) return [];
+  state.masters.set(replicaset, { ...primary, ...followed });
+  return [recordSet("masters", replicaset)];
+}
+
+/** Returns the bucket count that storages will use; undefined if there are none. */
+function bucketsAfter({ replicaSets, shardings }: Configuration): number | undefined {
+  return replicaSets.length === 0 ? undefined : shardings[0]?.bucketCount;
+}
+
+/** Replaces the staged configuration and returns the changed records. */
+function stage(state: RegistryState, desired: Configuration): Touched[] {
+  const changes = changesBetween(stagedConfiguration(state), desired);
+  for (const name of Object.keys(CONFIG_LIST_KEYS) as ListName[]) {
+    const records = recordsOf(state, name);
+    records.clear();
+    for (const record of desired[name] as readonly AnyRecord[]) {
+      records.set(record[CONFIG_LIST_KEYS[name]] as AnyKey, record);
+    }
+  }
+  state.weights = desired.weights;
+  return changes.map(({ what, id, op }) => ({ topic: what, op: op === "remove" ? "delete" : "set", id }));
+}
+
+export const configurationRules = {
+  "sharding.set": setSharding,
+  "config.apply": applyConfig,
+  "config.apply_set": applySet,
+  "config.restore": restoreConfig,
+  "config.clean": cleanConfig,
+};

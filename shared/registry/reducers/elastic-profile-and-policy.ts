@@ -1,0 +1,110 @@
+import { Type } from "typebox";
+
+import {
+  ELASTIC_NAME_CHARS_MAX,
+  FREE_FORM_CHARS_MAX,
+  POLICIES_MAX,
+  PROFILE_SPEC_CHARS_MAX,
+  PROFILES_MAX,
+} from "#shared/registry/limits.ts";
+import { UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { FreeForm } from "#shared/registry/records/elastic-profile-and-policy.ts";
+import { done, refuse, recordSet, recordDeleted, type Refused } from "./result-types.ts";
+import { ruleSince } from "./define-command.ts";
+
+export const ElasticName = Type.String({ minLength: 1, maxLength: ELASTIC_NAME_CHARS_MAX });
+const CreateFields = {
+  id: Uuid,
+  name: ElasticName,
+  /** The record's `type`, renamed because `type` identifies the command. */
+  kind: Type.String({ minLength: 1, maxLength: 128 }),
+  spec: FreeForm,
+  by: UserName,
+};
+
+const createProfile = ruleSince(
+  2,
+  { ...CreateFields, metadata: FreeForm },
+  ({ profiles, level }, { id, name, kind, spec, metadata, by }, { at }) => {
+    const specMax = level >= 3 ? PROFILE_SPEC_CHARS_MAX : FREE_FORM_CHARS_MAX;
+    const error = checkFreeFormSize({ spec }, specMax) ?? checkFreeFormSize({ metadata });
+    if (error !== null) return error;
+    if (profiles.has(id)) return refuse("elastic_refused", { reason: `there is a profile ${id} already` });
+    if (profiles.size >= PROFILES_MAX)
+      return refuse("limit_reached", { what: "profiles", limit: PROFILES_MAX });
+    profiles.set(id, { id, name, type: kind, spec, metadata, by, createdAt: at, updatedAt: null });
+    return done([recordSet("profiles", id)]);
+  },
+);
+
+const updateProfile = ruleSince(
+  2,
+  { id: Uuid, name: Type.Optional(ElasticName), metadata: Type.Optional(FreeForm) },
+  ({ profiles }, { id, name, metadata }, { at }) => {
+    const existing = profiles.get(id);
+    if (existing === undefined) return refuse("not_found", { what: `the profile ${id}` });
+    const error = checkFreeFormSize({ metadata });
+    if (error !== null) return error;
+    profiles.set(id, {
+      ...existing,
+      name: name ?? existing.name,
+      metadata: metadata ?? existing.metadata,
+      updatedAt: at,
+    });
+    return done([recordSet("profiles", id)]);
+  },
+);
+
+const deleteProfile = ruleSince(2, { id: Uuid }, ({ profiles, elasticClusters, elasticNodes }, { id }) => {
+  const users = [...elasticClusters.values(), ...elasticNodes.values()];
+  if (users.some(({ profile }) => profile === id))
+    return refuse("elastic_in_use", { what: `the profile ${id}`, by: "some clusters and/or nodes" });
+  if (!profiles.delete(id)) return refuse("not_found", { what: `the profile ${id}` });
+  return done([recordDeleted("profiles", id)]);
+});
+
+const createPolicy = ruleSince(2, CreateFields, ({ policies }, { id, name, kind, spec, by }, { at }) => {
+  const error = checkFreeFormSize({ spec });
+  if (error !== null) return error;
+  if (policies.has(id)) return refuse("elastic_refused", { reason: `there is a policy ${id} already` });
+  if (policies.size >= POLICIES_MAX)
+    return refuse("limit_reached", { what: "policies", limit: POLICIES_MAX });
+  policies.set(id, { id, name, type: kind, spec, by, createdAt: at, updatedAt: null });
+  return done([recordSet("policies", id)]);
+});
+
+const renamePolicy = ruleSince(2, { id: Uuid, name: ElasticName }, ({ policies }, { id, name }, { at }) => {
+  const existing = policies.get(id);
+  if (existing === undefined) return refuse("not_found", { what: `the policy ${id}` });
+  policies.set(id, { ...existing, name, updatedAt: at });
+  return done([recordSet("policies", id)]);
+});
+
+const deletePolicy = ruleSince(2, { id: Uuid }, ({ policies, elasticClusters }, { id }) => {
+  for (const cluster of elasticClusters.values()) {
+    if (cluster.policies.some(({ policy }) => policy === id))
+      return refuse("elastic_in_use", { what: `the policy ${id}`, by: "some clusters" });
+  }
+  if (!policies.delete(id)) return refuse("not_found", { what: `the policy ${id}` });
+  return done([recordDeleted("policies", id)]);
+});
+
+export const profileRules = {
+  "profile.create": createProfile,
+  "profile.update": updateProfile,
+  "profile.delete": deleteProfile,
+  "policy.create": createPolicy,
+  "policy.rename": renamePolicy,
+  "policy.delete": deletePolicy,
+};
+
+export function checkFreeFormSize(
+  values: Readonly<Record<string, unknown>>,
+  charsMax = FREE_FORM_CHARS_MAX,
+): Refused | null {
+  for (const [what, value] of Object.entries(values)) {
+    if (value !== undefined && JSON.stringify(value).length > charsMax)
+      return refuse("too_large", { what, limit_bytes: charsMax });
+  }
+  return null;
+}

@@ -1,0 +1,159 @@
+import { Type, type Static } from "typebox";
+
+import { AppError } from "#shared/errors/app-error.ts";
+import type { EpochMs } from "#shared/lib/time.ts";
+import { deterministicId, idleClusterStatus } from "#shared/registry/queries/elastic-clusters.ts";
+import { instanceNamed } from "#shared/registry/queries/instances.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type {
+  ElasticNode,
+  ElasticNodeStatus,
+  NodeTemplate,
+  NodeWork,
+} from "#shared/registry/records/elastic-node.ts";
+import { Count, Peer } from "#shared/registry/records/shared-field-schemas.ts";
+import { instanceRules } from "./instance.ts";
+import { recordSet, type Outcome, type Touched } from "./result-types.ts";
+import type { EntryContext } from "./define-command.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+/** Node status and messages for each kind of work (Senlin clusters API). */
+export const WORK_LABELS: Readonly<
+  Record<NodeWork, { readonly status: ElasticNodeStatus; readonly noun: string; readonly failure: string }>
+> = {
+  create: { status: "creating", noun: "Creation", failure: "Failed in creating nodes." },
+  delete: { status: "deleting", noun: "Deletion", failure: "Failed in deleting nodes." },
+  update: { status: "updating", noun: "Update", failure: "Failed in updating nodes." },
+  recover: { status: "recovering", noun: "Recovery", failure: "Failed in recovering nodes." },
+  operate: { status: "operating", noun: "Operation", failure: "Failed in operating nodes." },
+};
+
+/** The host for a new instance with its total memory for instances (MiB), or why placement failed. */
+export const NodePlacement = Type.Union([
+  Type.Object({ host: Peer, memory_room: Count }),
+  Type.Object({ host: Type.Null(), failure: Type.String({ maxLength: 1024 }) }),
+]);
+export type NodePlacement = Readonly<Static<typeof NodePlacement>>;
+
+export function startedWork(
+  work: NodeWork,
+  action: string,
+  operation: string | null = null,
+): Pick<ElasticNode, "work" | "operation" | "action" | "status" | "reason"> {
+  const { status, noun } = WORK_LABELS[work];
+  const what = work === "operate" ? `${noun} ${operation}` : noun;
+  return { work, operation, action, status, reason: `${what} in progress` };
+}
+
+/** Marks a node as failed, along with the action working on it. The node's later state does not affect the action. */
+export function putFailed(state: RegistryState, node: ElasticNode, reason: string): readonly Touched[] {
+  const touched = putNode(state, { ...node, work: null, status: "error", reason });
+  const cluster = node.cluster === null ? undefined : state.elasticClusters.get(node.cluster);
+  if (cluster?.action !== node.action || cluster.failure !== null) return [touched];
+  return [touched, putCluster(state, { ...cluster, failure: failureMessageOf(cluster) })];
+}
+
+/** Creates a node's instance on the chosen host, or records the failure on the node. Returns the changed records. */
+export function createNodeInstance(
+  state: RegistryState,
+  node: ElasticNode,
+  { template, place }: { readonly template: NodeTemplate; readonly place: NodePlacement },
+  entry: EntryContext,
+): readonly Touched[] {
+  if (place.host === null) return putFailed(state, node, place.failure);
+  const { kind, system, memory, vcpus, params, disk_template } = template;
+  const outcome = instanceRules["instance.create"].reduce(
+    state,
+    {
+      uuid: node.instance,
+      name: instanceName(state, node),
+      kind,
+      system,
+      memory,
+      vcpus,
+      params,
+      spindles: template.disks.length,
+      disks: template.disks.map((size, i) => ({
+        uuid: deterministicId("disk", node.instance, i),
+        name: null,
+        size,
+      })),
+      nics: [],
+      metadata: { elastic_node: node.id },
+      disk_template,
+      auto_balance: true,
+      tags: [],
+      wanted: "up",
+      ...place,
+    },
+    entry,
+  );
+  return outcome.ok
+    ? [...outcome.touched, putNode(state, node)]
+    : putFailed(state, node, AppError.of(outcome.refusal).message);
+}
+
+/** Derives a valid, unique instance name from the node's name. */
+function instanceName(state: RegistryState, { name, instance }: ElasticNode): string {
+  const sanitized = name
+    .replaceAll(/[^\w.-]/g, "-")
+    .replace(/^\./, "-")
+    .slice(0, 200);
+  return instanceNamed(state, sanitized) === undefined ? sanitized : `${sanitized}-${instance.slice(0, 8)}`;
+}
+
+/** Applies an instance command within the current log entry. Errors, such as a missing instance, are ignored. */
+export function runInstanceCommand<T extends keyof typeof instanceRules>(
+  state: RegistryState,
+  type: T,
+  body: Parameters<(typeof instanceRules)[T]["reduce"]>[1],
+  entry: EntryContext,
+): readonly Touched[] {
+  // The cast is safe: the signature ties `body` to the rule for `type`.
+  const { reduce } = instanceRules[type] as { reduce: (...all: unknown[]) => Outcome };
+  const outcome = reduce(state, body, entry);
+  return outcome.ok ? outcome.touched : [];
+}
+
+/** Looks up nodes, skipping those deleted since planning. */
+export function existingNodes({ elasticNodes }: RegistryState, ids: readonly string[]): ElasticNode[] {
+  return [...new Set(ids)].flatMap((id) => elasticNodes.get(id) ?? []);
+}
+
+export function putNode(state: RegistryState, node: ElasticNode): Touched {
+  state.elasticNodes.set(node.id, node);
+  return recordSet("elasticNodes", node.id);
+}
+
+export function putCluster(state: RegistryState, cluster: ElasticCluster): Touched {
+  state.elasticClusters.set(cluster.id, cluster);
+  return recordSet("elasticClusters", cluster.id);
+}
+
+/** Recomputes an elastic cluster's status and count of busy nodes after its nodes change. */
+export function refreshClusterStatus(
+  state: RegistryState,
+  id: string | null,
+  at: EpochMs,
+): readonly Touched[] {
+  const existing = id === null ? undefined : state.elasticClusters.get(id);
+  if (existing === undefined) return [];
+  const { action } = existing;
+  let active = 0;
+  let working = 0;
+  for (const node of state.elasticNodes.values()) {
+    if (node.cluster !== id) continue;
+    if (node.status === "active") active += 1;
+    if (action !== null && node.action === action && node.work !== null) working += 1;
+  }
+  const { status, reason } = action === null ? idleClusterStatus(existing, active) : existing;
+  const createdAt = existing.createdAt ?? (status === "active" ? at : null);
+  const next = { ...existing, working, status, reason, createdAt };
+  const fields = ["working", "status", "reason"] as const;
+  return fields.every((field) => next[field] === existing[field]) ? [] : [putCluster(state, next)];
+}
+
+function failureMessageOf({ status }: ElasticCluster): string {
+  const work = Object.values(WORK_LABELS).find((labels) => labels.status === status);
+  return (work ?? WORK_LABELS.create).failure;
+}

@@ -1,0 +1,76 @@
+import { Type } from "typebox";
+
+import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
+import { diskOwnerOf } from "#shared/registry/queries/instances.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { done, refuse } from "./result-types.ts";
+import { ruleSince } from "./define-command.ts";
+import { instanceNotFound, newReplica, staleInstance, putInstance, checkHostInService } from "./instance.ts";
+
+// Disk mirroring of instances. The replica's host may take over unless the replica is behind. The instance's host
+// acknowledges no unmirrored write until the log marks the replica as behind, so the log's order decides between
+// `instance.behind` and a takeover.
+
+/** Replaces the disk replica with a new one on host `to`; null removes it. */
+const mirror = ruleSince(3, { uuid: Uuid, to: Type.Union([Peer, Type.Null()]) }, (state, command, entry) => {
+  const { uuid, to } = command;
+  const existing = state.instances.get(uuid);
+  if (existing === undefined) return instanceNotFound(uuid);
+  const { name, diskTemplate, migration } = existing;
+  const refused = (reason: string) =>
+    refuse("change_refused", { what: `change the replica of ${name}`, reason });
+  if (!DISK_TEMPLATES[diskTemplate].isMirrored) return refused(`its disk template is ${diskTemplate}`);
+  if (migration !== undefined) return refused("it is being migrated");
+  const { replica: _before, ...unmirrored } = { ...existing, next: null };
+  if (to === null) return putInstance(state, unmirrored, entry);
+  if (existing.host === null) return refused("it is changing its host");
+  if (existing.host === to) return refused(`it is on ${nameOf(state, to)} itself`);
+  const mirrored = { ...unmirrored, replica: newReplica(to, entry) };
+  return checkHostInService(state, name, to) ?? putInstance(state, mirrored, entry);
+});
+
+/** Submitted by the instance's host before it writes unmirrored. `epoch` is the last one it saw, or 0. */
+const behind = ruleSince(3, { uuid: Uuid, host: Peer, epoch: Count }, (state, command, entry) => {
+  const { uuid, host, epoch } = command;
+  const existing = state.instances.get(uuid);
+  if (existing === undefined || diskOwnerOf(existing) !== host || (existing.replica?.epoch ?? 0) !== epoch)
+    return staleInstance(uuid);
+  if (existing.replica === undefined) return done([]);
+  const replica = { ...existing.replica, state: "behind", epoch: entry.index } as const;
+  const next = existing.next === replica.host ? null : existing.next;
+  return putInstance(state, { ...existing, replica, next }, entry);
+});
+
+/** Submitted by the instance's host once the disk replica is in sync. */
+const caughtUp = ruleSince(
+  3,
+  { uuid: Uuid, epoch: Count, state: Type.Enum(["mirrored", "equal"]) },
+  (state, { uuid, epoch, state: now }, entry) => {
+    const existing = state.instances.get(uuid);
+    if (existing?.replica?.epoch !== epoch) return staleInstance(uuid);
+    const replica = { host: existing.replica.host, epoch, state: now };
+    return putInstance(state, { ...existing, replica, made: true }, entry);
+  },
+);
+
+/** Marks a stale disk replica as usable; the operator accepts the loss of the missing writes. */
+const trust = ruleSince(3, { uuid: Uuid }, (state, { uuid }, entry) => {
+  const existing = state.instances.get(uuid);
+  if (existing === undefined) return instanceNotFound(uuid);
+  const { name, replica } = existing;
+  if (replica === undefined || replica.madeAt !== undefined) {
+    const reason = "no other host has ever had all of its disks";
+    return refuse("change_refused", { what: `move ${name}`, reason });
+  }
+  if (replica.state !== "behind") return done([]);
+  const trusted = { ...replica, state: "mirrored", epoch: entry.index } as const;
+  return putInstance(state, { ...existing, replica: trusted }, entry);
+});
+
+export const instanceReplicaRules = {
+  "instance.mirror": mirror,
+  "instance.behind": behind,
+  "instance.caught_up": caughtUp,
+  "instance.trust": trust,
+};

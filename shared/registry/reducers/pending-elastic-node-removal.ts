@@ -1,0 +1,85 @@
+import { Type } from "typebox";
+
+import { ELASTIC_CLUSTER_NODES_MAX, ELASTIC_NODES_MAX } from "#shared/registry/limits.ts";
+import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
+import type { PendingNodeRemoval } from "#shared/registry/records/pending-elastic-node-removal.ts";
+import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { elasticClusterRules } from "./elastic-cluster.ts";
+import { elasticNodeRules } from "./elastic-node.ts";
+import { putCluster, existingNodes } from "./elastic-state-updates.ts";
+import { done, recordSet, recordDeleted, type Outcome, type Touched } from "./result-types.ts";
+import { ruleSince, type EntryContext } from "./define-command.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+const Nodes = Type.Array(Uuid, { minItems: 1, maxItems: ELASTIC_CLUSTER_NODES_MAX });
+
+/** Marks nodes for removal by the cluster's current action, pending their deletion hooks. */
+const hold = ruleSince(
+  2,
+  { id: Uuid, action: Uuid, nodes: Nodes, destroys: Type.Boolean() },
+  (state, { id, action, nodes, destroys }) => {
+    const cluster = state.elasticClusters.get(id);
+    if (cluster?.action !== action) return done([]);
+    const own = existingNodes(state, nodes).filter((node) => node.cluster === id);
+    const pruned = pruneRemovals(state, id, own.length);
+    const touched = own.map(({ id: node, name }): Touched => {
+      const departure = deterministicId("departure", `${action} ${node}`, 0);
+      const all = { id: departure, node, name, cluster: id, action, destroys, waits: true };
+      state.departures.set(departure, all);
+      return recordSet("departures", departure);
+    });
+    return done([...pruned, ...touched, putCluster(state, { ...cluster, waiting: own.length })]);
+  },
+);
+
+/** Completes the pending node removal `only`, or all. A no-op if the action no longer holds the cluster. */
+const release = ruleSince(
+  2,
+  { id: Uuid, action: Uuid, only: Type.Optional(Uuid) },
+  (state, { id, action, only }, entry) => {
+    const isSelected = (one: PendingNodeRemoval): boolean =>
+      one.waits && one.action === action && (only === undefined || one.id === only);
+    if (state.elasticClusters.get(id)?.action !== action) return done([]);
+    const departing = [...state.departures.values()].filter(isSelected);
+    const touched = departing.map((one): Touched => {
+      state.departures.set(one.id, { ...one, waits: false });
+      return recordSet("departures", one.id);
+    });
+    const gone = [true, false].flatMap((destroys) => {
+      const alike = departing.filter((one) => one.destroys === destroys);
+      return removeNodes(state, alike, entry);
+    });
+    const cluster = state.elasticClusters.get(id);
+    if (cluster === undefined || departing.length === 0) return done([...touched, ...gone]);
+    const waiting = cluster.waiting - departing.length;
+    return done([...touched, ...gone, putCluster(state, { ...cluster, waiting })]);
+  },
+);
+
+export const pendingNodeRemovalRules = { "elasticcluster.hold": hold, "elasticcluster.let_go": release };
+
+/** Deletes the cluster's earlier removal records and, if `more` would not fit, other clusters' completed ones. */
+function pruneRemovals({ departures }: RegistryState, cluster: string, more: number): readonly Touched[] {
+  const isFull = departures.size + more > ELASTIC_NODES_MAX;
+  const old = [...departures.values()].filter((one) => one.cluster === cluster || (isFull && !one.waits));
+  for (const { id } of old) departures.delete(id);
+  return old.map(({ id }) => recordDeleted("departures", id));
+}
+
+/** Deletes or detaches the nodes. All `departures` must have the same `destroys` value. */
+function removeNodes(
+  state: RegistryState,
+  departures: readonly PendingNodeRemoval[],
+  entry: EntryContext,
+): readonly Touched[] {
+  const nodes = departures
+    .filter(({ node, cluster }) => state.elasticNodes.get(node)?.cluster === cluster)
+    .map(({ node }) => node);
+  const [first] = departures;
+  if (first === undefined || nodes.length === 0) return [];
+  const { action, cluster: id, destroys } = first;
+  const outcome: Outcome = destroys
+    ? elasticNodeRules["elasticnode.delete"].reduce(state, { nodes, action }, entry)
+    : elasticClusterRules["elasticcluster.leave"].reduce(state, { id, nodes }, entry);
+  return outcome.ok ? outcome.touched : [];
+}

@@ -1,0 +1,242 @@
+import { Type } from "typebox";
+
+import { PRIMARY_LEASE_MS_MAX, POSITION_CHARS_MAX, REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
+import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { detectedNode } from "#shared/registry/queries/database-nodes.ts";
+import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
+import { done, refuse, recordSet, type Refused, type Touched } from "./result-types.ts";
+import { ruleSince } from "./define-command.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { Nullable } from "#shared/model/nullable.ts";
+
+const Position = Nullable(Type.String({ maxLength: POSITION_CHARS_MAX }));
+const LeaseMs = Type.Integer({ minimum: 1, maximum: PRIMARY_LEASE_MS_MAX });
+const Nodes = Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX });
+const SetTerm = { replicaset: Uuid, term: Count };
+
+/** Requests that the primary stop accepting writes. `next` is promoted as soon as `master.released` arrives. */
+const release = ruleSince(
+  2,
+  { ...SetTerm, next: Nullable(Uuid), version: Count },
+  (state, { replicaset, term, next, version }, { index }) => {
+    const existing = state.masters.get(replicaset);
+    if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
+    if (next !== null && !isEnabledMember(state, replicaset, next)) {
+      return refuse("node_not_in_replicaset", { node: next, replicaset });
+    }
+    const former = existing.node;
+    const releasing = { term: index, node: null, former, next, released: false, position: null };
+    return done([put(state, { ...existing, ...releasing, ...endedIn(state), version })]);
+  },
+);
+
+/**
+ * Submitted by the primary's agent once the engine has stopped accepting writes, on request or by exiting. `position`
+ * is its final replication position.
+ */
+const released = ruleSince(2, { ...SetTerm, position: Position }, (state, command, { index }) => {
+  const { replicaset, term, position } = command;
+  const existing = state.masters.get(replicaset);
+  if (existing?.term !== term || existing.released) return staleTerm(replicaset);
+  // The successor needs a position to catch up to, and a newer configuration may have removed it from the set.
+  const canPromote =
+    position !== null && existing.next !== null && isEnabledMember(state, replicaset, existing.next);
+  const next = canPromote ? existing.next : null;
+  const former = existing.node ?? existing.former;
+  const host = next === null ? existing.host : hostOf(state, next);
+  const free = {
+    ...withoutLease(existing),
+    ...inheritSyncState(existing, next),
+    term: index,
+    former,
+    host,
+    next: null,
+    position,
+  };
+  if (next === null) {
+    const ended = existing.node === null ? {} : endedIn(state);
+    return done([put(state, { ...free, ...ended, node: null, released: true })]);
+  }
+  const { endedIn: _over, began: _former, ...serving } = free;
+  const staged = state.level < 3 ? [] : stageNewPrimary(state, replicaset, former, next);
+  return done([put(state, { ...serving, node: next, released: false }), ...staged]);
+});
+
+/** Makes a node primary; it accepts writes once it reaches `position`. `term` is 0 for a set's first primary. */
+const grant = ruleSince(
+  2,
+  { ...SetTerm, node: Uuid, position: Position, version: Count },
+  (state, { replicaset, term, node, position, version }, { index }) => {
+    const existing = state.masters.get(replicaset);
+    const isFree = existing === undefined || existing.node === null;
+    if ((existing?.term ?? 0) !== term || !isFree) return staleTerm(replicaset);
+    const { restore } = existing ?? {};
+    if (restore?.awaited === true && restore.node !== node) return staleTerm(replicaset);
+    if (!isEnabledMember(state, replicaset, node))
+      return refuse("node_not_in_replicaset", { node, replicaset });
+    const former = existing?.former ?? null;
+    const begun = existing?.begun === true ? { begun: true as const } : {};
+    const granted = {
+      replicaset,
+      term: index,
+      node,
+      former,
+      host: hostOf(state, node),
+      next: null,
+      released: false,
+      position,
+      ...begun,
+      ...(existing === undefined ? {} : inheritSyncState(existing, node)),
+      ...(existing?.writer === undefined ? {} : { writer: existing.writer }),
+      ...(restore === undefined ? {} : restored(restore)),
+    };
+    return done([put(state, { ...granted, version }), ...stageNewPrimary(state, replicaset, former, node)]);
+  },
+);
+
+/**
+ * Submitted by the primary's agent before the first write, before an extended lease, and after one ends (`lease_ms`
+ * null).
+ */
+const serve = ruleSince(
+  2,
+  { ...SetTerm, lease_ms: Nullable(LeaseMs) },
+  (state, { replicaset, term, lease_ms: leaseMs }) => {
+    const existing = state.masters.get(replicaset);
+    if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
+    const lease = leaseMs === null ? {} : { leaseMs };
+    return done([put(state, { ...withoutLease(existing), begun: true, ...lease })]);
+  },
+);
+
+/** Submitted by the primary's agent once the primary accepts writes. */
+const writes = ruleSince(3, SetTerm, (state, { replicaset, term }) => {
+  const existing = state.masters.get(replicaset);
+  if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
+  return done([put(state, { ...existing, writer: { node: existing.node, term } })]);
+});
+
+/** Submitted by the primary's agent whenever the set of in-sync replicas changes. */
+const synced = ruleSince(
+  3,
+  {
+    ...SetTerm,
+    nodes: Nodes,
+    among: Nodes,
+    began: Type.Optional(Type.String({ maxLength: POSITION_CHARS_MAX })),
+  },
+  (state, { replicaset, term, nodes, among, began }) => {
+    const existing = state.masters.get(replicaset);
+    if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
+    const others = (named: readonly string[]) => [...new Set(named)].filter((node) => node !== existing.node);
+    const reported = {
+      synced: others(nodes),
+      among: others(among),
+      ...(began === undefined ? {} : { began: { at: began, after: existing.former } }),
+    };
+    return done([put(state, { ...existing, ...reported })]);
+  },
+);
+
+/**
+ * Submitted by the agent of a node that has staged a backup to replace the set's data. No node accepts writes until
+ * that node has loaded it, and the other nodes' data becomes invalid.
+ */
+const restore = ruleSince(
+  3,
+  { replicaset: Uuid, node: Uuid, job: Count },
+  (state, { replicaset, node, job }, { index }) => {
+    if (!isEnabledMember(state, replicaset, node))
+      return refuse("node_not_in_replicaset", { node, replicaset });
+    const existing = state.masters.get(replicaset);
+    // The agent may retry after a lost response.
+    if (existing?.restore?.job === job) return staleTerm(replicaset);
+    const pendingRestore = { index, node, job, awaited: true as const };
+    const free = {
+      term: index,
+      node: null,
+      next: null,
+      position: null,
+      begun: true as const,
+      restore: pendingRestore,
+    };
+    if (existing === undefined) {
+      const vacant = { replicaset, former: null, host: null, released: false, version: 0 };
+      return done([put(state, { ...vacant, ...free })]);
+    }
+    if (existing.node === null) return done([put(state, { ...existing, ...free })]);
+    return done([put(state, { ...existing, ...endedIn(state), ...free, former: existing.node })]);
+  },
+);
+
+/** Completes a pending restore: only the new primary has the restored data, so no replica is in sync. */
+function restored({ awaited, ...restore }: NonNullable<Primary["restore"]>): Partial<Primary> {
+  return { restore, ...(awaited === true ? { synced: [], among: [] } : {}) };
+}
+
+function endedIn(state: RegistryState): Pick<Primary, "endedIn"> {
+  const version = appliedConfiguration(state)?.version;
+  return state.level < 3 || version === undefined ? {} : { endedIn: version };
+}
+
+/** A new primary's initial in-sync replicas are those of its predecessor, plus the predecessor itself. */
+function inheritSyncState(
+  { synced, among, node, former }: Primary,
+  next: string | null,
+): Pick<Primary, "synced" | "among"> {
+  if (synced === undefined || among === undefined || next === null) return {};
+  const last = node ?? former;
+  const others = (named: readonly string[]) =>
+    [...new Set([...named, ...(last === null ? [] : [last])])].filter((one) => one !== next);
+  return { synced: others(synced), among: others(among) };
+}
+
+function withoutLease({ leaseMs: _ended, ...primary }: Primary): Primary {
+  return primary;
+}
+
+/** Updates a staged configuration that still names the old primary, so the next version does not switch back. */
+function stageNewPrimary(
+  state: RegistryState,
+  replicaset: string,
+  former: string | null,
+  node: string,
+): Touched[] {
+  const staged = state.replicaSets.get(replicaset);
+  const replicates = staged?.nodes.some(({ uuid, off }) => uuid === node && !off) ?? false;
+  if (staged === undefined || !replicates || staged.master !== former || former === node) return [];
+  state.replicaSets.set(replicaset, { ...staged, master: node });
+  return [recordSet("replicaSets", replicaset)];
+}
+
+function isEnabledMember(state: RegistryState, replicaset: string, node: string): boolean {
+  const set = appliedConfiguration(state)?.replicaSets.find(({ uuid }) => uuid === replicaset);
+  return set?.nodes.some(({ uuid, off }) => uuid === node && !off) ?? false;
+}
+
+function hostOf(state: RegistryState, node: string): string | null {
+  return detectedNode(state, node)?.peer ?? null;
+}
+
+function put(state: RegistryState, primary: Primary): Touched {
+  state.masters.set(primary.replicaset, primary);
+  return recordSet("masters", primary.replicaset);
+}
+
+function staleTerm(replicaset: string): Refused {
+  return refuse("change_refused", {
+    what: `change the master of ${replicaset}`,
+    reason: "it has changed since",
+  });
+}
+
+export const primaryRules = {
+  "master.release": release,
+  "master.released": released,
+  "master.grant": grant,
+  "master.serve": serve,
+  "master.writes": writes,
+  "master.synced": synced,
+  "master.restore": restore,
+};

@@ -1,0 +1,50 @@
+import type { EpochMs } from "#shared/lib/time.ts";
+import { SERVICE_OUTPUT_CHARS_MAX, type ServiceReport } from "#shared/model/service-reports.ts";
+
+export type ServiceState = ServiceReport["state"];
+
+/** The result of one health check. */
+export interface Verdict {
+  readonly state: ServiceState;
+  readonly output: string;
+}
+
+/** A service's health, derived from its check results so far. */
+export interface Health extends Verdict {
+  /** Time of the last state change, or null before the first check. */
+  readonly since: EpochMs | null;
+  /** When the service was last found healthy. */
+  readonly wellAt: EpochMs | null;
+  /** A different state seen in the latest checks, and for how many in a row. */
+  readonly pendingChange: { readonly state: ServiceState; readonly times: number } | null;
+}
+
+const SEVERITY: Readonly<Record<ServiceState, number>> = { pass: 0, warning: 1, fail: 2 };
+
+/** Returns the health before the first check. `wellAt` may carry over from the agent's previous run. */
+export function uncheckedHealth(wellAt: EpochMs | null = null): Health {
+  return { state: "fail", output: "not checked yet", since: null, wellAt, pendingChange: null };
+}
+
+/** Applies a check result. The first sets the state; a later change needs `fall` or `rise` results in a row. */
+export function applyVerdict(
+  health: Health,
+  { state, output }: Verdict,
+  { at, fall, rise }: { readonly at: EpochMs; readonly fall: number; readonly rise: number },
+): Health {
+  const isNew = health.since === null;
+  const times = health.pendingChange?.state === state ? health.pendingChange.times + 1 : 1;
+  const needed = SEVERITY[state] > SEVERITY[health.state] ? fall : rise;
+  if (isNew || (state !== health.state && times >= needed)) {
+    const wellAt = state === "fail" ? health.wellAt : at;
+    return { state, output: truncateOutput(output), since: at, wellAt, pendingChange: null };
+  }
+  // A single passing check does not yet count as healthy for a failed service.
+  const wellAt = state === "fail" || health.state === "fail" ? health.wellAt : at;
+  return { ...health, wellAt, pendingChange: state === health.state ? null : { state, times } };
+}
+
+/** Collapses whitespace and truncates the output, leaving no broken surrogate pair. */
+function truncateOutput(output: string): string {
+  return output.trim().replaceAll(/\s+/g, " ").slice(0, SERVICE_OUTPUT_CHARS_MAX).toWellFormed();
+}

@@ -1,0 +1,123 @@
+import { expect, test } from "vitest";
+
+import {
+  createDatabaseSteps,
+  HOST_TASK,
+  memoryOf,
+  type SetSpec,
+} from "#shared/databases/plans/provision-replica-set.ts";
+import { jobCommand } from "#shared/jobs/job-spec.ts";
+import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
+import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";
+
+const SPEC: SetSpec = {
+  replicaset: "s",
+  name: "shop",
+  engine: "redis",
+  promise: "fast",
+  memory: 2 ** 30,
+  port: null,
+  copies: ["a", "b"],
+};
+
+/** Returns the report of a host with the given engines and `memory` MiB, all free. */
+function host(engines: readonly string[], memory = 8192) {
+  const { liveness, report } = makeHostView({}, { memory });
+  if (report === null) return { liveness, report };
+  const facts = { ...report.facts, static: { ...report.facts.static, memory_total: memory * 2 ** 20 } };
+  return { liveness, report: { ...report, facts, engines } };
+}
+
+/** Returns the hosts chosen in a plan's first step, or the planning error. */
+function plannedHosts({ steps: [first] }: ReturnType<typeof createDatabaseSteps>): unknown {
+  if (first?.do === "fail") return first.error;
+  return first?.do === "hosts" && first.work === HOST_TASK ? first.tasks.map(({ peer }) => peer) : null;
+}
+
+test("places replicas on hosts with the engine and enough memory, preferring different racks", () => {
+  const log = withHosts(5, { level: 3 });
+  const rack = (peer: string, rack_id: string) => log.must({ type: "member.configure", peer, rack_id });
+  for (const [peer, name] of [
+    ["peer-1", "a"],
+    ["peer-2", "a"],
+    ["peer-3", "b"],
+  ] as const)
+    rack(peer, name);
+  const clusterView = clusterViewOf(log, [
+    host(["redis"]),
+    host(["redis"], 9000),
+    host(["redis"], 4000),
+    host(["tarantool"]),
+    host(["redis"], 1000),
+  ]);
+  expect(plannedHosts(createDatabaseSteps(clusterView, SPEC))).toEqual(["peer-2", "peer-3"]);
+  expect(plannedHosts(createDatabaseSteps(clusterView, { ...SPEC, copies: ["a", "b", "c", "d"] }))).toEqual({
+    kind: "change_refused",
+    facts: {
+      what: "make the database shop",
+      reason:
+        "4 hosts are needed, and 3 can take a copy; tnt4.public.i has no redis: install redis-server; tnt5.public.i has too little memory: 1000 MiB are free",
+    },
+  });
+});
+
+test("skips ports in use on any host", () => {
+  const log = withHosts(3, { level: 3 });
+  const { liveness, report } = host([]);
+  const other = { liveness, report: report && { ...report, takenPorts: [10_000, 20_000, 20_001] } };
+  const { steps } = createDatabaseSteps(clusterViewOf(log, [host(["redis"]), host(["redis"]), other]), SPEC);
+  const ports = steps.flatMap((step) => (step.do === "hosts" ? [step.tasks[0]?.params["port"]] : []));
+  expect(ports).toEqual([20_002, 10_001]);
+});
+
+test("concurrently created databases get different ports", () => {
+  const log = withHosts(2, { level: 3 });
+  const clusterView = clusterViewOf(log, [host(["redis"]), host(["redis"])]);
+  const plan = createDatabaseSteps(clusterView, SPEC);
+  const spec = databaseJobSpec({ what: "create_database", set: SPEC }, "shop");
+  log.must(jobCommand({ ...spec, ops: [{ name: "X", params: {}, steps: plan.steps }] }, { name: "a" }));
+  const portsOf = ({ steps }: typeof plan) =>
+    steps.flatMap((step) => (step.do === "hosts" ? step.tasks[0]?.params["port"] : []));
+  expect(portsOf(plan)).toEqual([20_000, 10_000]);
+  expect(portsOf(createDatabaseSteps(clusterView, { ...SPEC, name: "other" }))).toEqual([20_001, 10_001]);
+  expect(
+    plannedHosts(createDatabaseSteps(clusterView, { ...SPEC, name: "other", port: 10_000 })),
+  ).toMatchObject({
+    facts: { reason: "the port 10000 is in use" },
+  });
+});
+
+test("memory limits of still-empty databases count against the host's memory", () => {
+  const log = withHosts(1, { level: 3 });
+  const clusterView = clusterViewOf(log, [host(["redis"], 1000)]);
+  const spec = (name: string, mib: number) => ({ ...SPEC, name, memory: mib * 2 ** 20, copies: [name] });
+  log.must({ type: "zone.create", name: "zone" });
+  log.must({ type: "member.update", peer: "peer-1", engines: [{ uuid: "a", name: "a", engine: "redis" }] });
+  log.must({ type: "node.register", uuid: "a", zone_id: 1, uri: "a:1", cfg: { maxmemory: 400 * 2 ** 20 } });
+  const plan = createDatabaseSteps(clusterView, spec("b", 400));
+  expect(plannedHosts(plan)).toEqual(["peer-1"]);
+  log.must(jobCommand({ ops: [{ name: "X", params: {}, steps: plan.steps }] }, { name: "a" }));
+  expect(plannedHosts(createDatabaseSteps(clusterView, spec("c", 200)))).toEqual(["peer-1"]);
+  expect(plannedHosts(createDatabaseSteps(clusterView, spec("c", 201)))).toMatchObject({
+    facts: { reason: expect.stringContaining("its databases may take 800 of 1000 MiB") },
+  });
+});
+
+test("spreads concurrently created databases across hosts", () => {
+  const log = withHosts(2, { level: 3 });
+  const clusterView = clusterViewOf(log, [host(["redis"]), host(["redis"])]);
+  const places = ["a", "b"].map((name) => {
+    const plan = createDatabaseSteps(clusterView, { ...SPEC, name, copies: [name] });
+    log.must(jobCommand({ ops: [{ name: "X", params: {}, steps: plan.steps }] }, { name: "a" }));
+    return plannedHosts(plan);
+  });
+  expect(places).toEqual([["peer-1"], ["peer-2"]]);
+});
+
+test("parses memory limits in Redis notation", () => {
+  expect(["24mb", "1G", 512].map((maxmemory) => memoryOf({ maxmemory }, "redis"))).toEqual([
+    24 * 2 ** 20,
+    1e9,
+    512,
+  ]);
+});

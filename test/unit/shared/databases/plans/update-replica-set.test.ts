@@ -1,0 +1,123 @@
+import { expect, test } from "vitest";
+
+import {
+  cfgAfter,
+  changeSteps,
+  loginCommands,
+  type SetChange,
+} from "#shared/databases/plans/update-replica-set.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import type { RegistryLog } from "#test/support/registry-log.ts";
+import { makeHostView, clusterViewOf } from "#test/support/instances/instance-builders.ts";
+import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+
+const MIB = 2 ** 20;
+
+function makeReplicaSet(engine: "redis" | "tarantool" = "redis"): RegistryLog {
+  return withReplicaSet(["a", "b", "c"], { level: 3, engine });
+}
+
+type HostStatus = NonNullable<Parameters<typeof clusterViewOf>[1][number]>;
+
+/** Plans a database change and returns each step's host tasks, or the reason for its rejection. */
+function planned(
+  log: RegistryLog,
+  change: Omit<SetChange, "replicaset">,
+  hosts?: readonly (HostStatus | undefined)[],
+) {
+  const clusterView = clusterViewOf(log, hosts ?? [makeHostView(), makeHostView(), makeHostView()]);
+  const set = log.state.replicaSets.get(SET);
+  if (set === undefined) throw new Error("there is no set");
+  const { steps, log: lines } = changeSteps(
+    clusterView,
+    { set, places: nodeLocationsOf(log.state) },
+    { replicaset: SET, ...change },
+  );
+  const [first] = steps;
+  if (first?.do === "fail") return (first.error.facts as { reason: string }).reason;
+  return {
+    lines,
+    asked: steps.flatMap((step) =>
+      step.do === "hosts" ? [`${step.work} ${step.tasks.map(({ peer }) => peer).join(" ")}`] : [],
+    ),
+    change: steps.flatMap((step) =>
+      step.do === "hosts" && step.work === "databases.change" ? step.tasks.map(({ params }) => params) : [],
+    )[0],
+  };
+}
+
+test("replicas validate the options, one host updates the registry, then all apply the change", () => {
+  expect(planned(makeReplicaSet(), { memory: 64 * MIB })).toMatchObject({
+    asked: [
+      "databases.judge peer-1 peer-2 peer-3",
+      "databases.change peer-1",
+      "databases.follow peer-1 peer-2 peer-3",
+    ],
+  });
+  expect(planned(makeReplicaSet(), { port: 12_000 })).toMatchObject({
+    asked: ["databases.change peer-1", "databases.follow peer-1 peer-2 peer-3"],
+  });
+  expect(
+    planned(makeReplicaSet(), { port: 12_000 }, [undefined, makeHostView(), makeHostView()]),
+  ).toMatchObject({
+    lines: ["tnt1.public.i does not answer: its copy follows when it is back"],
+    asked: ["databases.change peer-2", "databases.follow peer-2 peer-3"],
+  });
+});
+
+test("naming an unnamed database also assigns a port", () => {
+  const log = makeReplicaSet();
+  expect(planned(log, { name: "shop" })).toMatchObject({ change: { name: "shop", port: 10_000 } });
+  const nodes = [{ uuid: "a", master: true }, { uuid: "b" }, { uuid: "c" }];
+  log.must({ type: "replicaset.update", uuid: SET, nodes, name: "shop", port: 10_000 });
+  const renamed = planned(log, { name: "store" });
+  expect(renamed).toMatchObject({ change: { name: "store" } });
+  expect(renamed).not.toHaveProperty("change.port");
+});
+
+test("rejects an invalid change with a reason before modifying anything", () => {
+  const log = makeReplicaSet();
+  expect(planned(log, { promise: "safe" })).toBe(
+    "writes to redis are safe only at the port of a database: give it one as well",
+  );
+  expect(planned(log, { promise: "safe", port: 12_000 })).toHaveProperty("change.promise", "safe");
+  expect(planned(log, { port: 3301 })).toBe("the port 3301 is in use");
+  expect(planned(log, { port: 12_000 }, [])).toBe("none of its hosts answers");
+  const tarantool = makeReplicaSet("tarantool");
+  const full = makeHostView({}, { memory: 200 });
+  expect(planned(tarantool, { memory: 512 * MIB }, [makeHostView(), makeHostView(), full])).toBe(
+    "tnt3.public.i has too little free memory",
+  );
+  expect(planned(tarantool, { memory: 128 * MIB }, [full, full, full])).toMatchObject({ lines: [] });
+});
+
+test("a null option restores the engine's default", () => {
+  const cfg = { maxmemory: 1, "maxmemory-policy": "allkeys-lru", hz: 20 };
+  const change = { replicaset: SET, memory: null, options: { HZ: 10, "maxmemory-policy": null } };
+  expect(cfgAfter(cfg, change, "redis")).toEqual({ HZ: 10 });
+});
+
+test("a password change updates the existing login, and the replication login if identical", () => {
+  const spec = { name: "shop", password: "p:w" };
+  expect(loginCommands({ uuid: "a", user: "app:old", replUser: "repl:x" }, spec)).toEqual({
+    type: "node.update",
+    uuid: "a",
+    user: "app:p:w",
+  });
+  expect(loginCommands({ uuid: "a", user: "app:old", replUser: "app:old" }, spec)).toMatchObject({
+    repl_user: "app:p:w",
+  });
+  expect(loginCommands({ uuid: "a" }, spec)).toMatchObject({ user: "shop:p:w" });
+});
+
+test("rejects combining safe mode with options that weaken durability, in either order", () => {
+  const log = makeReplicaSet();
+  const safe = { promise: "safe", port: 10_000 } as const;
+  log.must({ type: "node.update", uuid: "a", cfg: { appendonly: "no" } });
+  expect(planned(log, safe)).toMatch(/value of appendonly/);
+  expect(planned(log, { ...safe, options: { appendonly: null } })).toHaveProperty("asked");
+  expect(planned(log, { options: { appendfsync: "everysec" } })).toHaveProperty("asked");
+  log.must({ type: "replicaset.update", uuid: SET, nodes: [{ uuid: "a", master: true }], ...safe });
+  expect(planned(log, { options: { appendfsync: "everysec" } })).toMatch(/value of appendfsync/);
+  expect(planned(log, { options: { appendfsync: "always" } })).toHaveProperty("asked");
+});

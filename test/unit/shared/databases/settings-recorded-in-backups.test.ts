@@ -1,0 +1,103 @@
+import { expect, test } from "vitest";
+
+import { newBackupId } from "#shared/databases/backup-ids.ts";
+import { settingDifferences, settingsOf } from "#shared/databases/settings-recorded-in-backups.ts";
+import { createFromBackup } from "#shared/databases/plans/create-from-backup.ts";
+import type { SetSpec } from "#shared/databases/plans/provision-replica-set.ts";
+import type { BackupSettings } from "#shared/model/database-backups.ts";
+import { withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+
+const MIB = 2 ** 20;
+const options = { appendonly: "no", hz: 20, "min-replicas-to-write": 1 };
+const log = withReplicaSet(["a", "b"], { level: 4, engine: "redis" });
+for (const [n, uuid] of ["a", "b"].entries()) {
+  const cfg = {
+    ...options,
+    maxmemory: "64mb",
+    masterauth: "hidden",
+    "tls-key-file-pass": "hidden",
+    "replica-priority": n,
+  };
+  log.must({ type: "node.update", uuid, cfg });
+}
+log.must({ type: "config.apply" });
+const saved = settingsOf(log.state, "a", "redis") as BackupSettings;
+
+function created(request: Partial<SetSpec>, { memoryBytes = MIB, level = 4 } = {}) {
+  const origin = { at: 0, host: "h", node: "shop" };
+  const backup = {
+    ...origin,
+    version: 1,
+    id: newBackupId(log.state, origin, new Set()),
+    replicaset: "old",
+    engine: "redis",
+    engineVersion: "7.0.0",
+    position: "",
+    bytes: 1,
+    sha256: "",
+    memoryBytes,
+    checked: "opened",
+    job: null,
+    peer: "peer-1",
+    settings: { ...saved, name: "shop", port: 10_007 },
+  } as const;
+  const set: SetSpec = {
+    replicaset: "s",
+    name: "shop",
+    engine: "redis",
+    promise: "fast",
+    memory: null,
+    port: null,
+    copies: ["c", "d"],
+    ...request,
+  };
+  const { ops } = createFromBackup({ ...log.state, level }, set, backup);
+  return ops.flatMap(({ steps }) =>
+    steps.flatMap((step) => (step.do === "plan" ? [step.order as { set?: SetSpec }] : [])),
+  );
+}
+
+test("a backup records secret and per-host options by name only", () => {
+  expect(saved).toMatchObject({
+    copies: 2,
+    memory: 64 * MIB,
+    options,
+    omitted: ["masterauth", "replica-priority", "tls-key-file-pass"],
+  });
+  expect(JSON.stringify(saved)).not.toContain("hidden");
+});
+
+test("a restore names each difference", () => {
+  expect(settingDifferences(saved, saved)).toEqual([]);
+  expect(
+    settingDifferences(saved, {
+      ...saved,
+      promise: "safe",
+      memory: null,
+      readPort: 10_100,
+      omitted: saved.omitted.slice(1),
+    }),
+  ).toEqual([
+    "promise: fast in the backup, safe now",
+    "memory limit: 64M in the backup, not set now",
+    "option masterauth: a secret or per-host value in the backup, not set now",
+    "read port: not set in the backup, 10100 now",
+  ]);
+  expect(settingDifferences(undefined, saved)).toEqual([expect.stringContaining("records no settings")]);
+});
+
+test("a new database gets the saved settings that are compatible with the request and data", () => {
+  expect(created({})).toMatchObject([{ set: { memory: 64 * MIB, port: 10_007, saved_cfg: options } }]);
+  expect(created({ name: "other", memory: 8 * MIB })).toMatchObject([
+    { set: { memory: 8 * MIB, port: null } },
+  ]);
+  expect(created({ promise: "safe", copies: ["c"] })[0]?.set?.saved_cfg).toEqual({ hz: 20 });
+  expect(created({}, { memoryBytes: 66 * MIB })[0]?.set?.memory).toBe(99 * MIB);
+});
+
+test("at level 3 the restore is an order of its own, as older leaders expect", () => {
+  expect(created({}, { level: 3 })).toMatchObject([
+    { set: { memory: 64 * MIB } },
+    { what: "restore_database" },
+  ]);
+});

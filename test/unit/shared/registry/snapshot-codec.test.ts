@@ -1,0 +1,315 @@
+import { readFileSync } from "node:fs";
+
+import { describe, expect, test } from "vitest";
+
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { emptyState } from "#shared/registry/empty-state.ts";
+import { stateHash } from "#shared/registry/state-hash.ts";
+import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
+import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
+import { makeCluster, makeMember, RegistryLog, VERIFIER } from "#test/support/registry-log.ts";
+
+const KEYS = { stored_key: "c3Q=", server_key: "c2s=" };
+const TOKEN: Command = {
+  type: "token.create",
+  id: "t",
+  keys: KEYS,
+  ttl_ms: 9000,
+  created_by: "a",
+  note: "n",
+};
+const SINCE_FORMAT_3: readonly Command[] = [
+  { type: "user.create", name: "vera", role: "viewer", verifier: VERIFIER, display_name: "Vera" },
+  TOKEN,
+  { ...TOKEN, id: "used" },
+  { type: "member.add", member: makeMember(5, { memory_bytes: 10, rack_id: null }), token: "used" },
+  {
+    type: "cluster.configure",
+    repair_policy: "open",
+    policy: { default_shards_placement: "dense" },
+    license: "l",
+    dns_suffixes: [{ name: "a.example", slaves: ["10.0.0.1"] }],
+    trusted_ca: "pem",
+  },
+];
+
+/** Creates a registry in which every part of the state is populated. */
+function populatedLog(more = SINCE_FORMAT_3): RegistryLog {
+  const log = new RegistryLog();
+  log.must(makeCluster());
+  for (const n of [2, 3, 4])
+    log.must({ type: "member.add", member: makeMember(n, { rack_id: `rack-${n}` }) });
+  log.must({ type: "member.remove", peer: "peer-4" });
+  for (const command of more) log.must(command);
+  for (const name of ["one", "two"]) log.must({ type: "zone.create", name });
+  log.must({ type: "zones.set_weights", weights: { 1: { 2: 10 } } });
+  log.must({
+    type: "node.register",
+    uuid: "uuid-1",
+    zone_id: 1,
+    uri: "u:1",
+    user: "a:b",
+    repl_user: "c:d",
+    cfg: {},
+  });
+  log.must({
+    type: "node.register",
+    uuid: "uuid-2",
+    zone_id: 1,
+    uri: "u:2",
+    cfg: { b: [1, null], a: { c: -0 } },
+  });
+  log.apply(
+    { type: "zone.create", name: "two" },
+    { origin: "peer-2", seq: 1, ack: 1, key: "k2", by: "alice" },
+  );
+  log.apply(
+    { type: "zone.create", name: "three" },
+    { origin: "peer-2", seq: 2, ack: 1, key: "k1", by: "alice" },
+  );
+  return log;
+}
+
+test("a state survives encoding and decoding", () => {
+  for (const state of [emptyState(), populatedLog().state])
+    expect(decodeState(encodeState(state))).toEqual(state);
+});
+
+test("changed records are re-encoded instead of served from the cache", () => {
+  const log = populatedLog();
+  const changes: readonly Command[] = [
+    { type: "member.activate", peer: "peer-2" },
+    { type: "member.update", peer: "peer-2", software_version: "9.9.9", api_urls: ["https://10.0.0.9:1"] },
+    { type: "zone.rename", id: 1, name: "uno" },
+    { type: "zones.set_weights", weights: { 1: { 2: 7 } } },
+    { type: "node.update", uuid: "uuid-1", cfg: { a: 1 } },
+    { type: "node.update", uuid: "uuid-1", zone_id: 2 },
+    { type: "node.unregister", uuid: "uuid-2" },
+    { type: "member.remove", peer: "peer-3" },
+    { type: "member.configure", peer: "peer-2", max_listeners: 7 },
+    { type: "user.update", name: "vera", email_alerts: true },
+    { type: "token.revoke", id: "t" },
+    { type: "cluster.configure", license: "" },
+  ];
+  for (const change of changes) {
+    encodeState(log.state);
+    log.must(change);
+    expect(decodeState(encodeState(log.state))).toEqual(log.state);
+  }
+});
+
+test("equal states encode identically regardless of insertion order", () => {
+  const { state } = populatedLog();
+  const reversed = {
+    ...state,
+    members: new Map([...state.members].toReversed()),
+    zones: new Map([...state.zones].toReversed()),
+    nodes: new Map([...state.nodes].toReversed()),
+    sessions: new Map(
+      [...state.sessions]
+        .toReversed()
+        .map(([peer, s]) => [peer, { ...s, results: new Map([...s.results].toReversed()) }]),
+    ),
+  };
+  expect(encodeState(reversed)).toBe(encodeState(state));
+});
+
+test("idempotency keys keep their eviction order", () => {
+  expect([...decodeState(encodeState(populatedLog().state)).keys.keys()]).toEqual([
+    '["alice","k2"]',
+    '["alice","k1"]',
+  ]);
+});
+
+test("the encoding matches the fixed format that later versions must read", () => {
+  const log = new RegistryLog();
+  log.must({ type: "zone.create", name: "a" });
+  log.must({ type: "zone.create", name: "b" });
+  const { fingerprint } = log.state;
+  const session =
+    '{"ack":2,"peer":"peer-1","results":[{"index":2,"result":{"ok":true,"value":{"id":2}},"seq":2}],"session":1}';
+  const lines = [
+    '{\n"format":3,\n"index":2,\n"term":1,\n"at":2,\n"elapsedMs":2,\n"cluster":null,\n"weights":{},',
+    '"nextUid":1,\n"nextZoneId":3,\n"nextUserUid":1,',
+    '"topicVersions":{"cluster":0,"members":0,"nodes":0,"tokens":0,"users":0,"weights":0,"zones":2},',
+    `"chain":"${fingerprint.chain}",`,
+    '"members":[\n],\n"zones":[\n{"id":1,"name":"a"},\n{"id":2,"name":"b"}\n],\n"nodes":[\n],\n"users":[\n],\n"tokens":[\n],',
+    '"versions":[\n["zones/1",1],\n["zones/2",2]\n],\n"tombstones":[\n],',
+    `"sessions":[\n${session}\n],\n"keys":[\n],`,
+    `"hash":"${stateHash(log.state)}"\n}`,
+  ];
+  expect(encodeState(log.state)).toBe(lines.join("\n"));
+});
+
+test("decodes a reformatted snapshot", () => {
+  const { state } = populatedLog();
+  expect(decodeState(JSON.stringify(JSON.parse(encodeState(state)), null, 2))).toEqual(state);
+  expect(decodeState(JSON.stringify(JSON.parse(encodeState(state))))).toEqual(state);
+});
+
+test("a format 2 snapshot decodes to the same state as replaying its entries", () => {
+  const read = decodeState(readFileSync(new URL("format-2.json", import.meta.url), "utf8"));
+  const log = new RegistryLog();
+  log.must(makeCluster(makeMember(1, { rack_id: "b" })));
+  log.must({ type: "member.add", member: makeMember(2, { rack_id: "B", use_internal_ipv6: false }) });
+  log.must({ type: "member.activate", peer: "peer-2" });
+  log.must({ type: "member.add", member: makeMember(3) });
+  log.must({ type: "member.add", member: makeMember(4) });
+  log.must({ type: "member.remove", peer: "peer-4" });
+  log.must({ type: "member.set_failed", peer: "peer-2", failed: true });
+  log.must({ type: "cluster.configure", failed_after_ms: 5000 });
+  for (const name of ["one", "two"]) log.must({ type: "zone.create", name });
+  log.must({ type: "zones.set_weights", weights: { 1: { 2: 10 } } });
+  log.must({
+    type: "node.register",
+    uuid: "uuid-1",
+    zone_id: 1,
+    uri: "u:1",
+    user: "a:b",
+    cfg: { a: [1, null] },
+  });
+  log.apply(
+    { type: "zone.create", name: "two" },
+    { origin: "peer-2", seq: 1, ack: 1, key: "k2", by: "alice" },
+  );
+  expect(read).toEqual(log.state);
+  expect(encodeState(read)).toBe(encodeState(log.state));
+  expect(read.members.get("peer-2")?.rack_id, "racks are spelt in one way").toBe("b");
+});
+
+test("a format 1 snapshot decodes with no failures, default settings and versions at its index", () => {
+  const { state } = populatedLog([]);
+  const { versions, topicVersions, chain, hash, elapsedMs, ...now } = JSON.parse(
+    encodeState(state),
+  ) as Record<string, never>;
+  const { id, name, rackAware, createdAt } = now["cluster"] as unknown as ClusterInfo;
+  const cluster = { id, name, rackAware, createdAt };
+  const members = (now["members"] as unknown as { failedAt?: null }[]).map((member) => {
+    delete member.failedAt;
+    return member;
+  });
+  const keys = (now["keys"] as unknown as object[]).map((key) => ({ ...key, at: 7, elapsedMs: undefined }));
+  const read = decodeState(JSON.stringify({ ...now, format: 1, cluster, members, keys }));
+  expect([...read.keys.values()].map((key) => key.elapsedMs)).toEqual([0, 0]);
+  const responses = [...read.sessions.values()].flatMap(({ results }) => [...results.values()]);
+  expect(new Set(responses.map(({ index }) => index))).toEqual(new Set([state.index]));
+  const unknown = {
+    versions: null,
+    topicVersions: null,
+    fingerprint: null,
+    elapsedMs: 0,
+    keys: null,
+    sessions: null,
+  };
+  expect({ ...read, ...unknown }).toEqual({ ...state, ...unknown });
+  const { tokens, ...topics } = read.topicVersions;
+  expect(new Set([...read.versions.values(), ...Object.values(topics)])).toEqual(new Set([state.index]));
+  expect(tokens).toBe(0);
+  expect([...read.versions.keys()].toSorted()).toEqual([...state.versions.keys()].toSorted());
+  expect([versions, topicVersions, chain, hash, elapsedMs].every((part) => part !== undefined)).toBe(true);
+});
+
+describe("rejects an invalid snapshot with a reason", () => {
+  const good = JSON.parse(encodeState(populatedLog().state)) as Record<string, never>;
+  const [member] = good["members"] as unknown as [object];
+  const [node] = good["nodes"] as unknown as [object];
+  const [user] = good["users"] as unknown as [object];
+  const [token] = good["tokens"] as unknown as [object];
+  const OTHER = { peer: "p", uuid: "u", name: "n", uid: 2 };
+  const OTHER_STILL = { peer: "q", uuid: "v", name: "o", uid: 3 };
+
+  test.each<[string, unknown, string]>([
+    ["invalid JSON", undefined, "it is no JSON"],
+    ["a non-object", [], "damaged"],
+    ["a later format", { ...good, format: 5 }, "has format 5, this version reads 4; upgrade this agent"],
+    ["a missing rules level", { ...good, format: 4 }, "has no level"],
+    ["an empty format 2 snapshot", { format: 2 }, "not what format 2 prescribes"],
+    ["an empty format 1 snapshot", { format: 1 }, "not what format 1 prescribes"],
+    ["a wrong type in format 2", { ...good, format: 2, nextUid: "2" }, "/nextUid must be integer"],
+    ["no format", { ...good, format: undefined }, "must have required properties format"],
+    ["a missing part", { ...good, zones: undefined }, "/zones must be array"],
+    ["a wrong type", { ...good, nextUid: "2" }, "/nextUid must be integer"],
+    ["a duplicate member", { ...good, members: [member, member] }, "two members have the same key"],
+    [
+      "a duplicate member name",
+      { ...good, members: [member, { ...member, peer: "p", uid: 2 }] },
+      "are equal",
+    ],
+    [
+      "a record that was changed",
+      {
+        ...good,
+        zones: [
+          { id: 1, name: "one" },
+          { id: 2, name: "owt" },
+        ],
+      },
+      "does not give its hash",
+    ],
+    ["a modified hash chain", { ...good, chain: "0123456789abcdef" }, "does not give its hash"],
+    ["an unallocated zone id", { ...good, nextZoneId: 2 }, "the id 2 of zones is not below the next one"],
+    ["a uid that would be reused", { ...good, nextUid: 5 }, "the uid 5 of members is not below the next one"],
+    ["an unallocated member uid", { ...good, nextUid: 2 }, "is not below the next one"],
+    ["an unallocated user uid", { ...good, nextUserUid: 2 }, "the uid 2 of users is not below the next one"],
+    ["a node in a missing zone", { ...good, nodes: [{ ...node, zoneId: 9 }] }, "in the missing zone 9"],
+    ["weights of a missing zone", { ...good, weights: { 9: {} } }, "the weights name the missing zone 9"],
+    [
+      "a member that was removed",
+      { ...good, tombstones: [{ peer: "peer-2", index: 1 }] },
+      "peer-2 is a member and removed",
+    ],
+    [
+      "a rack spelt in two ways",
+      {
+        ...good,
+        members: [member, { ...member, ...OTHER, rack_id: "a" }, { ...member, ...OTHER_STILL, rack_id: "A" }],
+      },
+      "two racks but for their spelling are equal",
+    ],
+    [
+      "a member without a rack in a rack-aware cluster",
+      { ...good, cluster: { ...(good["cluster"] as unknown as object), rackAware: true } },
+      "has no rack in a rack-aware cluster",
+    ],
+    [
+      "a failed member that is still joining",
+      { ...good, members: [{ ...member, status: "joining", failedAt: 1 }] },
+      "has failed without ever having taken part",
+    ],
+    ["no administrator", { ...good, users: [] }, "there is no administrator"],
+    [
+      "a duplicate user uid",
+      { ...good, users: [user, { ...user, name: "twin" }] },
+      "two uids of users are equal",
+    ],
+    [
+      "a token with `usedAt` but no `usedBy`",
+      { ...good, tokens: [{ ...token, usedAt: 9 }] },
+      "is used and not used",
+    ],
+    [
+      "a token that was used when it had expired",
+      { ...good, tokens: [{ ...token, usedBy: "p", usedAt: 90_000 }] },
+      "used out of its time",
+    ],
+    [
+      "a token that expires before creation",
+      { ...good, tokens: [{ ...token, expiresAt: 1 }] },
+      "out of its time",
+    ],
+    ["a duplicate token id", { ...good, tokens: [token, token] }, "two tokens have the same key"],
+    [
+      "a retained acknowledged result",
+      {
+        ...good,
+        sessions: [
+          { peer: "p", session: 1, ack: 2, results: [{ seq: 1, index: 1, result: { ok: true, value: {} } }] },
+        ],
+      },
+      "the answer 1 should be forgotten",
+    ],
+  ])("%s", (_what, value, reason) => {
+    const text = value === undefined ? "{" : JSON.stringify(value);
+    expect(() => decodeState(text)).toThrow(reason);
+  });
+});

@@ -1,0 +1,125 @@
+import { useId, useState } from "preact/hooks";
+
+import type { Issue } from "#shared/contract/issues-and-diagnostics.ts";
+import { call, NATIVE, path } from "#web/data/api-client.ts";
+import { linkTo, currentRoute } from "#web/data/hash-route.ts";
+import { useStore } from "#web/data/observable-store.ts";
+import { count } from "#web/data/formatting.ts";
+import { waitForJob, failureOf } from "#web/data/notifications.ts";
+
+import { Action } from "./action-button.tsx";
+import { Badge, CopyableText, RelativeTime } from "./small-display-components.tsx";
+
+/** Issues of one kind collapse above this count, so that many failed hosts cannot hide a lost primary. */
+const ISSUES_PER_KIND_MAX = 2;
+
+/** Lists issues, each with the command that fixes it, and a button if the API can apply the fix. */
+export function Issues({ issues, more = 0 }: { readonly issues: readonly Issue[]; readonly more?: number }) {
+  if (issues.length === 0) return null;
+  return (
+    <section class="card" aria-label="What is wrong">
+      <ul class="list issues">
+        {[...Map.groupBy(issues, ({ kind }) => kind)].map(([kind, sameKind]) => (
+          <IssueGroup key={kind} issues={sameKind} />
+        ))}
+      </ul>
+      {more > 0 && <p class="muted">And {more} more.</p>}
+    </section>
+  );
+}
+
+function IssueGroup({ issues }: { readonly issues: readonly Issue[] }) {
+  const [isOpen, setOpen] = useState(false);
+  const shown = issues.length > ISSUES_PER_KIND_MAX ? 1 : ISSUES_PER_KIND_MAX;
+  const rest = issues.slice(shown);
+  const one = (issue: Issue) => <IssueItem key={issue.subject} {...issue} />;
+  return (
+    <>
+      {issues.slice(0, shown).map(one)}
+      {rest.length > 0 && (
+        <li class="alike">
+          <button type="button" class="plain" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
+            {count(rest.length, "more like it", "more like it")}
+          </button>
+        </li>
+      )}
+      {isOpen && rest.map(one)}
+    </>
+  );
+}
+
+function IssueItem(issue: Issue) {
+  const { severity, summary, since_ms, meaning, remedy, command, run_on, action } = issue;
+  const id = useId();
+  const page = detailRouteOf(issue);
+  const isCurrentPage = page?.[0] === useStore(currentRoute)[0];
+  return (
+    <li>
+      <Badge tone={severity === "critical" ? "bad" : "warn"}>
+        {severity === "critical" ? "Critical" : "Warning"}
+      </Badge>
+      <div class="grow">
+        <p>
+          <b id={id}>{page === null || isCurrentPage ? summary : <a href={linkTo(...page)}>{summary}</a>}</b>{" "}
+          <span class="muted small">
+            · <RelativeTime ms={since_ms} />
+          </span>
+        </p>
+        <p class="muted">{meaning}</p>
+        <details>
+          <summary aria-describedby={id}>What to do{run_on !== null && ` on ${run_on}`}</summary>
+          <p>{remedy}</p>
+          <CopyableText text={command} what="the command" />
+        </details>
+      </div>
+      {action && (
+        // Keyed by command, so that an open confirmation dialog closes when the suggested fix changes.
+        <Action
+          key={command}
+          label={action.label}
+          needs={action.role}
+          about={id}
+          run={() => runRemedy(action)}
+          done={action.done}
+          {...(action.warning !== null && {
+            kind: "danger",
+            ask: `${action.label}?`,
+            preview: () => action.calls,
+          })}
+        >
+          <p>{action.warning}</p>
+        </Action>
+      )}
+    </li>
+  );
+}
+
+function detailRouteOf({ kind, subject, hosts: [host] }: Issue): readonly string[] | null {
+  if (subject === "") return null;
+  if (kind.startsWith("database_")) return ["databases", subject.replace(/ on \S+$|:\d+$/, "")];
+  if (kind.startsWith("instance_")) return ["instances", subject];
+  if (kind.startsWith("elastic_")) return ["instances"];
+  if (kind.startsWith("service_")) return ["services"];
+  return host === undefined ? null : ["hosts", host];
+}
+
+/** Runs an issue's fix and returns the last response. Earlier calls return Ganeti job ids, which are awaited. */
+async function runRemedy({ calls }: NonNullable<Issue["action"]>): Promise<unknown> {
+  let response: unknown;
+  for (const [at, { method, path: url, body, may_fail }] of calls.entries()) {
+    response = await call(method, url, body);
+    if (at === calls.length - 1) break;
+    const { status, operations } = await waitForJob(Number(response));
+    if (status !== "success" && may_fail !== true) throw new Error(failureOf(operations));
+  }
+  return response;
+}
+
+export function setRole(host: string, role: "regular" | "drained"): Promise<unknown> {
+  return call("PUT", path`/2/nodes/${host}/role?auto-promote=1`, role);
+}
+
+export function BackUpButton({ name, target = name }: { readonly name: string; readonly target?: string }) {
+  const backUp = () => call("POST", NATIVE + path`/databases/${target}/backup`);
+  return <Action label="Back up now" needs="operator" run={backUp} done={`${name} is backed up`} />;
+}

@@ -1,0 +1,195 @@
+import { useState } from "preact/hooks";
+
+import type { ConfigurationVersion, VersionDiff } from "#shared/contract/tarantool-orchestrator.ts";
+import { useQuery } from "#web/data/query-hooks.ts";
+import { capitalize, count, formatList } from "#web/data/formatting.ts";
+import { Action, withLossPreview } from "#web/components/action-button.tsx";
+import { Card, DefinitionList, Item, Loaded, Page } from "#web/components/page-layout.tsx";
+import { Badge, RelativeTime } from "#web/components/small-display-components.tsx";
+
+const API = "/api/v1";
+const CONFIG_TOPICS = [
+  "zones",
+  "weights",
+  "nodes",
+  "replicaSets",
+  "routers",
+  "shardings",
+  "configVersions",
+  "masters",
+];
+const KINDS: Readonly<Record<string, string>> = {
+  zones: "Zone",
+  nodes: "Node",
+  replicaSets: "Replica set",
+  routers: "Router",
+  shardings: "Sharding",
+  weights: "Distances between zones",
+};
+const VERSIONS_PER_PAGE = 5;
+
+type Content = Pick<ConfigurationVersion, "zones" | "nodes" | "replicasets">;
+
+function useData<T>(url: string | null, topics: readonly string[]) {
+  const { value, error } = useQuery<{ data: T }>(url && API + url, topics);
+  return { value: value?.data ?? null, error };
+}
+
+function useVersion(version: number) {
+  return useData<ConfigurationVersion>(version > 0 ? `/version/${version}?logins=masked` : null, []);
+}
+
+export function Configuration() {
+  const query = useData<VersionDiff>("/version/diff", CONFIG_TOPICS);
+  return (
+    <Page
+      title="Configuration"
+      about="Changes to zones, nodes and replica sets are staged. Databases follow them once they are applied."
+    >
+      <Loaded read={query}>{(diff) => <Versions {...diff} />}</Loaded>
+    </Page>
+  );
+}
+
+function Versions({ version, changes, warnings = [] }: VersionDiff) {
+  const [shown, setShown] = useState(VERSIONS_PER_PAGE);
+  const applied = useVersion(version).value;
+  const staged = {
+    zones: useData<Content["zones"]>("/zone", CONFIG_TOPICS).value ?? [],
+    nodes: useData<Content["nodes"]>("/registry/node?logins=masked", CONFIG_TOPICS).value ?? {},
+    replicasets: useData<Content["replicasets"]>("/replicaset?logins=masked", CONFIG_TOPICS).value ?? {},
+  };
+  const apply = changes.length > 0 && (
+    <Action
+      label="Apply"
+      kind="primary"
+      needs="admin"
+      ask={`Apply ${count(changes.length, "change")} as version ${version + 1}?`}
+      {...withLossPreview(() => ({ method: "POST", path: `${API}/version` }))}
+      done="The changes are applied"
+    >
+      <p>All databases follow the new version.</p>
+    </Action>
+  );
+  return (
+    <>
+      <div class="columns even">
+        <Card title="Applied" aside={version > 0 && <Badge tone="good">Version {version}</Badge>}>
+          {applied === null ? (
+            <p class="muted">{version === 0 && "No version yet."}</p>
+          ) : (
+            <Summary {...applied} />
+          )}
+        </Card>
+        <Card
+          title="Staged"
+          aside={
+            <Badge tone={changes.length > 0 ? "warn" : "quiet"}>
+              {changes.length > 0 ? count(changes.length, "change") : "The same"}
+            </Badge>
+          }
+        >
+          <Summary {...staged} />
+        </Card>
+      </div>
+      {changes.length > 0 && (
+        <Card title={`What version ${version + 1} would change`} aside={apply}>
+          <ul class="list">
+            {changes.map(({ what, id, op, fields }) => (
+              <Item
+                key={`${what} ${id}`}
+                title={`${KINDS[what] ?? what} ${nameIn(staged, what, id) ?? (applied && nameIn(applied, what, id)) ?? id}`}
+                about={fields.join(", ")}
+              >
+                <Badge tone="quiet">{capitalize(op)}</Badge>
+              </Item>
+            ))}
+          </ul>
+          {warnings.map((text) => (
+            <p key={text} class="note warn">
+              {capitalize(text)}
+            </p>
+          ))}
+        </Card>
+      )}
+      {version > 0 && (
+        <Card
+          title="Versions"
+          aside={
+            shown < version && (
+              <button type="button" onClick={() => setShown(shown + VERSIONS_PER_PAGE)}>
+                Show older
+              </button>
+            )
+          }
+        >
+          <ul class="list">
+            {Array.from({ length: Math.min(shown, version) }, (_, back) => (
+              <Version key={version - back} version={version - back} isApplied={back === 0} />
+            ))}
+          </ul>
+        </Card>
+      )}
+    </>
+  );
+}
+
+function nameIn({ zones, nodes, replicasets }: Content, what: string, id: string): string | undefined {
+  if (what === "zones") return zones.find((zone) => String(zone.id) === id)?.name;
+  if (what === "replicaSets") return Object.values(replicasets[id] ?? {})[0]?.name;
+  const node = nodes[id];
+  return node && `${node.name} on ${node.hostname}`;
+}
+
+function Summary({ zones, nodes, replicasets }: Content) {
+  const sets = Object.entries(replicasets).map(([id, set]) => {
+    const copies = Object.values(set);
+    return (
+      <div key={id}>
+        {copies[0]?.name}{" "}
+        <span class="muted">on {formatList(copies.map(({ hostname }) => hostname).toSorted())}</span>
+      </div>
+    );
+  });
+  return (
+    <DefinitionList
+      of={{
+        Zones: formatList(zones.map(({ name }) => name)) || "None",
+        Nodes: String(Object.keys(nodes).length),
+        "Replica sets": sets.length > 0 ? sets : "None",
+      }}
+    />
+  );
+}
+
+function Version({ version, isApplied }: { readonly version: number; readonly isApplied: boolean }) {
+  const { value, error } = useVersion(version);
+  const about = value && (
+    <>
+      <RelativeTime ms={value.created_at_ms} /> · {count(value.zones.length, "zone")},{" "}
+      {count(Object.keys(value.replicasets).length, "replica set")}
+      {value.restores !== undefined && ` · brings back version ${value.restores}`}
+    </>
+  );
+  return (
+    <Item title={`Version ${version}`} about={about ?? error}>
+      {isApplied && <Badge tone="good">Applied</Badge>}
+      {!isApplied && value && (
+        <Action
+          label="Roll back"
+          needs="admin"
+          ask={`Roll back to version ${version}?`}
+          {...withLossPreview(() => ({ method: "POST", path: `${API}/version/${version}/rollback` }))}
+          done={`Version ${version} is back`}
+        >
+          <p>
+            It is applied as a new version, and takes the place of what is staged. Writes go back to the
+            masters that it names. Databases that were created on the Databases page, or with{" "}
+            <code>muster databases create</code>, stay as they are.
+          </p>
+          <Summary {...value} />
+        </Action>
+      )}
+    </Item>
+  );
+}
