@@ -253,6 +253,7 @@ export class Reinitializer implements AsyncDisposable {
     const { supervisor, localState, engine, log, clearUpstream } = this.#deps;
     const { pendingRequest } = this;
     await this.#flush(signal);
+    signal.throwIfAborted();
     log.warn({ reason }, "reinitializing a database from its primary");
     // Whatever the outcome, the database is not a set member until it replicates from its primary again.
     await localState.change({ follows: null, promoted: null, renewedBy: pendingRequest?.job ?? null });
