@@ -42,7 +42,7 @@ export function weightCommands(zones: Command): void {
         await readModifyWrite(target, PATH, {
           method: "POST",
           read: parserOf(ZoneWeights),
-          make: (now) => {
+          make: (now: ZoneWeights) => {
             const put = (all: ZoneWeights, row: number, column: number): ZoneWeights => ({
               ...all,
               [row]: { ...all[row], [column]: value },

@@ -1,6 +1,6 @@
 import { isRecord } from "#shared/lib/json.ts";
 
-// JSON diff format of the live stream. The browser also loads this file, so it must not import anything.
+// JSON diff format of the live stream. The browser also loads this file, so it must not import TypeBox.
 
 /** Patches by key or index. Stored as pairs because a key may be `__proto__`. */
 type KeyedPatches = readonly (readonly [string | number, Patch])[];

@@ -1,4 +1,3 @@
-import type { RegistryNodeOptions } from "#agent/cluster/registry/options-and-defaults.ts";
 import { PlaintextPurge } from "./plaintext-login-purge.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -14,6 +13,13 @@ const LOG_TAIL_BYTES = 16 * 1024 * 1024;
 /** Interval between size measurements of a full registry, to detect that it has shrunk. */
 const MEASURE_MS = 60_000;
 
+interface Options {
+  readonly snapshotEntries: number;
+  readonly snapshotLogBytes: number;
+  readonly logTailEntries: number;
+  readonly fullBytes: number;
+}
+
 interface Deps {
   readonly core: Pick<Consensus, "appliedConfig">;
   readonly loop: Pick<ConsensusLoop, "do" | "ended">;
@@ -28,7 +34,7 @@ interface Deps {
 /** Takes registry snapshots and compacts the log, without blocking the consensus loop. */
 export class Snapshotter {
   readonly #deps: Deps;
-  readonly #options: RegistryNodeOptions;
+  readonly #options: Options;
   /** Entries and bytes applied since the last snapshot. */
   #entries = 0;
   #bytes = 0;
@@ -42,7 +48,7 @@ export class Snapshotter {
 
   constructor(
     deps: Deps,
-    options: RegistryNodeOptions & { readonly lastSnapshotBytes: number; readonly firstEntry: number },
+    options: Options & { readonly lastSnapshotBytes: number; readonly firstEntry: number },
   ) {
     this.#deps = deps;
     this.#plaintextPurge = new PlaintextPurge(deps, options);
