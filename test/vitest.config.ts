@@ -40,8 +40,8 @@ const agents = {
   testTimeout: 300 * SECONDS,
   hookTimeout: 300 * SECONDS,
 };
-/** Agent and database tests mostly wait, so three files run in parallel, after the CPU-bound tests. */
-const together = { maxWorkers: 3, sequence: { groupOrder: 1 } };
+/** Agent and database tests mostly wait, so four files run in parallel, after the CPU-bound tests. */
+const together = { maxWorkers: 4, sequence: { groupOrder: 1 } };
 /**
  * Test files that must run alone: they unmount file systems, use database leases that expire if agents start slowly, or
  * start nineteen agents.
@@ -71,8 +71,8 @@ const CLUSTER = "test/e2e/cluster/cluster.test.ts";
 export default defineConfig({
   root: new URL("..", import.meta.url).pathname,
   test: {
-    // By default, Vitest leaves one core idle.
-    maxWorkers: availableParallelism(),
+    // The extra worker uses the time that others spend waiting for fsync and sockets.
+    maxWorkers: availableParallelism() + 1,
     projects: [
       { test: { ...shared, name: "unit", include: ["test/unit/**/*.test.ts"], testTimeout: 90 * SECONDS } },
       {

@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { Type, type TSchema } from "typebox";
 import { Value } from "typebox/value";
 
@@ -70,7 +70,7 @@ const Line = Type.Tuple([Type.Number(), Type.Tuple([Type.Number(), Type.Number()
 const Pair = Type.Tuple([Type.Integer(), Anything]);
 
 let cluster: GanetiCluster;
-beforeAll(async () => {
+beforeEach(async () => {
   cluster = await GanetiCluster.start();
   const nics = [{}];
   const spec = { __version__: 1, mode: "create", instance_name: "web", os_type: "dummy+one", nics };
@@ -78,7 +78,7 @@ beforeAll(async () => {
   const made = await send("POST", "/2/instances", { ...spec, disk_template: "file", disks });
   await cluster.job(made.answer);
 });
-afterAll(() => cluster[Symbol.asyncDispose]());
+afterEach(() => cluster[Symbol.asyncDispose]());
 
 const send = (method: Recording["method"], path: string, body?: unknown) =>
   cluster.request({ method, path, user: "writer", body });

@@ -3,7 +3,7 @@ import { createServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 
-import { afterAll, beforeAll, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { CliError } from "#agent/cli/api-client.ts";
 import { musterCommand } from "#agent/cli/root-command.ts";
@@ -36,7 +36,8 @@ async function muster(line: string): Promise<void> {
   await musterCommand().parseAsync([...line.split(" ").slice(1), "--url", url], { from: "user" });
 }
 
-beforeAll(async () => {
+beforeEach(async () => {
+  recordedCalls = null;
   cluster = await GanetiCluster.start();
   const { registry, passwords } = cluster.api;
   server = createServer((request, response) => {
@@ -105,7 +106,7 @@ beforeAll(async () => {
     enableServices: remedies.enableServices({ name: "batch", id: batch?.id ?? 0 }, "worker"),
   };
 });
-afterAll(async () => {
+afterEach(async () => {
   server.close();
   server.closeAllConnections();
   await cluster[Symbol.asyncDispose]();
@@ -113,22 +114,28 @@ afterAll(async () => {
 
 const NAMES = Object.keys(remedies) as (keyof typeof remedies)[];
 
-test.each(NAMES)("%s: the CLI command makes the same calls as the button", async (name) => {
-  const { command, action } = all[name];
-  recordedCalls = [];
-  const end = await muster(command).catch((error: unknown) => {
-    if (error instanceof CliError) return error.message;
-    throw error;
-  });
-  expect(recordedCalls, String(end)).toEqual(action.calls.map(({ may_fail: _goesOn, ...made }) => made));
+test("each remedy's CLI command makes the same calls as its button", async () => {
+  for (const name of NAMES) {
+    const { command, action } = all[name];
+    recordedCalls = [];
+    const end = await muster(command).catch((error: unknown) => {
+      if (error instanceof CliError) return error.message;
+      throw error;
+    });
+    expect(recordedCalls, `${name}: ${String(end)}`).toEqual(
+      action.calls.map(({ may_fail: _goesOn, ...made }) => made),
+    );
+  }
 });
 
-test.each(NAMES)("%s is offered to operators if and only if the API permits it", async (name) => {
-  const { role, calls } = all[name].action;
-  for (const { method, path, body } of calls) {
-    const response = await send(method, path, JSON.stringify(body) ?? "", basic("otto", "mend"));
-    expect(response.statusCode === 403, response.body).toBe(role === "admin");
-    expect([400, 401, 404], response.body).not.toContain(response.statusCode);
+test("a remedy is offered to operators if and only if the API permits it", async () => {
+  for (const name of NAMES) {
+    const { role, calls } = all[name].action;
+    for (const { method, path, body } of calls) {
+      const response = await send(method, path, JSON.stringify(body) ?? "", basic("otto", "mend"));
+      expect(response.statusCode === 403, `${name}: ${response.body}`).toBe(role === "admin");
+      expect([400, 401, 404], `${name}: ${response.body}`).not.toContain(response.statusCode);
+    }
   }
 });
 
