@@ -1,4 +1,4 @@
-// Runs before the agent loads and must work on any Node version. See own-node.js.
+// Checks the Node version before the agent loads, so it must work on any version. See own-node.js.
 import { nodeComplaint } from "./own-node.js";
 
 const complaint = nodeComplaint(process.versions.node);

@@ -101,7 +101,7 @@ function nameProcess(): void {
   try {
     writeFileSync("/proc/self/comm", "muster");
   } catch {
-    // Without /proc, the name is not visible anyway.
+    // Without /proc, the process name is not visible anyway.
   }
 }
 

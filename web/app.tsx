@@ -30,7 +30,7 @@ import { Icon, type IconName } from "./components/icon.tsx";
 interface Section {
   readonly name: string;
   readonly icon: IconName;
-  /** The section's pages by first route segment, main page first. Each receives the second segment. */
+  /** A dashboard section's pages by first route segment, main page first. Each receives the second segment. */
   readonly pages: Readonly<Record<string, (name: string) => ComponentChildren>>;
 }
 

@@ -4,7 +4,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { versionKey, type Change } from "#shared/registry/state.ts";
 
 const DEADLINE_CHECK_MS = 100;
-/** Waiters resumed per event loop turn. Responses are costly, and 5000 at once would stall consensus. */
+/** Blocking reads resumed per event loop turn. Responses are costly, and 5000 at once would stall consensus. */
 const WAKE_BATCH_SIZE = 8;
 
 interface Waiter {

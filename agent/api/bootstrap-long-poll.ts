@@ -64,7 +64,7 @@ export class BootstrapWaiters implements Disposable {
   }
 
   /**
-   * Resolves when the state's name differs from `known`, on timeout, or when the server closes. Rejects with
+   * Resolves when the bootstrap state's name differs from `known`, on timeout, or when the server closes. Rejects with
    * `overloaded` or the signal's reason.
    */
   async waitForChange(

@@ -32,7 +32,7 @@ export function withLossReview(deps: Deps, jobs: Jobs): { readonly commands: Com
   };
 }
 
-/** Resolves when the write may go ahead. */
+/** Runs a write's dry run or data loss check, and resolves if the write may go ahead. */
 async function review(deps: Deps, intent: Intent, { review: mode, signal }: WriteContext): Promise<void> {
   await deps.registry.readBarrier({ timeoutMs: BARRIER_MS_MAX, ...(signal && { signal }) });
   const { losses, refusal } = await forecastWithReports(deps, intent);
@@ -43,7 +43,7 @@ async function review(deps: Deps, intent: Intent, { review: mode, signal }: Writ
   throw new AppError("change_refused", { what: "make this change without losing data", reason });
 }
 
-/** A first pass finds the databases whose reports matter, so that only their hosts are asked. */
+/** Forecasts data loss. A first pass finds the relevant databases, so only their hosts are asked for reports. */
 async function forecastWithReports({ queries, registry, clock }: Deps, intent: Intent): Promise<Forecast> {
   const run = (statusOf: (node: string) => EngineStatus | undefined): Forecast => {
     const clusterView = { registry: registry.state, membership: queries.membership };

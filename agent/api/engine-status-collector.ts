@@ -9,7 +9,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
 
-/** Slightly longer than a host's own timeout for a hung database. */
+/** Timeout for querying a host; slightly longer than the host's own timeout for a hung database. */
 const QUERY_TIMEOUT_MS = 2500;
 
 interface Deps {
@@ -26,7 +26,7 @@ export class EngineStatusCollector {
     this.#deps = deps;
   }
 
-  /** Returns the statuses of the hosts that respond in time. Never rejects. */
+  /** Returns the database statuses from the hosts that respond in time. Never rejects. */
   async of(peers: Iterable<MemberId>): Promise<ReadonlyMap<MemberId, readonly EngineStatus[]>> {
     const responses = new Map<MemberId, readonly EngineStatus[]>();
     await this.#settleWithTimeout(

@@ -31,7 +31,7 @@ export interface Principal {
   readonly basicReadsOnly?: true;
   /** The user comes from a file on this host, not from the registry. */
   readonly hostOnly?: true;
-  /** Absent for callers that need no credentials. */
+  /** The login that the caller authenticated with. Absent for callers that need no credentials. */
   readonly login?: Login;
   /** Id of the login token used instead of a password. */
   readonly token?: string;
@@ -138,9 +138,9 @@ export interface Queries {
   status(): ReturnType<Registry["status"]>;
   /** Returns the cluster's other live incarnation during a split brain, otherwise null. */
   split(): Split | null;
-  /** If absent, no database status is available. */
+  /** Queries hosts about their databases. If absent, no database status is available. */
   readonly engines?: EngineQueries;
-  /** If absent, no database backups are listed. */
+  /** Lists the hosts' database backups. If absent, none are listed. */
   readonly databaseBackups?: DatabaseBackups;
   /** Status of the registry backups; absent if none are taken. */
   readonly backups?: BackupHealth;
@@ -152,13 +152,13 @@ export interface Queries {
  */
 export interface Jobs {
   /**
-   * Returns the job id after its immediate steps have run. Failures of the work are recorded in the job. Rejects like
-   * `Commands.submit`, or with `overloaded` if too many jobs are active.
+   * Submits a job and returns its id after its immediate steps have run. Failures of the work are recorded in the job.
+   * Rejects like `Commands.submit`, or with `overloaded` if too many jobs are active.
    */
   submit(spec: JobSpec, context: WriteContext): Promise<number>;
   /**
-   * Returns `canceled`, `canceling` while hosts still run its tasks, or a finished job's final status. Rejects with
-   * `not_found`.
+   * Cancels a job. Returns `canceled`, `canceling` while hosts still run its tasks, or a finished job's final status.
+   * Rejects with `not_found`.
    */
   cancel(id: number, context: WriteContext): Promise<JobStatus>;
   /**

@@ -20,13 +20,13 @@ export class IndexStamps {
     this.#incarnation = deps.incarnation;
   }
 
-  /** Returns printable ASCII without quotes, or null while the cluster is unknown. */
+  /** Formats `CLUSTER-INCARNATION-INDEX` in printable ASCII without quotes; null while the cluster is unknown. */
   stamp(index: number): string | null {
     const name = this.#name();
     return name === null ? null : `${name}-${index}`;
   }
 
-  /** Extracts a stamp's index, ignoring any `.suffix`. Null if malformed or from another cluster or incarnation. */
+  /** The log index in `CLUSTER-INCARNATION-INDEX[.suffix]`; null if malformed or cluster or incarnation differ. */
   indexOf(stamp: string): number | null {
     const name = this.#name();
     if (name === null || !stamp.startsWith(`${name}-`)) return null;

@@ -90,7 +90,7 @@ function setFreshnessHeaders(
   reply: FastifyReply,
   { registry, queries }: StateDeps,
 ): void {
-  // Captured before the handler ran, so the body is at least this recent.
+  // The registry index was captured before the handler ran, so the body is at least this recent.
   reply.header("x-muster-index", request.readIndex);
   const { leader, ageMs } = registry.status();
   if (leader !== null) reply.header("x-muster-leader", leaderName(queries, leader));
@@ -101,7 +101,7 @@ function setFreshnessHeaders(
 /** Delays reads until their consistency and blocking options are satisfied. */
 export class ReadCoordinator implements Disposable {
   readonly #deps: Deps & { readonly waiters: ChangeWaiters };
-  /** Limits the requests waiting for an index or a change. */
+  /** Limits the number of reads waiting for a log index or a registry change. */
   readonly #waitSlots = new FairShareLimiter(INDEX_WAITERS_MAX);
   /** A separate limit for read barriers, which finish quickly. */
   readonly #barrierSlots = new FairShareLimiter(INDEX_WAITERS_MAX);
@@ -118,7 +118,7 @@ export class ReadCoordinator implements Disposable {
     this.#deps.waiters[Symbol.dispose]();
   }
 
-  /** Rejects with `quorum_lost`, `index_not_reached`, `overloaded`, `not_in_cluster`, or on client disconnect. */
+  /** A waiting read fails on `quorum_lost`, `index_not_reached`, `overloaded`, `not_in_cluster` or disconnect. */
   async waitUntilReadable(
     readOptions: ReadOptions,
     scope: ReadScope | null,

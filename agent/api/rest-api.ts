@@ -88,7 +88,7 @@ export class RestApi {
     };
   }
 
-  /** Builds the named servers in advance. Rejects if a route declares no `gate`. */
+  /** Builds the named API servers in advance. Rejects if a route declares no access rule (`gate`). */
   async ready(names: readonly ServerName[] = ["native"]): Promise<void> {
     for (const name of names) await this.#server(name);
   }
@@ -107,7 +107,7 @@ export class RestApi {
     );
   };
 
-  /** Completes blocked requests with the current state and ends streams. */
+  /** Closes the API: completes blocked requests with the current state and ends streams. */
   async close(): Promise<void> {
     this.#disposables.dispose();
     await Promise.allSettled(this.#servers.values().map(async (instance) => (await instance).close()));

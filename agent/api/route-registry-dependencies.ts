@@ -8,7 +8,7 @@ export type ReadScope =
   | { readonly kind: "topics"; readonly topics: readonly Topic[]; readonly hasLiveData: boolean }
   | { readonly kind: "record"; readonly topic: Topic; readonly id: string };
 
-/** Returns null for routes that declare no registry data. */
+/** Returns the registry data that a request reads; null if its route declares none. */
 export function readScopeOf({ routeOptions, params }: FastifyRequest): ReadScope | null {
   const { shows } = routeOptions.config;
   if (shows === undefined) return null;
@@ -18,18 +18,18 @@ export function readScopeOf({ routeOptions, params }: FastifyRequest): ReadScope
   return { kind: "record", topic, id: (params as Readonly<Record<string, string>>)[param] ?? "" };
 }
 
-/** Returns the keys under which changes to this data are published. */
+/** Returns the keys under which changes to a read's registry topics or record are published. */
 export function watchedNames(scope: ReadScope): readonly string[] {
   return scope.kind === "topics" ? scope.topics : [versionKey(scope.topic, scope.id)];
 }
 
-/** Returns an upper bound for the index of the data's last change. For a missing record, uses its topic's. */
+/** Returns an upper bound for the log index of a read's last data change; for a missing record, its topic's. */
 export function lastChange(state: Readonly<RegistryState>, scope: ReadScope): number {
   if (scope.kind === "topics") return Math.max(...scope.topics.map((topic) => state.topicVersions[topic]));
   return versionOfRecord(state, scope) ?? state.topicVersions[scope.topic];
 }
 
-/** Returns the version that fully determines the response, or null if there is none. */
+/** Returns the registry version that fully determines the response, for its ETag; null if there is none. */
 export function etagVersionOf(state: Readonly<RegistryState>, scope: ReadScope): number | null {
   if (scope.kind === "record") return versionOfRecord(state, scope);
   return scope.hasLiveData ? null : lastChange(state, scope);

@@ -32,7 +32,7 @@ interface Deps {
 
 export interface ListenerOptions {
   readonly listen: readonly ApiListener[];
-  /** Needed for https only. */
+  /** The API's TLS certificate and key; needed only for HTTPS listeners. */
   readonly tls: TlsIdentity | null;
   /** Returns the host addresses to report for a wildcard listener. If there are none, loopback is reported. */
   readonly hostAddresses: () => readonly string[];
@@ -113,7 +113,7 @@ export class Listeners {
     return outside.length > 0 ? outside : this.#urls((family) => [family === 4 ? "127.0.0.1" : "::1"]);
   }
 
-  /** `addressesOf` expands the wildcard address of an IP family. */
+  /** Returns the TCP listeners' URLs. `addressesOf` expands the wildcard address of an IP family. */
   #urls(addressesOf: (family: 4 | 6) => readonly string[]): readonly string[] {
     return this.#servers.flatMap(({ server, listen }) => {
       if (listen.type === "unix") return [];
@@ -154,7 +154,7 @@ export class Listeners {
    */
   async close(deadlineMs: number): Promise<void> {
     this.#closing = true;
-    // No restart follows, so this run handles the held requests.
+    // No agent restart follows, so these listeners serve the requests that were held for it.
     this.#next?.resolve(this);
     this.#next = null;
     for (const response of this.#running) closeAfter(response);

@@ -22,7 +22,7 @@ try { fs.rmdirSync(fs.mkdtempSync(directory + "/.muster-probe-")); } catch (erro
 export async function checkBackupPath(path: string, dataDir: string): Promise<readonly string[]> {
   const caller = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 };
   const owner = await stat(dataDir).catch(() => null);
-  // The service manager creates the data directory.
+  // A missing data directory is not an error: the service manager creates it.
   if (owner === null && isUnder(path, dataDir)) return [];
   const { uid, gid } = owner ?? caller;
   const directory = new BackupDirectory({ path, dataDir });

@@ -3,7 +3,7 @@ import { hasPrivateKey } from "#shared/lib/mask-secrets.ts";
 import { CliError } from "./api-client.ts";
 import { readText } from "./read-text-file.ts";
 
-/** File size limit. The API accepts 65,536 characters, each of up to three bytes. */
+/** Size limit of SSH key and user data files. The API accepts 65,536 characters, each of up to three bytes. */
 const FILE_BYTES_MAX = 256 * 1024;
 /** A line of authorized_keys: options may precede the key type. */
 const PUBLIC_KEY = /(?:^|[ \t])(?:sk-)?(?:ssh|ecdsa|rsa)-[\w.@-]+[ \t]+AAAA/;

@@ -26,7 +26,7 @@ interface Review {
   readonly path: string;
   readonly body?: unknown;
   readonly headers?: Readonly<Record<string, string>>;
-  /** The command's --force, where that means "accept the loss". */
+  /** The command's --force flag, where it means "accept the data loss". */
   readonly force?: true | undefined;
   /** Additional warnings to print before the confirmation prompt. */
   readonly notes?: readonly string[];
@@ -36,7 +36,7 @@ interface Review {
 
 /** Thrown to end a `--dry-run` command successfully. */
 export class DryRunExit extends Error {
-  /** The output for `--json`. */
+  /** The dry run's predicted losses, printed with `--json`. */
   readonly value: Losses;
 
   constructor(value: Losses) {

@@ -64,7 +64,7 @@ export function clientCommand(parent: Command, name: string, description: string
   return withConnection(parent.command(name).description(description));
 }
 
-/** Like `clientCommand`, for the subcommand that runs when none is named. */
+/** Adds a subcommand that calls an agent and runs by default when none is named. */
 export function defaultCommand(parent: Command, name: string, description: string): Command {
   return withConnection(parent.command(name, { isDefault: true }).description(description));
 }

@@ -86,8 +86,8 @@ function withFollowOptions(command: Command, linesMax: number): Command {
 }
 
 /**
- * Calls `poll` once, or repeatedly with `--follow`. `poll` returns whether more data is waiting. After the first
- * success, an unreachable agent or host is retried.
+ * Polls for events or logs once, or repeatedly with `--follow`. `poll` returns whether more data is waiting. After the
+ * first success, an unreachable agent or host is retried.
  */
 async function repeat(options: FollowOptions, poll: (target: Target) => Promise<boolean>): Promise<void> {
   const target = await targetOf(options);

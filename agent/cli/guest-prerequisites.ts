@@ -10,7 +10,7 @@ import { isUnder } from "#shared/lib/file-path-checks.ts";
 
 import { printLine } from "./terminal-output.ts";
 
-/** The fields of a `systems` entry that the config check reads. */
+/** The fields that the config check reads from an entry of the agent's `systems` setting. */
 export interface SystemFiles {
   readonly name?: string;
   readonly kind?: string;

@@ -34,7 +34,7 @@ const jobId = wholeNumber(1, Number.MAX_SAFE_INTEGER);
 
 /** Thrown to end a `--no-wait` command successfully once its job is submitted. */
 export class NoWaitExit extends Error {
-  /** The output for `--json`. */
+  /** What a `--no-wait` command prints with `--json`. */
   readonly value: object;
 
   constructor(value: object, text: string) {

@@ -42,7 +42,7 @@ export async function writeOrchestrator(
   await callOrchestrator(target, method, path, () => true, body);
 }
 
-/** Reads a record and writes back the result of `make`, retrying if the record changed concurrently. */
+/** Reads a record through the API, transforms it and writes it back, retrying if it changed concurrently. */
 export async function readModifyWrite<T>(
   target: Target,
   path: string,

@@ -51,7 +51,7 @@ function cellsOfJson(text: string): readonly Cell[] {
   );
 }
 
-/** Extracts the weights from a request body, a full API response or a bare object. */
+/** Extracts the zone weights from a request body, a full API response or a bare object. */
 function unwrapped(json: unknown): unknown {
   if (typeof json !== "object" || json === null) return json;
   if ("weights" in json) return json.weights;
@@ -59,7 +59,7 @@ function unwrapped(json: unknown): unknown {
 }
 
 function cellsOfTable(text: string): readonly Cell[] {
-  const [, named, body = text] = /^sep=([\t;,])\n([^]*)$/i.exec(text) ?? []; // Spreadsheet separator hint.
+  const [, named, body = text] = /^sep=([\t;,])\n([^]*)$/i.exec(text) ?? []; // A spreadsheet's first line may name the column separator, as in `sep=;`.
   const [line = ""] = /^.*[\t;,].*$/m.exec(body.replaceAll(/"[^"]*"/g, "")) ?? [];
   const separator = named ?? ["\t", ";", ","].find((sign) => line.includes(sign)) ?? " {2,}";
   const rows = rowsOf(body, separator).filter((row) => row.some((cell) => cell !== ""));

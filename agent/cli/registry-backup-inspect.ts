@@ -12,7 +12,7 @@ import {
 } from "#shared/contract/registry-backup-format.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
-/** A backup's contents, excluding secrets. */
+/** A summary of a registry backup's contents, excluding secrets. */
 interface BackupSummary {
   readonly file: string;
   /** Why the backup is unusable, or null if it is intact. `content` is set if and only if this is null. */

@@ -24,7 +24,7 @@ interface Replica {
   readonly uri: string;
   /** `off` means that the node belongs to the replica set but neither replicates nor serves clients. */
   readonly role: "master" | "replica" | "off";
-  /** Null if the node is unreachable. */
+  /** The database node's status; null if it is unreachable. */
   readonly status: string | null;
   readonly total_rps: number | null;
   /** The configuration version that the node has applied; null if none or unknown. */

@@ -73,7 +73,7 @@ export interface Config {
     /** Whether elastic clusters that still have policies or receivers can be deleted. */
     readonly deletesInUse: boolean;
   };
-  /** File paths; null if not configured. */
+  /** Paths of the Ganeti API's users file and of the secret for moves between clusters; null if not configured. */
   readonly ganeti: { readonly users: string | null; readonly domainSecret: string | null };
   readonly openstack: { readonly identity: boolean };
 }

@@ -8,7 +8,7 @@ import type { SettingKey } from "./schema.ts";
 
 /** Default ports of Redis Sentinel and of Redis Enterprise's Sentinel-compatible service. */
 const SENTINEL_PORTS = [26_379, 8001];
-/** Patroni's default port. */
+/** Default port for database health checks, the same as Patroni's. */
 const HEALTH_PORT = 8008;
 
 export function withDefaultListeners(config: Config, given: EffectiveSettings): Config {
@@ -45,8 +45,8 @@ export function withDefaultListeners(config: Config, given: EffectiveSettings): 
 }
 
 /**
- * Returns the API's addresses plus loopback. If the API is already on loopback, nothing is added, because several
- * agents may share a machine.
+ * Returns the database proxy's default addresses: the API's plus loopback. If the API is already on loopback, nothing
+ * is added, because several agents may share a machine.
  */
 function defaultProxyAddresses({ listen }: Config["api"]): readonly string[] {
   const addresses = [...new Set(listen.flatMap((at) => (at.type === "tcp" ? [at.address] : [])))];

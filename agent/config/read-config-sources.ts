@@ -92,7 +92,7 @@ function readFile(path: string, optional: boolean): Source {
   const parsed = saved.value;
   if (!isRecord(parsed)) return invalid("must hold one JSON object");
   for (const [key, value] of flatten(parsed)) {
-    if (value === null || (value === "" && isSetting(key) && !isList(key))) continue; // Treat an unfilled template value as unset.
+    if (value === null || (value === "" && isSetting(key) && !isList(key))) continue; // Treat a null or empty setting, as left by an unfilled template, as unset.
     const origin = `${path}: \`${key}\``;
     if (isSetting(key)) {
       const typed = typeof value === "string" && !isList(key) ? fromText(key, value) : value;

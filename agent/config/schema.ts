@@ -10,7 +10,7 @@ const LIST_ITEMS_MAX = 32;
 interface Setting {
   readonly kind: "text" | "list" | "integer" | "choice" | "json";
   readonly schema: TSchema;
-  /** One line for `--help` and the manual. */
+  /** One-line description of the setting for `--help` and the manual. */
   readonly description: string;
   /** Default value. Undefined if resolve-config.ts computes the default or the setting is optional. */
   readonly fallback?: string | number | readonly unknown[];
@@ -278,12 +278,12 @@ export type SettingKey = keyof typeof TABLE;
 export const SETTINGS: Readonly<Record<SettingKey, Setting>> = TABLE;
 export const SETTING_KEYS = Object.keys(TABLE) as SettingKey[];
 
-/** `log.level` → `MUSTER_LOG_LEVEL`. */
+/** Returns a setting's environment variable: `log.level` → `MUSTER_LOG_LEVEL`. */
 export function variableOf(key: string): string {
   return `MUSTER_${key.replaceAll(".", "_").toUpperCase()}`;
 }
 
-/** `log.level` → `--log-level`. */
+/** Returns a setting's command-line flag: `log.level` → `--log-level`. */
 export function flagOf(key: string): string {
   return `--${key.replaceAll(/[._]/g, "-")}`;
 }

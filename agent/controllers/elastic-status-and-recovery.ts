@@ -16,9 +16,9 @@ import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Minimum interval between node checks while no node operation is in progress. */
+/** Minimum interval between checks of elastic cluster nodes while no node operation is in progress. */
 const IDLE_INTERVAL_MS = 1000;
-/** Operations that complete within this window are handled in one batch. */
+/** Operations on elastic cluster nodes that complete within this window are handled in one batch. */
 const DEBOUNCE_MS = 20;
 const RECOVERIES_MAX = 32;
 
@@ -37,11 +37,11 @@ export class ElasticClusterController implements Controller {
   readonly #deps: Deps;
   readonly #seen = new Map<string, NodeObservation>();
   #isDue = true;
-  /** Whether a node's status can change merely because time passes. */
+  /** Whether an elastic cluster node's status can change merely because time passes. */
   #hasPendingTimeout = true;
   #lastCheck = { at: "", ms: -Infinity };
   #isChanging = false;
-  /** Null while this agent is not the leader. */
+  /** Schedules another run of this controller. Null while this agent is not the leader. */
   #runAgain: ControllerView["runAgain"] | null = null;
 
   constructor(deps: Deps) {
@@ -53,7 +53,7 @@ export class ElasticClusterController implements Controller {
     });
   }
 
-  /** Schedules a check, since an operation that an action waits for may have completed. */
+  /** Schedules a check of elastic cluster nodes, since an operation that an action awaits may have completed. */
   #handleChange(): void {
     this.#isDue = true;
     if (this.#runAgain !== null && hasBusyNodes(this.#deps.registry.state)) this.#runAgain(DEBOUNCE_MS);
@@ -85,7 +85,7 @@ export class ElasticClusterController implements Controller {
     const live = new Set(liveJobs(state).map(({ ops }) => ops[0]?.params["id"] as string));
     const all = evaluateNodes(clusterView, this.#seen, { nowMs, live });
     this.#hasPendingTimeout = all.needsRecheck;
-    // Nodes that do not fit in one command are picked up by the next run.
+    // Elastic cluster nodes that do not fit in one command are picked up by the controller's next run.
     const finished = all.finished.slice(0, ELASTIC_CLUSTER_NODES_MAX);
     const found = all.found.slice(0, ELASTIC_CLUSTER_NODES_MAX);
     const nodeUpdates: Command[] = [
@@ -119,7 +119,7 @@ export class ElasticClusterController implements Controller {
     return jobCommand(spec, { name: "agent" });
   }
 
-  /** Never rejects. A later run retries if the commit fails. */
+  /** Submits elastic cluster commands. Never rejects: a later run retries if the commit fails. */
   async #submit(commands: readonly Command[], runAgain: (inMs: number) => void): Promise<void> {
     const { registry, log } = this.#deps;
     this.#isChanging = true;

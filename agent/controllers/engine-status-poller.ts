@@ -6,10 +6,10 @@ const POLL_INTERVAL_MS = 1000;
 const CONCURRENT_QUERIES_MAX = 32;
 
 interface HostQuery {
-  /** Start time of the latest query. */
+  /** Start time of the latest query for a host's database status. */
   sinceMs: number;
   isInFlight: boolean;
-  /** Start time of the latest finished query, whether or not it got a response. */
+  /** Start time of the latest finished database status query, whether or not it got a response. */
   endedSinceMs: number;
   response: { readonly sinceMs: number; readonly engines: ReadonlyMap<string, EngineStatus> } | null;
 }
@@ -24,7 +24,7 @@ export class EngineStatusPoller {
     this.#reports = reports;
   }
 
-  /** Queries a host in the background, unless it was just queried or too many queries are in flight. */
+  /** Queries a host's database status in the background, unless just done or too many queries are in flight. */
   poll(peer: MemberId, nowMs: number, everyMs = POLL_INTERVAL_MS, onResponse: () => void = () => {}): void {
     const known = this.#hosts.get(peer);
     if (known !== undefined && (known.isInFlight || nowMs - known.sinceMs < everyMs)) return;
@@ -47,12 +47,12 @@ export class EngineStatusPoller {
     return response.engines.get(node)?.report ?? null;
   }
 
-  /** Returns true until a query started at or after `afterMs` has finished. */
+  /** Returns true until a query for the host's database status, started at or after `afterMs`, has finished. */
   isPending(peer: MemberId, afterMs: number): boolean {
     return (this.#hosts.get(peer)?.endedSinceMs ?? -Infinity) < afterMs;
   }
 
-  /** Never rejects. */
+  /** Queries a host for the status of its databases and caches the response. Never rejects. */
   async #query(peer: MemberId, query: HostQuery, onResponse: () => void): Promise<void> {
     try {
       const engines = await this.#reports.of(peer);

@@ -9,7 +9,7 @@ import { canDetectFailures } from "./can-detect-failures.ts";
 
 /** How long a failed member must be alive before its mark is cleared, so a flapping one stays failed. */
 const RECOVERY_MS = 5000;
-/** Cap on the elapsed time counted per run. A longer gap means that the leader itself stalled. */
+/** Cap on the time added to a member's outage or recovery per run. A longer gap means the leader stalled. */
 const STEP_MS_MAX = 1000;
 /** Limit on concurrent commits of `failed` marks, since a whole site can go down at once. */
 const MARKS_MAX = 16;

@@ -21,10 +21,10 @@ export class FailoverTracker {
   retryAtMs = 0;
   nextElectionAtMs = 0;
   #mark: number;
-  /** Number of consecutive elections at short intervals, and the time of the last one. */
+  /** Number of consecutive primary elections at short intervals, and the time of the last one. */
   #rapidElections = 0;
   #lastElectionMs = -Infinity;
-  /** This leader's last release of the role: the resulting mark, the Raft term and the lease expiry. */
+  /** This leader's last release of a primary or instance: the record's new mark, Raft term and lease expiry. */
   #release: { readonly mark: number; readonly term: number; endsMs: number | null } | null = null;
 
   constructor(mark: number, nowMs: number) {
@@ -34,8 +34,8 @@ export class FailoverTracker {
   }
 
   /**
-   * @param mark The primary's term. Without a primary, the negated configuration version, because the set may have had
-   *   one between two versions.
+   * @param mark Identifies the tracked record's state: the primary's term or, without a primary, the negated
+   *   configuration version, because the replica set may have had one between two versions.
    */
   observe(mark: number, nowMs: number): void {
     if (this.#mark === mark) return;
@@ -44,7 +44,7 @@ export class FailoverTracker {
     this.provenMs = nowMs;
   }
 
-  /** Records a committed release that this agent submitted as leader in `term`. */
+  /** Records a committed release of a primary or instance that this agent submitted as leader in `term`. */
   recordRelease(mark: number, term: number): void {
     this.#release = { mark, term, endsMs: null };
   }
@@ -62,7 +62,7 @@ export class FailoverTracker {
     return Math.min(this.sinceMs + leaseMs, provenMs ?? Infinity);
   }
 
-  /** Records an election and delays the next one, unless this is the first after a stable period. */
+  /** Records a primary election and delays the next one, unless this is the first after a stable period. */
   recordElection(nowMs: number): void {
     const isLate = nowMs - this.#lastElectionMs >= STABLE_AFTER_MS;
     this.#rapidElections = isLate ? 0 : this.#rapidElections + 1;

@@ -90,7 +90,7 @@ export class InstanceFailoverController implements Controller {
     this.#aborting.add(uuid);
     void this.#deps.registry
       .submit({ type: "instance.stays", uuid, migration: migration.index }, { by: "agent" })
-      .catch(() => undefined) // The next run retries.
+      .catch(() => undefined) // The controller's next run retries aborting the migration.
       .finally(() => this.#aborting.delete(uuid));
   }
 
@@ -135,12 +135,12 @@ export class InstanceFailoverController implements Controller {
     });
   }
 
-  /** Never rejects. */
+  /** Commits the release or placement of an instance. Never rejects. */
   async #commit(command: HostCommand, done: (index: number) => void): Promise<void> {
     const { log, registry } = this.#deps;
     try {
       const { index, result } = await registry.submit(command, { by: "agent" });
-      // Rejected because the record changed. The next run sees the new state.
+      // The instance's record changed; the next run sees the new state.
       if (!result.ok) return;
       const text =
         command.type === "instance.place"

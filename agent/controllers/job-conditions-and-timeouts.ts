@@ -19,7 +19,7 @@ type Expiry = CommandOf<"job.expire"> | CommandOf<"job.report">;
 interface ObservedStep {
   readonly turn: number;
   readonly sinceMs: number;
-  /** Last time that all hosts the step waits for were alive. */
+  /** Last time that all hosts the job step waits for were alive. */
   lastAliveMs: number;
 }
 
@@ -28,7 +28,7 @@ interface ObservedStep {
  * tasks wait for the host to reboot.
  */
 const FAIL_FAST_TASKS: readonly string[] = [SWITCHOVER_TASK];
-/** How long a fail-fast task waits for a restarting agent. */
+/** How long a task that fails once its host is lost, such as a switchover, waits for a restarting agent. */
 const FAIL_FAST_GRACE_MS = 3000;
 
 /**
@@ -45,7 +45,7 @@ export class JobController implements Controller {
     this.#deps = deps;
   }
 
-  /** Submits one change at a time. Later runs handle the rest. */
+  /** Advances or expires jobs, submitting one change at a time. Later runs handle the rest. */
   run({ state, nowMs, alive }: ClusterView): void {
     const live = liveJobs(state);
     for (const id of this.#seen.keys()) if (!live.some((job) => job.id === id)) this.#seen.delete(id);
@@ -89,7 +89,7 @@ export class JobController implements Controller {
   }
 }
 
-/** Returns the current step's timeout in milliseconds, or null if the step is not waiting. */
+/** Returns the timeout of a job's current step in milliseconds, or null if the step is not waiting. */
 function timeoutOf(job: Job): number | null {
   const step = awaitedStep(job);
   if (step?.do === "pause") return step.ms;

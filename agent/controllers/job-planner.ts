@@ -15,7 +15,7 @@ import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { PlacementLock } from "./placement-lock.ts";
 
-/** First rules level that can plan several orders in one log entry. */
+/** First registry rules level at which one log entry can hold several job plans. */
 const BATCH_PLANNING_LEVEL = 3;
 /**
  * After this many conflicts with concurrent changes, plans are submitted without preconditions. Their commands are
@@ -40,7 +40,7 @@ export class Planner implements Controller {
   readonly #placementLock: PlacementLock;
   #isChanging = false;
   #conflicts = 0;
-  /** Null while this agent is not the leader. */
+  /** Schedules another run of the job planner. Null while this agent is not the leader. */
   #runAgain: ControllerView["runAgain"] | null = null;
 
   constructor(deps: Deps) {
@@ -87,7 +87,7 @@ export class Planner implements Controller {
     await this.#submit({ type: "job.plan", id, turn, steps: [{ do: "fail", error: why }] });
   }
 
-  /** Returns the command's refusal, or null. Never rejects: a later run retries a failed commit. */
+  /** Submits job plans and returns the refusal, or null. Never rejects: a later run retries a failed commit. */
   async #submit(
     command: CommandOf<"job.plan"> | CommandOf<"job.plans">,
     expect?: Expectation,

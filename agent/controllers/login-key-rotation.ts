@@ -42,7 +42,7 @@ export class LoginEncryption implements Controller {
   #failures = 0;
   #notBeforeMs = 0;
   #rotateAtMs = 0;
-  /** Fingerprint of the state in which nothing was left to encrypt. */
+  /** Fingerprint of the registry state in which no database login was left to encrypt. */
   #completedFingerprint = "";
 
   constructor(deps: Deps) {
@@ -95,7 +95,7 @@ export class LoginEncryption implements Controller {
     }
   }
 
-  /** @param asOf Log index at which the hosts in `alive` were members. */
+  /** Activates a new login encryption key. `asOf` is a log index at which the hosts in `alive` were members. */
   async #activateNewKey(former: LoginKey | null, alive: ReadonlySet<string>, asOf: number): Promise<void> {
     const { registry, keys, log } = this.#deps;
     const { id, holders } = await keys.distribute(alive);
@@ -118,7 +118,7 @@ export class LoginEncryption implements Controller {
     await this.#deps.registry.submit(command, { by: "agent" });
   }
 
-  /** Returns the next batch to encrypt: staged nodes, then frozen versions. Null if all already use `key`. */
+  /** Returns the next logins to encrypt: of staged nodes, then frozen configurations. Null if all use `key`. */
   #nextEncryptCommand(state: Readonly<RegistryState>, key: LoginKey): EncryptCommand | null {
     const { nodes, configVersions } = state.topicVersions;
     const fingerprint = [key.id, nodes, configVersions, this.#deps.keys.held.size].join(" ");

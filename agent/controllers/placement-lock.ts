@@ -7,7 +7,7 @@ export class PlacementLock {
     return this.#owner === null || this.#owner === owner;
   }
 
-  /** Call only if `isFree` is true. Each call needs a matching `release`. */
+  /** Takes the instance placement lock. Call only if `isFree` is true; each call needs a matching `release`. */
   acquire(owner: object): void {
     this.#owner = owner;
     this.#holdCount += 1;

@@ -44,7 +44,7 @@ interface AppliedSets {
   readonly members: number;
   readonly applied: ConfigVersion;
   readonly setMembers: ReadonlyMap<string, readonly SetMember[]>;
-  /** Cached result of `usedBefore`. */
+  /** Cached uuids of the replica sets and nodes in earlier configurations; null if that history is incomplete. */
   readonly used: ReadonlySet<string> | null;
 }
 
@@ -117,7 +117,7 @@ export class PrimaryController implements Controller {
     const nextMs = isVacant ? freeFromMs : lapsesMs;
     if (nextMs > nowMs && nextMs < Infinity) view.runAgain(nextMs - nowMs);
 
-    // Reports from before the current primary was named are stale.
+    // Database reports from before the current primary was named are stale.
     const reportsValidFromMs = isVacant ? freeFromMs : Math.max(tracker.sinceMs, nowMs - REPORT_TTL_MS);
     const reportOf = (node: string): EngineReport | null => {
       const peer = peers.get(node) ?? null;
@@ -161,9 +161,9 @@ export class PrimaryController implements Controller {
     if (step.type === "rivals") return pollNodes(peers.keys());
     if (step.type === "master.grant" && nowMs < tracker.nextElectionAtMs)
       return view.runAgain(tracker.nextElectionAtMs - nowMs);
-    // Poll the nodes early: their reports are needed as soon as the change commits.
+    // Poll the databases early: their reports are needed as soon as the primary change commits.
     if (isLapsed) pollNodes(peers.keys());
-    // The absence of a writer is established only up to the current configuration version.
+    // A replica set without a primary is known to have no writer only up to this configuration version.
     const version = state.topicVersions.configVersions;
     const options = master === null ? { expect: { topic: "configVersions", id: "", version } as const } : {};
     this.#change(step, options, tracker, view);
@@ -190,7 +190,7 @@ export class PrimaryController implements Controller {
     });
   }
 
-  /** Never rejects. */
+  /** Commits a change of a replica set's primary. Never rejects. */
   async #commit(
     command: PrimaryCommand,
     options: Pick<SubmitOptions, "expect">,
@@ -200,7 +200,7 @@ export class PrimaryController implements Controller {
     const { type, replicaset } = command;
     try {
       const { index, result } = await registry.submit(command, { ...options, by: "agent" });
-      // Rejected because the record changed. The next run sees the new state.
+      // The primary's record changed; the next run sees the new state.
       if (!result.ok) return;
       const text =
         type === "master.grant"

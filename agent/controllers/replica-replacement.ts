@@ -12,7 +12,7 @@ import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 
 const JOB_RETRY_MS = 60_000;
-/** Short, because a replaced host can take a replica as soon as its first report reaches the leader. */
+/** Delay before replanning a replica replacement. Short: a replaced host is usable as soon as it first reports. */
 const PLAN_RETRY_MS = 2000;
 
 interface Deps {
@@ -25,7 +25,7 @@ interface Deps {
 /** Submits jobs that replace replicas on lost hosts, as selected by shared/databases/plans/lost-replicas.ts. */
 export class ReplicaReplacementController implements Controller {
   readonly #deps: Deps;
-  /** Earliest time of the next attempt, by replica set. */
+  /** Earliest time of the next attempt to replace lost replicas, by replica set. */
   readonly #retryAtMs = new Map<string, number>();
 
   constructor(deps: Deps) {
@@ -68,7 +68,7 @@ export class ReplicaReplacementController implements Controller {
     this.#retryAtMs.clear();
   }
 
-  /** Never rejects. A later run retries if the commit fails. */
+  /** Submits a replica replacement job. Never rejects: a later run retries if the commit fails. */
   async #submit(spec: ReturnType<typeof databaseJobSpec>): Promise<void> {
     const { registry, log } = this.#deps;
     try {

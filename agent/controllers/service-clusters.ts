@@ -21,7 +21,7 @@ interface Deps {
  */
 export class ServiceClusterController implements Controller {
   readonly #deps: Deps;
-  /** Whether anything may have changed since the last comparison. */
+  /** Whether hosts' services may have changed since they were last compared with the registry. */
   #isDue = true;
   #comparedVersions = "";
   #isReporting = false;
@@ -52,7 +52,7 @@ export class ServiceClusterController implements Controller {
     if (clusters.length > 0) void this.#report(clusters, nowMs);
   }
 
-  /** Never rejects. A later run picks up anything that did not fit in the command or failed to commit. */
+  /** Commits changed service clusters. Never rejects: a later run picks up what did not fit or failed to commit. */
   async #report(clusters: ReturnType<typeof changedServiceClusters>, nowMs: number): Promise<void> {
     const { registry, log } = this.#deps;
     this.#isReporting = true;

@@ -21,7 +21,7 @@ export class TaskReassignmentController implements Controller {
     this.#deps = deps;
   }
 
-  /** Handles one job at a time. Later runs handle the rest. */
+  /** Reassigns tasks of unresponsive hosts, one job at a time. Later runs handle the rest. */
   run({ state, alive }: ClusterView): void {
     const { leader } = this.#deps.registry.status();
     if (this.#isChanging || leader === null) return;
@@ -37,10 +37,10 @@ export class TaskReassignmentController implements Controller {
   }
 
   reset(): void {
-    // Nothing to reset: decisions depend only on the registry and current liveness.
+    // Nothing to reset: task reassignment depends only on the registry and current liveness.
   }
 
-  /** Never rejects. A later run retries if the commit fails. */
+  /** Commits a job task's move to another host. Never rejects: a later run retries if the commit fails. */
   async #move(command: CommandOf<"job.move">): Promise<void> {
     const { registry, log } = this.#deps;
     this.#isChanging = true;

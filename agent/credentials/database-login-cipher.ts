@@ -24,7 +24,7 @@ export interface LoginLocation {
 
 /** One of the keys with which a cluster encrypts the logins of its nodes. */
 export class LoginKey {
-  /** Derived from the secret, so that no other key can pass under this ID. */
+  /** The encryption key's ID. Derived from the secret, so that no other key can pass under it. */
   readonly id: string;
   readonly secret: Buffer;
   readonly #cipherKey: Buffer;

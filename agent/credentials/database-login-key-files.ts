@@ -13,7 +13,7 @@ const MODE = 0o600;
 const GROUP_OTHER_BITS = 0o077;
 /** Maximum size of a key file, allowing for characters added by an editor or by copying. */
 const FILE_BYTES_MAX = 1024;
-/** Maximum keys per host. The key rotates whenever a host leaves; old keys decrypt old backups. */
+/** Maximum login encryption keys per host. The key rotates when a host leaves; old keys decrypt old backups. */
 const KEYS_MAX = 256;
 
 /** Stores login encryption keys, one file each, so that copying in another host's keys overwrites none. */
@@ -40,7 +40,7 @@ export class LoginKeyFiles {
     return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
   }
 
-  /** Stores a key durably; safe to call concurrently. At the limit, evicts the oldest key that is not `needed`. */
+  /** Durably stores an encryption key; safe to call concurrently. At the limit, evicts the oldest unneeded key. */
   add(key: LoginKey, { needed }: { readonly needed: () => ReadonlySet<string> }): Promise<void> {
     const inFlight = this.#adding.get(key.id);
     if (inFlight !== undefined) return inFlight;
@@ -57,7 +57,7 @@ export class LoginKeyFiles {
     this.#register(key);
   }
 
-  /** Loads new key files from the directory. Logs read errors and never rejects. */
+  /** Loads new login encryption key files from the directory. Logs read errors and never rejects. */
   async read(): Promise<void> {
     let names: string[];
     try {

@@ -42,7 +42,7 @@ interface Deps {
 /** Encrypts database logins before they enter the registry and decrypts them for authorized readers. */
 export class LoginEncryption implements Logins {
   readonly #deps: Deps;
-  /** Node records are immutable, so each is decrypted once and cached. */
+  /** Cache of each database node's decrypted logins. Node records are immutable, so each is decrypted once. */
   readonly #decrypted = new WeakMap<RegisteredNode, DecryptedNode>();
 
   constructor(deps: Deps) {

@@ -2,7 +2,7 @@ import { createHmac, createSecretKey, randomBytes } from "node:crypto";
 
 import type { PasswordVerifier } from "#shared/registry/records/user.ts";
 
-/** The cache is small: creating a user or joining a cluster is rare, and one login follows each. */
+/** Few password hashes are cached: creating a user or joining a cluster is rare, and one login follows each. */
 const ENTRIES_MAX = 8;
 
 /** The scrypt inputs other than the password. The salt is base64. */
@@ -19,7 +19,7 @@ export class DerivedKeyCache {
   readonly #macKey = createSecretKey(randomBytes(32));
   readonly #storedKeys = new Map<string, Uint8Array>();
 
-  /** Call only for correct passwords, so that response times reveal nothing about wrong ones. */
+  /** Caches a password's stored key. Only for correct ones, so that timing reveals nothing about wrong ones. */
   remember(password: string, params: ScryptParams, storedKey: Uint8Array): void {
     this.#storedKeys.set(this.#keyOf(password, params), storedKey);
     if (this.#storedKeys.size <= ENTRIES_MAX) return;

@@ -17,7 +17,7 @@ interface UserEntry extends FileUser {
 }
 
 interface Content {
-  /** Changes whenever the users file changes. */
+  /** A fingerprint that changes whenever the Ganeti users file changes. */
   readonly fingerprint: string;
   readonly users: ReadonlyMap<string, UserEntry>;
 }
@@ -93,7 +93,7 @@ function parseUsers(text: string): {
   return { users, faults };
 }
 
-/** Parses the password field of a line, or returns an error message. */
+/** Parses the password field of a line in the Ganeti users file, or returns an error message. */
 function parseSecret(text: string): Pick<UserEntry, "scheme" | "secret"> | string {
   const [, scheme, rest = ""] = /^\{([^}]*)\}(.*)$/s.exec(text) ?? [];
   if (scheme === undefined) {

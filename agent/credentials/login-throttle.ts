@@ -11,13 +11,13 @@ import {
 } from "#shared/lib/login-queue-priority.ts";
 import { FAILED_LOGIN_SOURCES_MAX, QUEUED_LOGINS_MAX } from "#shared/lib/limits.ts";
 
-/** Default time for which a throttled caller's failed attempt blocks all throttled callers. */
+/** Default time for which a throttled caller's failed login blocks all throttled callers. */
 const DEFAULT_PENALTY_MS = 2000;
 const QUEUE_WAIT_MS_MAX = 30_000;
 
 interface Waiter {
   readonly name: string;
-  /** Whether any of the names that this attempt counts against has too many failed attempts. */
+  /** Whether any of the caller names that this login attempt counts against has too many failures. */
   readonly throttled: boolean;
   readonly enter: () => void;
   readonly refuse: () => void;
@@ -32,7 +32,7 @@ interface Waiter {
 export class QueuedLoginThrottle implements LoginThrottle {
   readonly #clock: Clock;
   readonly #penaltyMs: number;
-  /** Failed attempts by caller name, least recent first. */
+  /** Failed login attempts by caller name, least recent first. */
   readonly #failures = new Map<string, FailedLogins>();
   readonly #inFlight = new Map<string, number>();
   /** Waiting login attempts, oldest first. */

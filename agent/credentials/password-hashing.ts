@@ -17,7 +17,7 @@ const SALT_BYTES = 16;
 export class ScryptPasswords implements Passwords {
   readonly #kdf: ScryptQueue;
   readonly #cost: ScryptCost;
-  /** Checked for unknown users so that the response takes equally long. Matches no password. */
+  /** Dummy verifier, checked for unknown users so that the response takes equally long. Matches no password. */
   readonly #dummyVerifier: PasswordVerifier;
 
   constructor(deps: { readonly kdf: ScryptQueue }, options: { readonly n?: number } = {}) {

@@ -47,7 +47,7 @@ function resignCertificate(certificate: Buffer, publicKey: KeyObject, issuerKey:
   const [content = certificate] = elementsOf(certificate);
   const fields = elementsOf(content);
   const serial = fields[0]?.[0] === VERSION ? 1 : 0;
-  // Field order: serialNumber, signature, issuer, validity, subject, subjectPublicKeyInfo.
+  // X.509 field order: serialNumber, signature, issuer, validity, subject, subjectPublicKeyInfo.
   fields[serial + 1] = ECDSA_SHA256;
   fields[serial + 5] = publicKey.export({ type: "spki", format: "der" });
   const signed = element(SEQUENCE, fields);

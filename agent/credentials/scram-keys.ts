@@ -35,7 +35,7 @@ export function toBase64(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("base64");
 }
 
-/** Returns the bytewise XOR, with the length of `b`. */
+/** Returns the bytewise XOR of two buffers, with the length of the second. */
 export function xor(a: Uint8Array, b: Uint8Array): Buffer {
   return Buffer.from(b.map((byte, i) => byte ^ (a[i] ?? 0)));
 }

@@ -25,7 +25,7 @@ export class ScryptQueue {
   #last: Promise<unknown> = Promise.resolve();
 
   constructor(options: { readonly waitingMax?: number } = {}) {
-    // One slot for the running hash, the rest for queued ones.
+    // One slot for the running password hash, the rest for queued ones.
     this.#slots = new FairShareLimiter(1 + (options.waitingMax ?? PASSWORD_HASHES_WAITING_MAX));
   }
 
@@ -47,7 +47,7 @@ export class ScryptQueue {
 }
 
 function hash(password: string, salt: Uint8Array, { n, r, p }: ScryptCost): Promise<Buffer> {
-  // OpenSSL needs slightly more than 128·N·r bytes. Callers bound the cost by validating the parameters.
+  // OpenSSL's scrypt needs slightly over 128·N·r bytes. Callers bound the cost by validating the parameters.
   const options = { N: n, r, p, maxmem: 256 * n * r + 256 * r * p };
   return new Promise((resolve, reject) => {
     scrypt(password, salt, KEY_BYTES, options, (error, key) => {

@@ -21,7 +21,7 @@ const LABEL = "muster join token, HMAC-SHA-256, 1";
 const ID_BYTES = 9;
 const SECRET_BYTES = 32;
 
-/** Checked for unknown tokens so that the response takes equally long. Matches no secret. */
+/** Dummy keys, checked for unknown join tokens so that the response takes equally long. They match no secret. */
 const DUMMY_KEYS: TokenKeys = { stored_key: "", server_key: "" };
 
 /** Generates token secrets, and creates and verifies proofs of possession. */

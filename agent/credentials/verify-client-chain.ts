@@ -98,7 +98,7 @@ function verifyByHandshake(options: SecureContextOptions): Promise<string | null
     secureContext,
     rejectUnauthorized: false,
   });
-  client.on("error", () => undefined); // The server side reports the error.
+  client.on("error", () => undefined); // The TLS server side reports handshake errors.
   return promise.finally(() => {
     client.destroy();
     serverEnd.destroy();

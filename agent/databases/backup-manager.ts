@@ -21,7 +21,7 @@ interface Deps {
   readonly self: MemberId;
   readonly clock: Clock;
   readonly log: Log;
-  /** Absent if this host does not serve its backups over the mesh. */
+  /** Transfers database backups between hosts. Absent if this host does not serve its backups over the mesh. */
   readonly backups?: MeshDatabaseBackups;
   readonly neighbours: Pick<PeerDatabases, "statusOf">;
 }
@@ -31,7 +31,7 @@ type Setting = DatabaseBackupSetting & { readonly dataDir: string };
 /** Schedules this host's database backups and gives access to the backup store. */
 export class BackupManager implements Disposable {
   readonly #deps: Deps;
-  /** Null if backups are disabled. */
+  /** The database backup settings. Null if backups are disabled. */
   readonly #setting: Setting | null;
   #scheduler: BackupScheduler | null = null;
   #store: Promise<BackupStore> | null = null;
@@ -47,7 +47,7 @@ export class BackupManager implements Disposable {
     const { backups } = this.#deps;
     const setting = this.#setting;
     if (setting === null || backups === undefined) return;
-    // Records the mount, which may be gone before this host's first backup. That backup reports any failure.
+    // Record the backup directory's mount, which may be gone by the first backup. That backup reports failures.
     if (setting.bucket === undefined)
       void new BackupDirectory({ path: setting.place, dataDir: setting.dataDir })
         .requireMounted()

@@ -60,11 +60,11 @@ interface Deps {
   readonly failsafeLeases: FailsafeLeaseRpc;
   readonly clock: Clock;
   readonly log: Log;
-  /** Absent if this host does not serve its backups over the mesh. */
+  /** Transfers database backups between hosts. Absent if this host does not serve its backups over the mesh. */
   readonly backups?: MeshDatabaseBackups;
   /** Whether the stopping agent is about to start again. Defaults to false. */
   readonly willRestart?: () => Promise<boolean>;
-  /** Defaults to this host's root helper, if there is one. */
+  /** Executes requests as root. Defaults to this host's root helper, if there is one. */
   readonly privileged?: Privileged | null;
   /** Decrypts node logins. If absent, logins are treated as plain text. */
   readonly openLogins?: DecryptLogins;
@@ -78,11 +78,11 @@ interface Options {
   readonly busyTimeoutMs?: number;
   /** Stop the databases when the agent stops. By default they keep running. */
   readonly endWithAgent?: boolean;
-  /** Absent if backups are disabled. */
+  /** The database backup settings. Absent if backups are disabled. */
   readonly backups?: DatabaseBackupSetting;
 }
 
-/** Default of the setting `database.patience_s`. */
+/** Default of `database.patience_s`: how long a busy, unresponsive primary keeps its role. */
 const DEFAULT_BUSY_TIMEOUT_MS = 30_000;
 
 /** A local database, whether declared in the settings or provisioned by the cluster. */
@@ -143,7 +143,7 @@ export class Databases implements AsyncDisposable {
     const { dataDir } = options;
     const provisioned = new ProvisionedDatabases(dataDir);
     const engines = [...options.engines, ...(await provisioned.settings())];
-    // Loading a driver can block for a second, so do it before other hosts depend on this one.
+    // Loading a database driver can block for a second, so do it before other hosts depend on this host.
     for (const { engine } of engines) await DRIVERS[engine].load();
     const entries: DatabaseEntry[] = [];
     for (const setting of engines) {

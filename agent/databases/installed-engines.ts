@@ -22,7 +22,7 @@ interface Deps {
 /** Tracks this host's installed database engines and occupied ports, for publishing to the cluster. */
 export class InstalledEngines implements Disposable {
   readonly #listeners = new Set<() => void>();
-  /** Cached versions, each with a file fingerprint that detects a replaced binary. */
+  /** Cached versions of the installed database engines, each with a fingerprint that detects a replaced binary. */
   readonly #versions = new Map<
     EngineKind,
     { readonly fingerprint: string; readonly version: Promise<string | null> }
@@ -35,7 +35,7 @@ export class InstalledEngines implements Disposable {
   constructor(deps: Deps) {
     this.#deps = deps;
     this.#stack.use(deps.clock.every(REFRESH_INTERVAL_MS, () => void this.refresh()));
-    // The port check needs this host's address, which comes from its member record.
+    // The check for occupied ports needs this host's address, which comes from its member record.
     this.#stack.use(
       deps.registry.watch(["members"], (changes) => {
         if (changes?.some(({ id }) => id === deps.self) !== false) void this.refresh();

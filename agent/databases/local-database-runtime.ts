@@ -106,7 +106,7 @@ export class Database implements AsyncDisposable {
   readonly #reinitializer: Reinitializer;
   readonly #legacyIsolator: LegacyIsolator;
   readonly #sharder: Sharder | null;
-  /** The report request in flight, shared by concurrent callers. */
+  /** The pending request for the database's status report, shared by concurrent callers. */
   #pendingReport: Promise<EngineReport | null> | null = null;
   #lastReport: EngineReport | null = null;
   /** Why the agent cannot access the database, if the cause needs operator action. */
@@ -229,8 +229,8 @@ export class Database implements AsyncDisposable {
   }
 
   /**
-   * Returns whether the primary may keep accepting writes without a quorum. While the grant lasts, this database
-   * accepts none.
+   * Returns whether this replica grants its primary a failsafe lease, to keep accepting writes without a quorum. While
+   * the grant lasts, the replica accepts none.
    */
   async grantFailsafeLease({ replicaset, term }: ServingTerm): Promise<boolean> {
     if (!this.#failsafeLease.grant(this.#registry.state.masters.get(replicaset), term, uptimeMs()))

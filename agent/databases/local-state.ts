@@ -17,7 +17,7 @@ const LocalState = Type.Object({
   applied: Type.Union([Type.Integer(), Type.Null()]),
   /** The replica set and term in which the database was last the primary. */
   promoted: Type.Union([Type.Object({ replicaset: Type.String(), term: Type.Integer() }), Type.Null()]),
-  /** Whether the uuid was randomly generated because neither settings nor data supplied one. */
+  /** Whether the database's uuid was randomly generated because neither settings nor data supplied one. */
   drawn: Type.Optional(Type.Boolean()),
   /** The job that last reinitialized the database. */
   renewedBy: Type.Optional(Type.Union([Type.Integer(), Type.Null()])),
@@ -39,7 +39,7 @@ const DEFAULTS: LocalState = {
 
 export interface LocalStateStore {
   readonly current: LocalState;
-  /** Updates the state and resolves once it is on disk. */
+  /** Updates a database's local state and resolves once it is on disk. */
   change(changes: Partial<Omit<LocalState, "version" | "uuid">>): Promise<void>;
 }
 

@@ -92,7 +92,7 @@ export class ProvisionedDatabases {
     if (existsSync(path)) await rename(path, await this.#numbered(path));
   }
 
-  /** The first free PATH~N. No database's name contains a tilde. */
+  /** Returns the first unused directory name PATH~N for retained data. No database's name contains a tilde. */
   async #numbered(path: string): Promise<string> {
     const names = new Set(await readdir(this.#directory));
     let number = 1;

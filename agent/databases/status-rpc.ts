@@ -12,7 +12,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { EngineStatus } from "#shared/model/engine-status.ts";
 import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
 
-/** Request timeout. Longer than a host's own timeout for querying its databases. */
+/** Timeout for asking another host about its databases. Longer than that host's own timeout for querying them. */
 const RESPONSE_MS_MAX = 4000;
 
 const PER_HOST = { maxItems: ENGINES_PER_HOST_MAX };

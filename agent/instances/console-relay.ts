@@ -33,7 +33,7 @@ const ConsoleRequest = Type.Union([
   Type.Object({ do: Type.Literal("close"), ...Session }),
 ]);
 type ConsoleRequest = Static<typeof ConsoleRequest>;
-/** The response depends on `do`, so each caller validates its own. */
+/** Mesh RPC for instance consoles. The response depends on the operation, so each caller validates its own. */
 const CONSOLE = defineRpc("instances.console", "bulk", { request: ConsoleRequest });
 
 class ConsoleConnection {
@@ -99,7 +99,7 @@ class ConsoleConnection {
 interface Deps {
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
   readonly clock: Clock;
-  /** Rejects if the instance is not running on this host. */
+  /** Connects to an instance's console. Rejects if the instance is not running on this host. */
   readonly connect: (uuid: string, kind: ConsoleKind) => Promise<Duplex>;
 }
 

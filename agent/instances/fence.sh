@@ -12,7 +12,7 @@ cd "$1" || exit 1
 exec 3<> <(:) # An empty pipe: a timed read from it acts as a sleep.
 declare -A over=()
 
-sweep() { # Kills all processes of the instances in `over`. Fails if there were none.
+sweep() { # Kills all processes of the instances due to be stopped (`over`). Fails if there were none.
 	local found=1 entry pid uuid group
 	while IFS= read -r -d '' entry; do
 		uuid=${entry#*="$root"/}
@@ -31,7 +31,7 @@ sweep() { # Kills all processes of the instances in `over`. Fails if there were 
 	return $found
 }
 
-end() { # Repeats `sweep` until no process is left.
+end() { # Keeps killing the processes of the instances due to be stopped until none is left.
 	local tries
 	for tries in {1..100}; do
 		sweep || return 0
@@ -47,7 +47,7 @@ if [ $# -gt 1 ]; then
 fi
 
 declare -A ended=()
-while [ -d "$1" ]; do # Once the directory is gone, there are no leases to enforce.
+while [ -d "$1" ]; do # Once the instances directory is gone, there are no leases to enforce.
 	read -r now _ </proc/uptime
 	now=$((10#${now/./} * 10)) rest=1000 over=()
 	if [ -r leases ]; then

@@ -49,7 +49,7 @@ interface Options {
 
 export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, Disposable {
   readonly drivers: Drivers & { readonly vm: QemuDriver; readonly process: Runner };
-  /** Options for `OsInstaller`. */
+  /** Options for installing from Ganeti OS definitions; see `OsInstaller`. */
   readonly definitions: { readonly variants: ReadonlyMap<string, OsVariant>; readonly isService: boolean };
 }
 

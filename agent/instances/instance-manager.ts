@@ -71,9 +71,9 @@ const MEASURE_EVERY_MS = 10_000;
 const IDLE_MEASURE_MS = 60_000;
 /** Smallest relative change in disk capacity that is reported. */
 const CAPACITY_CHANGE_MIN = 0.01;
-/** Changes within this interval are reported together. */
+/** Changes to this host's instances within this interval are reported together. */
 const NOTIFY_INTERVAL_MS = 100;
-/** Delay before the first change after a quiet period is reported, so that related changes are included. */
+/** Delay before the first instance change after a quiet period is reported, so that related ones are included. */
 const NOTIFY_DELAY_MS = 20;
 
 interface Deps {
@@ -164,7 +164,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       hold: (uuid: string, signal: AbortSignal) => this.#ensureReconciler(uuid).hold(signal),
       ownerOf: (system: string) => {
         const user = systems.find(({ name }) => name === system)?.user ?? null;
-        // An unusable user is reported when the instance starts.
+        // If the configured Unix user is unusable, that is reported when the instance starts.
         return userOf(user).catch(() => null);
       },
     };
@@ -423,10 +423,10 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     for (const driver of Object.values(this.#drivers)) await driver.requestStop(uuid).catch(() => undefined);
   }
 
-  /** Cleans up, then refreshes usage, disk capacity and the list of exports. Never rejects. */
+  /** Removes leftover instance files, then refreshes usage, disk capacity and the list of exports. Never rejects. */
   async #measure(): Promise<void> {
     if (this.#reconcilers.size === 0) this.#measureTimer?.pause(IDLE_MEASURE_MS);
-    // Not awaited, because LVM may hang on a failing disk.
+    // Measuring the volume group is not awaited, because LVM may hang on a failing disk.
     void this.#volumes?.measure().then((isUpdated) => isUpdated && this.#changes.schedule());
     await this.#cleaner.clean();
     try {

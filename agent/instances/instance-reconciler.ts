@@ -72,7 +72,7 @@ export class InstanceReconciler implements AsyncDisposable {
    */
   async settled(signal: AbortSignal): Promise<InstanceReport["state"] | null> {
     signal.throwIfAborted();
-    // An iteration already in progress may be using older registry state than the caller has seen.
+    // A reconcile iteration already in progress may be using older registry state than the caller has seen.
     this.wake();
     for (;;) {
       const { settled, state, why = "", hasRun = false } = await raceAbort(this.#nextOutcome(), signal);
@@ -151,7 +151,7 @@ export class InstanceReconciler implements AsyncDisposable {
       return { state: "failed", why, lost, settled: true, waitMs: RETRY_MS };
     });
     this.#updateReport(outcome);
-    // Callers that began waiting during this iteration get the next iteration's outcome.
+    // Callers that began waiting during this reconcile iteration get the next one's outcome.
     if (outcome.state === null && !outcome.isStandby && this.#waiting.size === 0) this.#deps.onGone();
     for (const notify of waiting) notify(outcome);
     return outcome.waitMs;

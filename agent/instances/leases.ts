@@ -69,12 +69,12 @@ export class InstanceLeases implements AsyncDisposable {
     this.#loop = new Loop(deps, () => this.#tick());
   }
 
-  /** Starts renewing. Leases from the previous agent run stay valid until they expire. */
+  /** Starts renewing instance leases. Those from the previous agent run stay valid until they expire. */
   start(): void {
     const latestMs = this.#deps.uptimeMs() + INSTANCE_LEASE_MS;
     for (const line of this.#read().split("\n")) {
       const [until, uuid] = line.trim().split(" ");
-      // An expiry too far in the future predates a reboot, which stopped all instances.
+      // A lease expiry too far in the future predates a reboot, which stopped all instances.
       if (uuid !== undefined && Number(until) <= latestMs) this.#untilMs.set(uuid, Number(until));
     }
     this.#loop.start();

@@ -30,12 +30,12 @@ export class LeftoverCleaner {
     this.#outputDirectory = outputDirectory;
   }
 
-  /** Call before any new transfer starts. */
+  /** Finds disks left partially received by the previous agent run. Call before any new transfer starts. */
   async scan(): Promise<void> {
     this.#leftovers = await this.#deps.storage.listArriving();
   }
 
-  /** Never rejects: without quorum, cleanup is left to a later call. */
+  /** Removes leftover instance disks and output. Never rejects: without quorum, that is left to a later call. */
   async clean(): Promise<void> {
     await this.#removeAbandonedTransfers().catch(() => undefined);
     await this.#removeOrphanedOutput().catch(() => undefined);

@@ -25,7 +25,7 @@ import { desiredInstanceOf } from "./desired-instance.ts";
 /** Limit on outgoing migrations per host. More would share the same link and each take longer. */
 const CONCURRENT_MIGRATIONS_MAX = 2;
 const PREPARE_TIMEOUT_MS = 60_000;
-/** Extra preparation time allowed per MiB of LVM volumes, which are zeroed first. */
+/** Extra time that a migration target gets to prepare, per MiB of LVM volumes, which are zeroed first. */
 const ZEROING_MS_PER_MIB = 50;
 const QUORUM_TIMEOUT_MS = 5000;
 const RETRY_MS = 200;
@@ -150,7 +150,7 @@ export class Migrations {
     };
   }
 
-  /** Retries `instance.stays` until the registry has ended the migration, because the guest may be paused. */
+  /** Retries the cancel command until the registry has ended the migration, because the guest may be paused. */
   async #commitCancellation(uuid: string, migration: number, signal: AbortSignal): Promise<void> {
     const command = { type: "instance.stays", uuid, migration } as const;
     const { registry, clock } = this.#deps;

@@ -3,7 +3,7 @@ import { Duplex } from "node:stream";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Runner } from "./drivers/driver-interface.ts";
 
-/** Under systemd, each poll costs a request to the root helper. */
+/** Interval between polls for console output. Under systemd, each costs a request to the root helper. */
 const POLL_INTERVAL_MS = 1000;
 
 interface Deps {
@@ -18,7 +18,7 @@ export function outputConsole({ runner, clock }: Deps, uuid: string): Duplex {
   stream.once("end", () => stream.destroy()).once("close", () => closed.abort());
   const follow = async (): Promise<void> => {
     for (let after: string | null = null; ;) {
-      // Check the state before reading, so that the final output is not missed.
+      // Check whether the instance still runs before reading, so that its final output is not missed.
       const { state } = await runner.inspect(uuid);
       const { data, next } = await runner.readOutput(uuid, after);
       stream.push(data);

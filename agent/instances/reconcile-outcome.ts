@@ -16,14 +16,14 @@ export const IDLE_MS = 600_000;
 
 /** The result of one reconcile iteration for an instance. */
 export interface ReconcileOutcome {
-  /** Null if the instance is not on this host. */
+  /** The instance's state to report, or null if it is not on this host. */
   readonly state: InstanceReport["state"] | null;
   readonly why?: string;
   /** Uuids of disks that are lost. */
   readonly lost?: readonly string[];
   /** True if the instance matches the registry, or reconciling it has failed. */
   readonly settled: boolean;
-  /** Delay until the next iteration. */
+  /** Delay until the instance's next reconcile iteration. */
   readonly waitMs: number;
   /** The running instance's actual limits. Defaults to those in the registry. */
   readonly limits?: Limits;

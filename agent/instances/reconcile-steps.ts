@@ -63,13 +63,13 @@ export interface StepDeps {
   >;
   readonly primary: Pick<ReplicationPrimary, keyof ReplicationPrimary>;
   readonly transfers: Pick<DiskTransfers, "fetch">;
-  /** Omitted if this host has no OS definitions. */
+  /** Installs operating systems from OS definitions. Omitted if this host has none. */
   readonly definitions?: Pick<OsInstaller, "install">;
   /** Limits concurrent instance starts. Unlimited if omitted. */
   readonly startSlots?: StartSlots;
 }
 
-/** The reconciler's part in an iteration. */
+/** What the reconcile steps need from the instance reconciler that runs them. */
 interface StepOwner {
   isHeld(): boolean;
   reportedState(): InstanceReport["state"] | undefined;
@@ -143,7 +143,7 @@ export class ReconcileSteps {
     return null;
   }
 
-  /** Ignores replication errors so they cannot block a stop. `#reconcileRunning` reports them otherwise. */
+  /** Detaches the disk replica if needed. Errors must not block a stop, so only `#reconcileRunning` reports them. */
   async #tryProtectReplica(instance: Instance): Promise<void> {
     await this.#deps.primary.detachIfNeeded(instance).catch(() => undefined);
   }
@@ -193,7 +193,7 @@ export class ReconcileSteps {
       if (!(await this.#tryStop(instance, driver))) return STOPPING;
     }
     if (status.state === "ended" && status.run >= requestedRun) {
-      await driver.kill(this.#uuid); // Kill any leftover processes.
+      await driver.kill(this.#uuid); // Kill any leftover processes of the instance.
       const nowMs = this.#deps.clock.monotonicMs();
       if (this.#retryMs === null) this.lastExit = this.#toExitReport(status);
       if (status.well) {
@@ -341,7 +341,7 @@ export class ReconcileSteps {
     const isEnding = this.#stoppingSinceMs !== null || (await driver.inspect(this.#uuid)).state === "up";
     if (!(await this.#tryStop(instance, driver))) return STOPPING;
     await this.#deps.primary.release();
-    // An instance stopped for the hold restarts afterwards. One that had exited on its own stays down.
+    // An instance stopped for access to its disks restarts afterwards. One that had exited on its own stays down.
     if (isEnding) await driver.clearState(this.#uuid);
     return { state: "down", settled: true, waitMs: IDLE_MS };
   }
@@ -416,7 +416,7 @@ export class ReconcileSteps {
       }
       if (nowMs - this.#stoppingSinceMs < graceS * 1000) return false;
     }
-    // Also kills any leftover processes.
+    // Killing the instance also removes any leftover processes.
     await driver.kill(this.#uuid);
     await this.#tryProtectReplica(instance);
     this.#stoppingSinceMs = null;

@@ -1,7 +1,7 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import { formatSeconds } from "#shared/lib/duration.ts";
 
-/** A start that takes at least this long is reported in the job log. */
+/** An instance start that takes at least this long is reported in the job log. */
 const SLOW_MS = 1000;
 
 /** Measures the phases of an instance's start. */
@@ -25,7 +25,7 @@ export class StartTimings {
     return Object.fromEntries(this.#phases);
   }
 
-  /** A breakdown of the start time for the job log, or null if the start was fast. */
+  /** A breakdown of an instance's start time for the job log, or null if the start was fast. */
   get slowStartMessage(): string | null {
     const total = this.#phases.values().reduce((sum, ms) => sum + ms, 0);
     if (total < SLOW_MS) return null;

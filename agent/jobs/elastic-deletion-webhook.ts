@@ -31,7 +31,7 @@ export function deletionHookHandler(
 ): TaskHandler {
   const isAllowed = outboundAddressFilter(allowed);
 
-  /** Retries until the webhook acknowledges the node or the node no longer waits. */
+  /** Retries the deletion webhook until it acknowledges the elastic cluster node or the node no longer waits. */
   const notify = async (url: URL, { id, node }: PendingNodeRemoval, { job, signal }: HostTask) => {
     const body = { lifecycle_action_token: id, node_id: node, lifecycle_transition_type: "termination" };
     for (let retry = 0; ; retry += 1) {

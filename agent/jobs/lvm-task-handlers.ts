@@ -60,7 +60,7 @@ export function lvmTaskHandlers({ paths = PATHS, privileged = null }: Options = 
       throw new AppError("change_refused", { what, reason: reason.slice(0, 256) });
     }
   };
-  /** Cached so that all tasks of a job page through the same listing. */
+  /** The latest LVM listing, cached so that all tasks of a job page through the same one. */
   let latest: { readonly job: number; readonly units: Promise<readonly Unit[]> } | null = null;
   return [
     {

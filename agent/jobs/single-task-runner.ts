@@ -41,7 +41,7 @@ export class TaskRun {
   readonly #handler: TaskHandler | null;
   /** Aborts the task handler. */
   readonly #stop = new AbortController();
-  /** Aborts reporting, once the outcome is no longer needed. */
+  /** Aborts reporting the task's outcome to the registry, once it is no longer needed. */
   readonly #abandoned = new AbortController();
   readonly #finished = Promise.withResolvers<void>();
   readonly #lines: string[] = [];
@@ -110,7 +110,7 @@ export class TaskRun {
     });
   }
 
-  /** Submits the log lines, with the outcome in the last batch. Retries until committed or abandoned. */
+  /** Submits a task's log lines, with its outcome in the last batch. Retries until committed or abandoned. */
   async #report(end: { readonly outcome: TaskOutcome; readonly ran: number } | null): Promise<void> {
     const { registry, clock, log } = this.#deps;
     const { id, turn, task } = this.ref;
@@ -121,7 +121,7 @@ export class TaskRun {
       const isLast = this.#lines.length === 0 && end !== null;
       const command = { type: "job.report", id, turn, task, log: lines } as const;
       try {
-        // Older members drop the duration, so send it only once all members store it.
+        // Older members drop a task's duration, so send it only once all members store it.
         const { ran, ...outcome } = end ?? {};
         const reportFields = registry.state.level < TASK_TIMING_LEVEL ? outcome : { ...outcome, ran };
         await registry.submit(isLast ? { ...command, ...reportFields } : command, { by: "agent", signal });

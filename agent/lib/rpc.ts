@@ -22,10 +22,10 @@ export interface Rpc<Request, Response> {
   readonly method: string;
   /** Sends a request and validates the response. */
   readonly call: Call<Request, Response>;
-  /** Like `call`, but leaves `parseResponse` to the caller. This saves a promise on hot paths. */
+  /** Sends a mesh request but leaves validating the response to the caller. This saves a promise on hot paths. */
   readonly send: Call<Request, Wire>;
   readonly parseResponse: (body: unknown, peer: string) => Response;
-  /** Registers the method's handler, which receives only valid requests. */
+  /** Registers the RPC method's handler, which receives only valid requests. */
   readonly handle: (
     transport: Pick<Transport, "onRequest">,
     handler: (
@@ -37,10 +37,10 @@ export interface Rpc<Request, Response> {
 }
 
 interface RpcSpec<Request extends TSchema, Response extends TSchema> {
-  /** Schemas must allow unknown fields, which newer agents may add. Without a schema, any body is accepted. */
+  /** RPC schemas must allow unknown fields, which newer agents may add. Without a schema, any body is accepted. */
   readonly request?: Request;
   readonly response?: Response;
-  /** Each throws, or returns the response to use instead. By default, `bad_request` names the invalid field. */
+  /** Handlers for invalid RPC bodies throw or substitute a response. By default, `bad_request` names the field. */
   readonly onBadRequest?: (from: MemberId) => NoInfer<Static<Response>>;
   readonly onBadResponse?: (peer: string) => NoInfer<Static<Response>>;
 }
@@ -81,7 +81,7 @@ export function badRequest(field: string, rule: string): () => never {
   };
 }
 
-/** Like `badRequest`, for `peer_refused`. */
+/** Returns a callback for an invalid RPC body that throws `peer_refused`. */
 export function peerRefused(reason: string): (peer: string) => never {
   return (peer) => {
     throw new AppError("peer_refused", { peer, reason });

@@ -15,7 +15,7 @@ export type Validation =
   | { readonly ok: true; readonly recovery?: RecoveryPlan }
   | { readonly ok: false; readonly failure: BootstrapFailure };
 
-/** This host's bootstrap, as the API sees it. */
+/** The API's view of this host's bootstrap: creating, joining or recovering a cluster. */
 export interface Bootstrap {
   readonly state: BootstrapState;
   /** This host's uid in the cluster; null before it has one. */
@@ -29,8 +29,8 @@ export interface Bootstrap {
    */
   start(action: BootstrapAction, request: BootstrapRequest): Promise<void>;
   /**
-   * Runs all of the action's checks, including those on other agents, without changing anything. Throws where `start`
-   * would; other failures are returned.
+   * Runs all checks of a bootstrap action, including those on other agents, without changing anything. Throws where
+   * `start` would; other failures are returned.
    */
   validate(action: BootstrapAction, request: BootstrapRequest, signal: AbortSignal): Promise<Validation>;
   /** Subscribes to changes of the bootstrap state or steps. */
@@ -38,15 +38,15 @@ export interface Bootstrap {
 }
 
 export interface YieldResult {
-  /** The surviving incarnation. */
+  /** Number of the cluster incarnation that survives when this one yields to it. */
   readonly to: number;
-  /** Hosts that left, each with its backup path and the changes that the survivor lacks (null if unknown). */
+  /** Hosts that left, with their backup paths and the changes the surviving incarnation lacks (null if unknown). */
   readonly hosts: readonly {
     readonly host: string;
     readonly backup: string;
     readonly onlyHere: RecentChanges | null;
   }[];
-  /** Names of hosts that could not be notified. */
+  /** Names of hosts that could not be notified to leave the yielding cluster incarnation. */
   readonly notReached: readonly string[];
 }
 

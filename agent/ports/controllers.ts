@@ -6,7 +6,7 @@ export interface ClusterView {
   readonly state: Readonly<RegistryState>;
   /** Members that respond to this leader, including itself and suspects. */
   readonly alive: ReadonlySet<MemberId>;
-  /** Monotonic time. */
+  /** Monotonic time at which this view of the cluster was taken. */
   readonly nowMs: number;
 }
 
@@ -28,8 +28,8 @@ export interface ControllerView extends ClusterView {
  * successor, so the commands must tolerate duplicates.
  */
 export interface Controller {
-  /** Called a few times a second on the leader. Must return at once and do slow work in the background. */
+  /** The leader runs a controller a few times a second. It must return at once, with slow work in the background. */
   run(view: ControllerView): void;
-  /** Discards all observations when this agent loses leadership. Each leader starts from its own. */
+  /** Discards the controller's observations when this agent loses leadership. Each leader starts from its own. */
   reset(): void;
 }

@@ -12,7 +12,7 @@ export interface Credentials {
 /** A user defined in a file on this host. */
 export interface FileUser {
   readonly name: string;
-  /** `write`: full access. `ask`: reads, including expensive queries. `look`: other reads only. */
+  /** The user's API access. `write`: full. `ask`: reads, including expensive queries. `look`: other reads only. */
   readonly may: "write" | "ask" | "look";
 }
 
@@ -27,9 +27,9 @@ export interface FileUsers {
  * defaults to the agent's.
  */
 export interface Passwords {
-  /** Makes a verifier with a fresh salt. */
+  /** Hashes a password into a verifier with a fresh salt. */
   derive(password: string, caller?: string): Promise<PasswordVerifier>;
-  /** Verifies in constant time. A null verifier means an unknown user and takes equally long. */
+  /** Verifies a password in constant time. A null verifier means an unknown user and takes equally long. */
   verify(password: string, verifier: PasswordVerifier | null, caller?: string): Promise<boolean>;
 }
 
@@ -58,21 +58,21 @@ export type ScramBinding = readonly string[];
 /** The SCRAM party that has the password. */
 export interface ScramClient {
   readonly first: ScramFirst;
-  /** Rejects with access_denied when the challenge is too weak or too costly, with overloaded when too many hashes wait. */
+  /** Makes a SCRAM proof. Rejects with access_denied (weak or costly challenge) or overloaded (hash queue full). */
   prove(challenge: ScramChallenge, binding: ScramBinding): Promise<ScramProof>;
 }
 
 export interface ScramProof {
-  /** Base64 client proof to send to the server. */
+  /** The SCRAM client's base64 proof to send to the server. */
   readonly proof: string;
-  /** Checks the server's proof that it has the verifier. Trust nothing from the server until this passes. */
+  /** Checks the SCRAM server's proof that it has the verifier. Trust nothing from the server until this passes. */
   readonly confirmedBy: (serverSignature: string) => boolean;
 }
 
 /** The SCRAM party that has the verifier. */
 export interface ScramServer {
   readonly challenge: ScramChallenge;
-  /** Returns the base64 server signature if the proof is valid, else null. Constant-time, with no slow hash. */
+  /** Returns the base64 server signature for a valid SCRAM proof, else null. Constant-time, with no slow hash. */
   check(proof: string, binding: ScramBinding): string | null;
 }
 
@@ -80,9 +80,9 @@ export interface ScramServer {
 export interface Scram {
   client(credentials: Credentials): ScramClient;
   /**
-   * Starts the server side. For an unknown user (null) the exchange looks normal but fails at the end. `reference` is a
-   * real verifier, identical on all agents, that supplies an unknown user's cost parameters and the secret for a stable
-   * salt.
+   * Starts the SCRAM server side. For an unknown user (null) the exchange looks normal but fails at the end.
+   * `reference` is a real verifier, identical on all agents, that supplies an unknown user's cost parameters and the
+   * secret for a stable salt.
    */
   server(first: ScramFirst, user: PasswordVerifier | null, reference: PasswordVerifier): ScramServer;
 }
@@ -95,11 +95,11 @@ export interface AttemptSource {
 
 /** Slows down brute-force attacks without locking out callers who have the right secret. */
 export interface LoginThrottle {
-  /** Returns whether the source has failed often enough to be delayed. */
+  /** Returns whether a source of login attempts has failed often enough to be delayed. */
   isThrottled(source: AttemptSource): boolean;
   /**
-   * Queues `check` and returns its result. A failure counts against every source in `by`, which lists the caller first.
-   * If the queue is full, rejects with `too_many_attempts` after too many failures, otherwise with `overloaded`.
+   * Queues a login check and returns its result. A failure counts against every source in `by`, which lists the caller
+   * first. If the queue is full, rejects with `too_many_attempts` after too many failures, otherwise with `overloaded`.
    */
   attempt<T>(
     by: readonly [AttemptSource, ...AttemptSource[]],
@@ -112,7 +112,7 @@ export interface LoginThrottle {
 export interface GeneratedToken {
   /** Public identifier of the token, shown in lists. */
   readonly id: string;
-  /** 256 random bits, base64url. */
+  /** The token's secret: 256 random bits, base64url. */
   readonly secret: string;
   readonly keys: TokenKeys;
 }
@@ -123,13 +123,13 @@ export interface GeneratedToken {
  */
 export interface TokenSecrets {
   generate(): GeneratedToken;
-  /** Checks in constant time whether the secret matches the keys. */
+  /** Checks in constant time whether a token's secret matches its stored keys. */
   matches(secret: string, keys: TokenKeys): boolean;
-  /** Client side: proves possession of the secret. */
+  /** Client side: proves possession of a join token's secret. */
   prove(secret: string, binding: ScramBinding): ScramProof;
   /**
-   * Server side: returns the base64 signature if the proof is valid, else null. Constant-time, also for an unknown
-   * token (null `keys`).
+   * Server side: returns the base64 signature if the proof of a join token is valid, else null. Constant-time, also for
+   * an unknown token (null `keys`).
    */
   check(keys: TokenKeys | null, proof: string, binding: ScramBinding): string | null;
 }
@@ -138,13 +138,13 @@ export interface TokenSecrets {
 export interface CertificateHolder {
   /** PEM containing only the certificate and the issuer certificates supplied with it. */
   readonly chain: string;
-  /** Returns a base64 signature made with the private key. */
+  /** Returns a base64 signature made with the certificate's private key. */
   readonly sign: (binding: ScramBinding) => string;
 }
 
-/** Proof by X.509 certificates (RFC 5280) with RSA, EC or Ed25519 keys. */
+/** Authenticates joining hosts by X.509 certificates (RFC 5280) with RSA, EC or Ed25519 keys. */
 export interface Certificates {
-  /** Throws `config_error` if `credentials.client_cert` or `client_key` is unreadable, or they do not match. */
+  /** Loads `credentials.client_cert` and `client_key`. Throws `config_error` if unreadable or mismatched. */
   holder(pem: { readonly certificate: string; readonly key: string }): CertificateHolder;
   /** Throws `config_error` for `credentials.trusted_ca` if the PEM holds no certificate. */
   requireAuthorities(pem: string): void;
@@ -163,7 +163,7 @@ export interface Certificates {
 
 /** Ways to authenticate a join other than by password. */
 export interface JoinProofs {
-  /** Returns 192 random bits in base64, to make each exchange unique. */
+  /** Returns 192 random bits in base64, to make each join exchange unique. */
   nonce(): string;
   readonly tokens: TokenSecrets;
   readonly certificates: Certificates;
@@ -171,7 +171,7 @@ export interface JoinProofs {
 
 /** The certificate that the REST API serves. */
 export interface ServedCertificate {
-  /** Expiry time, or null while no certificate is served. */
+  /** Expiry time of the API certificate, or null while none is served. */
   readonly notAfter: EpochMs | null;
 }
 

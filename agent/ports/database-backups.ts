@@ -8,9 +8,9 @@ export interface BucketSetting {
   readonly region: string;
   readonly bucket: string;
   readonly prefix: string;
-  /** Whether to use virtual-hosted-style instead of path-style URLs. */
+  /** Whether to use virtual-hosted-style instead of path-style S3 URLs. */
   readonly inHostName: boolean;
-  /** File containing `ACCESS_KEY:SECRET_KEY`. */
+  /** File containing the S3 credentials as `ACCESS_KEY:SECRET_KEY`. */
   readonly keyFile: string;
 }
 
@@ -37,7 +37,7 @@ export type SetBackupStatus = NonNullable<EngineStatus["backup"]>;
 export interface DatabaseBackups {
   /** Returns the hosts' backups, deduplicated and newest first. Skips hosts that time out. Never rejects. */
   of(peers: readonly MemberId[]): Promise<readonly FoundBackup[]>;
-  /** Lists backups like `of`, plus the hosts that timed out or cannot read their backup location. */
+  /** Lists the hosts' database backups, plus the hosts that timed out or cannot read their backup location. */
   survey(
     peers: readonly MemberId[],
   ): Promise<{ readonly backups: readonly FoundBackup[]; readonly silent: readonly MemberId[] }>;

@@ -36,9 +36,9 @@ export type RedisFiles = Readonly<Partial<Record<RedisFile, string>>>;
 /** A database as this host's configuration declares it. */
 export interface EngineSetting {
   readonly engine: EngineKind;
-  /** Unique on its host. */
+  /** The database's name, unique on its host. */
   readonly name: string;
-  /** If null, the database keeps its existing uuid or gets a new one. */
+  /** The database's configured uuid. If null, it keeps its existing one or gets a new one. */
   readonly uuid: string | null;
   readonly workDir: string;
   readonly listen: SocketAddress;

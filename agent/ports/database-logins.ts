@@ -4,9 +4,9 @@ import type { DecryptLogins } from "#shared/registry/queries/database-login-encr
 import type { LoginField, RegisteredNode, EncryptedLogin } from "#shared/registry/records/database-node.ts";
 
 export interface LoginsStatus {
-  /** Whether logins are stored encrypted. False while any agent is too old to support that. */
+  /** Whether database logins are stored encrypted. False while any agent is too old to support that. */
   readonly encrypted: boolean;
-  /** Why some logins cannot be decrypted on this host, or null if all can. */
+  /** Why some database logins cannot be decrypted on this host, or null if all can. */
   readonly reason: string | null;
   /** Names of the registered nodes whose logins cannot be read here. */
   readonly unreadable: readonly string[];
@@ -28,15 +28,15 @@ export interface Logins {
 
 /** Encrypts other cluster secrets with the login keys. `what` binds a ciphertext to its purpose. */
 export interface Secrets {
-  /** Whether this host has the key that is in use. */
+  /** Whether this host has the active key for encrypting cluster secrets. */
   canEncrypt(): boolean;
-  /** Rejects with logins_unavailable. */
+  /** Encrypts a cluster secret. Rejects with `logins_unavailable`. */
   encrypt(secret: string, what: string): Promise<string>;
   /** Decrypts a secret. If the key is missing, returns null and requests it from the other members. */
   open(ciphertext: string, what: string): string | null;
   /** Returns whether the ciphertext uses the active key. */
   isCurrent(ciphertext: string): boolean;
-  /** Fires when this host receives a key. */
+  /** Fires when this host receives a login encryption key. */
   onKey(listener: () => void): Disposable;
 }
 
@@ -44,11 +44,11 @@ export type ReencryptedLogins = { readonly [F in LoginField]?: EncryptedLogin };
 
 /** Management of the login encryption keys, used by the leader. */
 export interface LoginKeys {
-  /** Ids of the keys that are on this host's disk. */
+  /** Ids of the login encryption keys that are on this host's disk. */
   readonly held: Pick<ReadonlySet<string>, "has" | "size">;
-  /** Returns whether all non-failed members were queried for the key and none has it. */
+  /** Returns whether all non-failed members were queried for a login encryption key and none has it. */
   isLost(id: string): boolean;
-  /** Stores an unused key on this host and `peers`, and returns its holders. Rejects if the local write fails. */
+  /** Stores an unused encryption key here and on `peers`; returns its holders. Rejects if the local write fails. */
   distribute(
     peers: Iterable<MemberId>,
   ): Promise<{ readonly id: string; readonly holders: ReadonlySet<MemberId> }>;

@@ -1,10 +1,10 @@
 import type { ClosedPort } from "#shared/model/unavailable-database-port.ts";
 import type { PortReport } from "#shared/databases/proxy/control-messages.ts";
 
-/** The ports of replica sets on this host. */
+/** The ports on which this host's proxy serves replica sets. */
 export interface LocalPorts {
   readonly ports: readonly PortReport[];
   readonly closed: readonly ClosedPort[];
-  /** Subscribes to changes in the set of closed ports. */
+  /** Subscribes to changes in which replica set ports are closed on this host. */
   onChange(listener: () => void): Disposable;
 }

@@ -4,9 +4,9 @@ import type { HostInstances, InstanceKind } from "#shared/model/instance-reports
 
 /** Initial content of a guest's first disk: raw or qcow2 for a VM, a file archive for a container. */
 export interface Image {
-  /** A path, or a URL. */
+  /** Path or URL of the guest image. */
   readonly source: string;
-  /** SHA-256 or SHA-512 in hex. Null for a local file, which is used unverified. */
+  /** The image's SHA-256 or SHA-512 in hex. Null for a local file, which is used unverified. */
   readonly checksum: string | null;
 }
 
@@ -25,20 +25,20 @@ export interface DefinitionSetting {
 
 /** A program or OS that this host's configuration allows instances to run. */
 export interface SystemSetting {
-  /** Unique per host. Hosts that offer the same system use the same name. */
+  /** Name of the program or OS, unique per host. Hosts that offer the same one use the same name. */
   readonly name: string;
   readonly kind: InstanceKind;
   /** Program and arguments, run without a shell. Null if there is nothing to run. */
   readonly command: readonly [string, ...string[]] | null;
   /** User to run as. Null means the agent's user. */
   readonly user: string | null;
-  /** VMs and containers only. */
+  /** The image or kernel to boot from. VMs and containers only. */
   readonly boot?: Boot;
   /** OS definition that populates a VM's disks instead of an image. */
   readonly definition?: DefinitionSetting;
 }
 
-/** `output`: what a program or a container prints. */
+/** The kinds of instance console. `output` shows what a program or a container prints. */
 export type ConsoleKind = "serial" | "vnc" | "output";
 
 /** A chunk of console output. See `ConsolePiece`. */
@@ -48,7 +48,7 @@ export type ConsoleOutput = { readonly data: string; readonly next: number; read
 export interface Consoles {
   /** Opens a console session, disconnecting any existing one, and returns its id. */
   open(host: MemberId, uuid: string, kind: ConsoleKind): Promise<string>;
-  /** Returns the output after byte offset `from`. Long-polls if there is none yet. */
+  /** Returns a console's output after byte offset `from`. Long-polls if there is none yet. */
   read(host: MemberId, session: string, from: number): Promise<ConsoleOutput>;
   write(host: MemberId, session: string, data: string): Promise<void>;
   close(host: MemberId, session: string): Promise<void>;
@@ -74,13 +74,13 @@ export type HostUsage = ReadonlyMap<string, Usage> | "older" | "silent";
 
 /** Queries the resource usage of instances on any host. */
 export interface Usages {
-  /** Resolves within seconds and never rejects. A null `uuid` selects all running instances on the host. */
+  /** Fetches an instance's usage within seconds; a null `uuid` selects all running on the host. Never rejects. */
   on(host: MemberId, uuid: string | null): Promise<HostUsage>;
 }
 
 export interface LocalInstances {
   /** Returns the instance status that is published to other hosts. */
   reports(): HostInstances;
-  /** Subscribes to report changes, except changes in memory usage. */
+  /** Subscribes to changes in this host's instance reports, except changes in memory usage. */
   onChange(listener: () => void): Disposable;
 }

@@ -9,11 +9,11 @@ export interface StoragePaths {
 
 /** This host's facts. Never blocks the agent: if a probe hangs, its last good result is marked stale. */
 export interface Inventory {
-  /** The newest facts; available once `start` of the implementation has resolved. */
+  /** This host's newest facts, such as its hardware. Available once the inventory has started. */
   current(): HostFacts;
-  /** Collects all facts again, including the static ones, and returns them. */
+  /** Collects all host facts again, including the static ones, and returns them. */
   refresh(): Promise<HostFacts>;
-  /** Fires when a collection finds a change worth publishing, and hourly regardless. */
+  /** Fires when the host's facts change enough to be worth publishing, and hourly regardless. */
   onChange(listener: (facts: HostFacts) => void): Disposable;
   /** Lets bootstrap override the default storage directories. */
   setPaths(paths: StoragePaths): void;

@@ -7,7 +7,7 @@ import type { LogRange, LogText } from "./log.ts";
 
 /** The cluster's issues, as seen by this agent. */
 export interface Issues {
-  /** Computes the list on each call, from in-memory state. */
+  /** Computes the list of cluster issues on each call, from in-memory state. */
   list(): readonly Issue[];
 }
 

@@ -2,7 +2,7 @@
 export interface HostTask {
   /** The job's number, for logs. */
   readonly job: number;
-  /** The state that the task must establish. */
+  /** The task's parameters, which describe the state that it must establish. */
   readonly params: Readonly<Record<string, unknown>>;
   /** Fires when the job was canceled, has taken too long, or the agent stops. */
   readonly signal: AbortSignal;
@@ -12,7 +12,7 @@ export interface HostTask {
 
 /** Executes one type of job task on this host. */
 export interface TaskHandler {
-  /** Matches the `work` field of a `hosts` step. */
+  /** Name of the task type, as given in the `work` field of a job's `hosts` step. */
   readonly name: string;
   /**
    * Runs the task and returns a small result without secrets for the job's caller. Must be idempotent: after a restart

@@ -15,6 +15,6 @@ export type LogText = { readonly text: string; readonly cursor: string };
 /** This process's most recent log lines, in human-readable form. */
 export interface RecentLog {
   read(range: LogRange): LogText;
-  /** Resolves when there are lines after `cursor`, or on abort. */
+  /** Resolves when there are log lines after `cursor`, or on abort. */
   waitForMore(cursor: string, signal: AbortSignal): Promise<void>;
 }

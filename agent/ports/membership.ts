@@ -14,7 +14,7 @@ export interface HostReport {
   readonly facts: HostFacts;
   readonly apiUrls: readonly string[];
   readonly meshAddrs: readonly string[];
-  /** Absent if the host has not reported its services. */
+  /** Status of the host's monitored services. Absent if it has not reported them. */
   readonly services?: readonly ServiceReport[];
   readonly instances?: HostInstances;
   /** `HOST:PORT` of the host's Sentinel endpoint, where Redis clients look up the primary. */
@@ -34,7 +34,7 @@ export interface HostView {
   readonly liveness: Liveness;
   /** Orders a host's reports: by agent start count, then by report count since that start. */
   readonly version: { readonly incarnation: number; readonly count: number } | null;
-  /** Monotonic milliseconds since this agent last had direct or gossiped proof of life; null if never. */
+  /** Monotonic milliseconds since the last direct or gossiped proof that the host is alive; null if never. */
   readonly lastSeenMsAgo: number | null;
   /** Round trip and clock offset as measured from here (positive: the peer's clock is ahead). */
   readonly rttMs: number | null;
@@ -45,9 +45,9 @@ export interface HostView {
 
 /** This agent's own health, as measured by the membership protocol. */
 export interface OwnHealth {
-  /** 0 (healthy) to 8 (very slow). Timeouts are multiplied by score + 1 (Lifeguard, section IV-A). */
+  /** This agent's health, 0 (good) to 8 (very slow). SWIM timeouts scale by score + 1 (Lifeguard, section IV-A). */
   readonly score: number;
-  /** Largest timer delay within the last 10 to 20 seconds. */
+  /** This agent's largest event loop timer delay within the last 10 to 20 seconds. */
   readonly loopDelayMs: number;
 }
 

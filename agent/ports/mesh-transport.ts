@@ -47,12 +47,12 @@ export type PeerEvent =
   /** A member connected from a recovery of this cluster that is independent of this host's. */
   | { readonly type: "apart"; readonly peer: MemberId; readonly incarnation: number };
 
-/** The mesh among members. */
+/** The mesh network that carries messages and requests between cluster members. */
 export interface Transport {
   readonly self: MemberId;
   /** Sends a one-way message. False if dropped (no connection or a full buffer); protocols retry on their own. */
   send(to: MemberId, stream: StreamClass, topic: string, body: Wire): boolean;
-  /** One handler per topic; registering twice is a defect. Handlers do not throw for bad input; they drop and log it. */
+  /** Registers a mesh topic's only handler; a second is a defect. It must drop and log bad input, not throw. */
   onMessage(topic: string, handler: (from: MemberId, body: Wire) => void): void;
   /**
    * Sends a request and awaits the response, dialing the member if needed. Rejects with `peer_unreachable` (not sent),
@@ -66,7 +66,7 @@ export interface Transport {
     body: Wire,
     options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
   ): Promise<Wire>;
-  /** One handler per method. An AppError crosses the wire as itself; anything else becomes internal_error with an incident id. */
+  /** Sets a mesh method's only handler. Errors other than `AppError` become `internal_error` with an incident id. */
   onRequest(
     method: string,
     handler: (from: MemberId, body: Wire, signal: AbortSignal) => Promise<Wire>,
@@ -98,9 +98,9 @@ export interface NonMemberChannel extends AsyncDisposable {
   readonly remote: MemberId;
   /** Remote address used for rate limits, since peer ids are free to create. See `rateLimitKeyOf`. */
   readonly source: string;
-  /** Rejects with peer_unreachable when the channel is closed. */
+  /** Sends a join protocol message. Rejects with `peer_unreachable` when the channel is closed. */
   send(body: Wire): Promise<void>;
-  /** The next message; rejects with peer_timeout or peer_unreachable. */
+  /** Receives the next join protocol message. Rejects with `peer_timeout` or `peer_unreachable`. */
   receive(options: { readonly timeoutMs: number; readonly signal?: AbortSignal }): Promise<Wire>;
 }
 
@@ -108,7 +108,7 @@ export interface NonMemberChannel extends AsyncDisposable {
 export interface JoinTransport {
   /** Dials one of the addresses and opens the join protocol; the peer id must match. Rejects with peer_unreachable. */
   openJoin(target: PeerAddresses, signal: AbortSignal): Promise<NonMemberChannel>;
-  /** The handler owns the conversation; the channel is closed when it returns or throws, or after JOIN_EXCHANGE_MS_MAX. */
+  /** Sets the handler of join channels. Each closes when it returns or throws, or after `JOIN_EXCHANGE_MS_MAX`. */
   onJoin(handler: (channel: NonMemberChannel) => Promise<void>): void;
   /** Addresses under which this agent's mesh listens now, wildcard resolved to the host's real addresses. */
   listenAddrs(): readonly string[];

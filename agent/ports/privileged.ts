@@ -31,9 +31,9 @@ export interface Container {
   readonly hostname: string;
   /** Paths of ext4 image files. The first is the root file system. */
   readonly disks: readonly string[];
-  /** NICs. With none, the container uses the host's network. */
+  /** The container's NICs. With none, it uses the host's network. */
   readonly cards: readonly ContainerNic[];
-  /** If empty, the container uses the host's name servers. */
+  /** The container's DNS servers. If empty, it uses the host's. */
   readonly nameServers: readonly string[];
   /** Deadline for starting the container, in seconds since host boot. */
   readonly untilS: number | null;
@@ -52,7 +52,7 @@ export interface StartUnitRequest {
   /** Writable directories, including `workDir`. All else is read-only, and the agent's files are hidden. */
   readonly folders: readonly SharedDirectory[];
   readonly variables: Readonly<Record<string, string>>;
-  /** If omitted, only the limits from an operator's systemd drop-in apply. */
+  /** The unit's memory and CPU limits. If omitted, only those from an operator's systemd drop-in apply. */
   readonly limits?: UnitLimits;
   /**
    * Disk quota of the unit's user per writable file system, in MiB. 0 is unlimited; omitted keeps the current quota.
@@ -65,7 +65,7 @@ export interface StartUnitRequest {
   readonly isMachine?: boolean;
   /** Block devices of a VM's own volumes, which the unit may open. */
   readonly volumes?: readonly string[];
-  /** If set, `command` and `variables` apply inside this container. */
+  /** The container, if any, inside which the unit's command and environment variables apply. */
   readonly container?: Container;
 }
 
@@ -92,9 +92,9 @@ interface ReclaimFilesRequest {
 interface UnitStatusRequest {
   readonly do: "tell";
   readonly unit: string;
-  /** Returns only output after this `cursor` from an earlier response. If empty or omitted, the last lines. */
+  /** Journal cursor from an earlier response; selects the output after it. If empty or omitted, the last lines. */
   readonly after?: string;
-  /** Number of trailing lines to return. Defaults to a few. */
+  /** Number of trailing lines of the unit's output to return. Defaults to a few. */
   readonly lines?: number;
 }
 
@@ -122,7 +122,7 @@ interface FenceRequest {
 /** Lists or modifies LVM volumes. */
 export interface LvmRequest {
   readonly do: "lvm";
-  /** Program and arguments, restricted to the forms allowed in agent/privileged/request-validation.ts. */
+  /** LVM program and arguments, restricted to the forms allowed in agent/privileged/request-validation.ts. */
   readonly command: readonly string[];
 }
 
@@ -144,11 +144,11 @@ interface Volume {
 /** Makes a tap device on a bridge of the host, or removes one. */
 export interface TapRequest {
   readonly do: "tap";
-  /** Device name, restricted by agent/privileged/tap-devices.ts. */
+  /** The tap device's name, restricted by agent/privileged/tap-devices.ts. */
   readonly name: string;
-  /** Null removes the tap device. */
+  /** The bridge and VLAN to attach the tap device to. Null removes the device. */
   readonly to: BridgePort | null;
-  /** Unit whose user may open the device. Defaults to the agent's user. */
+  /** The systemd unit whose user may open the tap device. Defaults to the agent's user. */
   readonly unit?: string;
 }
 
@@ -160,7 +160,7 @@ export interface InstallOsRequest {
   readonly do: "install";
   /** Directory of the OS definition. */
   readonly folder: string;
-  /** Empty if the OS definition has no variants. */
+  /** The OS variant to install. Empty if the OS definition has no variants. */
   readonly variant: string;
   /** OS parameters, keyed by the names that the definition declares. */
   readonly parameters: Readonly<Record<string, string>>;
@@ -168,7 +168,7 @@ export interface InstallOsRequest {
   readonly facts: Readonly<Record<string, string>>;
   /** Disk files writable by the agent's user, with sizes in MiB. If null, only the parameters are verified. */
   readonly disks: readonly { readonly path: string; readonly size: number }[] | null;
-  /** Installation timeout. */
+  /** Time limit for the OS installation. */
   readonly seconds: number;
 }
 
@@ -196,6 +196,6 @@ export interface PrivilegedResponse {
   readonly output?: string;
   /** Journal cursor at the end of `output`. */
   readonly cursor?: string;
-  /** Measured disk usage. */
+  /** Disk space used by the systemd unit's user. */
   readonly bytes?: number;
 }

@@ -11,7 +11,7 @@ export interface BackupFile {
 export interface BackupHealth {
   /** When a valid backup was last known to match this agent's state. Null if there is none. */
   readonly lastSuccessAt: EpochMs | null;
-  /** Backups that could not be written since the agent started. */
+  /** Number of registry backups that could not be written since the agent started. */
   readonly failures: number;
   /** Cause and remedy of the last backup's failure, or null if it succeeded. */
   readonly failure: string | null;

@@ -27,16 +27,16 @@ export interface RegistryStatus {
   readonly missing: readonly MemberId[];
   /** True if no leader is known but enough voters appear reachable to elect one. */
   readonly electing: boolean;
-  /** Cause and remedy if entries are no longer being applied. Stale reads are still served. */
+  /** Cause and remedy if registry log entries are no longer being applied. Stale reads are still served. */
   readonly halted: string | null;
   /** Set, along with `halted`, while a full disk pauses consensus on this host. Clears automatically. */
   readonly diskFull?: ErrorFacts["disk_full"];
-  /** True if the local state has diverged and must not be served until replaced. `halted` has the reason. */
+  /** True if the local registry has diverged and must not be served until replaced. `halted` has the reason. */
   readonly quarantined: boolean;
 }
 
 export interface Submitted<C extends Command = Command> {
-  /** Index of the entry that took effect (the first one, for a repeated idempotency key). */
+  /** Log index at which the command took effect (the first one, for a repeated idempotency key). */
   readonly index: number;
   readonly result: CommandResult<ResponseOf<C["type"]>>;
 }
@@ -45,7 +45,7 @@ export interface SubmitOptions {
   readonly by: string;
   /** The requesting user's login. The command applies only while it is valid and the user's role permits. */
   readonly login?: Login;
-  /** If set, the change is recorded in the audit log. */
+  /** The API request that caused the command. If set, the change is recorded in the audit log. */
   readonly via?: Via;
   readonly key?: string;
   /** Applies the change only if the record has this version, otherwise fails with `precondition_failed`. */
@@ -56,7 +56,7 @@ export interface SubmitOptions {
 
 /** The replicated registry as the rest of the agent sees it. */
 export interface Registry {
-  /** Live read-only state, consistent only between two awaits. Individual records may be retained. */
+  /** Live read-only registry state, consistent only between two awaits. Individual records may be retained. */
   readonly state: Readonly<RegistryState>;
   status(): RegistryStatus;
   /**
@@ -70,14 +70,14 @@ export interface Registry {
   submit<C extends Command>(command: C, options: SubmitOptions): Promise<Submitted<C>>;
   /** Waits until everything committed anywhere before the call is applied here (ReadIndex). Rejects with quorum_lost. */
   readBarrier(options: { readonly timeoutMs: number; readonly signal?: AbortSignal }): Promise<number>;
-  /** Waits until this index is applied here. Rejects with index_not_reached, or overloaded beyond INDEX_WAITERS_MAX. */
+  /** Waits for a log index to apply here. Rejects with index_not_reached, or overloaded beyond INDEX_WAITERS_MAX. */
   waitForIndex(
     index: number,
     options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
   ): Promise<number>;
-  /** Called synchronously after each applied entry that changed something; the changes are those of one index. */
+  /** Calls back synchronously after each applied log entry that changed the registry, with that entry's changes. */
   onChange(listener: (changes: readonly Change[]) => void): Disposable;
-  /** Calls back synchronously on each change to these topics, or with null if a snapshot replaced the state. */
+  /** Calls back synchronously on each change to these registry topics, or with null if a snapshot replaced them. */
   watch(topics: readonly Topic[], listener: (changes: readonly Change[] | null) => void): Disposable;
   /** Fires when a snapshot replaces the whole state. Incremental consumers must then resynchronize. */
   onReset(listener: (index: number) => void): Disposable;

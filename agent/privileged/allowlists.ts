@@ -7,7 +7,7 @@ export const VOLUME_GROUP_ALLOWLIST = "/etc/muster/allow-volume-groups";
 /** Additional volume groups that may be repaired, and whose physical volumes may be taken out of use. */
 export const LVM_MAINTENANCE_ALLOWLIST = "/etc/muster/allow-lvm-maintenance";
 
-/** Throws unless the name is in one of the lists, and only root can change that list. */
+/** Throws unless the resource is named in one of the allowlists, and only root can change that list. */
 export function requireListed(kind: string, name: string, ...lists: readonly [string, ...string[]]): void {
   const list = lists.find((path) => linesOf(path).includes(name));
   if (list === undefined)

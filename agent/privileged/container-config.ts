@@ -109,7 +109,7 @@ function mountsOf({ disks, cards }: Container): readonly object[] {
   ];
 }
 
-/** Also blocks new user namespaces, which would grant full capabilities and expose much more of the kernel. */
+/** Seccomp rules also block new user namespaces, which grant full capabilities and expose more of the kernel. */
 function seccompRules(): readonly object[] {
   const args = [{ index: 0, value: CLONE_NEWUSER, valueTwo: CLONE_NEWUSER, op: "SCMP_CMP_MASKED_EQ" }];
   return [

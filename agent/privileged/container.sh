@@ -40,7 +40,7 @@ unset MUSTER_CONTAINER
 
 place=0
 for disk; do
-	# Pin the disk with a bind mount, so that it cannot be swapped after the check.
+	# Pin the disk with a bind mount, so that it cannot be swapped after its type and owner are checked.
 	held=/run/held-${disk##*/}
 	: >"$held"
 	mount --bind "$disk" "$held"

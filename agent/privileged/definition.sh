@@ -90,11 +90,11 @@ end() {
 	exit 0
 }
 
-# Arguments: the step's name, and what `watch` runs.
+# Runs one OS installation step in new namespaces. Arguments: the step's name, and what to run.
 step() {
 	local code=125 left=$((limit - SECONDS))
 	if [ -z "$asked" ] && [ $left -gt 0 ]; then
-		# Use a pipe, because a socket cannot be opened as /dev/stderr.
+		# Send the script's output through a pipe, because a socket cannot be opened as /dev/stderr.
 		unshare --mount --pid --fork --kill-child --mount-proc "$BASH" "$0" watch "$scratch" $left "${@:2}" 2>&1 | cat
 		code=${PIPESTATUS[0]}
 	fi
@@ -110,7 +110,7 @@ for script in ${scripts//,/ }; do step "$script" script "$directory" "$script"; 
 releaseAll || end error "a disk is still in use"
 for ((n = 0; n < $# / 2; n++)); do
 	made=$scratch/disk$n
-	# A script may have replaced the disk file.
+	# An OS definition's script may have replaced the disk file.
 	[ "$(stat --format=%s "$made")" -le $((disks[2 * n] << 20)) ] || end error "disk $n is too small"
 	truncate --size="${disks[2 * n]}M" "$made" && chmod 644 "$made"
 	step "copying disk $n" copy "$uid" "$gid" "$made" "${disks[2 * n + 1]}"

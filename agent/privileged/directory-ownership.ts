@@ -18,7 +18,7 @@ import type { CheckedDirectory } from "./unit-bind-mount-staging.ts";
 /** Files in a program's directory that stay owned by the agent, unless the request lists names itself. */
 const AGENT_FILES = /^(?:muster[.-]|output\.log)/;
 const { O_DIRECTORY, O_NOFOLLOW, O_RDONLY } = constants;
-/** Refers to a file of any type without opening it: open(2). Node does not export the flag. */
+/** The open(2) flag that refers to a file of any type without opening it. Node does not export it. */
 const O_PATH = 0o10_000_000;
 
 interface User {
@@ -48,7 +48,7 @@ export function grantDirectory(directory: SharedDirectory, agent: User, program:
   });
 }
 
-/** Reverses `grantDirectory` after the program has exited. */
+/** Returns ownership of a directory's files to the agent after the program has exited. */
 export function reclaimDirectory(directory: SharedDirectory, agent: User, program: Program): void {
   withAgentDirectory(directory, agent, (fd) => {
     transferOwnership(fd, { from: program, to: agent, filter: filterOf(directory, program) });
@@ -86,14 +86,17 @@ function withAgentDirectory<T>({ path }: SharedDirectory, agent: User, work: (fd
   }
 }
 
-/** Files of other users stay as they are, and no link is followed. Each name is resolved once; checks and changes use its descriptor. */
+/**
+ * Changes the owner of a directory's files. Files of other users stay as they are, and no link is followed. Each name
+ * is resolved once; checks and changes use its descriptor.
+ */
 function transferOwnership(
   fd: number,
   change: { readonly from: User; readonly to: User; readonly filter: Filter },
   isTopLevel = true,
 ): void {
   const { from, to, filter } = change;
-  // Names need not be valid UTF-8.
+  // File names need not be valid UTF-8.
   for (const name of readdirSync(pathOf(fd), "buffer")) {
     const entry = openEntry(fd, name);
     if (entry === null) continue;
@@ -101,7 +104,7 @@ function transferOwnership(
       const found = fstatSync(entry);
       if (![from.uid, to.uid].includes(found.uid) || !filter(name.toString(), found, isTopLevel)) continue;
       chownSync(pathOf(entry), to.uid, to.gid);
-      // Both users get the owner's permissions.
+      // Both the agent's and the program's user get the file owner's permissions.
       if (found.isFile()) chmodSync(pathOf(entry), ((found.mode >> 6) & 7) * 0o111);
       if (!found.isDirectory()) continue;
       chmodSync(pathOf(entry), 0o777);
@@ -112,7 +115,7 @@ function transferOwnership(
   }
 }
 
-/** Null if the entry was removed meanwhile. */
+/** Opens a directory entry. Returns null if it was removed meanwhile. */
 function openEntry(directory: number, name: Buffer): number | null {
   try {
     return openSync(Buffer.concat([Buffer.from(`${pathOf(directory)}/`), name]), O_PATH | O_NOFOLLOW);

@@ -12,12 +12,12 @@ my ($OPEN_TREE, $MOVE_MOUNT, $MOUNT_SETATTR) = (428, 429, 442);
 my ($AT_FDCWD, $AT_EMPTY_PATH, $OPEN_TREE_CLONE, $MOVE_MOUNT_F_EMPTY_PATH, $MOUNT_ATTR_IDMAP) = (-100, 0x1000, 1, 4, 0x100000);
 my $empty = '';
 
-# The kernel takes the mapping from a user namespace.
+# The kernel takes a mount's UID and GID mapping from a user namespace.
 my $pid = open(my $child, '-|', 'unshare', '--user', 'sh', '-c', 'echo; exec sleep 60') or die "unshare: $!\n";
 defined <$child> or die "no user namespace can be created\n";
 for my $name ('uid_map', 'gid_map') {
 	open(my $map, '>', "/proc/$pid/$name") or die "$name: $!\n";
-	# Map the host's root to itself, so that the runtime can create mount points.
+	# Map the host's root user to itself, so that the container runtime can create mount points.
 	syswrite($map, "0 0 1\n$stored $first $count\n") or die "$name: $!\n";
 }
 open(my $namespace, '<', "/proc/$pid/ns/user") or die "user namespace: $!\n";

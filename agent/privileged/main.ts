@@ -55,7 +55,7 @@ import { requireAllowedGroup, volumeCommand } from "./lvm-volumes.ts";
 const SOCKET = "/run/muster-privileged.sock";
 const REQUEST_CHARS_MAX = 256 * 1024;
 const JOURNAL_LINES = { last: 30, following: 1000 };
-/** Large, because journal lines may be long (journald.conf(5), `LineMax=`) and a user may own millions of files. */
+/** Tool output limit. Large: journal lines may be long (`LineMax=`) and a user may own millions of files. */
 const TOOL_OUTPUT_BYTES_MAX = 64 * 1024 * 1024;
 /** The unit of the block counts that find(1) prints. */
 const BLOCK_BYTES = 512;
@@ -184,8 +184,8 @@ async function groupChangedBy({ command }: LvmRequest): Promise<string | null> {
 }
 
 /**
- * Hands the connection to a unit that runs the scripts and responds itself, because an installation exceeds the
- * helper's time limit.
+ * Hands the agent's connection to a unit that runs the OS definition's scripts and responds itself, because an
+ * installation exceeds the root helper's time limit.
  */
 async function install(request: InstallOsRequest): Promise<void> {
   requireAllowedDefinition(request.folder);
@@ -198,7 +198,7 @@ async function install(request: InstallOsRequest): Promise<void> {
   for await (const chunk of starter.stderr.setEncoding("utf8")) {
     errorOutput += String(chunk);
     if (!/^begun$/m.test(errorOutput)) continue;
-    starter.kill("SIGKILL"); // systemd-run would otherwise wait for the unit to finish.
+    starter.kill("SIGKILL"); // Kill systemd-run, which would otherwise wait for the OS installation to finish.
     return;
   }
   throw new Error(errorOutput.trim() || "its scripts were not started");

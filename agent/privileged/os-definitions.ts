@@ -11,7 +11,7 @@ import type { InstallOsRequest } from "#agent/ports/privileged.ts";
 const LAUNCHER = fileURLToPath(new URL("./definition.sh", import.meta.url));
 /** Root's allowlist of the OS definition directories that the agent may run, one per line. */
 const ALLOWLIST = "/etc/muster/allow-definitions";
-/** Supported OS API versions, newest first. */
+/** Supported versions of Ganeti's OS API, newest first. */
 const API_VERSIONS = [20, 15, 10];
 const PATH = "/sbin:/bin:/usr/sbin:/usr/bin";
 const WRITTEN_BY_OTHERS = 0o022;
@@ -32,7 +32,7 @@ const ALLOWED_VARIABLES: readonly (readonly [name: RegExp, value: RegExp])[] = [
 export interface Definition {
   readonly apiVersion: number;
   readonly variants: readonly string[];
-  /** Names of the supported parameters, or null if the definition's API version predates parameters. */
+  /** Names of the parameters that the OS definition supports, or null if its API version predates parameters. */
   readonly parameters: readonly string[] | null;
 }
 
@@ -97,10 +97,10 @@ export function isAllowedScriptVariable(name: string, value: unknown): boolean {
 }
 
 export interface Installation {
-  /** Unique for each installation. */
+  /** A name that is unique to this OS installation. */
   readonly name: string;
   readonly command: readonly [string, ...string[]];
-  /** The command that cleans up if `command` is killed. */
+  /** The command that cleans up if the OS installation is killed. */
   readonly cleanup: readonly [string, ...string[]];
   readonly variables: Readonly<Record<string, string>>;
 }
@@ -113,7 +113,7 @@ export function installationOf(
   const { folder: directory, variant, parameters, facts, disks, seconds } = request;
   requireRootOwnedTree(directory);
   const { apiVersion, variants, parameters: known } = readDefinition(directory);
-  // The variant must be validated because scripts use it as a file name.
+  // The OS variant must be validated because the definition's scripts use it as a file name.
   if (!(variants.length === 0 ? [""] : variants).includes(variant))
     throw new Error(`${basename(directory)} has no variant '${variant}'`);
   for (const [name, value] of Object.entries(parameters))
@@ -129,7 +129,7 @@ export function installationOf(
 
   const name = `install-${randomBytes(8).toString("hex")}`;
   const scratch = `/var/tmp/muster-${name}`;
-  // `create` relies on `verify` having run first.
+  // An OS definition's `create` script relies on its `verify` script having run first.
   const scripts = [...(known === null ? [] : ["verify"]), ...(disks === null ? [] : ["create"])];
   const parameterVariables = Object.entries(parameters).map(
     ([key, value]) => [`OSP_${key.toUpperCase().replaceAll("-", "_")}`, value] as const,

@@ -9,7 +9,7 @@ shift
 release() {
 	set +e
 	for pin in "$stage"/[0-9]*; do
-		# Unmounting a shared copy would also unmount the file systems below the original.
+		# Unmounting a bind mount with shared propagation would also unmount the file systems below the original.
 		mount --make-rslave "$pin" && umount --lazy "$pin"
 		rmdir "$pin"
 	done

@@ -29,7 +29,7 @@ const KINDS = [
   "install",
 ];
 const SIGNALS = ["SIGTERM", "SIGKILL"];
-/** Other names, such as `install-…` and `fence-…`, are reserved for the helper's own units, which run as root. */
+/** Unit names the agent may use. Others, like `install-…` and `fence-…`, are for the helper's own root units. */
 const UNIT = /^(?:database|instance|balancer|sandbox)-[A-Za-z0-9][A-Za-z0-9._-]{0,99}$/;
 const VARIABLE = /^(?:PATH|LANG|LC_ALL|TZ|HOME|PORT|MUSTER_INSTANCE|(?:INSTANCE|DISK|NIC|OSP)_[A-Z0-9_]*)$/;
 /** An absolute path without `.` or `..` segments. */
@@ -68,7 +68,7 @@ export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsR
     );
     return request as unknown as LvmRequest;
   }
-  if (kind === "volume") return request as unknown as VolumeRequest; // Validated by `volumeCommand`.
+  if (kind === "volume") return request as unknown as VolumeRequest; // LVM volume requests are validated later, by `volumeCommand`.
   if (kind === "tap") return readTap(request);
   if (kind === "install") return readInstall(request);
   if (kind === "fence") {
@@ -79,7 +79,7 @@ export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsR
     return request as unknown as PrivilegedRequest;
   }
   check(typeof unit === "string" && UNIT.test(unit), "no name of a unit");
-  // The paths of a sandbox do not appear in its settings.
+  // A sandbox's paths do not appear in its systemd unit settings, so they may contain any character.
   const pathPattern = isSandbox(unit) ? ANY_PATH : PATH;
   check(SIGNALS.includes(signal as string), "no such signal");
   check(
@@ -116,7 +116,7 @@ export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsR
   return request as unknown as PrivilegedRequest;
 }
 
-/** Checks only the paths. `installationOf` validates the rest against the OS definition. */
+/** Checks only the paths of an install request. `installationOf` validates the rest against the OS definition. */
 function readInstall(request: UntrustedFields): InstallOsRequest {
   const { folder: directory, disks } = request;
   const isDisk = (disk: UntrustedFields | null): boolean =>

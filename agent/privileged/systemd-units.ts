@@ -35,11 +35,11 @@ const COMMON_PROPERTIES = [
   "LockPersonality=yes",
   "SystemCallArchitectures=native",
   "LimitNOFILE=65536",
-  // At host shutdown the agent stops first, so that it can hand over its primaries.
+  // At host shutdown the agent stops before its workloads, so that it can hand over its database primaries.
   "Before=muster.service",
 ];
 
-/** Additional restrictions for workloads other than containers. */
+/** Additional systemd restrictions for workloads other than containers. */
 const PROGRAM_PROPERTIES = [
   "ProtectClock=yes",
   "ProtectKernelLogs=yes",
@@ -136,7 +136,7 @@ export function unitCommandOf(request: StartUnitRequest): Pick<StartUnitRequest,
 interface StartContext {
   /** The root-owned staging directory; see unit-bind-mount-staging.ts. */
   readonly stage: string;
-  /** Directories above the unit's own that its user cannot enter. */
+  /** Ancestors of the unit's directories that its user cannot enter. */
   readonly closed?: readonly string[];
   readonly host?: MachineHost;
 }
@@ -229,7 +229,7 @@ export function toolArguments(
   );
 }
 
-/** Time for cleanup, added to an installation's own time limit. */
+/** Time for cleanup, added to an OS installation's own time limit. */
 const CLEANUP_S = 60;
 
 /** Returns the systemd-run arguments for an OS definition's scripts, which run with full root privileges. */

@@ -30,7 +30,7 @@ export function bridgePortCommands(
   ] as const;
   return [
     ["ip", "link", "set", "dev", name, "address", address, "master", bridge],
-    // Succeeds only for a bridge port, which ensures that the device did not join a bond or similar.
+    // Enabling MAC learning works only on a bridge port, which proves the device did not join a bond or similar.
     ["ip", "link", "set", "dev", name, "type", "bridge_slave", "learning", "on"],
     ...(vlan === null ? [] : tagged),
     ["ip", "link", "set", "dev", name, "up"],

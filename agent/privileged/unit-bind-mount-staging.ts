@@ -12,7 +12,7 @@ const STAGES = "/run/muster-privileged";
 
 export interface CheckedDirectory {
   readonly path: string;
-  /** `DEVICE:INODE` at the time of the check. */
+  /** The directory's `DEVICE:INODE` at the time the root helper checked it. */
   readonly identity: string;
 }
 

@@ -26,7 +26,7 @@ all() { lvm lvs --noheadings --units b --nosuffix -o lv_name,lv_size,lv_tags,lv_
 
 zeroedIn() { [[ ,$1, =~ ,muster\.zeroed=([0-9]+), ]] && echo "${BASH_REMATCH[1]}"; }
 
-# Sets size, zeroed and device. Returns false if the volume does not exist.
+# Looks up the LVM volume and sets `size`, `zeroed` and `device`. Returns false if it does not exist.
 look() {
 	local lines one bytes tags
 	lines=$(all) || exit
@@ -74,7 +74,7 @@ zero() {
 	zeroed=$at
 }
 
-# Creates a separate device node, because udev resets the ownership of its own.
+# Creates a separate device node for the volume, because udev resets the ownership of its own.
 offer() {
 	local node=$nodes/$name
 	(umask 066 && mkdir -p "$nodes")

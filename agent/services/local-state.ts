@@ -43,7 +43,7 @@ export class ServiceLocalState {
     this.#written = JSON.stringify(stored);
   }
 
-  /** Loads the state. An unreadable file is moved aside: re-registering services is better than failing to start. */
+  /** Loads the service state. An unreadable file is moved aside: re-registering is better than failing to start. */
   static async open(dataDir: string, log: Log): Promise<ServiceLocalState> {
     const path = join(dataDir, "services.json");
     try {
@@ -89,7 +89,7 @@ export class ServiceLocalState {
     );
   }
 
-  /** Returns null if it is unknown whether the service's hook completed. */
+  /** Returns whether a service's last hook disabled it, or null if it is unknown whether the hook completed. */
   isDisabled(name: string): boolean | null {
     const { disabled } = this.#stored;
     return Object.hasOwn(disabled, name) ? (disabled[name] ?? null) : false;

@@ -23,7 +23,7 @@ import { registrationOf } from "./parse-registration.ts";
 import { ServiceMonitor } from "./service-monitor.ts";
 
 const TICK_MS = 1000;
-/** Changes within this window are published together. */
+/** Service status changes within this window are published together. */
 const DEBOUNCE_MS = 200;
 
 interface Deps {
@@ -40,7 +40,7 @@ interface Options {
   readonly uuid: string;
   readonly configured: readonly ServiceSetting[];
   readonly engines: readonly DeclaredEngine[];
-  /** Default heartbeat timeout. */
+  /** Default time that a service may go without sending a heartbeat. */
   readonly silentMs: number;
 }
 
@@ -57,7 +57,7 @@ export class Services implements LocalServices, AsyncDisposable {
   readonly #options: Options;
   readonly #localState: ServiceLocalState;
   readonly #checks: CheckDeps;
-  /** Services in report order. */
+  /** This host's monitored services, in the order in which they are reported. */
   readonly #entries = new Map<string, Entry>();
   readonly #listeners = new Set<() => void>();
   readonly #stack = new AsyncDisposableStack();
@@ -241,7 +241,7 @@ export class Services implements LocalServices, AsyncDisposable {
     void this.#persist();
   }
 
-  /** Never rejects. */
+  /** Saves the health of all services to disk. Never rejects. */
   async #persist(): Promise<void> {
     this.#localState.setHealth([...this.#entries].map(([name, { monitor }]) => [name, monitor.health]));
     try {

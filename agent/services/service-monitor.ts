@@ -6,7 +6,7 @@ import { applyVerdict, type Health, type Verdict } from "#shared/services/health
 import type { ServiceSetting } from "#shared/services/service-config.ts";
 
 const DEFAULT_TIMEOUT_MS = 5000;
-/** Delay before rechecking when a result differs from the published state. */
+/** Delay before repeating a health check whose result differs from the service's published state. */
 const RECHECK_MS = 1000;
 
 export interface MonitoredService extends Pick<
@@ -23,11 +23,11 @@ export class ServiceMonitor {
   readonly #clock: Clock;
   readonly #check: Check;
   #health: Health;
-  /** All timestamps in this class are monotonic. */
+  /** When the next health check is due. Monotonic, like all timestamps in this class. */
   #dueMs = 0;
   #failedFromMs: number;
   #isChecking = false;
-  /** True while a timed-out check is still running. */
+  /** True while a timed-out health check is still running. */
   #hangs = false;
   #verdictCount = 0;
   readonly #ended = new AbortController();
@@ -47,7 +47,7 @@ export class ServiceMonitor {
     return this.#health;
   }
 
-  /** Monotonic time of the next check, or Infinity while one is running. */
+  /** Monotonic time of the next health check, or Infinity while one is running. */
   get dueMs(): number {
     return this.#isChecking ? Infinity : this.#dueMs;
   }
@@ -57,7 +57,7 @@ export class ServiceMonitor {
     return this.#health.state === "fail" ? this.#clock.monotonicMs() - this.#failedFromMs : 0;
   }
 
-  /** Runs one check and records its result. Never rejects. */
+  /** Runs the service's health check once and records its result. Never rejects. */
   async poll(): Promise<void> {
     if (this.#isChecking) return;
     this.#isChecking = true;

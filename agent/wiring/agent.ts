@@ -102,7 +102,7 @@ export async function startAgent(config: Config, options: StartOptions): Promise
   const proxy = openProxy(base, cluster);
   const api = await buildApi(base, host, cluster, { services, certificate, instances, databases });
 
-  // Resume what the previous run committed to before accepting any request.
+  // Resume the previous agent run's bootstrap and cluster membership before accepting any request.
   await resumeAfterRestart(host, cluster, api.bootstrap);
   // Start the mesh only once the cluster identity is known. Members that connect earlier are rejected and retry.
   await cluster.mesh.start();

@@ -37,7 +37,7 @@ export function apiCommands(deps: ApiCommandsDeps): Commands {
       if (login === undefined) throw new AppError("unauthenticated", {});
       const generated = deps.tokens.generate();
       const { id, keys } = generated;
-      // Viewers can log in too, so the command itself names the login that must be valid.
+      // Read-only users can create login tokens too, so the command itself names the login that must be valid.
       const { result } = await deps.registry.submit(
         { type: "login_token.create", id, keys, user: name, login, ttl_ms: ttlMs, ...fields },
         { by: name, ...(signal === undefined ? {} : { signal }) },

@@ -49,7 +49,7 @@ export interface OwnCertificate {
   readonly renewer: CertificateRenewer;
   /** The initial certificate, or null if the API does not use TLS. */
   readonly first: Promise<TlsIdentity> | null;
-  /** Called with each replacement certificate. */
+  /** Listeners called with each replacement API certificate. */
   readonly listeners: ((tls: TlsIdentity) => void)[];
 }
 

@@ -54,7 +54,7 @@ export class Cluster implements ClusterRuntime, Disposable {
   /** Peer addresses last passed to the mesh. */
   #knownPeers: ReadonlyMap<MemberId, PeerAddresses> = new Map();
   readonly #changes: Debouncer;
-  /** Recently removed members. */
+  /** Recently removed members, which stay connected briefly to learn of their removal. */
   readonly #lingering = new Map<MemberId, PeerAddresses>();
 
   constructor(deps: Deps) {
@@ -101,7 +101,7 @@ export class Cluster implements ClusterRuntime, Disposable {
     await this.#deps.registry.follow(cluster);
   }
 
-  /** Resumes from the state on disk after a restart. Rejects with `StoreDamaged`. */
+  /** Resumes cluster membership from the state on disk after a restart. Rejects with `StoreDamaged`. */
   async resume(cluster: ClusterIdentity): Promise<void> {
     this.#enter(cluster);
     await this.#deps.registry.resume(cluster);

@@ -3,7 +3,7 @@ import { AppError, isKind } from "#shared/errors/app-error.ts";
 
 const NOT_PERMITTED =
   "permission denied; run as the user muster or as root, or give other --data-dir, --api-listen and --mesh-listen";
-/** A systemd unit can forbid more than the user's permissions do. */
+/** Hint for permission errors: the agent's systemd unit can forbid more than its user's permissions do. */
 const SERVICE_PERMISSION_HINT = "muster config check tells what the service has to be allowed";
 
 /**

@@ -9,7 +9,7 @@ const CHECK_INTERVAL_MS = 30_000;
 const IDLE_UTILIZATION_MAX = 0.05;
 /** Heap growth since the last forced collection that justifies another one. */
 const GROWN_BYTES_MIN = 8 * 1024 * 1024;
-/** Larger heaps are left to V8: a full collection pauses for 1 ms per live MB, and a leader must not stall. */
+/** Largest heap for a forced garbage collection, which pauses for 1 ms per live MB; a leader must not stall. */
 const HEAP_BYTES_MAX = 100 * 1024 * 1024;
 
 /**

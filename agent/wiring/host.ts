@@ -36,7 +36,7 @@ export interface WiringContext {
   readonly stack: AsyncDisposableStack;
   /** Returns the logger for a named component. */
   readonly part: (name: string) => Log;
-  /** Null if log lines are not retained in memory. */
+  /** This agent's recent log lines, or null if they are not retained in memory. */
   readonly logBuffer: RecentLog | null;
   readonly timings: TimingMetrics;
 }
@@ -63,7 +63,7 @@ export async function openHost({ config, clock, stack, part }: WiringContext) {
   const retired = retiredPeer(state);
   const key = await loadIdentity(config.dataDir, { owner, retired });
   if (owner !== key.peerId) {
-    // Delete the keys before saving the new peer id, so that a crash in between repeats the deletion.
+    // Delete the login encryption keys before saving the new peer id, so a crash in between repeats the deletion.
     if (state.name === "idle" && state.clusterGoesOn === true)
       await deleteLoginKeys(loginKeysIn(config), { log: part("credentials") });
     await stores.identity.savePeer(key.peerId, retired);
@@ -90,7 +90,7 @@ const UNWRITABLE_STORAGE =
 
 /** Fails early if another user owns the agent's files. Later errors would not mention the owner. */
 async function requireOwnership(dataDir: string): Promise<void> {
-  // Check known names only, since the directory may hold other entries such as `lost+found`.
+  // Check the owner of known files only, since the data directory may hold others such as `lost+found`.
   const own = ["", "store", "store.journal", "peer-key.json", "api-key.pem", "persist", "persist/backups"];
   const stored = await readdir(join(dataDir, "store")).catch(() => []);
   const foreign = await findOwnershipProblem([

@@ -50,13 +50,13 @@ export interface MemberDeps extends Pick<RegistryNodeDeps, "createCore" | "compr
   readonly transport: Transport & JoinTransport;
   readonly stores: Stores;
   readonly clock: Clock;
-  /** If omitted, no replica set is assigned a primary. */
+  /** Queries the status of hosts' databases. If omitted, no replica set is assigned a primary. */
   readonly engines?: EngineReports;
-  /** If omitted, node logins are not encrypted. */
+  /** Encryption keys for the logins of database nodes. If omitted, logins are not encrypted. */
   readonly loginKeys?: LoginKeys;
-  /** A number in [0, 1). */
+  /** Returns a random number in [0, 1). */
   readonly random: () => number;
-  /** If omitted, controller durations are not measured. */
+  /** Records how long controllers take. If omitted, they are not measured. */
   readonly timings?: Timings;
   /** Returns the logger for a named component. */
   readonly part: (name: string) => Log;
@@ -112,7 +112,7 @@ export function buildMemberComponents(
         "elastic_clusters",
         (registry) => new ElasticClusterController({ registry, membership, clock, log }),
       ),
-      // Runs before the planner, so that instances from lost hosts are placed first.
+      // Instance failover runs before the job planner, so that instances from lost hosts are placed first.
       controller(
         "instance_hosts",
         (registry) => new InstanceFailoverController({ registry, membership, log, placing }),

@@ -8,7 +8,7 @@ export const JOIN_TOKEN_PREFIX = "muster1.";
 
 const Step = Type.Object({
   name: Type.String(),
-  /** One of `running`, `done` or `failed`. */
+  /** State of the bootstrap step: `running`, `done` or `failed`. */
   state: Type.String(),
   start_time: Type.Optional(Type.String()),
   end_time: Type.Optional(Type.String()),
@@ -21,7 +21,7 @@ const ErrorDetails = Type.Object({
   replace_candidate: Type.Optional(Type.Integer()),
 });
 
-/** GET /v1/bootstrap. Times are whole seconds, UTC. */
+/** Response to GET /v1/bootstrap: the host's bootstrap status. Times are whole seconds, UTC. */
 export const BootstrapResponse = Type.Object({
   bootstrap_status: Type.Object({
     state: Type.String(),
@@ -54,7 +54,7 @@ const RecoveryCandidate = Type.Object({
   incarnation: Type.Integer(),
   term: Type.Integer(),
   index: Type.Integer(),
-  /** Log time of the copy's last entry, in whole seconds, UTC. */
+  /** Time of the registry copy's last log entry, in whole seconds, UTC. */
   time: Type.String(),
   /** Time since this registry copy was last known to be up to date; null if it never was. */
   age_ms: Type.Union([Type.Number(), Type.Null()]),

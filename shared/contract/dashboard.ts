@@ -26,7 +26,7 @@ export const NewSession = Type.Object({
 });
 export type NewSession = Static<typeof NewSession>;
 
-/** GET session. `user` is null before there is a cluster. */
+/** GET session: the dashboard's login session. `user` is null before there is a cluster. */
 export const Session = Type.Object({ user: Nullable(SessionUser) });
 export type Session = Static<typeof Session>;
 

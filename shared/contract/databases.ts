@@ -27,7 +27,7 @@ export const DatabaseList = Type.Object({
       name: Type.String(),
       host: Type.String(),
       engine: Type.String(),
-      /** Null if the database is not in a replica set. */
+      /** The database's replica set; null if it is in none. */
       replicaset: Nullable(Type.String()),
       /** The replica set's name; null if it is unnamed or the responding agent is older. */
       called: Type.Optional(Nullable(Type.String())),
@@ -45,7 +45,7 @@ export const DatabaseList = Type.Object({
 });
 export type DatabaseList = Type.Static<typeof DatabaseList>;
 
-/** GET databases/backups: the newest first. */
+/** GET databases/backups: the database backups, newest first. */
 export const BackupList = Type.Object({
   backups: Type.Array(
     Type.Object({
@@ -79,7 +79,7 @@ export const NewDatabase = Type.Object({
   engine: Type.Optional(Type.String({ minLength: 1, maxLength: 64 })),
   /** Number of set members, one per host. Defaults to 3, or the number of hosts if smaller. */
   copies: Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX })),
-  /** Memory for the data, in MiB. */
+  /** Memory for the new database's data, in MiB. */
   memory_mb: Type.Optional(Type.Integer({ minimum: 1, maximum: 2 ** 32 })),
   promise: Type.Optional(Type.Enum(["fast", "safe"])),
   /** Proxy port on every host. Defaults to a free port. */
@@ -88,12 +88,12 @@ export const NewDatabase = Type.Object({
   from: Type.Optional(Type.String({ minLength: 1, maxLength: 512 })),
 });
 
-/** POST databases/sets/{name}/scale. */
+/** Body of POST databases/sets/{name}/scale, which sets the number of members in a replica set. */
 export const ScaleRequest = Type.Object({
   copies: Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX }),
 });
 
-/** POST databases/sets/{name}/switch. */
+/** Body of POST databases/sets/{name}/switch, which makes a replica the primary. */
 export const SwitchoverRequest = Type.Union([
   Type.Null(),
   Type.Object({
@@ -104,7 +104,7 @@ export const SwitchoverRequest = Type.Union([
   }),
 ]);
 
-/** POST databases/sets/{name}/upgrade. */
+/** Body of POST databases/sets/{name}/upgrade, which restarts a replica set on the installed engine version. */
 export const UpgradeRequest = Type.Union([
   Type.Null(),
   Type.Object({
@@ -134,23 +134,23 @@ export const DatabaseChange = Type.Object({
 export const DatabaseAccess = Type.Object({
   name: Type.String(),
   replicaset: Type.String(),
-  /** Null if no host declares the database. */
+  /** The database's engine; null if no host declares the database. */
   engine: Nullable(Type.String()),
-  /** Set members, primary first. */
+  /** The replica set's members, primary first. */
   nodes: Type.Array(
     Type.Object({
       uuid: Type.String(),
       host: Type.String(),
       address: Type.String(),
       takes_writes: Type.Boolean(),
-      /** `waits`: responsive but not replicating; `silent`: unresponsive. */
+      /** The database node's state. `waits`: responsive but not replicating; `silent`: unresponsive. */
       state: Type.Enum(["writes", "follows", "waits", "off", "silent"]),
       /** Replication lag: `lag` in `unit`, and `lag_s` in seconds as the engine reports it. Null if unknown. */
       lag: Nullable(Type.Number()),
       lag_s: Nullable(Type.Number()),
       data_bytes: Nullable(Type.Number()),
       version: Nullable(Type.String()),
-      /** The version installed on the host, if it differs from the running one. */
+      /** The database engine version installed on the host, if it differs from the running one. */
       installed: Nullable(Type.String()),
       /** `error`: why the node is not in its desired state. `warning`: a problem that does not stop it serving. */
       error: Nullable(Type.String()),
@@ -160,11 +160,11 @@ export const DatabaseAccess = Type.Object({
   promise: Type.Enum(["fast", "safe"]),
   /** Number of set members that the cluster maintains automatically; null if the operator manages them. */
   copies: Nullable(Type.Integer()),
-  /** Unit of `lag` and `at_risk`. */
+  /** Unit of the replication lag (`lag`) and of the data that a failover would lose (`at_risk`). */
   unit: Nullable(Type.Enum(["bytes", "changes"])),
   /** Data that would be lost if the primary's host failed now. Null: all since the last backup, or unknown. */
   at_risk: Nullable(Type.Number()),
-  /** Null if backups are disabled or no host reports their status. */
+  /** The database's backup status; null if backups are disabled or no host reports it. */
   backup: Nullable(
     Type.Object({ newest_ms: Nullable(Type.Number()), error: Nullable(Type.String()), late: Type.Boolean() }),
   ),
@@ -172,10 +172,10 @@ export const DatabaseAccess = Type.Object({
   port: Nullable(Type.Integer()),
   /** Port on every host that proxies to a read-only replica; null for none. */
   read_port: Nullable(Type.Integer()),
-  /** Hosts that are not listening on `port`. */
+  /** Hosts that are not listening on the database's proxy port. */
   closed: Type.Array(Type.Object({ host: Type.String(), reason: Type.String() })),
   user: Nullable(Type.String()),
-  /** Null if there is no password or the caller is not an administrator. */
+  /** The database's password; null if there is none or the caller is not an administrator. */
   password: Nullable(Type.String()),
   /** Connection URLs for database clients; any one is sufficient. */
   urls: Type.Array(Type.String()),
@@ -184,13 +184,13 @@ export const DatabaseAccess = Type.Object({
 });
 export type DatabaseAccess = Type.Static<typeof DatabaseAccess>;
 
-/** POST databases/{node}/renew. */
+/** Body of POST databases/{node}/renew, which reinitializes a database node. */
 export const ReinitializeRequest = Type.Union([
   Type.Null(),
   Type.Object({ keep_copy: Type.Optional(Type.Boolean()) }),
 ]);
 
-/** POST databases/{node}/restore. */
+/** Body of POST databases/{node}/restore, which restores a database from a backup. */
 export const RestoreRequest = Type.Object({
   /** Backup ID from GET databases/backups. */
   backup: Type.String({ minLength: 1, maxLength: 512 }),

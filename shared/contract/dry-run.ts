@@ -9,7 +9,7 @@ export const DRY_RUN_PATH = "/muster/v1/dry-run";
 export const Losses = Type.Object({ losses: Type.Array(Loss) });
 export type Losses = Static<typeof Losses>;
 
-/** The query of calls that can lose data as a side effect. */
+/** Query parameters of API calls that can lose data as a side effect. */
 export const ForceQuery = Type.Object({
   force: Type.Optional(
     Type.Boolean({ description: "Accept a loss of data that is a side effect of this call." }),

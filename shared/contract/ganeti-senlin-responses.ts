@@ -13,7 +13,7 @@ export const GanetiNetworks = Type.Array(
     network: Text,
     gateway: Nullable(Text),
     free_count: Type.Number(),
-    /** Connected node groups, each as name, mode, link and VLAN. */
+    /** Node groups connected to the network, each as name, mode, link and VLAN. */
     group_list: Type.Array(Type.Array(Text)),
     inst_list: Type.Array(Text),
   }),

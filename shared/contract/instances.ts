@@ -11,7 +11,7 @@ export const DISK_TEMPLATE_NAMES: readonly string[] = DiskTemplate.enum;
 export const GanetiInstance = Type.Object({
   name: Type.String(),
   status: Type.String(),
-  /** Desired state: `up`, `down` or `offline`. */
+  /** The instance's desired state: `up`, `down` or `offline`. */
   admin_state: Type.String(),
   pnode: Nullable(Type.String()),
   snodes: Type.Optional(Type.Array(Type.String())),
@@ -68,7 +68,7 @@ export const UsageOfInstance = Type.Object({
   uuid: Type.String(),
   host: Nullable(Type.String()),
   usage: Nullable(Usage),
-  /** Why `usage` is null. */
+  /** Why the instance's resource usage is unavailable. */
   reason: Nullable(Type.String()),
 });
 export type UsageOfInstance = Readonly<Static<typeof UsageOfInstance>>;
@@ -95,7 +95,7 @@ export const ConsoleInput = Type.Object({
 export const ConsolePiece = Type.Object({
   /** Base64 console output; empty if the poll timed out without any. */
   data: Type.String(),
-  /** Offset for the next read. */
+  /** Offset for the next read of console output. */
   next: Type.Integer(),
   /** Why the console session ended; null while it is open. */
   ended: Nullable(Type.String()),

@@ -22,7 +22,7 @@ export const HostRow = Type.Object({
   name: Type.String(),
   role: Type.String(),
   liveness: Type.String(),
-  /** `drained` or `offline`; null if the host is in service. */
+  /** Why the host is out of service: `drained` or `offline`. Null if it is in service. */
   out_of_service: Nullable(Type.String()),
   failed_since_ms: Nullable(Type.Integer()),
   software_version: Type.String(),
@@ -31,7 +31,7 @@ export const HostRow = Type.Object({
   free_memory: Nullable(Type.Number()),
   /** Usage of the host's fullest disk, from 0 to 1. */
   disk_used: Nullable(Type.Number()),
-  /** Positive if the host's clock is ahead of the responding agent's. */
+  /** The host's clock offset; positive if its clock is ahead of the responding agent's. */
   clock_offset_ms: Nullable(Type.Number()),
   /** Number of log entries that this host is behind the responding agent. Only some hosts are queried. */
   lag: Nullable(Type.Integer()),
@@ -75,7 +75,7 @@ export const RecentEvents = Type.Object({
       topic: Type.String(),
       op: Type.String(),
       id: Type.String(),
-      /** The record's current name; null if it is unnamed or deleted. */
+      /** The changed registry record's current name; null if it is unnamed or deleted. */
       name: Nullable(Type.String()),
     }),
   ),

@@ -30,7 +30,7 @@ const JobOperation = Type.Object({
   name: Type.String(),
   params: Type.Record(Type.String(), Type.Unknown()),
   status: JobStatus,
-  /** Null until the operation has succeeded. */
+  /** The job operation's result; null until it has succeeded. */
   result: Type.Unknown(),
   /** Why the operation failed; null if an earlier operation was the cause. */
   error: Nullable(JobError),
@@ -38,30 +38,30 @@ const JobOperation = Type.Object({
 
 const JobPhase = Type.Object({
   /**
-   * For waits before the job started: `jobs`, `lock`, `place` or `filter`. Afterwards the step's kind, or `node` for a
-   * wait within a step.
+   * Kind of job phase. For waits before the job started: `jobs`, `lock`, `place` or `filter`. Afterwards the step's
+   * kind, or `node` for a wait within a step.
    */
   kind: Type.String(),
-  /** Zero-based index of the operation. */
+  /** Zero-based index of the job operation that this phase belongs to. */
   operation: Type.Integer(),
   text: Type.String(),
   began_at_ms: Type.Integer(),
-  /** Null while the phase is in progress. */
+  /** When the job phase ended; null while it is in progress. */
   ended_at_ms: Nullable(Type.Integer()),
   waited_ms: Type.Integer(),
   ran_ms: Type.Integer(),
   host: Nullable(Type.String()),
-  /** Why the phase failed, unless the operation already reports the error. */
+  /** Why the job phase failed, unless its operation already reports the error. */
   error: Nullable(JobError),
 });
 
-/** GET and DELETE jobs/{id}. */
+/** A job's full details, as returned by GET and DELETE jobs/{id}. */
 export const Job = Type.Object({
   ...SummaryFields,
   /** Log index of the job's last change. Pass it as `?index=` to wait for the next change. */
   index: Type.Integer(),
   operations: Type.Array(JobOperation),
-  /** Priority from -20 (most urgent) to 19. */
+  /** Job priority, from -20 (most urgent) to 19. */
   priority: Type.Integer(),
   dry_run: Type.Boolean(),
   /** Jobs that must finish first with one of `statuses`; an empty list accepts any outcome. */
@@ -69,9 +69,9 @@ export const Job = Type.Object({
   /** Objects that the job locks; empty once it has finished. */
   locks: Type.Array(Type.Object({ object: Type.String(), shared: Type.Boolean() })),
   reason: Type.Array(Type.Object({ source: Type.String(), text: Type.String(), at_ms: Type.Integer() })),
-  /** Absent for jobs submitted before rules level 3. */
+  /** The job's phases and their timings. Absent for jobs submitted before rules level 3. */
   times: Type.Optional(Type.Array(JobPhase)),
-  /** The most recent log lines; `operation` is a zero-based index into `operations`. */
+  /** The job's most recent log lines; `operation` is a zero-based index into its operations. */
   log: Type.Array(
     Type.Object({
       serial: Type.Integer(),

@@ -2,15 +2,15 @@ import { isRecord } from "#shared/lib/json.ts";
 
 // JSON diff format of the live stream. The browser also loads this file, so it must not import TypeBox.
 
-/** Patches by key or index. Stored as pairs because a key may be `__proto__`. */
+/** JSON patches by object key or array index. Stored as pairs because a key may be `__proto__`. */
 type KeyedPatches = readonly (readonly [string | number, Patch])[];
 
 export type Patch =
-  /** Replaces the whole value. */
+  /** A patch that replaces the whole JSON value. */
   | { readonly is: unknown }
   /** Patches the values of an object whose keys are unchanged. */
   | { readonly at: KeyedPatches }
-  /** For an array or string: takes the slice `from`..`to`, applies `at` to the slice, and appends `add`. */
+  /** Patches an array or string: takes the slice `from`..`to`, applies the patches in `at`, and appends `add`. */
   | {
       readonly from: number;
       readonly to: number;

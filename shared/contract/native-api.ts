@@ -75,7 +75,7 @@ export const Member = Type.Object({
 });
 export type Member = Static<typeof Member>;
 
-/** GET members, in order of uid. */
+/** GET members: the cluster's members, in order of uid. */
 export const MemberList = Type.Object({ members: Type.Array(Member) });
 export type MemberList = Static<typeof MemberList>;
 
@@ -110,7 +110,7 @@ export const Group = Type.Object({
 });
 export type Group = Static<typeof Group>;
 
-/** GET groups, in order of their names. */
+/** GET groups: the node groups, in order of name. */
 export const GroupList = Type.Object({ groups: Type.Array(Group) });
 
 const RepairPolicy = Type.Enum(["replace", "open"]);
@@ -121,7 +121,7 @@ export const Cluster = Type.Object({
   name: Type.String(),
   rack_aware: Type.Boolean(),
   created_at_ms: Type.Integer(),
-  /** Starts at 1 and increases with each cluster recovery. */
+  /** The cluster's incarnation, which starts at 1 and increases with each recovery. */
   incarnation: Type.Integer(),
   /** When the cluster was last recovered from a registry copy; null if never. */
   recovered_at_ms: Nullable(Type.Integer()),
@@ -159,7 +159,7 @@ export const ClusterPatch = Type.Object(
 );
 export type ClusterPatch = Static<typeof ClusterPatch>;
 
-/** Body of POST leader; may be left out. `to`: name, peer id, uuid or uid of a voter. */
+/** Optional body of POST leader, which transfers leadership. `to`: name, peer id, uuid or uid of a voter. */
 export const LeaderRequest = Type.Union([
   Type.Object(
     { to: Type.Optional(Type.String({ minLength: 1, maxLength: 253 })) },
@@ -189,7 +189,7 @@ export const YieldedCluster = Type.Object({
       host: Type.String(),
       /** Path of the backup of the host's registry. */
       backup: Type.String(),
-      /** Changes on this host that the surviving incarnation lacks; null if unknown. */
+      /** Registry changes on this host that the surviving side of the split brain lacks; null if unknown. */
       only_here: Nullable(
         Type.Object({
           entries: Type.Integer(),
@@ -200,7 +200,7 @@ export const YieldedCluster = Type.Object({
       ),
     }),
   ),
-  /** Hosts that could not be notified. */
+  /** Hosts that could not be notified that their side of the split brain was given up. */
   not_reached: Texts,
 });
 export type YieldedCluster = Static<typeof YieldedCluster>;
@@ -213,7 +213,7 @@ export const AgentStatus = Type.Object({
     uuid: Type.String(),
     uid: Nullable(Type.Integer()),
     software_version: Type.String(),
-    /** Null outside a cluster. */
+    /** The agent's consensus role; null outside a cluster. */
     role: Nullable(Role),
     failed_since_ms: Nullable(Type.Integer()),
     api_urls: Texts,
@@ -328,7 +328,7 @@ export const Host = Type.Object({
   clock_alarm: Type.Boolean(),
   /** Version of the host's report: its agent's start count, and a counter within that run. */
   version: Nullable(Type.Object({ incarnation: Type.Integer(), count: Type.Integer() })),
-  /** Null until the host's first report arrives. */
+  /** The host's reported facts, such as its hardware; null until its first report arrives. */
   facts: Nullable(HostFacts),
 });
 export type Host = Static<typeof Host>;
@@ -353,7 +353,7 @@ export type ChangesEvent = Static<typeof ChangesEvent>;
 export const PositionEvent = Type.Object({ index: Type.Integer() });
 export type PositionEvent = Static<typeof PositionEvent>;
 
-/** Optional body of POST tokens. `ttl_s` defaults to one day. */
+/** Optional body of POST tokens, which creates a join token. Its lifetime, `ttl_s`, defaults to one day. */
 export const TokenRequest = Type.Union([
   Type.Object(
     {
@@ -386,6 +386,6 @@ export const JoinToken = Type.Object({
 });
 export type JoinToken = Static<typeof JoinToken>;
 
-/** GET tokens, in order of id. */
+/** GET tokens: the join tokens, in order of id. */
 export const JoinTokenList = Type.Object({ tokens: Type.Array(JoinToken) });
 export type JoinTokenList = Static<typeof JoinTokenList>;

@@ -21,7 +21,7 @@ export const BackupHeader = Type.Object({
   /** Term and index of the last log entry in the backup. */
   term: Type.Integer({ minimum: 0 }),
   index: Type.Integer({ minimum: 0 }),
-  /** Epoch time by the clock of the host that took the backup. */
+  /** When the backup was taken, in epoch time by the clock of the host that took it. */
   taken_at_ms: Type.Integer({ minimum: 0, maximum: 8_640_000_000_000_000 }),
   host: Type.String({ maxLength: 253 }),
   software_version: Type.String({ maxLength: 64 }),
@@ -38,7 +38,7 @@ export const BACKUP_BYTES_MAX = SNAPSHOT_BYTES_MAX + BACKUP_HEADER_BYTES_MAX;
 /** File name pattern of automatic backups. */
 export const BACKUP_NAME = /^muster-[A-Za-z0-9._-]{0,64}-\d{8}T\d{6}Z-\d{1,16}\.backup$/;
 
-/** Returns a file name such as `muster-my.cluster-20261121T193000Z-4711.backup`. */
+/** Returns a registry backup's file name, such as `muster-my.cluster-20261121T193000Z-4711.backup`. */
 export function backupName(head: Pick<BackupHeader, "cluster_name" | "taken_at_ms" | "index">): string {
   const { cluster_name, taken_at_ms, index } = head;
   const name = cluster_name.replaceAll(/[^A-Za-z0-9._-]/g, "_");
@@ -46,12 +46,12 @@ export function backupName(head: Pick<BackupHeader, "cluster_name" | "taken_at_m
   return `muster-${name}-${when}-${index}.backup`;
 }
 
-/** Serializes the header with sorted keys, so that its encoding is unique. */
+/** Serializes a backup header with sorted keys, so that its encoding is unique. */
 export function formatBackupHeader(head: BackupHeader): string {
   return canonicalJson(head);
 }
 
-/** Returns the header line without `sha256`. It is hashed before the body, so the checksum covers every byte. */
+/** Returns a backup's header line without `sha256`. It is hashed before the body, so every byte is covered. */
 export function checksummedHeader(head: Omit<BackupHeader, "sha256">): string {
   return `${canonicalJson({ ...head, sha256: undefined })}\n`;
 }

@@ -25,7 +25,7 @@ const Service = Type.Object({
 });
 export type Service = Static<typeof Service>;
 
-/** GET services, in order of the hosts' uids. */
+/** GET services: the services of all hosts, in order of the hosts' uids. */
 export const ServiceList = Type.Object({ services: Type.Array(Service) });
 
 /** A group of interchangeable services of one kind. */
@@ -48,7 +48,7 @@ export const ServiceCluster = Type.Object({
 });
 export type ServiceCluster = Static<typeof ServiceCluster>;
 
-/** GET service-clusters, in creation order. */
+/** GET service-clusters: the groups of interchangeable services, in creation order. */
 export const ServiceClusterList = Type.Object({ clusters: Type.Array(ServiceCluster) });
 
 /** Replaces the given fields of a service cluster. `disabled` is changed alone, optionally with a reason. */

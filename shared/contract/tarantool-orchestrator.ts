@@ -3,7 +3,7 @@ import { Nullable } from "#shared/model/nullable.ts";
 
 // What the CLI reads of orchestrator API responses (docs/api/orchestrator.md): `data`, without logins.
 
-/** Response envelope. `message` is the error name, or `ok`. */
+/** Envelope of orchestrator API responses. `message` is the error name, or `ok`. */
 export const Envelope = Type.Object({
   error: Type.Object({ message: Type.String(), details: Type.Optional(Type.String()) }),
   data: Type.Unknown(),
@@ -14,12 +14,12 @@ export type Zone = Static<typeof ZoneList>[number];
 
 export const NewZone = Type.Object({ id: Type.Integer(), name: Type.String() });
 
-/** GET registry/nodes/new. */
+/** GET registry/nodes/new: database nodes that are detected but not yet registered. */
 export const DetectedNodes = Type.Array(
   Type.Object({ uuid: Type.String(), hostname: Type.String(), name: Type.String() }),
 );
 
-/** GET registry/node: nodes keyed by UUID. */
+/** GET registry/node: the registered database nodes, keyed by UUID. */
 export const RegisteredNodes = Type.Record(
   Type.String(),
   Type.Object({
@@ -37,12 +37,12 @@ export const RegisteredNodes = Type.Record(
 export const ZoneWeights = Type.Record(Type.String(), Type.Record(Type.String(), Type.Number()));
 export type ZoneWeights = Static<typeof ZoneWeights>;
 
-/** POST zones/weights. */
+/** Response to POST zones/weights, which sets the distances between zones and may return warnings. */
 export const WarningsResponse = Type.Object({ warnings: Type.Optional(Type.Array(Type.String())) });
 
 export const NewReplicaSet = Type.Object({ replicaset_uuid: Type.String() });
 
-/** GET replicaset: keyed by replica set UUID, then by node UUID. */
+/** GET replicaset: the members of all replica sets, keyed by replica set UUID, then by node UUID. */
 export const ReplicaSets = Type.Record(
   Type.String(),
   Type.Record(
@@ -59,9 +59,9 @@ export const ReplicaSets = Type.Record(
 
 const NodeStatus = Type.Object({
   uuid: Type.String(),
-  /** Null if the node is unreachable. */
+  /** The database node's status; null if it is unreachable. */
   status: Nullable(Type.String()),
-  /** Requests per second. Null: not known. */
+  /** The database node's requests per second; null if unknown. */
   total_rps: Nullable(Type.Number()),
   /** The configuration version that a database has applied; `error` explains why it is not the latest. */
   applied_version: Type.Optional(Nullable(Type.Integer())),
@@ -108,7 +108,7 @@ export const ReplicaSetStatus = Type.Object({
           /** The replica set's name. If absent, applications use its UUID. */
           replicaset_name: Type.Optional(Type.String()),
           promise: Type.Optional(DurabilityStatus),
-          /** Absent if backups are disabled. */
+          /** The replica set's backup status; absent if backups are disabled. */
           backup: Type.Optional(SetBackup),
         }),
       ]),
@@ -116,11 +116,11 @@ export const ReplicaSetStatus = Type.Object({
   }),
 });
 
-/** GET version/diff. */
+/** GET version/diff: how the staged database configuration differs from the applied one. */
 export const VersionDiff = Type.Object({
   /** The applied configuration version; 0 before the first. */
   version: Type.Integer(),
-  /** Changes that the next version would apply. */
+  /** Changes that the next configuration version would apply. */
   changes: Type.Array(
     Type.Object({
       what: Type.String(),
@@ -134,7 +134,7 @@ export const VersionDiff = Type.Object({
 });
 export type VersionDiff = Static<typeof VersionDiff>;
 
-/** GET version, POST version, and POST version/{n}/rollback. */
+/** The configuration version number returned by GET version, POST version and POST version/{n}/rollback. */
 export const VersionNumber = Type.Object({ version: Type.Integer() });
 export type VersionNumber = Static<typeof VersionNumber>;
 
@@ -153,7 +153,7 @@ export const RollbackResponse = Type.Object({
 export const ConfigurationVersion = Type.Object({
   version: Type.Integer(),
   created_at_ms: Type.Number(),
-  /** For a rollback, the version that was restored. */
+  /** For a rollback, the configuration version that was restored. */
   restores: Type.Optional(Type.Integer()),
   zones: ZoneList,
   nodes: RegisteredNodes,

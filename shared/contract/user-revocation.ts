@@ -10,10 +10,10 @@ const Since = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const UserArtifact = Type.Object({
   /** `password`: an existing account that this user gave a password or admin role. `token`: unused join token. */
   kind: Type.Enum(["user", "password", "receiver", "token", "job", "member"]),
-  /** The object's ID in other API endpoints. */
+  /** The ID that other API endpoints use for this user-created object. */
   id: Type.String(),
   name: Type.String(),
-  /** The creator: this user, or one whom they granted access. Null for an account of unknown origin. */
+  /** The object's creator: the reviewed user, or one they gave access. Null for an account of unknown origin. */
   by: Nullable(Type.String()),
   at_ms: Type.Integer(),
 });
@@ -29,7 +29,7 @@ export type Deeds = Static<typeof Deeds>;
 
 export const UserArtifactsQuery = Type.Object({ since_ms: Since });
 
-/** POST revoke. `password` is the user's new password, if the user still exists. */
+/** Body of POST revoke, which revokes what a user created. `password`: their new one, if they still exist. */
 export const Revocation = Type.Object({
   since_ms: Since,
   password: Type.Optional(Type.String({ maxLength: PASSWORD_CHARS_MAX })),

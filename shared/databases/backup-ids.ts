@@ -14,7 +14,7 @@ const TAGGED = new RegExp(String.raw`^(\d{4}-\d\d-\d\dT\d\d)(\d\d)(\d\dZ)-[\w.-]
 /** An unfinished backup older than this is no longer being written. */
 export const UNFINISHED_MS_MAX = 86_400_000;
 
-/** An id that is not among `taken`: two backups may be requested in the same second. */
+/** Returns a backup id that is not yet taken: two backups may be requested in the same second. */
 export function newBackupId(state: State, origin: Origin, taken: ReadonlySet<string>): string {
   for (let number = 1; ; number += 1) {
     const id = `${stemOf(origin)}${number === 1 ? "" : `.${number}`}.${tagOf(state)}`;

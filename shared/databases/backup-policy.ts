@@ -25,12 +25,12 @@ export function backupDelayMs(candidates: readonly BackupCandidate[], node: stri
   const ranked = candidates.toSorted((a, b) => (rankOf(a) < rankOf(b) ? -1 : 1));
   const position = ranked.findIndex((candidate) => candidate.node === node);
   if (position === -1) return Infinity;
-  // The primary always waits, since an unresponsive replica may return soon.
+  // The primary always waits before making a backup, since an unresponsive replica may return soon.
   const isLastResort = candidates.length > 1 && ranked[position]?.isMaster === true;
   return Math.max(position, Number(isLastResort)) * TAKEOVER_DELAY_MS;
 }
 
-/** @param sinceMs when the set was first seen with data */
+/** Whether a replica set's backup is overdue. `sinceMs` is when the set was first seen with data. */
 export function isBackupLate(
   nowMs: number,
   {
@@ -55,8 +55,8 @@ export interface SetBackups {
 }
 
 /**
- * Merges the statuses from a set's hosts, since each may see backups that the others do not. Returns null if no
- * responding host has backups enabled.
+ * Merges the backup statuses from a replica set's hosts, since each may see backups that the others do not. Returns
+ * null if no responding host has backups enabled.
  */
 export function mergeBackupStatuses(
   statuses: readonly NonNullable<EngineStatus["backup"]>[],
@@ -88,7 +88,7 @@ const UNITS: Readonly<Record<string, number>> = {
 
 interface RestoreTarget {
   readonly engine: EngineKind;
-  /** Null if the database is not running. */
+  /** Engine version of the database to restore into; null if it is not running. */
   readonly version: string | null;
   readonly cfg: Readonly<Record<string, unknown>>;
 }

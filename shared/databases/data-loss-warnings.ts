@@ -60,7 +60,7 @@ export function versionLosses(facts: DatabaseFacts, next: ConfigVersion): Loss[]
   ];
 }
 
-/** What a set without a primary loses when the operator names one. */
+/** Returns what a replica set without a primary loses when the operator forces a promotion. */
 export function promotionLosses(facts: DatabaseFacts, set: ReplicaSet): Loss[] {
   const text = `Database ${nameOf(set)} continues with the data on ${hostsOf(facts, [{ uuid: set.master }])}. Writes that this replica lacks are lost.`;
   return [requestedLoss("data", text)];
@@ -129,7 +129,7 @@ function bypassLosses(
 ): Loss[] {
   const before = appliedConfiguration(registry)?.replicaSets.find(({ uuid }) => uuid === set.uuid);
   if (promise !== "safe" || before === undefined || before.promise === "safe") return [];
-  // A Redis with TLS does not become safe at all.
+  // Skip Redis servers with TLS, for which the `safe` durability mode never takes effect.
   const reports = set.nodes.flatMap(({ uuid }) => statusOf(uuid)?.report ?? []).filter(({ tls }) => !tls);
   const users = new Set(reports.flatMap(({ otherWriters = [] }) => otherWriters));
   const text = `Writes as ${formatNameList([...users])} can bypass the port of database ${nameOf(set)}, and a failover can lose them. Let applications use the database's login, and make other users read-only.`;
@@ -147,7 +147,7 @@ function limitOf(nodes: readonly RegisteredNode[], node: string, engine: EngineK
   return memoryOf(cfg, engine) ?? Infinity;
 }
 
-/** A change also applies whatever is staged for its set. */
+/** Returns the losses from changing a replica set, which also applies the configuration staged for it. */
 function changeLosses(facts: DatabaseFacts, change: SetChange): Loss[] {
   const { registry, places } = facts;
   const set = registry.replicaSets.get(change.replicaset);
@@ -185,7 +185,7 @@ function membershipLosses(
     return [requestedLoss("data", text)];
   }
   const text = `The replica of database ${nameOf(set)} on ${hostsOf(facts, gone)} is deleted, ${files}.`;
-  // Scaling also applies whatever is staged for the set.
+  // Scaling also applies any configuration staged for the replica set.
   const staged = memoryLosses(facts, set, stagedConfiguration(facts.registry).nodes);
   return gone.length > 0 ? [requestedLoss("data", text), ...staged] : staged;
 }

@@ -14,12 +14,12 @@ export interface Peer {
 
 /** The complete desired state of a database. Anything absent from it is removed from the database. */
 export interface DesiredEngineState {
-  /** What the application logs in as; null for none. */
+  /** The application's database login; null for none. */
   readonly user: Login | null;
   readonly replUser: Login | null;
   /** The engine's own options, as the operator wrote them. */
   readonly cfg: Readonly<Record<string, unknown>>;
-  /** Null if the database does not replicate in any set. It then keeps its data and accepts writes. */
+  /** The replica set that the database replicates in. If null, it keeps its data and accepts writes. */
   readonly replicaSet: {
     readonly uuid: string;
     /** The primary, which may be this database itself. */
@@ -35,7 +35,7 @@ export interface DesiredEngineState {
     readonly from?: Position;
     /** If set, writes are acknowledged only once enough replicas have them. */
     readonly promise?: "safe";
-    /** Redis: the application may write only through the port of the set. See proxy-user-variants.ts. */
+    /** Redis: the application may write only through the replica set's proxy port. See proxy-user-variants.ts. */
     readonly writesViaPort?: true;
     readonly hasReadPort?: true;
     /** The node belongs to the set but neither replicates nor accepts writes. */

@@ -12,7 +12,7 @@ export interface LocalDatabaseStatus {
   readonly confirmsAtPort: boolean;
   /** Whether the host is neither drained nor offline. */
   readonly inService: boolean;
-  /** Null if the database is unresponsive. */
+  /** The database's status report; null if it is unresponsive. */
   readonly report: EngineReport | null;
   /** Replication lag in the engine's unit, or null if unknown. */
   readonly lag: number | null;
@@ -26,7 +26,7 @@ export interface HealthResponse {
 interface CheckParams {
   /** Maximum allowed replication lag, or null for no limit. */
   readonly lagMax: number | null;
-  /** Whether the query requires tags. Databases have none, so replica checks then fail. */
+  /** Whether the health check's query requires tags. Databases have none, so replica checks then fail. */
   readonly hasTags: boolean;
 }
 
@@ -44,7 +44,7 @@ const CHECKS: Readonly<Record<string, (database: LocalDatabaseStatus, params: Ch
   readiness: isRunning,
 };
 
-/** Handles `/CHECK` and `/SET/CHECK`. The set defaults to the host's only database, the check to `primary`. */
+/** Serves the health checks `/CHECK` and `/SET/CHECK`. Defaults: the host's only database, and `primary`. */
 export function checkHealth(
   path: readonly string[],
   query: Iterable<readonly [string, string]>,
@@ -81,7 +81,7 @@ function isRunning({ report }: LocalDatabaseStatus): boolean {
   return report !== null && report.history?.length !== 0;
 }
 
-/** A full primary still passes the check, so that clients can reach it to free space. */
+/** A full primary still passes the `primary` health check, so that clients can reach it to free space. */
 function isPrimary(database: LocalDatabaseStatus): boolean {
   return isRunning(database) && !database.isOff && database.report?.takesWrites === true;
 }
@@ -118,7 +118,7 @@ const UNITS: Readonly<Record<string, number>> = {
   tb: 2 ** 40,
 };
 
-/** Returns null if `lag` is malformed. */
+/** Parses a health check's query parameters. Returns null if `lag` is malformed. */
 function parseCheckParams(query: Iterable<readonly [string, string]>): CheckParams | null {
   const entries = [...query];
   const lag = entries.find(([name]) => name === "lag")?.[1];

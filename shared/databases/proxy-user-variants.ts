@@ -9,13 +9,13 @@ import type { Login } from "./desired-state.ts";
 /** From this rules level, agents support port users and every `safe` Redis member keeps an append-only file. */
 export const PORT_USERS_LEVEL = 4;
 
-/** `safe` may write where the application's own user may not. `read` may never write. */
+/** Role of a proxy port's database user. `safe` may write where the application's user may not; `read` never. */
 export type PortRole = "safe" | "read";
 
 /** Redis's own user for clients that name none. */
 export const DEFAULT_USER = "default";
 
-/** Login names cannot contain a colon, so a port user's name never collides with one. */
+/** Names a proxy port's variant of a user. Login names cannot contain a colon, so it never collides with one. */
 export function portUser(name: string, role: PortRole): string {
   return `${name}:${role}`;
 }

@@ -6,7 +6,7 @@ import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/dat
 import type { RegistryState } from "#shared/registry/state.ts";
 import { parseMemorySize } from "./backup-policy.ts";
 
-/** Options that hold a login, or an address or file of one host. */
+/** Engine options that backups omit, because they hold a login, or an address or file of one host. */
 const NOT_PORTABLE =
   /^(?:requirepass|(?:master|primary)(?:auth|user)|listen|bind.*|port|unixsocket.*|dir|.*file(?:name)?|tls-.*|.*-announce-.*)$/i;
 const MIB = 2 ** 20;

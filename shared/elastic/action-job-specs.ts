@@ -236,7 +236,7 @@ export const ELASTIC_ORDERS: Readonly<Record<OrderKindName, TObject>> = Object.f
   Object.entries(KINDS).map(([what, { body }]) => [what, body]),
 ) as never;
 
-/** Type-erased order kind, for use once an order is known to match it. */
+/** Type-erased definition of a kind of elastic action, for use once an order is known to match it. */
 type AnyKind = Kind & Partial<ClusterKind & NodeKind & StandaloneKind>;
 
 function kindOf({ what }: ElasticOrder): AnyKind {
@@ -244,7 +244,7 @@ function kindOf({ what }: ElasticOrder): AnyKind {
 }
 
 export interface ActionRequest {
-  /** A newly generated action ID. */
+  /** A newly generated ID for the Senlin action. */
   readonly action: string;
   readonly cause: "RPC Request" | "Health Policy" | "Receiver";
   readonly inputs: Readonly<Record<string, unknown>>;
@@ -252,7 +252,7 @@ export interface ActionRequest {
 
 /** The cluster or node that an action applies to. */
 export interface ActionSubject {
-  /** ID of the cluster or node. `of` is its current name. */
+  /** ID of the elastic cluster or node that the action applies to. `of` is its current name. */
   readonly target: string;
   readonly of: string;
   readonly cluster: string | null;
@@ -267,7 +267,7 @@ export function nodeSubject({ id, name: of, cluster }: Pick<ElasticNode, "id" | 
   return { target: id, of, cluster, timeoutS: NODE_TIMEOUT_S } satisfies ActionSubject;
 }
 
-/** Builds the job for an action whose steps are already known. */
+/** Builds the job for a Senlin action whose steps are already known. */
 export function actionJobSpec(
   { action, cause, inputs }: ActionRequest,
   name: string,
@@ -277,7 +277,7 @@ export function actionJobSpec(
   return { ops: [{ name, params: { id: action, cause, ...subject, inputs }, steps }] };
 }
 
-/** Builds the job for an action that the leader plans. The steps in `before` run first. */
+/** Builds the job for a Senlin action that the leader plans. The steps in `before` run first. */
 export function orderJobSpec(
   request: ActionRequest,
   subject: ActionSubject,
@@ -300,7 +300,7 @@ export function hasQueueLock({ locks = [] }: Pick<JobSpec, "locks">): boolean {
   return locks.some(({ object }) => object.startsWith(QUEUE_LOCK_PREFIX));
 }
 
-/** Returns whether an order can be planned now. Most wait until their cluster has no action in progress. */
+/** Returns whether an elastic action can be planned now. Most wait until their cluster has none in progress. */
 export function isElasticDue(
   { elasticClusters }: State,
   order: ElasticOrder,
@@ -310,7 +310,7 @@ export function isElasticDue(
   return action === null || kindOf(order).isConcurrent === true;
 }
 
-/** Expands an order into steps, based on the current state. */
+/** Expands an order for an elastic cluster or node into job steps, based on the current state. */
 export function elasticSteps(
   context: PlanContext,
   order: ElasticOrder,

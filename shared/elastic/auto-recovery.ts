@@ -9,7 +9,7 @@ export interface RecoveryCandidate {
   readonly recovery: HealthPolicy["recovery"];
 }
 
-/** Returns the failed nodes of clusters with no action in progress, except recently created or updated ones. */
+/** Returns failed nodes of elastic clusters with no action in progress, unless recently created or updated. */
 export function nodesToRecover(state: Readonly<RegistryState>, nowMs: number): readonly RecoveryCandidate[] {
   const healthPolicies = new Map(
     [...state.elasticClusters.values()].flatMap((cluster) => {

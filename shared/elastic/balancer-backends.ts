@@ -38,7 +38,7 @@ function isInZone({ registry }: ClusterView, peer: MemberId, zone: string | null
   return zone === null || groupOf(registry, registry.members.get(peer) ?? {})?.name === zone;
 }
 
-/** Returns the addresses of the routable nodes, except those that their hosts report as not running. */
+/** Returns a load balancer's backend addresses: routable nodes, unless their hosts report them as not running. */
 function backendsOf(view: ClusterView, cluster: ElasticCluster): readonly Backend[] {
   const { registry } = view;
   return nodesOfCluster(registry, cluster.id).flatMap((node) => {

@@ -2,11 +2,11 @@ import { textOf, type Values } from "./spec-property-resolver.ts";
 
 /** How requests are spread over the nodes of a cluster (Senlin clusters API: loadbalance). */
 export interface BalancerSettings {
-  /** The port that clients connect to. */
+  /** The load balancer port that clients connect to. */
   readonly port: number;
   /** The address advertised to clients. Null uses the address of a host that runs the balancer. */
   readonly address: string | null;
-  /** -1 uses the balancer's default limit. */
+  /** The load balancer's connection limit; -1 uses its default. */
   readonly connectionsMax: number;
   /** Inactivity timeouts for the client side and the node side of a connection. */
   readonly clientMs: number;
@@ -16,7 +16,7 @@ export interface BalancerSettings {
   readonly method: "leastconn" | "roundrobin" | "source";
   /** The session persistence cookie. `isOwn` means that the balancer sets it and nodes never see it. */
   readonly cookie: { readonly name: string; readonly isOwn: boolean } | null;
-  /** Null disables health checks. */
+  /** The load balancer's health check settings. Null disables the checks. */
   readonly monitor: HealthMonitor | null;
   /** The node group whose hosts run the balancer, or null for all hosts. */
   readonly zone: string | null;
@@ -27,7 +27,7 @@ interface HealthMonitor {
   readonly timeoutS: number;
   readonly fall: number;
   readonly isTls: boolean;
-  /** Null if a successful connection counts as healthy. */
+  /** The health check's HTTP request and expected statuses. Null if a successful connection counts as healthy. */
   readonly http: { readonly method: string; readonly path: string; readonly codes: string } | null;
 }
 

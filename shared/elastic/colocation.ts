@@ -9,7 +9,7 @@ type State = Pick<RegistryState, "elasticNodes" | "elasticClusters" | "profiles"
 /** The node or cluster that a container profile names as its host. */
 interface ColocationTarget {
   readonly what: "node" | "cluster";
-  /** An ID or a name. */
+  /** ID or name of the elastic node or cluster to colocate with. */
   readonly identity: string;
 }
 
@@ -25,7 +25,7 @@ function idOf({ elasticNodes, elasticClusters }: State, { what, identity }: Colo
   const all = what === "node" ? elasticNodes : elasticClusters;
   const id = identity.toLowerCase();
   if (all.has(id)) return id;
-  // If several share the name, pick the lowest ID so that all agents agree.
+  // If several elastic nodes or clusters share the name, pick the lowest ID so that all agents agree.
   const matchingIds = [...all.values()].filter(({ name }) => name === identity).map((one) => one.id);
   return matchingIds.toSorted()[0] ?? null;
 }

@@ -34,7 +34,7 @@ export interface ScalingPolicy {
 
 /** The webhook that is notified before nodes are deleted, and how long their deletion waits. */
 export interface DeletionHook {
-  /** If null, no webhook is called and clients must poll for waiting nodes. */
+  /** URL of the deletion webhook. If null, clients must poll for nodes that await deletion. */
   readonly url: string | null;
   readonly timeoutS: number;
 }
@@ -49,7 +49,7 @@ export interface DeletionPolicy {
 
 export interface BatchPolicy {
   readonly minInService: number;
-  /** Maximum batch size, or -1 for no limit. */
+  /** Maximum number of nodes in one update batch, or -1 for no limit. */
   readonly maxSize: number;
   readonly pauseS: number;
 }

@@ -6,16 +6,16 @@ import type { BalancerSettings } from "./balancer-policy-settings.ts";
 // HAProxy's configuration file defines only how requests are balanced. Backends are set at runtime (Management Guide,
 // 9.3), so connections survive when nodes come and go.
 
-/** HAProxy may run as another user. The open mode is safe because only it and the agent can enter the directory. */
+/** HAProxy may run as another user. An open socket mode is safe: only it and the agent can enter the directory. */
 const SOCKET_MODE = "mode 666";
 
 export const ADMIN_SOCKET = "admin";
-/** Default connection limit. The service may open 65,536 files, and each connection takes two. */
+/** HAProxy's default connection limit. Its service may open 65,536 files, and each connection takes two. */
 const CONNECTIONS_MAX = 8000;
 
 const TUNNEL_IDLE_TIMEOUT_MS = 3_600_000;
 
-/** @param key Must be equal on all hosts, so that their persistence cookies match. */
+/** Builds HAProxy's configuration. `key` must be equal on all hosts, so that their persistence cookies match. */
 export function haproxyConfig(
   { port, connectionsMax, clientMs, nodeMs, isHttp, method, cookie, monitor }: BalancerSettings,
   { listen, key }: { readonly listen: string; readonly key: string },
@@ -84,14 +84,14 @@ function sections(all: Readonly<Record<string, readonly string[]>>): string {
 /** One of HAProxy's preallocated server slots. */
 interface Slot extends Backend {
   readonly name: string;
-  /** Whether the slot is enabled, and so receives requests while healthy. */
+  /** Whether the HAProxy server slot is enabled, and so receives requests while healthy. */
   readonly isOpen: boolean;
 }
 
 /** The `srv_admin_state` bit for maintenance. A different bit marks servers disabled in the configuration. */
 const FORCED_MAINTENANCE = 1;
 
-/** Parses the output of `show servers state nodes`. */
+/** Parses HAProxy's server slots from the output of `show servers state nodes`. */
 export function parseServerSlots(output: string): readonly Slot[] {
   const [, head = "", ...lines] = output.split("\n");
   const names = head.replace(/^# /, "").split(" ");
@@ -117,7 +117,7 @@ export function slotUpdateCommands(slots: readonly Slot[], backends: readonly Ba
   const keyOf = ({ address, port }: Backend): string => `${address} ${port}`;
   const missing = new Map(backends.map((backend) => [keyOf(backend), backend]));
   const closed = slots.flatMap((slot) => {
-    // The first enabled slot for a backend is kept. Any duplicate is disabled.
+    // The first enabled HAProxy server slot for a backend is kept. Any duplicate is disabled.
     const isDesired = slot.isOpen && missing.delete(keyOf(slot));
     return slot.isOpen && !isDesired ? [`set server nodes/${slot.name} state maint`] : [];
   });

@@ -20,12 +20,12 @@ export interface PlacedNodes extends RegionAndZone {
 }
 
 interface Options {
-  /** The cluster's remaining nodes. */
+  /** The nodes that stay in the elastic cluster, which placement takes into account. */
   readonly nodes: readonly ElasticNode[];
   readonly policies: Pick<EffectivePolicies, "regions" | "zones" | "affinity">;
   /** The region and zone to use unless a policy chooses one. */
   readonly spot: RegionAndZone;
-  /** Nodes whose hosts the profile requires, or null for any host. */
+  /** Nodes whose hosts the new nodes must share, as their profile requires; null for any host. */
   readonly colocateWith: readonly ElasticNode[] | null;
 }
 

@@ -21,7 +21,7 @@ export interface NodeObservation {
 }
 
 interface NodeUpdates {
-  /** Whether the result may change through elapsed time alone. */
+  /** Whether the elastic nodes must be evaluated again, as elapsed time alone may change the result. */
   readonly needsRecheck: boolean;
   readonly finished: CommandOf<"elasticnode.finished">["nodes"];
   readonly found: CommandOf<"elasticnode.found">["nodes"];
@@ -76,7 +76,7 @@ function observedStateOf(view: InstanceView | undefined): ObservedState {
   return state === "failed" || state === "ended" ? "broken" : "down";
 }
 
-/** Returns why a node's work failed, null if it succeeded, or undefined if it is still in progress. */
+/** Returns why an elastic node's pending work failed, null if it succeeded, or undefined if still in progress. */
 function failureOf(
   { work, operation }: ElasticNode,
   { observed, forMs, why, isLive }: Observation & { readonly why: string; readonly isLive: boolean },

@@ -14,7 +14,7 @@ export function fullNameOf({ name, version }: Pick<SpecType, "name" | "version">
   return `${name}-${version}`;
 }
 
-/** Returns a spec's versioned type name. A numeric version 1 means "1.0". Throws `SpecValidationError`. */
+/** Returns a profile or policy spec's versioned type name. Numeric 1 means "1.0". Throws `SpecValidationError`. */
 export function specTypeNameOf({ type, version }: Spec): string {
   for (const [name, value] of Object.entries({ type, version })) {
     if (value === undefined || value === null)
@@ -32,7 +32,7 @@ export function profileType(name: string): ProfileType | undefined {
   return PROFILE_TYPES.find((type) => fullNameOf(type) === name);
 }
 
-/** Returns a spec's properties with defaults filled in. Throws `SpecValidationError`. */
+/** Returns a profile or policy spec's properties with defaults filled in. Throws `SpecValidationError`. */
 export function propertiesOf({ fields }: SpecType, { properties }: Spec): Record<string, unknown> {
   if (properties === undefined || properties === null)
     throw new SpecValidationError("Required spec item 'properties' not provided");

@@ -8,16 +8,16 @@ export const ADJUSTMENTS = ["EXACT_CAPACITY", "CHANGE_IN_CAPACITY", "CHANGE_IN_P
 export interface Adjustment {
   readonly type: (typeof ADJUSTMENTS)[number];
   readonly number: number;
-  /** Minimum change in nodes. Applies only to percentage adjustments. */
+  /** Minimum number of nodes that a resize adds or removes. Applies only to percentage adjustments. */
   readonly minStep: number;
 }
 
 export interface ResizeRequest {
   readonly adjustment: Adjustment | null;
   readonly minSize: number | null;
-  /** -1 means no limit. */
+  /** The elastic cluster's new maximum size; -1 means no limit. */
   readonly maxSize: number | null;
-  /** Whether to reject a size outside the limits instead of clamping it. */
+  /** Whether to reject a cluster size outside the limits instead of clamping it. */
   readonly strict: boolean;
 }
 
@@ -29,7 +29,7 @@ function applyAdjustment({ type, number, minStep }: Adjustment, current: number)
   const exact = (current * number) / 100;
   const change = Math.abs(exact) < 1 ? Math.sign(exact) : Math.trunc(exact);
   if (minStep <= Math.abs(change)) return current + change;
-  // A change of zero is treated as negative.
+  // A percentage change of zero counts as negative, so the cluster shrinks by the minimum step.
   return change > 0 ? current + minStep : current - minStep;
 }
 
@@ -49,7 +49,7 @@ export function computeResize(cluster: Sizes, current: number, request: ResizeRe
 const MAX = ELASTIC_CLUSTER_NODES_MAX;
 const TOO_MANY = `greater than the maximum number of nodes allowed per cluster (${MAX}).`;
 
-/** Returns the error message for the first violated size limit, or null. */
+/** Returns the error message for the first violated size limit of an elastic cluster, or null. */
 export function checkSizeLimits(
   cluster: Sizes,
   request: Omit<ResizeRequest, "adjustment"> & { readonly desired: number | null },

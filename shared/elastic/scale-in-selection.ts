@@ -53,7 +53,7 @@ interface Level {
   readonly of: (node: ElasticNode) => string | null;
 }
 
-/** Picks `count` nodes, taking the first ones of each over-represented region or zone. */
+/** Picks `count` nodes to remove, taking the first ones of each over-represented region or zone. */
 function pickSurplus(
   nodes: readonly ElasticNode[],
   count: number,

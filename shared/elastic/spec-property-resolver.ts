@@ -1,4 +1,4 @@
-/** The schema of one spec property: its allowed values and default. */
+/** The schema of one property in a profile or policy spec: its allowed values and default. */
 export interface Field {
   readonly type: "String" | "Integer" | "Boolean" | "Map" | "List";
   readonly description: string;
@@ -14,10 +14,10 @@ export type Fields = Readonly<Record<string, Field>>;
 
 export type Values = Readonly<Record<string, unknown>>;
 
-/** An invalid spec. The message is a full sentence, worded as in the Senlin clusters API. */
+/** An invalid profile or policy spec. The message is a full sentence, worded as in the Senlin clusters API. */
 export class SpecValidationError extends Error {}
 
-/** Validates a spec's properties and fills in defaults. Throws `SpecValidationError`. */
+/** Validates a profile or policy spec's properties and fills in defaults. Throws `SpecValidationError`. */
 export function resolveSpecValues(fields: Fields, given: Values): Record<string, unknown> {
   const unknownKey = Object.keys(given).find((name) => !Object.hasOwn(fields, name));
   if (unknownKey !== undefined) throw new SpecValidationError(`Unrecognizable spec item '${unknownKey}'`);

@@ -28,7 +28,7 @@ export function distributeByWeight(
   return left === 0 ? plan : null;
 }
 
-/** Like `distributeByWeight`, given each existing node's zone. Without zones, all nodes form one group. */
+/** Splits a change in node count by zone weight, given each node's zone. Without zones, all form one group. */
 export function distributeFromPlacements(
   zones: readonly Zone[] | null,
   placements: readonly (string | null)[],

@@ -11,7 +11,7 @@ export interface BadField {
  * (app-error.ts) for a new kind; API dialects need no change.
  */
 export interface ErrorFacts {
-  // Request errors.
+  // Errors about API requests.
   bad_request: BadField;
   not_found: { readonly what: string };
   method_not_allowed: { readonly allowed: readonly string[] };
@@ -39,7 +39,7 @@ export interface ErrorFacts {
   };
   request_expired: object;
   unknown_command: { readonly type: string };
-  /** `needs` is the requested feature, such as `group.create`; `members` names the hosts to upgrade. */
+  /** A feature (`needs`, such as `group.create`) requires upgrading the hosts in `members`. */
   upgrade_required: { readonly needs: string; readonly members: readonly string[] };
 
   // Agent-to-agent errors.
@@ -64,11 +64,11 @@ export interface ErrorFacts {
   rack_id_required: { readonly current_rack_ids: readonly string[] };
   socket_directory_mismatch: { readonly expected: string; readonly actual: string };
   node_config_mismatch: { readonly setting: string; readonly expected: string; readonly actual: string };
-  /** `errno` is the system error code, such as `ENOENT`, if there is one. */
+  /** A file system path is unusable. `errno` is the system error code, such as `ENOENT`, if there is one. */
   path_error: { readonly path: string; readonly cause: string; readonly errno?: string };
   internal_error: { readonly incident: string };
 
-  // Members and users.
+  // Errors about cluster members and users.
   member_exists: { readonly peer: MemberId };
   member_removed: { readonly peer: MemberId };
   member_not_found: { readonly peer: string };
@@ -82,7 +82,7 @@ export interface ErrorFacts {
   user_not_found: { readonly name: string };
   token_not_found: { readonly token: string };
 
-  // Zones and registered nodes (Orchestrator API reference).
+  // Errors about zones and registered nodes (Orchestrator API reference).
   zone_exists: { readonly name: string };
   zone_not_found: { readonly zone: string };
   zone_in_use: { readonly zone: string; readonly nodes: readonly string[] };
@@ -95,7 +95,7 @@ export interface ErrorFacts {
   /** This agent currently cannot decrypt or encrypt database logins. */
   logins_unavailable: { readonly reason: string };
 
-  // Replica sets and configuration versions (Orchestrator API reference).
+  // Errors about replica sets and configuration versions (Orchestrator API reference).
   replicaset_exists: { readonly replicaset: string };
   replicaset_not_found: { readonly replicaset: string };
   replicaset_empty: object;
@@ -103,7 +103,7 @@ export interface ErrorFacts {
   /** The staged configuration cannot be applied. */
   cfg_error: { readonly where: string; readonly reason: string };
 
-  /** `uuid` identifies the existing group. */
+  /** The node group to create already exists. `uuid` identifies the existing group. */
   group_exists: { readonly name: string; readonly uuid?: string };
   group_not_found: { readonly group: string };
   group_in_use: { readonly group: string; readonly members: readonly string[] };
@@ -126,13 +126,13 @@ export interface ErrorFacts {
 
   service_cluster_not_found: { readonly cluster: string };
 
-  // Elastic clusters (Senlin clusters API).
+  // Errors about elastic clusters (Senlin clusters API).
   elastic_in_use: { readonly what: string; readonly by: string };
   elastic_cluster_locked: { readonly cluster: string; readonly action: string };
-  /** `reason` is the complete error message. */
+  /** An elastic cluster request was refused. `reason` is the complete error message. */
   elastic_refused: { readonly reason: string };
 
-  // Tags and voter eligibility (Ganeti remote API).
+  // Errors about tags and voter eligibility (Ganeti remote API).
   /** `tag` is the first invalid tag, truncated if too long. `limit` is the maximum tag length or tag count. */
   tag_refused: {
     readonly tag: string;

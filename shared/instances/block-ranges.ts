@@ -16,7 +16,7 @@ export function blockRangeOf(start: number, length: number): BlockRange {
   return [Math.floor(start / BLOCK_BYTES), Math.ceil((start + length) / BLOCK_BYTES)];
 }
 
-/** Sorts and merges ranges, also bridging gaps of up to `gap` blocks. */
+/** Sorts and merges disk block ranges, also bridging gaps of up to `gap` blocks. */
 export function mergeRanges(ranges: readonly BlockRange[], gap = 0): BlockRange[] {
   const all: BlockRange[] = [];
   for (const [from, to] of ranges.toSorted(([a], [b]) => a - b)) {
@@ -27,7 +27,7 @@ export function mergeRanges(ranges: readonly BlockRange[], gap = 0): BlockRange[
   return all;
 }
 
-/** Closes the smallest gaps until at most `BLOCK_RANGES_MAX` ranges remain. */
+/** Closes the smallest gaps between disk block ranges until at most `BLOCK_RANGES_MAX` remain. */
 export function coarsenRanges(ranges: readonly BlockRange[]): BlockRange[] {
   let fewer = mergeRanges(ranges);
   for (let gap = 1; fewer.length > BLOCK_RANGES_MAX; gap *= 2) fewer = mergeRanges(fewer, gap);

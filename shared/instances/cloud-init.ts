@@ -8,7 +8,7 @@ type SeedInput = Pick<Instance, "uuid" | "name" | "installed" | "params"> & {
   readonly cards: readonly ResolvedNic[];
 };
 
-/** Builds the seed files from `user_data` (verbatim), `ssh_key` (one per line) and `dns` (comma-separated). */
+/** Builds cloud-init seed files from `user_data` (verbatim), `ssh_key` (one per line), `dns` (comma-separated). */
 export function seedFiles(input: SeedInput): Readonly<Record<string, string>> {
   const { uuid, name, installed, params, cards } = input;
   const keys = (params["ssh_key"] ?? "").split(/[\r\n]+/).flatMap((one) => one.trim() || []);

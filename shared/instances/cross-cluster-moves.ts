@@ -29,16 +29,16 @@ export const PREPARE_TRANSFER_TASK = "instances.prepare";
 export const SEND_INSTANCE_TASK = "instances.send";
 export const RECEIVE_INSTANCE_TASK = "instances.receive";
 
-/** Prefix of the job log line that gives the import's endpoint as JSON. */
+/** Prefix of the job log line that gives the endpoint of a cross-cluster instance import as JSON. */
 export const REMOTE_IMPORT_LOG_PREFIX = "remote-import ";
 
 const PREPARE_TIMEOUT_MS = 60_000;
 
-/** The receiving cluster's details, not yet verified. The sending host verifies them. */
+/** Unverified details of the cluster that receives an instance. The sending host verifies them. */
 export interface Recipient {
-  /** The signed endpoint for each disk. */
+  /** The receiving cluster's signed endpoint for each disk of the instance. */
   readonly disks: readonly unknown[];
-  /** This cluster's signed key name, as returned by `prepareInstance`. */
+  /** The sending cluster's signed key name, from the job that prepared the instance's move. */
   readonly key: unknown;
   /** The receiving cluster's signed certificate. */
   readonly certificate: string;
@@ -49,7 +49,7 @@ export interface Origin {
   readonly certificate: string;
 }
 
-/** Plans the task whose result is the handshake to pass to the receiving cluster. */
+/** Plans the task that prepares an instance's move. Its result is the handshake for the receiving cluster. */
 export function prepareInstance(view: ClusterView, instance: Instance): InstancePlan {
   const { uuid, name, disks } = instance;
   const host = hostOf(view, instance);

@@ -29,17 +29,17 @@ export function isLowOnSpace(disk: DiskSpace): boolean {
   return disk.freeBytes < LOW_SPACE_FACTOR * reserveOf(disk);
 }
 
-/** Returns the delay until the next check: the shortest time in which the disk could run low. */
+/** Returns the delay until the next free space check: the shortest time in which the disk could run low. */
 export function nextCheckDelayMs(disk: DiskSpace): number {
   const ms = (1000 * (disk.freeBytes - LOW_SPACE_FACTOR * reserveOf(disk))) / WRITE_BYTES_PER_S_MAX;
   return Math.min(CHECK_INTERVAL_MS_MAX, Math.max(CHECK_INTERVAL_MS_MIN, ms));
 }
 
-/** Returns the instance to kill to protect the reserve. Null if there is enough space or no instance is to blame. */
+/** Returns the instance to kill to protect the disk space reserve. Null if space suffices or none is to blame. */
 export function instanceFillingDisk(before: DiskUsageSample, now: DiskUsageSample): string | null {
   const consumed = before.freeBytes - now.freeBytes;
   if (now.freeBytes >= reserveOf(now) || consumed <= 0) return null;
-  // A newly started instance's existing files do not count as growth.
+  // A newly started instance's existing files do not count as growth in its disk usage.
   const grown = [...now.usedByInstance].map(([uuid, bytes]) => ({
     uuid,
     bytes: bytes - (before.usedByInstance.get(uuid) ?? bytes),
@@ -51,7 +51,7 @@ export function instanceFillingDisk(before: DiskUsageSample, now: DiskUsageSampl
 /** How long the files of a reinstalled or replaced instance are kept. */
 const RETIRED_MS_MAX = 24 * 3_600_000;
 
-/** Whether retired files may stay. They never take the space of instances, nor the tenth of a disk that backups leave free. */
+/** Whether an instance's old files may stay. They must not use instances' space or the 10% backups leave free. */
 export function isRetiredKept(
   { totalBytes, freeBytes }: DiskSpace,
   { ageMs, neededBytes }: { readonly ageMs: number; readonly neededBytes: number },

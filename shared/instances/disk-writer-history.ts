@@ -11,7 +11,7 @@ export const DiskWriters = Type.Array(Writer, { maxItems: WRITERS_MAX });
 export type DiskWriters = Static<typeof DiskWriters>;
 type Writer = DiskWriters[number];
 
-/** Appends a writer, or returns the same array if it is already the latest. */
+/** Appends a host to a disk's writer history, or returns the same array if it is already the latest writer. */
 export function withWriter(writers: DiskWriters, writer: Writer): DiskWriters {
   return writers.at(-1)?.term === writer.term ? writers : [...writers, writer].slice(-WRITERS_MAX);
 }
@@ -20,7 +20,7 @@ export function laterWriter(writers: DiskWriters, index: number): Writer | undef
   return writers.find(({ term }) => term > index);
 }
 
-/** Returns the last writer of a copy about to be overwritten, if that writer never wrote the original. */
+/** Returns the last host to write a disk copy about to be overwritten, if it never wrote the original. */
 export function unknownWriter(copy: DiskWriters, original: DiskWriters): Writer | undefined {
   const last = copy.at(-1);
   return original.some(({ term }) => term === last?.term) ? undefined : last;

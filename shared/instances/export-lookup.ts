@@ -12,7 +12,7 @@ export function exportOf(instance: Instance): InstanceExport {
   return { name, system, kind, diskTemplate, ...format, memory, vcpus, spindles, disks: sizes, networks };
 }
 
-/** Returns the exports stored on a host, or none if it is unresponsive. */
+/** Returns the instance exports stored on a host, or none if it is unresponsive. */
 export function exportsOn(view: ClusterView, { peer }: Member): readonly InstanceExport[] {
   return liveReportOf(view, peer)?.instances?.exports ?? [];
 }

@@ -7,9 +7,9 @@ const MIB = 1024 * 1024;
 
 /** A host's total capacity for instances, including what they already use. Sizes are in MiB. */
 export interface HostCapacity {
-  /** Memory not used by anything other than instances. */
+  /** Host memory for instances: what is free plus what they already use. */
   readonly memory: number;
-  /** Disk space not used by anything other than instances. */
+  /** Host disk space for instances: what is free plus what they already use. */
   readonly disk: number;
   /** Capacity of the host's volume group, or null if it has none. */
   readonly volumes: number | null;
@@ -17,7 +17,7 @@ export interface HostCapacity {
   readonly spindles: number;
 }
 
-/** Returns null while the host is unresponsive. */
+/** Returns a host's total capacity for instances, or null while it is unresponsive. */
 export function hostCapacityOf(view: ClusterView, member: Member): HostCapacity | null {
   const report = liveReportOf(view, member.peer);
   if (report === null) return null;

@@ -37,9 +37,9 @@ export interface PlacementConstraints {
   readonly ignorePolicy?: boolean;
   /** The host for a new instance's disk replica. */
   readonly secondary?: MemberId;
-  /** Allows a host whose disk replica is behind. */
+  /** Allows placing the instance on a host whose disk replica is behind. */
   readonly evenIfBehind?: boolean;
-  /** Allows a host without a replica, because the disks will be recreated empty. */
+  /** Allows placing the instance on a host without a disk replica, because the disks will be recreated empty. */
   readonly recreatesDisks?: boolean;
 }
 
@@ -53,7 +53,7 @@ export interface Allocation {
   readonly log: readonly string[];
 }
 
-/** No host fits. Lists why each was rejected. */
+/** The result when no host can take an instance. Lists why each was rejected. */
 export interface AllocationFailure {
   readonly host: null;
   readonly reasons: readonly string[];
@@ -62,7 +62,7 @@ export interface AllocationFailure {
 interface Candidate {
   readonly host: Member;
   readonly capacity: HostCapacity;
-  /** Scores are compared lexicographically, and the lower one wins. */
+  /** The host's placement score. Scores are compared lexicographically, and the lower one wins. */
   readonly score: readonly number[];
   readonly fullness: number;
 }
@@ -216,7 +216,7 @@ function sharesDisks(
 ): boolean {
   const known = registry.instances.get(uuid);
   const peer = known?.made === true ? assignedHostOf(known) : null;
-  // Use the current host's last report even if it is unresponsive.
+  // Read the shared directory ID from the last report of the instance's host, even if it is unresponsive.
   const theirs = peer === null ? null : (membership.view(peer).report?.instances?.shared ?? null);
   return shared !== null && (theirs === null || theirs === shared);
 }

@@ -25,7 +25,7 @@ export interface InstancePlan {
 export const SETTLE_TASK = "instances.settle";
 export const CATCH_UP_TASK = "instances.catch-up";
 
-/** How long an order may wait to be planned. A leader normally plans it immediately. */
+/** How long an instance operation may wait to be planned. A leader normally plans it immediately. */
 export const PLAN_MS_MAX = 600_000;
 /** Time limit for creating disks or copying them from another host. */
 export const DISK_TASK_TIMEOUT_MS = 6 * 3_600_000;

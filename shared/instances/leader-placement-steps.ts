@@ -21,7 +21,7 @@ import { createInstance, importInstance, recreateDisks, type NewInstance } from 
 /** Placement constraints, all of which must hold. */
 const PlacementRequest = Type.Object({
   host: Type.Optional(Peer),
-  /** UUID of a node group. */
+  /** UUID of the node group to place the instance in. */
   group: Type.Optional(Uuid),
   /** Excludes the instance's current host. */
   elsewhere: Type.Optional(Type.Boolean()),
@@ -97,7 +97,7 @@ const KINDS = {
       withInstance(view, instance, (known) => replaceDisks(view, known, mode, constraints)),
   }),
   remake_disks: kind({
-    /** `places` lists disk indexes. If omitted, all lost disks are recreated. */
+    /** `places` lists the indexes of the disks to recreate. If omitted, all lost disks are recreated. */
     body: Type.Object({
       instance: Uuid,
       where: PlacementRequest,
@@ -119,14 +119,14 @@ export const INSTANCE_ORDERS: Readonly<Record<OrderKindName, TObject>> = Object.
   Object.entries(KINDS).map(([what, { body }]) => [what, body]),
 ) as never;
 
-/** Wraps an order in the single step that a dialect submits and the leader expands. */
+/** Wraps an instance operation in the single job step that an API dialect submits and the leader expands. */
 export function planOnLeader(order: InstanceOrder): Omit<InstancePlan, "host"> {
   const uuid = "instance" in order ? order.instance : order.wish.uuid;
   const steps = [{ do: "plan", order, timeout_ms: PLAN_MS_MAX }] as const;
   return { steps, locks: [{ object: `instances/${uuid}` }], log: [] };
 }
 
-/** Expands an order into steps based on the current state, with log lines that explain the choice of host. */
+/** Expands an instance operation into job steps for the current state, with log lines on the choice of host. */
 export function instanceSteps(view: ClusterView, order: InstanceOrder): Pick<InstancePlan, "steps" | "log"> {
   const { plan } = KINDS[order.what] as unknown as Kind;
   const { likely, ...where } = order.where;

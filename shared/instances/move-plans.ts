@@ -28,7 +28,7 @@ export const MIGRATE_TASK = "instances.migrate";
 
 /** Whether a VM keeps running (`live`) or is paused while its memory is migrated. */
 export type MigrationMode = "live" | "non-live";
-/** Without `migration`, the instance is stopped and then started on the new host. */
+/** Options for moving an instance. Without a `migration` mode, it is stopped and then started on the new host. */
 type MoveOptions = PlacementConstraints & { readonly migration?: MigrationMode };
 
 /** Plans moving an instance to another host, whether or not its current host is responsive. */
@@ -51,7 +51,7 @@ export function evacuateHost(
   return instances.map((instance, i) => ({ instance, work: plans[i] as InstancePlan }));
 }
 
-/** The instances must all be on the same host. */
+/** Plans moving several instances, which must all be on the same host. */
 function moveAll(
   view: ClusterView,
   instances: readonly Instance[],
@@ -67,7 +67,7 @@ function moveAll(
     without: new Set([assignedHostOf(first) ?? ""]),
     ignorePolicy: true,
     ...constraints,
-    // A responsive source host resyncs the replica before the move.
+    // A lagging disk replica is acceptable: a responsive source host resyncs it before the instance moves.
     ...(isSourceReachable && { evenIfBehind: true }),
   });
   return instances.map((instance) => {
@@ -96,7 +96,7 @@ export function canMigrate(view: ClusterView, instance: Instance): boolean {
   const { kind, wanted: desired } = instance;
   if (!INSTANCE_KINDS[kind].isVm || desired !== "up") return false;
   const { host, report } = instanceView(view, instance);
-  // A missing report is accepted, since the VM may have only just arrived on its host.
+  // A VM without a status report counts as migratable, since it may have only just arrived on its host.
   return (
     host !== null && isHostResponsive(view, host) && report?.state !== "ended" && report?.state !== "failed"
   );

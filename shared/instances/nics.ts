@@ -5,7 +5,7 @@ import type { Member } from "#shared/registry/records/member.ts";
 import type { Network } from "#shared/registry/records/network.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** A locally administered prefix. It is Ganeti's default, reported to clients as `mac_prefix`. */
+/** A locally administered MAC address prefix. It is Ganeti's default, reported to clients as `mac_prefix`. */
 const MAC_PREFIX = "aa:00:00";
 
 /** Placeholder IP that requests any free address in the NIC's network. */

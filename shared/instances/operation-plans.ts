@@ -162,7 +162,7 @@ export function reinstallInstance(
   return { ...plan, steps };
 }
 
-/** Plans a rename. The instance must be stopped. */
+/** Plans renaming an instance, which must be stopped. */
 export function renameInstance(view: ClusterView, instance: Instance, name: string): InstancePlan {
   const { uuid } = instance;
   return instancePlan(uuid, hostOf(view, instance), [commands({ type: "instance.rename", uuid, name })]);
@@ -230,7 +230,7 @@ export function importInstance(
   const params = { uuid, export: from.name, from: from.peer };
   const fetch = hostTaskStep(IMPORT_TASK, host, params, DISK_TASK_TIMEOUT_MS);
   const start = [commands({ type: "instance.start", uuid }), settleStep(uuid, host, START_MS_MAX)];
-  // The instance has not run before its disks arrive, so deleting it loses nothing.
+  // A failed import deletes the instance. It has not run before its disks arrive, so nothing is lost.
   const rollback: StepSpec[] =
     view.registry.level < ROLLBACK_SINCE
       ? []

@@ -93,7 +93,7 @@ export function osScriptVariables(
   ]);
 }
 
-/** A null value omits the variable. */
+/** Environment variables for an OS definition script. A null value omits the variable. */
 type Values = Readonly<Record<string, string | number | boolean | null>>;
 
 function nicVariables({ mac, uuid, name, ip, mode, link, network }: ResolvedNic, type: string): Values {
@@ -119,7 +119,7 @@ function nicVariables({ mac, uuid, name, ip, mode, link, network }: ResolvedNic,
   };
 }
 
-/** Prefixes the variable names and formats booleans as Python does. */
+/** Prefixes the names of an OS script's environment variables, and formats booleans as Python does. */
 function named(prefix: string, values: Values): (readonly [string, string])[] {
   return Object.entries(values).flatMap(([key, value]) => {
     if (value === null) return [];

@@ -53,7 +53,7 @@ export interface Devices {
 
 /** The capabilities of a host's QEMU. */
 export interface Hypervisor {
-  /** Supported machine types, newest first. */
+  /** The machine types that the host's QEMU supports, newest first. */
   readonly types: readonly string[];
   /** Why guests are emulated on this host, or null if KVM is available. */
   readonly whyEmulated: string | null;
@@ -171,7 +171,7 @@ export function diskBackend(
 }
 
 export function diskDevice(disk: VmDisk): Options {
-  // The serial appears in the guest's /dev/disk/by-id and is limited to 20 characters.
+  // A disk's serial number appears in the guest's /dev/disk/by-id and is limited to 20 characters.
   const serial = disk.uuid.replaceAll("-", "").slice(0, 20);
   return {
     driver: "virtio-blk-pci",

@@ -24,7 +24,7 @@ export interface InstanceView {
   /** The instance's current or next host. Null if it has none or the host is no longer a member. */
   readonly host: Member | null;
   readonly status: InstanceStatus;
-  /** Null while the host is unresponsive or has not reported the instance yet. */
+  /** The host's report on the instance. Null while the host is unresponsive or has not reported it yet. */
   readonly report: InstanceReport | null;
 }
 

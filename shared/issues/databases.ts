@@ -26,7 +26,7 @@ interface ReplicaInfo {
   readonly hostIssues: readonly HostIssue[];
 }
 
-/** `cliName` is how suggested commands refer to the replica set. */
+/** A replica set as the issue rules see it. `cliName` is how suggested commands refer to it. */
 interface SetInfo {
   readonly set: ReplicaSet;
   readonly name: string;
@@ -34,7 +34,7 @@ interface SetInfo {
   readonly replicas: readonly ReplicaInfo[];
 }
 
-/** Returns the issues of all applied replica sets. */
+/** Returns the issues of all replica sets in the applied configuration. */
 export function databaseIssues(context: IssueContext): DetectedIssue[] {
   const { registry, membership } = context;
   const applied = appliedConfiguration(registry);
@@ -52,7 +52,7 @@ export function databaseIssues(context: IssueContext): DetectedIssue[] {
       return [{ node, engine, peer, host, isReachable: isAliveOrSuspect(membership.view(peer)), hostIssues }];
     });
     const name = set.name ?? set.uuid;
-    // Skip a set that exists only in the registry and runs on no host.
+    // Skip a replica set that exists only in the registry and runs on no host.
     return replicas.length === 0 ? [] : [{ set, name, cliName: cliNameOrId(name, set.uuid), replicas }];
   });
   return [
@@ -92,7 +92,7 @@ function noPrimaryIssues(
     ),
   );
   const lost = replicas.filter(isLost);
-  // No host reports a problem, so the set is being created or switched over.
+  // No host reports a problem, so the replica set is being created or is switching its primary.
   if (problems.length === 0 && lost.length === 0) return [];
   const last = replicas.find(({ node }) => node.uuid === (primary?.node ?? primary?.former));
   const awaited = last !== undefined && isLost(last) ? last : lost[0];

@@ -25,7 +25,7 @@ export interface DoctorMeasurements {
   readonly host: string;
   readonly now: number;
   readonly directory: string;
-  /** Latency of a synced write, or the error if writing failed. */
+  /** Latency of a test write synced to the host's disk, or the error if writing failed. */
   readonly syncMs: number | string;
   /** The directory for database backups. Absent: they go to an object store. */
   readonly backups?: { readonly path: string; readonly fault: string | null };
@@ -36,7 +36,7 @@ export interface DoctorMeasurements {
     readonly host: string;
     readonly rttMs: number | null;
     readonly there: readonly PortProbe[];
-    /** The other host's probes of this one. Null if it is unresponsive or its agent is too old. */
+    /** The other host's port probes of this host. Null if it is unresponsive or its agent is too old. */
     readonly back: readonly PortProbe[] | null;
   }[];
 }

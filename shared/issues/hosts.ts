@@ -121,7 +121,7 @@ type IssueText = Pick<DetectedIssue, "kind" | "summary" | "meaning" | "remedy" |
   readonly subject?: string;
 };
 
-/** Returns null for database and instance issues, and for kinds that only newer agents support. */
+/** Describes a host's issue. Null for database and instance issues, and kinds that only newer agents support. */
 function describeHostIssue(
   { membership, consensus }: IssueContext,
   { name, peer }: Member,
@@ -138,7 +138,7 @@ function describeHostIssue(
         command: AGENT_LOG,
       };
     case "behind":
-      // Without quorum, every host is behind.
+      // Without quorum, every host's registry is behind, so that is not reported per host.
       if (!consensus.quorum) return null;
       return {
         kind: "host_behind",

@@ -44,7 +44,7 @@ export interface LocalAgentStatus {
   readonly diskFull: { readonly path: string } | null;
   readonly ageMs: number | null;
   readonly storage: readonly StoragePath[];
-  /** Null if the API does not use TLS. */
+  /** Status of the agent's API certificate. Null if the API does not use TLS. */
   readonly certificate: CertificateStatus | null;
   readonly backupFailure: string | null;
   readonly logins: { readonly reason: string | null; readonly unreadable: readonly string[] };

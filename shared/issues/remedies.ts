@@ -161,7 +161,7 @@ export function recoverNodes(cluster: Named): Remedy {
   );
 }
 
-/** @param binary Disambiguates the service cluster. Null if its name is unique. */
+/** The remedy that enables a service cluster. `binary` disambiguates it; null if its name is unique. */
 export function enableServices(
   { name, id }: { readonly name: string; readonly id: number },
   binary: string | null,

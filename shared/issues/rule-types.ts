@@ -48,15 +48,15 @@ export interface DetectedIssue {
   readonly kind: IssueKind;
   readonly subject: string;
   readonly hosts: readonly string[];
-  /** Start time by the local agent's clock, or null if it was not recorded. */
+  /** When the issue started, by the local agent's clock, or null if that was not recorded. */
   readonly since: number | null;
   readonly summary: string;
   readonly meaning: string;
   readonly remedy: string;
   readonly command: string;
-  /** Host on which to run the command. If omitted, any host will do. */
+  /** Host on which to run the issue's suggested command. If omitted, any host will do. */
   readonly on?: string;
-  /** The remedy action that corresponds to `command`. See remedies.ts. */
+  /** The API action equivalent to the issue's suggested command. See remedies.ts. */
   readonly action?: RemedyAction;
 }
 
@@ -67,7 +67,7 @@ export interface ObservedHost {
     readonly services?: readonly ServiceReport[];
     readonly instances?: HostInstances;
     readonly closedPorts?: readonly ClosedPort[];
-    /** Absent if the host's agent is too old to report issues. */
+    /** The issues that the host detected itself. Absent if its agent is too old to report them. */
     readonly troubles?: readonly HostIssue[];
   } | null;
   readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";

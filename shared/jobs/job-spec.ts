@@ -7,11 +7,11 @@ type NewJob = CommandOf<"job.submit">;
 type NewOp = NewJob["ops"][number];
 type NewStep = NewOp["steps"][number];
 
-/** One step of an operation. Steps run sequentially. */
+/** One step of a job operation. Steps run sequentially. */
 export type StepSpec =
-  /** Applies the commands atomically. The step's result is the list of their results. */
+  /** A job step that applies registry commands atomically. Its result is the list of their results. */
   | { readonly do: "commands"; readonly commands: readonly Command[]; readonly only?: "rollback" }
-  /** Sets the operation's result, overriding the results of its other steps. */
+  /** A job step that sets its operation's result, overriding the results of the other steps. */
   | { readonly do: "answer"; readonly result: unknown }
   | Exclude<NewStep, { readonly do: "commands" | "answer" }>;
 
@@ -19,7 +19,7 @@ export type StepSpec =
 interface OpSpec {
   /** The operation's name in its API dialect, such as `OP_GROUP_ADD`. */
   readonly name: string;
-  /** Parameters displayed to callers. Secrets are masked by key name, and long values are truncated. */
+  /** Operation parameters shown to callers. Secrets are masked by key name, and long values are truncated. */
   readonly params: Readonly<Record<string, unknown>>;
   readonly steps: readonly StepSpec[];
   /** Initial lines of the operation's log. */

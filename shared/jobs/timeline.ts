@@ -11,24 +11,24 @@ import type { RegistryState } from "#shared/registry/state.ts";
 type State = Pick<RegistryState, "elasticClusters" | "elasticNodes" | "instances" | "members">;
 const LISTED_HOSTS_MAX = 3;
 
-/** Sources of display names. `instanceName` is the operation's instance, as named by the caller. */
+/** Sources of names in a job timeline. `instanceName` is the operation's instance, as named by the caller. */
 type Names = Omit<State, "members"> & { readonly instanceName: unknown };
 
 /** One human-readable entry in a job's timeline. Durations are in milliseconds. */
 export interface TimelineEntry {
   readonly do: JobTime["do"];
-  /** Index of the entry's operation within the job. */
+  /** Index, within the job, of the operation that this timeline entry belongs to. */
   readonly op: number;
   readonly text: string;
   readonly beganAt: EpochMs;
-  /** Null while the entry is in progress. */
+  /** When the job timeline entry ended. Null while it is in progress. */
   readonly endedAt: EpochMs | null;
-  /** Time spent waiting, with no known work in progress. */
+  /** Time that the job spent waiting in this timeline entry, with no known work in progress. */
   readonly waited: number;
   readonly ran: number;
-  /** The host involved or, while in progress, the hosts that have not reported yet. */
+  /** The host involved in a job timeline entry or, while it runs, the hosts that have not reported yet. */
   readonly host: string | null;
-  /** The failure reason, unless the operation already reports it. */
+  /** Why the job timeline entry failed, unless its operation already reports the reason. */
   readonly error: Refusal | null;
 }
 
@@ -41,7 +41,7 @@ export function timelineOf(state: State, job: Job): readonly TimelineEntry[] {
     nodes.push(one);
     return [];
   });
-  // Append the nodes whose waiting step is no longer recorded.
+  // Append the timeline entries of elastic nodes whose waiting job step is no longer recorded.
   return [...entries, ...nodes];
 }
 
@@ -131,7 +131,7 @@ function describeCondition(names: Names, on: string, field: string | undefined):
   return text === undefined ? `for the ${field} of ${subject}` : text.replace("$", () => subject);
 }
 
-/** Descriptions of wait conditions, by registry topic and field. */
+/** Descriptions of the conditions that a job can wait for, by registry topic and field. */
 const CONDITIONS: Readonly<Record<string, string>> = {
   "elasticClusters working": "for the nodes of $",
   "elasticClusters waiting": "until the nodes that leave $ may go",

@@ -1,7 +1,7 @@
-/** Matches `x.y.z`, as in package.json, with an optional suffix after a dash. */
+/** Matches a muster version: `x.y.z`, as in package.json, with an optional suffix after a dash. */
 const VERSION = /^(\d{1,9})\.(\d{1,9})\.(\d{1,9})(?:-([0-9A-Za-z.-]{1,32}))?$/;
 
-/** Matches versions such as `7.4.2-54` or `7.8`. Those in bootstrap requests range from 4.0 to 100.0. */
+/** Matches Redis Enterprise versions such as `7.4.2-54` or `7.8`. Bootstrap requests have 4.0 to 100.0. */
 const REDIS_ENTERPRISE_VERSION = /^([4-9]|[1-9]\d{1,3})(\.\d{1,9}){1,3}(-\d{1,9})?$/;
 
 export function isVersion(text: string): boolean {

@@ -1,13 +1,13 @@
 import { compileRegex, type ChargeCost } from "./linear-regex.ts";
 
-/** Tests a record against a filter; `valueOf` returns the record's fields. */
+/** Tests a record against a Ganeti query filter; `valueOf` returns the record's fields. */
 type Matcher = (valueOf: (field: string) => unknown) => boolean;
 
 const NESTING_MAX = 16;
 
 export class FilterError extends Error {}
 
-/** Creates a work budget for compiling and running a filter. Throws `FilterError` when exhausted. */
+/** Creates a work budget for compiling and running a query filter. Throws `FilterError` when exhausted. */
 export function filterBudget(comparisonsMax: number): ChargeCost {
   let left = comparisonsMax;
   return (comparisons) => {
@@ -105,7 +105,7 @@ function compileComparison(
   };
 }
 
-/** Compares values. As throughout Ganeti's API, a dotted name also equals its leading labels. */
+/** Equality in a query filter. As throughout Ganeti's API, a dotted name also equals its leading labels. */
 function equal(value: unknown, operand: unknown): boolean {
   if (value === operand) return true;
   return (

@@ -2,7 +2,7 @@
 
 export interface Subnet {
   readonly first: number;
-  /** Number of addresses, including the network and broadcast addresses. */
+  /** Number of addresses in the subnet, including the network and broadcast addresses. */
   readonly size: number;
 }
 

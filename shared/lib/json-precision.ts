@@ -1,6 +1,6 @@
 /** Fast pre-check: only matching JSON can contain a number that loses precision. */
 const MAY_LOSE = /\d{16}|\d[eE][+-]?\d{3}/;
-/** Strings are matched only to skip them. The shortest lossy number has five characters: `1e999`. */
+/** Matches JSON strings, to skip them, and numbers long enough to lose precision (five characters: `1e999`). */
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|([-\d][-+.\deE]{4,})/g;
 
 /** Finds the first number in valid JSON that JavaScript cannot represent (beyond 2^53 or a double's range). */

@@ -28,7 +28,7 @@ export function findJsonError(text: string): JsonSyntaxError | null {
       duplicateKey = key;
       stopAt(at);
     },
-    // The parser reads `010` or `5s` as two tokens; report the start of the first.
+    // The JSON parser reads `010` or `5s` as two tokens; report the error at the first.
     onLiteralValue: (value, at, length) => {
       if (typeof value === "number" && /[\w.+-]/.test(text.charAt(at + length))) stopAt(at);
     },
@@ -38,7 +38,7 @@ export function findJsonError(text: string): JsonSyntaxError | null {
     visit(text, visitor, { disallowComments: true });
     return null;
   } catch {
-    // The parser reads `true;` as one token; report the character after the keyword.
+    // The JSON parser reads `true;` as one token; report the error just after the keyword.
     const [keyword] = /^(?:true|false|null)(?=[^\w.+:-])/.exec(text.slice(offset)) ?? [];
     if (keyword !== undefined) return findJsonError(`${text.slice(0, offset)}${keyword}:`);
     const lines = text.slice(0, offset).split("\n");

@@ -12,7 +12,7 @@ export const JOIN_EXCHANGE_MS_MAX = 30_000;
 export const MESH_HANDSHAKES_MAX = 1024;
 /** Maximum non-members using the join protocol at once. One address may use half. */
 export const JOIN_CONNECTIONS_MAX = 512;
-/** Largest frame a non-member may send. */
+/** Largest mesh frame that a non-member may send while joining. */
 export const JOIN_FRAME_BYTES_MAX = 64 * 1024;
 
 export const HTTP_BODY_BYTES_MAX = 1024 * 1024;
@@ -35,21 +35,21 @@ export const EVENT_QUEUE_MAX = 4096;
 export const INDEX_WAITERS_MAX = 5000;
 export const JOB_WAIT_MS_MAX = 10_000;
 
-/** Largest command in the log, encoded. */
+/** Maximum encoded size of a command in the replicated log. */
 export const COMMAND_BYTES_MAX = 512 * 1024;
 /** Maximum in-flight commands per agent; more are rejected as overloaded. One user may use half. */
 export const PENDING_COMMANDS_MAX = 4096;
 /** Bytes of uncommitted entries a leader accepts before it refuses further proposals (etcd: MaxUncommittedEntriesSize). */
 export const UNCOMMITTED_BYTES_MAX = 32 * 1024 * 1024;
-/** Bytes of entries in one append message. */
+/** Maximum bytes of log entries in one Raft append message. */
 export const APPEND_BYTES_MAX = 1024 * 1024;
 /** Maximum in-flight append messages from the leader to one follower. */
 export const APPENDS_IN_FLIGHT_MAX = 64;
 /** Maximum bytes of in-flight entries per follower: half a stream's send buffer, so heartbeats always fit. */
 export const APPENDS_IN_FLIGHT_BYTES_MAX = 8 * 1024 * 1024;
-/** A snapshot is taken when the log has grown by this many entries. */
+/** A registry snapshot is taken when the replicated log has grown by this many entries. */
 export const SNAPSHOT_ENTRIES = 4096;
-/** A snapshot is also taken when the log has grown by this many bytes. */
+/** A registry snapshot is also taken when the replicated log has grown by this many bytes. */
 export const SNAPSHOT_LOG_BYTES = 4 * 1024 * 1024;
 /** Entries kept in the log behind a snapshot, so that a peer which is a little behind needs no snapshot. */
 export const LOG_TAIL_ENTRIES = 4096;
@@ -103,13 +103,13 @@ export const CONSENSUS_INBOX_MAX = 8192;
 /** Maximum pull requests waiting on one agent for newly committed log entries. */
 export const PULLS_WAITING_MAX = 2048;
 export const PULL_WAIT_MS_MAX = 5000;
-/** Largest snapshot, before compression. */
+/** Largest registry snapshot, before compression. */
 export const SNAPSHOT_BYTES_MAX = 256 * 1024 * 1024;
 /** At this size the registry rejects potentially large writes, leaving space for in-flight and internal ones. */
 export const REGISTRY_FULL_BYTES = SNAPSHOT_BYTES_MAX - 32 * 1024 * 1024;
-/** Bytes of a compressed snapshot per response. */
+/** Bytes of a compressed registry snapshot sent per response. */
 export const SNAPSHOT_CHUNK_BYTES = 256 * 1024;
-/** Commands forwarded to the leader in one request. */
+/** Maximum registry commands forwarded to the leader in one request. */
 export const FORWARDED_COMMANDS_MAX = 256;
 export const TOKEN_CHARS_MAX = 8192;
 /** Maximum members whose identity a join token pins. */
@@ -173,7 +173,7 @@ export const HOSTS_QUERIED_MAX = 16;
 export const LOG_BYTES_MAX = 256 * 1024;
 export const LOG_LINES_MAX = 10_000;
 
-/** Maximum sessions per user and agent; the oldest is evicted first. */
+/** Maximum browser sessions per user and agent; the oldest is evicted first. */
 export const SESSIONS_MAX = 32;
 /** Points in a host's time series: one per minute for a day. */
 export const TIME_SERIES_POINTS_MAX = 1440;
@@ -182,7 +182,7 @@ export const HOST_CHANGES_MAX = 1024;
 /** Maximum size changes that an agent retains per elastic cluster. */
 export const SIZE_CHANGES_MAX = 96;
 export const ROUND_TRIP_HOSTS_MAX = 6;
-/** Maximum paths that one live stream watches, across all of a browser's open pages. */
+/** Maximum API paths that one dashboard event stream watches, across all of a browser's open pages. */
 export const WATCHES_MAX = 64;
 /** Maximum watched responses that an agent refreshes across all live streams. One user at one address may use half. */
 export const WATCHED_RESPONSES_MAX = 256;

@@ -7,7 +7,7 @@ const PATTERN_CHARS_MAX = 256;
 const REPEATS_MAX = 64;
 const INSTRUCTIONS_MAX = 4096;
 
-/** Cost of compiling and of running one instruction, in short-string comparisons. */
+/** Cost of compiling and of running one regex instruction, in short-string comparisons. */
 const COMPILE_COST = 200;
 const RUN_COST = 8;
 
@@ -24,7 +24,7 @@ type Instruction =
 
 type Emitter = (program: Instruction[]) => void;
 
-/** Compiles a pattern into an unanchored search. Null if it is invalid or exceeds the size limits. */
+/** Compiles a regex into an unanchored search. Null if it is invalid or exceeds the size limits. */
 export function compileRegex(
   source: string,
   spend: ChargeCost = () => undefined,
@@ -52,7 +52,7 @@ function isFoundIn(program: readonly Instruction[], text: string, count: (steps:
   count(chars.length);
   let threads = new Set<number>();
   for (let at = 0; at <= chars.length; at += 1) {
-    // A match may start at any position.
+    // The regex is unanchored, so a match may start at any position in the text.
     const isFound = addThreads(program, threads, 0, { isStart: at === 0, isEnd: at === chars.length });
     count(threads.size);
     if (isFound) return true;
@@ -72,7 +72,7 @@ function isFoundIn(program: readonly Instruction[], text: string, count: (steps:
   return false;
 }
 
-/** Adds all instructions reachable without consuming a character. Returns true on reaching a match. */
+/** Adds all regex instructions reachable without consuming a character. Returns true on reaching a match. */
 function addThreads(
   program: readonly Instruction[],
   threads: Set<number>,
@@ -212,7 +212,7 @@ class Parser {
     if (known !== undefined) return (one) => known.test(one);
     const space = SPACES[char];
     if (space !== undefined) return (one) => one === space;
-    // Other alphanumeric escapes denote unsupported features.
+    // Other alphanumeric escapes denote unsupported regex features.
     return /\w/.test(char) ? null : (one) => one === char;
   }
 
@@ -240,7 +240,7 @@ class Parser {
   }
 }
 
-/** Returns the matcher for a literal or `.`; null for a misplaced metacharacter. */
+/** Returns the matcher for a regex literal or `.`; null for a misplaced metacharacter. */
 function literalOrDot(char: string): CharPredicate | null {
   if (char === ".") return (one) => one !== "\n";
   return "*+?)".includes(char) ? null : (one) => one === char;
@@ -271,7 +271,7 @@ function loop(program: Instruction[], one: Emitter): void {
   fork.to = [...fork.to, program.length];
 }
 
-/** Emits a fork whose first branch is the next instruction. */
+/** Emits a regex fork instruction whose first branch is the next instruction. */
 function forkAt(program: Instruction[]): { to: readonly number[] } {
   const fork = { do: "fork" as const, to: [program.length + 1] as readonly number[] };
   add(program, fork);

@@ -1,4 +1,4 @@
-/** Matches `127.0.40.010`, `10.1` and `0x7f.1`, but not `all.example`. */
+/** Matches host names that end in a number: `127.0.40.010`, `10.1` and `0x7f.1`, but not `all.example`. */
 const ENDS_IN_NUMBER = /(^|\.)(\d+|0x[0-9a-f]*)\.?$/i;
 
 /**

@@ -13,7 +13,7 @@ export interface RedisFileContents {
 }
 export type RedisFile = keyof RedisFileContents;
 
-/** One parser per file. Each returns the content, or an error message that never quotes the file. */
+/** One parser per Redis access file. Each returns the content, or an error that never quotes the file. */
 const PARSERS: { readonly [File in RedisFile]: (text: string) => RedisFileContents[File] | string } = {
   login_file: (text) => {
     const [, name, password] = /^\s*([^:\s]+):([^\n]+)(?:\n\s*)?$/.exec(text) ?? [];

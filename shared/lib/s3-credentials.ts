@@ -3,11 +3,11 @@ import { TextEncodingError, decodeTextFile } from "./decode-text.ts";
 export interface S3Credentials {
   readonly accessKeyId: string;
   readonly secretAccessKey: string;
-  /** Set only for temporary credentials. */
+  /** The S3 session token. Set only for temporary credentials. */
   readonly sessionToken?: string;
 }
 
-/** A secret key may contain colons, so the session token has a line of its own. */
+/** Format of an S3 credentials file. A secret key may contain colons, so the session token has its own line. */
 const KEY_FILE = /^([^\s:]+):(\S+)(?:[^\S\r\n]*[\r\n]\s*([\w+/=.~-]+))?$/;
 
 /** Parses an `ACCESS_KEY:SECRET_KEY` file, or returns an error to print after its path. */

@@ -39,7 +39,7 @@ function* merge<T>(a: readonly T[], b: readonly T[], compare: (a: T, b: T) => nu
   return out;
 }
 
-/** Bytes copied or hashed per step. */
+/** Bytes copied or hashed per step of a time-sliced computation. */
 const CHUNK_BYTES = 256 * 1024;
 
 export function* byteChunks(bytes: Uint8Array): Generator<Uint8Array> {
@@ -63,10 +63,10 @@ export interface SliceClock {
   sleep(ms: number): Promise<void>;
 }
 
-/** How long one slice may block the event loop. A new connection waits for several slices. */
+/** How long one slice of a long computation may block the event loop. A new connection waits for several. */
 const SLICE_MS = 3;
 
-/** Runs the steps in time slices, yielding to the event loop between slices. */
+/** Runs a long computation's steps in time slices, yielding to the event loop between slices. */
 export async function runTimeSliced<T>(steps: Steps<T>, clock: SliceClock): Promise<T> {
   let sliceStartMs = clock.monotonicMs();
   for (;;) {

@@ -4,7 +4,7 @@ import { Type, type Static } from "typebox";
 export const Loss = Type.Object({
   /** `data` is deleted, overwritten or evicted; `writes` to a database fail; `uptime`: an instance stops or restarts. */
   of: Type.Enum(["data", "writes", "uptime"]),
-  /** Human-readable description of what is affected and what is retained. */
+  /** Human-readable description of what the request would destroy or interrupt, and what is retained. */
   text: Type.String(),
   /** The loss is a side effect that the caller has not named, so the request is refused without `force`. */
   needs_force: Type.Boolean(),

@@ -15,13 +15,13 @@ const BackupSettings = Type.Object({
   name: Nullable(Text),
   promise: Type.Enum(["fast", "safe"]),
   copies: Type.Integer({ minimum: 1 }),
-  /** Memory limit in bytes. */
+  /** The backed-up database's memory limit, in bytes. */
   memory: Limit,
   port: Limit,
   readPort: Limit,
   /** Engine options that all replicas had in common, except the memory limit. */
   options: Type.Record(Type.String(), Type.Unknown()),
-  /** Names of the other options, whose values are secret or specific to a host. */
+  /** Names of the engine options left out of the backup, whose values are secret or specific to a host. */
   omitted: Type.Array(Type.String()),
 });
 export type BackupSettings = Readonly<Static<typeof BackupSettings>>;
@@ -33,7 +33,7 @@ export const ENCRYPTED_VERSION = 2;
 export const DatabaseBackup = Type.Object({
   version: Type.Enum([1, ENCRYPTED_VERSION]),
   id: BackupId,
-  /** Uuid of the replica set, and name and host of the node that it was taken from. */
+  /** Uuid of the backed-up replica set, and name and host of the node that the backup was taken from. */
   replicaset: Text,
   node: Text,
   host: Text,
@@ -44,9 +44,9 @@ export const DatabaseBackup = Type.Object({
   /** Engine-specific replication position of the backed-up data. */
   position: Text,
   bytes: Bytes,
-  /** Checksum over the names, sizes and checksums of all files. */
+  /** Checksum over the names, sizes and checksums of all the backup's files. */
   sha256: Text,
-  /** Approximate memory that the data uses when loaded. */
+  /** Approximate memory that the backup's data uses when loaded. */
   memoryBytes: Type.Number(),
   files: Type.Array(
     Type.Object({
@@ -60,7 +60,7 @@ export const DatabaseBackup = Type.Object({
   checked: Type.Enum(["opened", "read"]),
   /** The job that requested the backup, or null for a scheduled one. */
   job: Nullable(Type.Integer()),
-  /** Absent in backups from before 0.4; those versions ignore the field. */
+  /** The replica set's settings. Absent in backups from before 0.4; those versions ignore the field. */
   settings: Type.Optional(BackupSettings),
 });
 export type DatabaseBackup = Readonly<Static<typeof DatabaseBackup>>;

@@ -13,7 +13,7 @@ type Rule = (name: string, value: string, majority: number) => boolean;
 const VOIDS_SAFE: Readonly<Record<EngineKind, Rule>> = {
   redis: (name, value) => Object.hasOwn(DURABLE_REDIS_OPTIONS, name) && value !== DURABLE_REDIS_OPTIONS[name],
   tarantool: (name, value, majority) => {
-    // An explicit `write` also turns off muster's own syncing of the journal.
+    // Setting Tarantool's `wal_mode` to `write` also turns off muster's own syncing of the journal.
     if (name === "wal_mode") return value !== "fsync";
     if (name !== "replication_synchro_quorum") return false;
     return !(Number(value) >= majority || ["n", "n/2+1"].includes(value.replaceAll(" ", "")));

@@ -16,7 +16,7 @@ interface EngineKindTraits {
   readonly shards: boolean;
   /** Whether the engine stores the replica set's uuid in its data, so that the set must have one. */
   readonly storesSetUuid: boolean;
-  /** The memory limit option and its default. Null means unlimited. */
+  /** The database engine's memory limit option and its default. Null means unlimited. */
   readonly memory: { readonly option: string; readonly defaultBytes: number | null };
   /** Debian package that provides the engine. */
   readonly package: string;

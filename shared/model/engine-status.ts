@@ -9,21 +9,21 @@ const Text = Type.String({ maxLength: 4096 });
 const ReplicationLink = Type.Object({
   uuid: Nullable(Text),
   address: Nullable(Text),
-  /** Engine-specific link state, such as `follow`, `disconnected` or `online`. */
+  /** Engine-specific state of a replication link, such as `follow`, `disconnected` or `online`. */
   state: Text,
   /** Replication lag, or null if the engine does not report it. */
   lagS: Nullable(Type.Number()),
-  /** The engine's error message, or null if the link is healthy. */
+  /** The engine's error message, or null if the replication link is healthy. */
   error: Nullable(Text),
 });
 export type ReplicationLink = Readonly<Static<typeof ReplicationLink>>;
 
-/** Returns whether the link is streaming live writes. A link in its initial sync has neither error nor lag. */
+/** Whether a replication link is streaming live writes. In its initial sync it has neither error nor lag. */
 export function isStreaming(link: ReplicationLink | undefined): link is ReplicationLink & { lagS: number } {
   return link?.error === null && link.lagS !== null;
 }
 
-/** Identifies the replica set restore that data derives from. See `Primary` in the registry. */
+/** Identifies the backup restore that a replica set's data derives from. See `Primary` in the registry. */
 export const Generation = Type.Object({ replicaset: Text, index: Type.Integer({ minimum: 0 }) });
 export type Generation = Readonly<Static<typeof Generation>>;
 
@@ -43,23 +43,23 @@ const EngineReport = Type.Object({
   /** Set if the engine lost its position in a restart. `position` is then a lower bound recorded by the agent. */
   restored: Type.Optional(Type.Literal(true)),
   /**
-   * With `restored`: the time up to which the data is complete, in epoch milliseconds by the host's clock. That is when
-   * the agent last recorded the position or, without a journal, when the data was last saved.
+   * If a restart lost the replication position: the time up to which the data is complete (epoch ms, host's clock).
+   * That is when the agent last recorded the position or, without a journal, the last save of the data.
    */
   dataAt: Type.Optional(Type.Number()),
-  /** With `restored`: an upper bound on the position. Absent if unknown. */
+  /** Upper bound on a replication position that was lost in a restart. Absent if unknown. */
   atMost: Type.Optional(Text),
-  /** With `restored`: set if the database received no write after `position`. */
+  /** Set if a restart lost the replication position, but no write followed the recorded `position`. */
   isAll: Type.Optional(Type.Literal(true)),
-  /** Set if the position is known but nothing has arrived since a restart, so unflushed writes may be missing. */
+  /** Set if a restarted database has its position but no new data yet, so unflushed writes may be missing. */
   reloaded: Type.Optional(Type.Literal(true)),
-  /** Increases with each primary whose writes the data contains. Absent if the engine does not report it. */
+  /** A counter that rises with each primary whose writes the database has. Absent if not reported. */
   turn: Type.Optional(Type.Number()),
   /** Set if replication stopped because the node has writes that its primary lacks, or cannot apply the primary's. */
   diverged: Type.Optional(Type.Literal(true)),
   /** Set if the node stopped while writes awaited replicas. It cannot accept writes until another node has. */
   stuck: Type.Optional(Type.Literal(true)),
-  /** Absent if the data never came from a restored backup. */
+  /** The backup restore that the database's data derives from. Absent if there was none. */
   generation: Type.Optional(Generation),
   /** Why a writable database still rejects writes: its memory or disk is full. */
   refuses: Type.Optional(Text),
@@ -74,18 +74,18 @@ const EngineReport = Type.Object({
   agreed: Type.Optional(Type.Literal(true)),
   /** Memory used by the database's data. */
   dataBytes: Type.Optional(Type.Number()),
-  /** Counters since process start, and current gauges. Absent if the engine does not report them. */
+  /** The database's counters since process start, and current gauges. Absent if the engine reports none. */
   counts: Type.Optional(
     Type.Object({
       keys: Type.Number(),
-      /** Memory in use in bytes, including overhead. */
+      /** Memory that the database uses, in bytes, including overhead. */
       memory: Type.Number(),
       requests: Type.Number(),
       hits: Type.Number(),
       misses: Type.Number(),
       evicted: Type.Number(),
       expired: Type.Number(),
-      /** Network traffic in bytes. */
+      /** The database's network traffic in bytes. */
       received: Type.Number(),
       sent: Type.Number(),
     }),
@@ -114,13 +114,16 @@ export const EngineStatus = Type.Object({
   applied: Nullable(Type.Integer({ minimum: 0 })),
   /** Why the node has not applied the newest configuration version. */
   error: Nullable(Text),
-  /** Null while the database is unresponsive. */
+  /** The database's self-reported status. Null while it is unresponsive. */
   report: Nullable(EngineReport),
   /** The installed engine version, if it differs from the running one. */
   installed: Type.Optional(Text),
-  /** Set if the process runs as the agent's user but could be isolated. See agent/databases/data/legacy-process-isolation.ts. */
+  /**
+   * Set if the database runs as the agent's user but could be isolated. See
+   * agent/databases/data/legacy-process-isolation.ts.
+   */
   beside: Type.Optional(Type.Literal(true)),
-  /** Retained data copies, newest last. Absent if there are none. */
+  /** Copies of the database's data from before it was reinitialized, newest last. Absent if there are none. */
   copies: Type.Optional(Type.Array(RetainedDataCopy, { maxItems: 64 })),
   /** Backup status of the node's replica set. Absent if it needs no backups. */
   backup: Type.Optional(

@@ -13,7 +13,7 @@ export const HostAddress = Type.Object({
   address: Type.String({ maxLength: 64 }),
   format: Type.Enum(["ipv4", "ipv6"]),
   if_name: Type.String({ maxLength: 64 }),
-  /** Private by RFC 1918 / RFC 4193; `2001:db8::/32` counts as public, as in the bootstrap requests. */
+  /** Whether the address is private (RFC 1918, 4193). `2001:db8::/32` is public, as in bootstrap requests. */
   private: Type.Boolean(),
   prefix_length: Type.Integer({ minimum: 0, maximum: 128 }),
   mac: Nullable(Type.String({ maxLength: 32 })),
@@ -35,7 +35,7 @@ export const StoragePath = Type.Object({
 });
 export type StoragePath = Static<typeof StoragePath>;
 
-/** Facts that rarely change. Collected at startup, on request, and after a change. */
+/** Host inventory facts that rarely change. Collected at startup, on request, and after a change. */
 export const StaticFacts = Type.Object({
   cpu: Type.Object({
     /** Logical cores this agent may use (affinity and cgroup quota respected). */
@@ -64,7 +64,7 @@ export const StaticFacts = Type.Object({
 });
 export type StaticFacts = Static<typeof StaticFacts>;
 
-/** Facts that are polled every 10 s. */
+/** Host measurements, such as free memory and load, that are polled every 10 s. */
 export const LiveFacts = Type.Object({
   memory_free: Bytes,
   /** Load averages over 1, 5 and 15 minutes. */
@@ -83,7 +83,7 @@ export type LiveFacts = Static<typeof LiveFacts>;
 export const HostFacts = Type.Object({
   static: StaticFacts,
   live: LiveFacts,
-  /** Names of probes whose last run failed or timed out; their values are the last good ones. */
+  /** Names of host fact probes whose last run failed or timed out; their values are the last good ones. */
   stale: Type.Array(Type.String({ maxLength: 64 }), { maxItems: 32 }),
   /** When the facts were collected, in epoch milliseconds by the host's clock. */
   collected_at_ms: Type.Number(),

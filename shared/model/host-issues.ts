@@ -6,10 +6,10 @@ import { HOST_ISSUE_CHARS_MAX } from "#shared/lib/limits.ts";
 export const HostIssue = Type.Object({
   /** A `HostIssueKind`, although newer agents may report other kinds. */
   kind: Type.String({ maxLength: 64 }),
-  /** The affected database, instance or directory. Empty for the agent itself. */
+  /** The database, instance or directory that the issue affects. Empty for the agent itself. */
   of: Type.String({ maxLength: 4096 }),
   why: Type.String({ maxLength: HOST_ISSUE_CHARS_MAX }),
-  /** Start time in epoch milliseconds, by the host's clock. */
+  /** When the issue started, in epoch milliseconds by the host's clock. */
   since: Type.Number(),
 });
 export type HostIssue = Readonly<Static<typeof HostIssue>>;

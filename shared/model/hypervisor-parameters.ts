@@ -6,10 +6,10 @@ import { closestMatch } from "#shared/lib/closest-match.ts";
 type Value = string | number | boolean;
 
 interface Parameter {
-  /** The default, in the type that Ganeti clients expect. */
+  /** The hypervisor parameter's default, in the type that Ganeti clients expect. */
   readonly defaultValue: Value;
   readonly pattern: RegExp;
-  /** Human-readable description of `pattern`. */
+  /** Human-readable description of the hypervisor parameter's valid values. */
   readonly rule: string;
 }
 
@@ -30,7 +30,7 @@ const flag = (defaultValue: boolean): Parameter => ({
 });
 
 const PARAMETERS = {
-  /** Empty: KVM where it works, else emulation. */
+  /** Whether the VM uses KVM. Empty means KVM where it works, else emulation. */
   kvm_flag: oneOf("", "enabled", "disabled"),
   /** The default CPU model works on all hosts, so guests can migrate. `host` is faster. */
   cpu_type: {
@@ -38,9 +38,9 @@ const PARAMETERS = {
     pattern: /^\w[\w.-]{0,63}$/,
     rule: "a name that qemu -cpu help lists",
   },
-  /** If empty, the VM uses its host's newest machine version at startup. */
+  /** The QEMU machine version. If empty, the VM uses its host's newest at startup. */
   machine_version: { defaultValue: "", pattern: /^(?:pc-i440fx-[\w.-]{1,32})?$/, rule: "like pc-i440fx-7.2" },
-  /** Appended to the system's kernel arguments, if the system boots a kernel directly. */
+  /** Extra kernel arguments, appended to those of the VM's system if it boots a kernel directly. */
   kernel_args: { defaultValue: "", pattern: /^[ -~]*$/, rule: "one line of ASCII" },
   root_path: { defaultValue: "", pattern: /^[\w/=.:-]*$/, rule: "a device of the guest" },
   nic_type: oneOf("paravirtual", "e1000", "rtl8139"),
@@ -49,7 +49,7 @@ const PARAMETERS = {
   migration_downtime: { defaultValue: 100, pattern: /^[1-9]\d{0,5}$/, rule: "milliseconds" },
   /** Migration bandwidth in MiB/s. 0 is unlimited. */
   migration_bandwidth: { defaultValue: 0, pattern: /^\d{1,6}$/, rule: "MiB a second" },
-  // Accepted with fixed values, because clients send them regardless of the cluster's settings.
+  // These VM parameters have fixed values; Ganeti clients send them regardless of the cluster's settings.
   disk_type: oneOf("paravirtual"),
   boot_order: oneOf("disk"),
   serial_console: { defaultValue: true, pattern: /^true$/, rule: "true" },
@@ -65,7 +65,7 @@ export type HypervisorParameters = Readonly<Record<Name, string>>;
 
 const isName = (name: string): name is Name => Object.hasOwn(PARAMETERS, name);
 
-/** Lowercases flags and enum values for storage, since users write them in any case. */
+/** Lowercases a hypervisor parameter's flag or enum value for storage, since users write them in any case. */
 export function normalizeParameter(name: string, text: string): string {
   const lower = text.trim().toLowerCase();
   const isChoice =
@@ -85,7 +85,7 @@ export function parameterError(given: Texts): string | null {
   return null;
 }
 
-/** Returns all parameters, using defaults for missing or invalid values, which a newer version may have stored. */
+/** Returns all hypervisor parameters, defaulting missing values and invalid ones, as from a newer version. */
 export function parametersOf(given: Texts = {}): HypervisorParameters {
   const all = Object.entries(PARAMETERS).map(([name, { defaultValue, pattern }]) => {
     const text = given[name];

@@ -70,7 +70,7 @@ export function diskFormOf(instance: {
 const Text = Type.String({ maxLength: 128 });
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 
-/** A system that a host is configured to run. Ganeti calls this an OS. */
+/** A program or OS image that a host is configured to run as instances. Ganeti calls this an OS. */
 const OfferedSystem = Type.Object({
   name: Text,
   kind: InstanceKind,
@@ -126,7 +126,7 @@ export const InstanceExport = Type.Object({
   memory: Type.Object({ min: Count, max: Count }),
   vcpus: Count,
   spindles: Count,
-  /** Disk sizes in MiB. */
+  /** Sizes of the exported instance's disks, in MiB. */
   disks: Type.Array(Count, { maxItems: 64 }),
   /** Network uuid of each NIC, or null for a NIC without a network. */
   networks: Type.Array(Type.Union([Text, Type.Null()]), { maxItems: 64 }),
@@ -135,7 +135,7 @@ export type InstanceExport = Readonly<Static<typeof InstanceExport>>;
 
 export const HostInstances = Type.Object({
   systems: Type.Array(OfferedSystem, { maxItems: SYSTEMS_PER_HOST_MAX }),
-  /** Hosts that report the same name share a disk directory. Null if this host shares none. */
+  /** Name of the shared disk directory, equal on all hosts that share it. Null if this host shares none. */
   shared: Type.Union([Text, Type.Null()]),
   /** How instance limits are enforced: cgroups, per-process rlimits (memory only), or not at all. */
   limits: Type.Enum(["cgroup", "rlimit", "none"]),

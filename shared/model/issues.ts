@@ -1,15 +1,15 @@
 import { Type, type Static } from "typebox";
 import { Nullable } from "./nullable.ts";
 
-/** `critical`: an outage or imminent data loss. `warning`: not urgent. */
+/** An issue's severity. `critical`: an outage or imminent data loss. `warning`: not urgent. */
 const Severity = Type.Enum(["critical", "warning"]);
 
 const RemedyCall = Type.Object({
   method: Type.Enum(["POST", "PUT", "PATCH"]),
-  /** Path and query, relative to the root of the queried agent. */
+  /** Path and query of a remedy's API call, relative to the root of the queried agent. */
   path: Type.String(),
   body: Type.Optional(Type.Unknown()),
-  /** Whether to continue with the next call even if this call's job fails. */
+  /** Whether the remedy continues with its next API call even if this call's job fails. */
   may_fail: Type.Optional(Type.Boolean()),
 });
 export type RemedyCall = Static<typeof RemedyCall>;
@@ -17,13 +17,13 @@ export type RemedyCall = Static<typeof RemedyCall>;
 /** The API equivalent of an issue's command, for a button in the UI. */
 const RemedyAction = Type.Object({
   label: Type.String(),
-  /** Message displayed on success. */
+  /** Message displayed once the issue's remedy has succeeded. */
   done: Type.String(),
-  /** Minimum role required to run the action. */
+  /** Minimum user role required to run the issue's remedy. */
   role: Type.Enum(["admin", "operator"]),
-  /** Possible losses that the user must confirm first, or null if there are none. */
+  /** Possible losses that the user must confirm before the remedy runs, or null if there are none. */
   warning: Nullable(Type.String()),
-  /** API calls, each made after the previous call's job has finished. */
+  /** The remedy's API calls, each made after the previous call's job has finished. */
   calls: Type.Array(RemedyCall),
 });
 export type RemedyAction = Static<typeof RemedyAction>;
@@ -32,20 +32,20 @@ export type RemedyAction = Static<typeof RemedyAction>;
 export const Issue = Type.Object({
   kind: Type.String(),
   severity: Severity,
-  /** The affected host, database or instance. Empty for the whole cluster. */
+  /** The host, database or instance that the issue affects. Empty for the whole cluster. */
   subject: Type.String(),
   hosts: Type.Array(Type.String()),
   /** When the issue started or, if that was not recorded, when the queried agent first listed it. */
   since_ms: Type.Integer(),
   summary: Type.String(),
   meaning: Type.String(),
-  /** Advice that introduces `command`. */
+  /** Advice on fixing the issue, which introduces the suggested command. */
   remedy: Type.String(),
-  /** A shell command that can be run verbatim. */
+  /** The shell command suggested for the issue. It can be run verbatim. */
   command: Type.String(),
-  /** Host on which to run the command, or null for any host. */
+  /** Host on which to run the issue's suggested command, or null for any host. */
   run_on: Nullable(Type.String()),
-  /** Absent if the command needs a shell on a host or is read-only. */
+  /** The API action equivalent to the issue's command. Absent if it is read-only or needs a shell on a host. */
   action: Type.Optional(RemedyAction),
 });
 export type Issue = Static<typeof Issue>;

@@ -3,11 +3,11 @@ import type { Position } from "./engine-status.ts";
 
 /** Compares one engine's replication positions. An unparsable position counts as no data. */
 export interface PositionComparator {
-  /** Returns whether data at `position` includes everything up to `target`. */
+  /** Returns whether data at one replication position includes everything up to the target position. */
   readonly reaches: (position: Position, target: Position) => boolean;
-  /** Returns the total amount written, as a number that orders nodes. 0 means no data. */
+  /** Converts a replication position to the total amount written, for ranking nodes. 0 means no data. */
   readonly progress: (position: Position) => number;
-  /** Whether the engine still has its position after a crash and restart. */
+  /** Whether the database engine still has its replication position after a crash and restart. */
   readonly survivesCrash: boolean;
 }
 

@@ -28,7 +28,7 @@ export const ServiceReport = Type.Object({
    */
   since: Nullable(Type.Number()),
   wellAt: Nullable(Type.Number()),
-  /** The check's output at the last state change. */
+  /** The health check's output when the service last changed state. */
   output: Type.String({ maxLength: SERVICE_OUTPUT_CHARS_MAX }),
   /** Whether the host's configuration disables the service, regardless of its service cluster. */
   disabled: Type.Boolean(),

@@ -23,7 +23,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import { simulateJob, type PlanningContext } from "./job-planner.ts";
 
-// Runs the real plan and reducers on a dry-run state, so every API dialect forecasts the same losses.
+// Forecasts a request's data loss by dry-running the real plan and reducers, so all API dialects agree.
 
 /** What a request is about to do: submit a job, commit a command, or take a host out of the cluster. */
 export type Intent =
@@ -37,7 +37,7 @@ export interface Forecast {
   readonly refusal: Refusal | null;
 }
 
-/** What a request would lose if it were carried out now. */
+/** Returns the data, writes or uptime that a request would cost if it were carried out now. */
 export function forecast(
   planning: PlanningContext,
   intent: Intent,
@@ -86,7 +86,7 @@ function choosesVictims(step: StepSpec): boolean {
   return ["resize", "scale"].includes(orderOf(step).what ?? "");
 }
 
-/** Simulates the stop that the CLI and dashboard perform after the forecast and before recreating disks. */
+/** Simulates the instance stop that the CLI and dashboard perform between the forecast and recreating disks. */
 function withPrecondition(step: StepSpec): StepSpec[] {
   const { what, instance: uuid = "" } = orderOf(step);
   return what === "remake_disks" ? [commands({ type: "instance.stop", uuid }), step] : [step];
@@ -126,7 +126,7 @@ function simulateCommands(
   return { losses, refusal };
 }
 
-/** The sets without a primary for which the applied version names another replica than the last primary. */
+/** Replica sets without a primary whose applied configuration names a replica other than the last primary. */
 function namedPrimaries(state: Readonly<RegistryState>): readonly ReplicaSet[] {
   const { replicaSets = [], version = 0 } = appliedConfiguration(state) ?? {};
   return replicaSets.filter((set) => {

@@ -46,7 +46,7 @@ interface Plan {
   readonly log: readonly string[];
 }
 
-/** Plans all due orders, each on top of the effects of the previous ones. Returns null if none is due. */
+/** Expands all due job orders (goals) into steps, each on top of the previous ones. Null if none is due. */
 export function plansFor(planning: PlanningContext): Plans | null {
   const { clusterView, at } = planning;
   const { registry } = clusterView;
@@ -83,7 +83,7 @@ export function plansFor(planning: PlanningContext): Plans | null {
   return { plans, expect: [...expect.values()] };
 }
 
-/** First rules level at which every leader supports every order. */
+/** First rules level at which every leader can plan every kind of job order. */
 const ORDERS_SINCE = 3;
 
 /**
@@ -145,7 +145,7 @@ function dueOrderOf(registry: Readonly<RegistryState>, job: Job): unknown {
   return isDue ? step.order : null;
 }
 
-/** Plans one order. An error becomes a failing step, so that other orders are still planned. */
+/** Expands one job order into steps. An error becomes a failing step, so other orders are still planned. */
 function planOf(planning: PlanningContext, params: JobOp["params"], rawOrder: unknown): Plan {
   const order = parseOrder(rawOrder);
   if (order === null) return failedPlan("the agent that leads does not know such an order");
@@ -173,7 +173,7 @@ const KINDS = new Map<unknown, TObject>(
   Object.entries({ ...ELASTIC_ORDERS, ...INSTANCE_ORDERS, ...DATABASE_ORDERS }),
 );
 
-/** Returns null for an order that is invalid or unknown to this version. */
+/** Parses a job order. Returns null if it is invalid or unknown to this version. */
 function parseOrder(order: unknown): Order | null {
   const body = KINDS.get((order as Order | null)?.what);
   return body !== undefined && Value.Check(body, order) ? (order as Order) : null;

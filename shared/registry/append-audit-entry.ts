@@ -74,7 +74,7 @@ interface Quota {
   free: number;
   readonly byUser: IdsByUser;
 }
-/** Quotas derived from the audit entries, which only `audit` modifies. */
+/** Cache of audit retention quotas, derived from the audit entries, which only `audit` modifies. */
 const QUOTA_CACHE = new WeakMap<RegistryState["audit"], Map<string, Quota>>();
 
 export function isAuditEvent(action: string): boolean {

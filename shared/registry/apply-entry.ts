@@ -19,12 +19,12 @@ export interface LogEntry {
   readonly index: number;
   readonly term: number;
   readonly kind: "noop" | "command" | "config";
-  /** An Envelope in JSON, for a `command`. */
+  /** The log entry's payload: for a `command` entry, an `Envelope` in JSON. */
   readonly data: string;
 }
 
 export interface Applied {
-  /** Null for entries without a command, and for one whose envelope cannot be read. */
+  /** The applied command's envelope. Null if the log entry has no command or its envelope cannot be read. */
   readonly envelope: Envelope | null;
   readonly result: CommandResult | null;
   readonly changes: readonly Change[];
@@ -94,7 +94,7 @@ function advance(state: RegistryState, entry: LogEntry): void {
   state.term = entry.term;
 }
 
-/** Runs before the idempotency key lookup: revoked users get no stored result, and no rejection is stored. */
+/** Authorizes a command before the idempotency lookup, so a revoked user neither gets nor stores a result. */
 function runIfAuthorized(state: RegistryState, decoded: Extract<Decoded, { kind: "command" }>): Effect {
   const refusal = checkWritePermission(state, decoded.envelope, decoded.command.type);
   return refusal === null ? runIdempotently(state, decoded) : { result: { ok: false, refusal } };

@@ -73,7 +73,7 @@ export function recoverState(copy: Readonly<RegistryState>, recovery: Recovery):
   return state;
 }
 
-/** Copies all mutable containers of the state. Records are immutable and stay shared. */
+/** Copies all mutable containers of the registry state. Records are immutable and stay shared. */
 function cloneState(copy: Readonly<RegistryState>): RegistryState {
   const { fingerprint } = copy;
   const collections = COLLECTIONS.map(({ name }) => [name, new Map<unknown, unknown>(copy[name])]);
@@ -100,7 +100,7 @@ function advance(state: RegistryState, at: EpochMs): void {
   state.term += 1;
   // A snapshot has no counters for collections of later rules levels.
   for (const { name, counter } of collectionsAt(state.level)) {
-    // Audit entry IDs are never referenced, so they need no gap.
+    // Audit entry IDs are never referenced, so a recovery need not advance their counter.
     if (counter !== null && name !== "audit") state[counter] += RECOVERY_ID_GAP;
   }
 }
@@ -163,7 +163,7 @@ function takeSlot(state: RegistryState, slot: Member, record: Member): Touched[]
   return [...cleared, recordSet("members", record.peer)];
 }
 
-/** Marks all other members failed; those already failed keep their `failedAt`. */
+/** Marks all members but the recovering host as failed; those already failed keep their `failedAt`. */
 function failOthers(state: RegistryState, own: Member): Touched[] {
   const others = membersByUid(state).filter(({ peer, failedAt }) => peer !== own.peer && failedAt === null);
   return others.map((other): Touched => {
@@ -186,7 +186,7 @@ function dropTokens(state: RegistryState): Touched[] {
 /** Clears all primaries. Their terms jump with the index, which invalidates reports about earlier terms. */
 function resetPrimaries(state: RegistryState): Touched[] {
   const primaries = [...state.masters.values()].toSorted((a, b) => byText(a.replicaset, b.replicaset));
-  // The in-sync replicas may have changed since the copy was taken.
+  // The in-sync replicas may have changed since the registry copy being recovered was taken.
   for (const { synced: _synced, among: _among, endedIn: _endedIn, ...existing } of primaries) {
     const former = existing.node ?? existing.former;
     const free = { node: null, former, next: null, released: false, position: null };

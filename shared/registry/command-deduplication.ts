@@ -28,14 +28,14 @@ function advanceSession(existing: Session | undefined, envelope: Envelope): Sess
   if (existing === undefined || envelope.session > existing.session) {
     return { session: envelope.session, ack: claimed, results: new Map() };
   }
-  // Entries may arrive out of order, so never lower `ack`.
+  // Commands may arrive out of order, so never lower the session's acknowledged sequence number.
   const ack = Math.max(existing.ack, claimed);
   if (ack === existing.ack) return existing;
   dropResults(existing.results, existing.ack, ack);
   return { ...existing, ack };
 }
 
-/** Deletes the results in [from, to). The cost is bounded by the map's size, even for a large range. */
+/** Deletes the stored command results in [from, to). Even a large range costs at most the map's size. */
 function dropResults(results: Map<number, unknown>, from: number, to: number): void {
   if (to - from <= results.size) {
     for (let seq = from; seq < to; seq += 1) results.delete(seq);

@@ -19,7 +19,7 @@ export type Decoded =
   | { readonly kind: "bad_command"; readonly envelope: Envelope; readonly bad: BadField }
   /** An invalid envelope. The entry has no effect, so that one bad proposal cannot halt every agent. */
   | { readonly kind: "bad_envelope"; readonly bad: BadField }
-  /** An entry from a newer version. Skipping it would make this agent's state diverge. */
+  /** A log entry from a newer muster version. Skipping it would make this agent's state diverge. */
   | { readonly kind: "unknown"; readonly envelope: Envelope | null; readonly name: string };
 
 const envelopeValidator = lazyValidator(Envelope);

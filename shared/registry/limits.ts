@@ -24,9 +24,9 @@ export const SET_NAME = "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$";
 /** Highest uid that a client may choose for a replica set. */
 export const SET_UID_MAX = 2 ** 31 - 1;
 export const BUCKETS_MAX = 1_000_000;
-/** Number of configuration versions retained; the oldest is evicted first. */
+/** Number of database configuration versions retained; the oldest is evicted first. */
 export const CONFIG_VERSIONS_MAX = 16;
-/** Maximum encoded size of a configuration version. */
+/** Maximum encoded size of a database configuration version. */
 export const CONFIG_BYTES_MAX = 4 * 1024 * 1024;
 export const GROUPS_MAX = 1024;
 export const GROUP_NAME_CHARS_MAX = 128;
@@ -56,7 +56,7 @@ export const INSTANCE_MIB_MAX = 1_073_741_824;
 export const INSTANCE_PARAMS_MAX = 64;
 export const INSTANCE_TEXT_CHARS_MAX = 255;
 export const INSTANCE_PARAM_CHARS_MAX = 1024;
-/** Maximum parameter length from rules level 3 on; enough for a cloud-config or many public keys. */
+/** Maximum instance parameter length from rules level 3 on; enough for a cloud-config or many public keys. */
 export const INSTANCE_LONG_PARAM_CHARS_MAX = 16 * 1024;
 export const INSTANCE_GRACE_S_MAX = 86_400;
 /** Maximum tags per object. */
@@ -129,7 +129,7 @@ export const JOB_LOG_CHARS_MAX = 4096;
 export const JOB_TIMES_MAX = 128;
 /** Maximum elastic nodes timed per job step: failed ones first, then the slowest. Since level 3. */
 export const JOB_PARTS_MAX = 8;
-/** Maximum length of a node's failure reason; enough for its program's last output. Since level 3. */
+/** Maximum length of an elastic node's failure reason; enough for its program's last output. Since level 3. */
 export const JOB_PART_REASON_CHARS_MAX = 512;
 export const JOB_REPORT_LINES_MAX = 32;
 /** Maximum JSON size of a host's task result, and of an operation's result. */

@@ -20,7 +20,7 @@ export function checkRulesLevel(
   expect: Expectation | undefined,
   now: EpochMs,
 ): Refusal | null {
-  // Fast path: this check runs on every write.
+  // Fast path for a cluster at the newest rules level, since every registry write is checked.
   if (state.level >= SUPPORTED_LEVEL) return null;
   const inner = commandsIn(command).map((one) => checkRulesLevel(state, one, undefined, now));
   const unsupported = inner.find((refusal) => refusal !== null);

@@ -4,7 +4,7 @@ import type { RegistryState } from "./state.ts";
 
 // Encodes and decodes snapshots without blocking the event loop; 100,000 records take a good part of a second.
 
-/** Encodes the state as of the call, unaffected by entries applied meanwhile. */
+/** Encodes a snapshot of the registry as of the call, unaffected by log entries applied meanwhile. */
 export async function stateToBytes(state: Readonly<RegistryState>, clock: SliceClock): Promise<Uint8Array> {
   const utf8 = new TextEncoder();
   const chunks: Uint8Array[] = [];

@@ -27,11 +27,11 @@ import { formatOf, upgradeSnapshot } from "./snapshot-upgrades.ts";
 // A snapshot is one JSON object with each scalar and record on its own line. It can thus be written and read
 // incrementally at any size, and any version can read its format number.
 
-/** Rules level 1 uses `FORMAT_1`, which 0.1.0 can read. Later levels use `FORMAT`, which includes the level. */
+/** Snapshot formats: `FORMAT_1` for rules level 1, readable by 0.1.0; later `FORMAT`, which stores the level. */
 const FORMAT_1 = 3;
 const FORMAT = 4;
 
-/** A stored command result; an error's `facts` are not validated. */
+/** A command result stored in a snapshot; an error's details (`facts`) are not validated. */
 const Result = Type.Unsafe<CommandResult>(
   Type.Union([
     Type.Object({
@@ -216,7 +216,7 @@ function* writeList<T>(
   return undefined;
 }
 
-/** Parses the output of `encodeState`. Throws if it is corrupt, or `SnapshotTooNewError`. */
+/** Parses a registry snapshot from `encodeState`. Throws if it is corrupt, or `SnapshotTooNewError`. */
 export function decodeState(text: string): RegistryState {
   return runToCompletion(decodeInSteps(text));
 }
@@ -264,7 +264,7 @@ function requireSupportedFormat(value: unknown): void {
   }
 }
 
-/** Restores all state except collections and record versions. */
+/** Restores the registry state from a snapshot, except collections and record versions. */
 function stateOf(head: Omit<Snapshot, "versions">): RegistryState {
   const { level = 1, index, term, at, elapsedMs, cluster, weights, chain } = head;
   const state = emptyState();

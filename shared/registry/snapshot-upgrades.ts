@@ -68,7 +68,7 @@ function upgradeFromV1(v1: SnapshotV1): object {
 /** The relevant parts of snapshot format 2, which lacks policy, license, incarnation, tokens and some user fields. */
 interface SnapshotV2 {
   readonly cluster: { readonly settings: object } | null;
-  /** Members, oldest first. */
+  /** The cluster members in a format 2 snapshot, oldest first. */
   readonly members: readonly { readonly rack_id?: string | null }[];
   readonly users: readonly { readonly uid: number; readonly createdAt: number }[];
   readonly topicVersions: object;

@@ -3,13 +3,13 @@ import { COLLECTIONS } from "./tables.ts";
 
 /** An in-memory transaction: reducers' changes to the state are either committed or rolled back. */
 export interface StateTransaction {
-  /** Use in place of the original state, which must not be modified until `commit` or `rollback`. */
+  /** The transaction's registry state. The original must not be modified until `commit` or `rollback`. */
   readonly state: RegistryState;
   commit(): void;
   rollback(): void;
 }
 
-/** Starts a transaction whose cost is proportional to the number of changed records. */
+/** Starts an in-memory registry transaction whose cost is proportional to the number of changed records. */
 export function beginTransaction(state: RegistryState): StateTransaction {
   const undos: (() => void)[] = [];
   const maps = COLLECTIONS.map(({ name }) => [name, new UndoableMap<unknown, unknown>(state[name], undos)]);

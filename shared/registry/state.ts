@@ -23,14 +23,14 @@ export interface StoredResult {
 export interface Session {
   readonly session: number;
   readonly ack: number;
-  /** Results of commands at or above `ack`, by sequence number. */
+  /** Results of the agent's unacknowledged commands (at or above `ack`), by sequence number. */
   readonly results: Map<number, StoredResult>;
 }
 
 export interface IdempotencyRecord {
   readonly digest: string;
   readonly index: number;
-  /** `RegistryState.elapsedMs` when the result was stored. */
+  /** Elapsed log time (`RegistryState.elapsedMs`) when the idempotency key's result was stored. */
   readonly elapsedMs: number;
   readonly result: CommandResult;
 }
@@ -86,6 +86,6 @@ export interface Change {
   readonly at: EpochMs;
   readonly topic: Topic;
   readonly op: "set" | "delete";
-  /** The record's key as a string; empty for `cluster` and `weights`. */
+  /** The changed record's key as a string; empty for the topics `cluster` and `weights`. */
   readonly id: string;
 }

@@ -27,15 +27,15 @@ import { User } from "#shared/registry/records/user.ts";
 import { Zone } from "#shared/registry/records/zone.ts";
 
 interface Table {
-  /** Record schema, in memory and in snapshots. */
+  /** Schema of a registry table's records, in memory and in snapshots. */
   readonly record: TObject;
-  /** The primary key field. */
+  /** Name of the record field that is the registry table's primary key. */
   readonly key: string;
   /** Auto-increment counter: its name in the state and the record field it fills. Values are never reused. */
   readonly counter?: {
     readonly name: string;
     readonly field: string;
-    /** The rules level that introduced the counter; defaults to the table's. */
+    /** The rules level that introduced the table's ID counter; defaults to the table's level. */
     readonly since?: number;
   };
   readonly unique: readonly string[];
@@ -132,7 +132,7 @@ type CounterName = {
 }[TableName];
 export type Counters = { [C in CounterName]: number };
 
-/** Describes a collection independently of its record type. */
+/** Describes a registry collection independently of its record type. */
 export interface Collection {
   readonly name: TableName;
   readonly table: Table;
@@ -143,7 +143,7 @@ export interface Collection {
 export type AnyRecord = Readonly<Record<string, unknown>>;
 export type AnyKey = string | number;
 
-/** All collections that this version supports, in `TABLES` order. */
+/** All registry collections that this muster version supports, in `TABLES` order. */
 export const COLLECTIONS: readonly Collection[] = Object.entries(TABLES).map(
   ([name, table]: [string, Table]) => ({
     name: name as TableName,

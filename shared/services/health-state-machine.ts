@@ -11,17 +11,17 @@ export interface Verdict {
 
 /** A service's health, derived from its check results so far. */
 export interface Health extends Verdict {
-  /** Time of the last state change, or null before the first check. */
+  /** When the service's health state last changed, or null before the first check. */
   readonly since: EpochMs | null;
   /** When the service was last found healthy. */
   readonly wellAt: EpochMs | null;
-  /** A different state seen in the latest checks, and for how many in a row. */
+  /** A new state that the service's latest health checks returned, and how many times in a row. */
   readonly pendingChange: { readonly state: ServiceState; readonly times: number } | null;
 }
 
 const SEVERITY: Readonly<Record<ServiceState, number>> = { pass: 0, warning: 1, fail: 2 };
 
-/** Returns the health before the first check. `wellAt` may carry over from the agent's previous run. */
+/** A service's health before its first check. Its last healthy time may come from the agent's previous run. */
 export function uncheckedHealth(wellAt: EpochMs | null = null): Health {
   return { state: "fail", output: "not checked yet", since: null, wellAt, pendingChange: null };
 }
@@ -44,7 +44,7 @@ export function applyVerdict(
   return { ...health, wellAt, pendingChange: state === health.state ? null : { state, times } };
 }
 
-/** Collapses whitespace and truncates the output, leaving no broken surrogate pair. */
+/** Collapses whitespace in a health check's output and truncates it, leaving no broken surrogate pair. */
 function truncateOutput(output: string): string {
   return output.trim().replaceAll(/\s+/g, " ").slice(0, SERVICE_OUTPUT_CHARS_MAX).toWellFormed();
 }

@@ -8,7 +8,7 @@ interface ObservedHost {
   readonly report: { readonly services?: readonly ServiceReport[] } | null;
   readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";
   readonly lastSeenMsAgo: number | null;
-  /** Positive: the host's clock is ahead. */
+  /** Offset of the host's clock from this agent's; positive if the host is ahead. */
   readonly clockOffsetMs: number | null;
 }
 

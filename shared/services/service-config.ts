@@ -18,7 +18,7 @@ export interface HttpCheckSetting {
 
 export type CheckSetting =
   | { readonly kind: "systemd"; readonly unit: string }
-  /** `name` is a program name or the path of a pid file. */
+  /** A health check for a running process. `name` is a program name or the path of a pid file. */
   | { readonly kind: "process"; readonly name: string }
   | { readonly kind: "tcp"; readonly host: string; readonly port: number }
   | ({ readonly kind: "http" } & HttpCheckSetting)
@@ -34,16 +34,16 @@ export interface ServiceSetting {
   /** Service cluster name including the backend, such as `storage@lvm`. Null for none. */
   readonly cluster: string | null;
   readonly check: CheckSetting;
-  /** Check timeout, or the maximum gap between heartbeats. Null uses the default. */
+  /** Health check timeout, or the maximum gap between the service's heartbeats. Null uses the default. */
   readonly timeoutMs: number | null;
   readonly intervalMs: number;
-  /** Consecutive check results needed to worsen (`fall`) or improve (`rise`) the state. */
+  /** Consecutive health check results needed to worsen (`fall`) or improve (`rise`) the service's state. */
   readonly fall: number;
   readonly rise: number;
   readonly disabled: boolean;
   readonly onDisable: CommandLine | null;
   readonly onEnable: CommandLine | null;
-  /** User that scripts run as. Null means the agent's user. */
+  /** User that the service's scripts run as. Null means the agent's user. */
   readonly user: string | null;
   /** A locally registered service is removed after failing for this long. */
   readonly forgetAfterMs: number;
@@ -88,7 +88,7 @@ const FIELDS: Fields = {
   forget_after_s: seconds(365 * 24 * HOUR_S),
 };
 
-/** The check kinds. A check must specify exactly one. */
+/** The kinds of service health check. A check must specify exactly one. */
 const KINDS: Fields = {
   systemd: {
     schema: Type.String({ pattern: "^[A-Za-z0-9][A-Za-z0-9@._:\\\\-]*$", maxLength: 255 }),
@@ -139,7 +139,7 @@ const CHECK_FIELDS: Fields = {
     rule: "is not a whole number of MiB from 1 on",
   },
 };
-/** Fields that only one kind of check has. */
+/** Fields that only one kind of service health check has. */
 const ONLY_FOR: Readonly<Record<string, string>> = {
   insecure: "http",
   method: "http",
@@ -214,7 +214,7 @@ export function parseService(given: Item): ServiceSetting | readonly string[] {
 }
 
 function* checkErrors(given: unknown): Generator<string> {
-  if (!isRecord(given)) return; // The caller has already reported this error.
+  if (!isRecord(given)) return; // The caller already reports a health check that is not an object.
   const check = normalizeFields(given, CHECK_FIELDS);
   for (const rule of fieldErrors(check, CHECK_FIELDS, [])) yield `\`check\`: ${rule}`;
   const kinds = KIND_NAMES.filter((kind) => Object.hasOwn(check, kind));

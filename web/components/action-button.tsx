@@ -22,11 +22,11 @@ interface Props {
   /** If set, the title of a confirmation dialog, whose text and fields are `children`. */
   readonly ask?: string;
   readonly children?: ComponentChildren;
-  /** Performs the action and returns the API response. */
+  /** Performs the button's action and returns the API response. */
   readonly run: (filled: FormValues) => Promise<unknown>;
-  /** The requests of `run` that can lose data. The dialog shows their dry run. */
+  /** The button's API requests that can lose data. The confirmation dialog shows their dry run. */
   readonly preview?: (filled: FormValues) => readonly ApiRequest[];
-  /** Message shown on success. */
+  /** Message shown when the button's action succeeds. */
   readonly done: string;
 }
 

@@ -83,7 +83,7 @@ function Row({ line }: { readonly line: Line }) {
 
 /** Sends keystrokes to the guest as they are typed. There is no local echo, so passwords never appear on the page. */
 function Keyboard(props: {
-  /** Null once the console session has ended. */
+  /** The console session that receives the keystrokes. Null once it has ended. */
   readonly session: ConsoleSession | null;
   readonly children: ComponentChildren;
 }) {

@@ -31,7 +31,7 @@ class StreamConnection {
   readonly #responses = new Map<string, WatchedResponse>();
   #snapshot: LiveSnapshot | null = null;
   #id: string | null = null;
-  /** The watch list last sent to the agent, as JSON. `#refused` holds the paths that it rejected. */
+  /** The watched API paths last sent to the agent, as JSON. `#refused` holds those that it rejected. */
   #watched = "[]";
   #refused: readonly WatchedResponse[] = [];
   #watchUpdates = Promise.resolve();

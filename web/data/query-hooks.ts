@@ -72,7 +72,7 @@ export function useQuery<T>(url: string | null, topics: readonly string[]): Quer
   return result;
 }
 
-/** Holds the result for `url`. A result for an earlier URL is never returned. */
+/** Holds the API query result for the current URL. A result for an earlier URL is never returned. */
 function useResultOf<T>(url: string | null) {
   const loading: QueryResult<T> = { value: null, error: null };
   const [stored, setStored] = useState({ url, ...loading });

@@ -28,7 +28,7 @@ interface Named {
 export interface Elastic extends Named {
   readonly desired_capacity: number;
   readonly min_size: number;
-  /** Maximum number of nodes; -1 means unlimited. */
+  /** Maximum number of nodes in the elastic cluster; -1 means unlimited. */
   readonly max_size: number;
   readonly nodes: readonly string[];
 }

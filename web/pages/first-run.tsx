@@ -79,7 +79,7 @@ export function FirstRun() {
 function BootstrapForm({ way }: { readonly way: BootstrapAction }) {
   const [validation, setValidation] = useState<Validation>({ is: "open" });
   const [steps, setSteps] = useState<readonly BootstrapStep[] | null>(null);
-  /** Timer id of the latest validation, used to ignore responses to older ones. */
+  /** Timer id of the setup form's latest validation request, used to ignore responses to older ones. */
   const timer = useRef(0);
   const cancelValidation = (): void => {
     clearTimeout(timer.current);
@@ -222,8 +222,8 @@ function bodyOf(action: BootstrapAction, values: FormValues): object {
 async function waitUntilMember(onSteps: (steps: readonly BootstrapStep[]) => void): Promise<void> {
   for (let query = ""; ;) {
     const response = await call<BootstrapResponse>("GET", BOOTSTRAP + query).catch((error: unknown) => {
-      // These errors mean success: a member requires authentication, and may have a new certificate that the browser
-      // does not trust.
+      // A 401 or no response means that the bootstrap succeeded: a member requires authentication, and may have a new
+      // certificate that the browser does not trust.
       if (error instanceof ApiError && (error.status === 401 || error.status === 0)) return null;
       throw error;
     });

@@ -25,7 +25,7 @@ interface Span {
   readonly title: ComponentChildren;
   readonly about: ComponentChildren;
   readonly fromMs: number;
-  /** End time, or null while still running. */
+  /** End time of a span in the job timeline, or null while it is still running. */
   readonly toMs: number | null;
   readonly status: JobHead["status"];
 }

@@ -11,7 +11,7 @@ interface OutputChunk {
 }
 
 export class ConsoleSession {
-  /** If false, the console is read-only and shows a program's output. */
+  /** Whether this is a VM's serial console. If false, it is read-only and shows a program's output. */
   readonly isSerial: boolean;
   readonly #url: string;
   #pending: number[] = [];

@@ -24,7 +24,7 @@ export interface Run {
 }
 
 export interface Line {
-  /** Rendering key, which stays the same as the line scrolls. */
+  /** The terminal line's rendering key, which stays the same as the line scrolls. */
   readonly key: number;
   readonly runs: readonly Run[];
 }
@@ -40,7 +40,7 @@ const clamp = (n: number, max: number): number => Math.max(0, Math.min(n, max));
 
 /** A terminal's screen and scrollback, built from the text written to it. */
 export class TerminalEmulator {
-  /** If false, the output has not passed through a TTY driver, so a line feed implies a carriage return. */
+  /** Whether output is from a serial console. If not, it skipped the TTY driver, so LF implies CR. */
   readonly #isSerial: boolean;
   readonly #columns: number;
   readonly #scrollback: Line[] = [];
@@ -135,7 +135,7 @@ export class TerminalEmulator {
     this.#scrollback.splice(0, this.#scrollback.length - SCROLLBACK_LINES_MAX);
   }
 
-  /** Scrolls the rows from `top` to the bottom margin up by `by`, or down if it is negative. */
+  /** Scrolls the terminal rows from `top` to the bottom margin up by `by`, or down if it is negative. */
   #scroll(top: number, by: number): void {
     if (top > this.#bottom) return;
     const [out, into] = by > 0 ? [top, this.#bottom] : [this.#bottom, top];

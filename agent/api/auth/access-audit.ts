@@ -25,7 +25,7 @@ const READS_MAX = 4096;
 export class AccessAudit implements Disposable {
   readonly #deps: AuditDeps;
   readonly #refusedLogins: RefusedLogins;
-  /** When each read was last recorded, oldest first. Monotonic. */
+  /** When each read of a secret was last audited, on the monotonic clock, oldest first. */
   readonly #reads = new Map<string, number>();
 
   constructor(deps: AuditDeps) {

@@ -16,7 +16,7 @@ const SESSION_TTL_MS = 12 * 3_600_000;
 interface Session {
   readonly user: string;
   readonly login: Login;
-  /** Expiry time on the monotonic clock. */
+  /** When the browser session expires, on the monotonic clock. */
   readonly untilMs: number;
 }
 
@@ -65,7 +65,7 @@ export class Sessions {
     return this.revalidate(idOf(own.slice(this.#cookieName.length + 1), String(token)));
   }
 
-  /** Throws `unauthenticated` if the session ended, or its user was deleted or changed password. */
+  /** Rechecks a session. Throws `unauthenticated` if it ended, or its user was deleted or changed password. */
   revalidate(id: string): Principal {
     const session = this.#sessions.get(id);
     if (session === undefined || session.untilMs <= this.#clock.monotonicMs())

@@ -21,7 +21,7 @@ export type Caller =
   | {
       readonly kind: "tcp";
       readonly address: Address;
-      /** Client address key; see `sourceOf`. */
+      /** The client's address as a key for per-client limits; see `sourceOf`. */
       readonly source: string;
     }
   | { readonly kind: "unknown" };
@@ -69,7 +69,7 @@ export function isLocal(caller: Caller): boolean {
   return caller.kind === "unix" || (caller.kind === "tcp" && caller.address.range() === "loopback");
 }
 
-/** Throws if `address` is not an IP address. */
+/** Returns whether `address` is a loopback address. Throws if it is not an IP address. */
 export function isLoopback(address: string): boolean {
   return ipaddr.process(address).range() === "loopback";
 }

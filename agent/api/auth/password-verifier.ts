@@ -21,11 +21,11 @@ const CACHE_TTL_MS = 5 * 60_000;
 
 /** Failed logins allowed per address before throttling starts, to tolerate typos. */
 const FREE_FAILURES_PER_SOURCE = 10;
-/** Higher than the per-address limit, so that an attack from a few addresses does not throttle the user at once. */
+/** Failed logins allowed per user: more than per address, so a few attackers do not throttle a user at once. */
 const FREE_FAILURES_PER_USER = 30;
 
 export interface CredentialOrigin {
-  /** Client address key; see `sourceOf`. */
+  /** The client's address as a key for login throttling; see `sourceOf`. */
   readonly source: string;
   readonly connection: object;
   /** The Authorization header that carried the credentials. */
@@ -44,7 +44,7 @@ interface Deps {
 
 /** A successful password check, shared by the cache and the connections that use it. */
 interface CacheEntry {
-  /** Expiry time on the monotonic clock. */
+  /** When the cached password check expires, on the monotonic clock. */
   untilMs: number;
 }
 
@@ -117,7 +117,7 @@ export class PasswordVerifier {
     return this.#checkUncached(credentials, user, from);
   }
 
-  /** Like `check`, but a users file on this host takes precedence over the registry. */
+  /** Authenticates like `check`, but a users file on this host takes precedence over the registry. */
   async checkWithUsersFile(
     file: FileUsers,
     credentials: Credentials,
@@ -201,7 +201,7 @@ export class PasswordVerifier {
       this.#cacheRejected(attempt);
       throw new AppError("unauthenticated", {});
     }
-    // The user may have been changed or deleted during the hash.
+    // The user may have been changed or deleted while the password was being hashed.
     const principal = this.revalidate(verified.name, loginOf(verified));
     const cacheEntry = this.#cacheLookup(this.#keyOf(credentials, verified));
     const current = this.#deps.users().get(verified.name);
@@ -255,7 +255,7 @@ export class PasswordVerifier {
     if (this.#rejected.size > VERIFIED_CREDENTIALS_MAX && oldest !== undefined) this.#rejected.delete(oldest);
   }
 
-  /** Removes a cache entry and invalidates it for the connections that hold it. */
+  /** Removes a cached password check and invalidates it for the connections that hold it. */
   #evict(key: string): void {
     const cacheEntry = this.#verified.get(key);
     if (cacheEntry !== undefined) cacheEntry.untilMs = -Infinity;

@@ -18,7 +18,7 @@ export interface Watched {
 export class StreamClient {
   readonly request: FastifyRequest;
   readonly user: Principal;
-  /** Keyed by URL. */
+  /** The latest API responses that this client watches, keyed by URL. */
   readonly watched = new Map<string, Watched>();
   /** Registry topics changed since the client was last notified. */
   readonly topics = new Set<string>();

@@ -18,7 +18,7 @@ import { WatchSubscriptions } from "./watch-subscriptions.ts";
 /** Leader changes and timeouts emit no event, so they are polled at this interval. */
 const POLL_INTERVAL_MS = 1000;
 const POLLS_PER_HEARTBEAT = 5;
-/** Base delay for batching changes; it grows with the number of hosts. */
+/** Base delay for batching changes streamed to the dashboard; it grows with the number of hosts. */
 const DEBOUNCE_MS = 100;
 const DEBOUNCE_MS_PER_HOST = 3;
 

@@ -9,7 +9,7 @@ export interface Version {
   readonly patch: { readonly of: symbol; readonly text: string } | null;
 }
 
-/** Returns a new version, or `last` if the value is unchanged. */
+/** Returns a new snapshot of a streamed value, or the previous one if the value is unchanged. */
 export function nextVersion(last: Version | null, given: object): Version {
   const text = JSON.stringify(given);
   if (last?.text === text) return last;

@@ -11,7 +11,7 @@ import { refreshTriggersOf, type RefreshTriggers } from "./watchable-urls.ts";
 export class WatchSubscriptions {
   readonly #deps: WatchDeps;
   readonly #notify: (clients: Iterable<StreamClient>) => void;
-  /** Keyed by role and URL. */
+  /** The active URL watches, keyed by user role and URL. */
   readonly #all = new Map<string, { readonly watch: UrlWatch; readonly release: () => void }>();
   readonly #slots = new FairShareLimiter(WATCHED_RESPONSES_MAX);
 

@@ -2,7 +2,7 @@ import type { Topic } from "#shared/registry/tables.ts";
 
 export interface RefreshTriggers {
   readonly topics: readonly Topic[];
-  /** Refresh on gossip and membership updates. Not for responses that require querying hosts. */
+  /** Refresh the watched URL on gossip and membership updates. Not for responses that query hosts. */
   readonly gossip?: true;
   /** Refresh when the watched agent logs a line. */
   readonly logged?: true;
@@ -24,7 +24,7 @@ const WATCHABLE: Readonly<Record<string, RefreshTriggers>> = {
   "/muster/v1/status": { topics: ["cluster", "members"], everyMs: 5000 },
   "/muster/v1/hosts/*": { topics: ["members"], gossip: true, everyMs: 5000 },
   "/muster/v1/hosts/*/changes": { topics: ["members"], gossip: true, everyMs: 60_000 },
-  // Matches the hosts' sampling interval.
+  // Host metric history is refreshed at the hosts' sampling interval.
   "/muster/v1/hosts/*/curves": { topics: [], everyMs: 10_000 },
   "/muster/v1/hosts/*/round-trips": { topics: ["members"], everyMs: 5000 },
   // This route queries every host that runs a database.
@@ -48,7 +48,7 @@ const PATTERNS = Object.entries(WATCHABLE).map(
     [new RegExp(`^${path.replace("?", "\\?").replaceAll("*", () => NAME)}$`), triggers] as const,
 );
 
-/** Returns null if the URL cannot be watched. */
+/** Returns what triggers a refresh of a watched URL, or null if the URL cannot be watched. */
 export function refreshTriggersOf(url: string): RefreshTriggers | null {
   return PATTERNS.find(([pattern]) => pattern.test(url))?.[1] ?? null;
 }

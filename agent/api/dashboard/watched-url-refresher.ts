@@ -16,7 +16,7 @@ import type { StreamClient, Watched } from "./live-stream-subscriber.ts";
 import { nextVersion, type Version } from "./versioned-value.ts";
 import type { RefreshTriggers } from "./watchable-urls.ts";
 
-/** Minimum time between refreshes; it grows with the number of hosts. */
+/** Minimum time between refreshes of a watched URL; it grows with the number of hosts. */
 const MIN_INTERVAL_MS = 250;
 const MIN_INTERVAL_MS_PER_HOST = 5;
 const LOGIN_HEADERS = ["authorization", "cookie", SESSION_HEADER];
@@ -99,7 +99,7 @@ export class UrlWatch implements Watched, Disposable {
       await agentLogs.waitForMore(peer, cursor.slice(cursor.indexOf(":") + 1), this.#disposed.signal);
       this.invalidate();
     } catch {
-      // The next periodic refresh reports the error.
+      // Waiting for a log line failed. The URL's next periodic refresh reports the error.
     }
     this.#isAwaitingLog = false;
   }

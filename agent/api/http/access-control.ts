@@ -21,7 +21,7 @@ import { nameOf } from "#shared/registry/queries/members.ts";
  * without a gate stops the server from starting.
  */
 export interface Gate {
-  /** `any`: always served. `member`: 503 until this agent is in a cluster. */
+  /** When the route is served. `any`: always. `member`: 503 until this agent is in a cluster. */
   readonly before: "any" | "member";
   /**
    * - `open`: never needs credentials.
@@ -61,7 +61,7 @@ export const READS_REGISTRY: Gate = { before: "member", auth: "read", needs: "no
 
 export const CHANGES_REGISTRY: Gate = { before: "member", auth: "write", needs: "quorum" };
 
-/** For changes that consist of more than one registry command. */
+/** Access rule for changes that consist of more than one registry command. */
 export const CHANGES_CLUSTER: Gate = { ...CHANGES_REGISTRY, confirmsLogin: true };
 
 /**
@@ -70,7 +70,7 @@ export const CHANGES_CLUSTER: Gate = { ...CHANGES_REGISTRY, confirmsLogin: true 
  */
 export type ResponseSource =
   | {
-      /** All records of these topics. */
+      /** The response depends on all records of these registry topics. */
       readonly topics: readonly [Topic, ...Topic[]];
       /**
        * The response also has unversioned data (liveness, hardware, leadership). It then has no ETag, and blocking
@@ -78,12 +78,12 @@ export type ResponseSource =
        */
       readonly hasLiveData?: true;
     }
-  /** One record, whose id is this path parameter. */
+  /** The response depends on one registry record, whose id is in this path parameter. */
   | { readonly record: { readonly topic: Topic; readonly param: string } };
 
 const READ_BARRIER_TIMEOUT_MS = 5000;
 
-/** RFC 6750, section 2.1. */
+/** Matches a Bearer Authorization header (RFC 6750, section 2.1). */
 const BEARER = /^Bearer +(\S+)$/i;
 
 type Dialect = "redis" | "orchestrator" | "ganeti" | "cinder" | "senlin" | "identity" | "native";
@@ -109,7 +109,7 @@ declare module "fastify" {
 
 /** Unix socket callers are administrators; the socket's file mode (0660) controls access. */
 const LOCAL_ADMIN: Principal = { name: "local", role: "admin" };
-/** Callers on a loopback address before there are any users. */
+/** The read-only identity of callers on a loopback address before there are any users. */
 const LOCAL_VIEWER: Principal = { name: "local", role: "viewer" };
 
 /** Enforces each route's access requirements before the request body is read. */

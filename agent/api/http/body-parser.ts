@@ -13,7 +13,7 @@ import { findLossyNumber } from "#shared/lib/json-precision.ts";
 import type { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 import { decodeTextFile } from "#shared/lib/decode-text.ts";
 
-/** Every connection may hold a body of this size without taking a slot. */
+/** Request bodies up to this size do not count towards the limit on concurrent large bodies. */
 const SMALL_BYTES_MAX = 4096;
 /** Locating a syntax error costs many times as much as parsing, so longer bodies are refused without a line and column. */
 const LOCATED_CHARS_MAX = 128 * 1024;
@@ -84,7 +84,7 @@ function numberError(text: string): AppError | null {
   return badBody(`the number ${lossy} cannot be kept as it is; write it as a text, or shorter`);
 }
 
-/** Content codings of RFC 9110, section 8.4.1. */
+/** Request body decompressors by Content-Encoding (RFC 9110, section 8.4.1). */
 const DECOMPRESSORS: Readonly<Record<string, (packed: Buffer, options: ZlibOptions) => Buffer>> = {
   gzip: gunzipSync,
   "x-gzip": gunzipSync,

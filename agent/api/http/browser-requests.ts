@@ -5,13 +5,13 @@ import { isIP } from "node:net";
 
 /** Returns whether another site's page sent the request; browsers attach cached credentials to those. */
 export function isCrossSite({ "sec-fetch-site": site, origin, host = "" }: IncomingHttpHeaders): boolean {
-  // W3C Fetch Metadata Request Headers: sent only over HTTPS and to localhost.
+  // `Sec-Fetch-Site` (W3C Fetch Metadata Request Headers) is sent only over HTTPS and to localhost.
   if (site !== undefined) return site !== "same-origin" && site !== "none";
   // `Origin` (RFC 6454, section 7) is sent with every write, even over plain HTTP.
   if (origin === undefined) return false;
   if (!URL.canParse(origin)) return true;
   const page = new URL(origin);
-  // Parse both as URLs to drop default ports.
+  // Parse both the Origin and Host headers as URLs to drop default ports.
   const target = `${page.protocol}//${host}`;
   return page.host === "" || !URL.canParse(target) || new URL(target).host !== page.host;
 }

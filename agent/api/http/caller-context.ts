@@ -24,7 +24,7 @@ export function canSeeSecrets({ principal }: FastifyRequest): boolean {
   return principal?.role === "admin";
 }
 
-/** Printable ASCII, used verbatim: any quotes are part of the key. */
+/** An Idempotency-Key header is printable ASCII, used verbatim: any quotes are part of the key. */
 const IDEMPOTENCY_KEY = /^[\x21-\x7e]{1,128}$/;
 
 /**

@@ -9,7 +9,7 @@ declare module "fastify" {
   }
 }
 
-/** Call once, before any hook or route that blocks on a client's behalf. */
+/** Tracks client disconnects. Call once, before any hook or route that blocks on a client's behalf. */
 export function registerDisconnectTracking(app: FastifyInstance): void {
   app.decorateRequest("response", null);
   app.addHook("onRequest", (request, reply, done) => {

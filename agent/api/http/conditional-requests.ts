@@ -12,7 +12,7 @@ import { Expectation } from "#shared/registry/command-envelope.ts";
 /** An entity tag (RFC 9110, section 8.8.3). */
 const TAG = /^(W\/)?"([\x21\x23-\x7e]*)"$/;
 
-/** The ETag of an index; null outside a cluster. */
+/** The ETag for a registry log index; null outside a cluster. */
 export function entityTag(history: IndexStamps, version: number | null): string | null {
   const stamp = version === null ? null : history.stamp(version);
   return stamp === null ? null : `"${stamp}"`;
@@ -61,7 +61,7 @@ export function expectationOf(
 interface Tag {
   readonly weak: boolean;
   readonly opaque: string;
-  /** The quoted tag without the `W/` prefix. */
+  /** The quoted ETag without the `W/` prefix. */
   readonly text: string;
 }
 

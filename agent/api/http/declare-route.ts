@@ -19,9 +19,9 @@ export interface RouteBuilder<Handler, Details = OperationDetails> {
 }
 
 interface DescribedRoute<Handler, Details> {
-  /** Adds details, replacing those of the same name. */
+  /** Adds OpenAPI details to the route, replacing those of the same name. */
   with(details: Details): this;
-  /** Adds a longer explanation, in CommonMark. */
+  /** Adds a longer explanation to the route's documentation, in CommonMark. */
   about(text: string): this;
   /** Registers the route. */
   handle(handler: Handler): void;
@@ -33,7 +33,7 @@ type ParamNames<Path> = Path extends `${infer Head}/${infer Tail}`
     ? Name
     : Extract<Path, "*">;
 
-/** Typed by the schema. Without a `params` schema, the path's parameters are strings. */
+/** A handler typed by its route's schema. Without a `params` schema, the path's parameters are strings. */
 type RouteHandler<Path, Schema extends Fastify.FastifySchema> = Fastify.RouteHandlerMethod<
   Fastify.RawServerDefault,
   Fastify.RawRequestDefaultExpression,
@@ -45,8 +45,8 @@ type RouteHandler<Path, Schema extends Fastify.FastifySchema> = Fastify.RouteHan
 >;
 
 /**
- * Begins a route. `config` has the gate. Fastify validates requests and filters responses by `schema`; what the builder
- * takes is only documentation.
+ * Begins a route declaration. `config` has the access rule. Fastify validates requests and filters responses by
+ * `schema`; what the returned builder takes is only documentation.
  */
 export type DeclareRoute = <Path extends Endpoint, Schema extends Fastify.FastifySchema>(
   endpoint: Path,
@@ -89,7 +89,7 @@ export function routeBuilder<Handler, Details extends OperationDetails>(
   return { describe };
 }
 
-/** Wraps a builder so that it takes another kind of handler. */
+/** Wraps a route builder so that it takes another kind of handler. */
 export function mapHandler<Outer, Inner, Details extends OperationDetails>(
   builder: RouteBuilder<Inner, Details>,
   wrap: (handler: Outer) => Inner,

@@ -5,7 +5,10 @@
  */
 export type Risk = "requested" | "guarded" | "foreign";
 
-/** By method and path. test/contract/server/risk-classification.test.ts fails for a write that is neither here nor in its list of harmless routes. */
+/**
+ * The risk class of each destructive route, by method and path. test/contract/server/risk-classification.test.ts fails
+ * for a write that is neither here nor in its list of harmless routes.
+ */
 export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["DELETE /muster/v1/members/:name", "requested"],
   ["POST /muster/v1/leave", "requested"],

@@ -8,10 +8,10 @@ import type { Loss } from "#shared/model/data-loss-warning.ts";
 // A dry run is routed and authorized like the real request. Only the handlers of risky routes run, and agent/api/data-loss-review.ts
 // stops them at their first write. Recovery and yield write no command, so their handlers stop themselves.
 
-/** Slashes may be doubled, as everywhere in a path. */
+/** Matches the URL prefix of a dry run. Slashes may be doubled, as everywhere in a path. */
 const PREFIX = new RegExp(`^${DRY_RUN_PATH.replaceAll("/", "/+")}(?=/)`);
 
-/** Thrown in place of a write, to unwind the handler. */
+/** Thrown in place of a write during a dry run, to unwind the route handler. */
 export class DryRunEnded extends Error {
   readonly losses: readonly Loss[];
 
@@ -43,7 +43,7 @@ export function registerDryRuns(app: FastifyInstance): void {
   });
 }
 
-/** Sent as text, so that the route's own response schema does not apply. */
+/** Sends a dry run's predicted losses as text, so that the route's own response schema does not apply. */
 export function sendLosses(reply: FastifyReply, losses: readonly Loss[]): FastifyReply {
   return reply.code(200).type("application/json").send(JSON.stringify({ losses }));
 }

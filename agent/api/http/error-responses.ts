@@ -79,7 +79,7 @@ export class ErrorFormats {
     this.#formats.sort((a, b) => b.path.length - a.path.length);
   }
 
-  /** `path` must not include the query. */
+  /** Returns the error format for a URL path, which must not include the query. */
   of(path: string): ErrorFormat | undefined {
     return this.#formats.find((format) => path === format.path || path.startsWith(`${format.path}/`));
   }
@@ -165,7 +165,7 @@ function badField(
   return { field, rule: ruleOf(first, validation) };
 }
 
-/** JSON Pointer, RFC 6901, section 4. */
+/** Unescapes one segment of a JSON Pointer (RFC 6901, section 4). */
 function unescapePointer(step: string): string {
   return step.replaceAll("~1", "/").replaceAll("~0", "~");
 }

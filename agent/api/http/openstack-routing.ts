@@ -13,7 +13,7 @@ interface SharedPaths {
 
 const VOLUME: SharedPaths = {
   named: /(?:^|,)\s*(?:volume(?:v3)?|block-stor(?:ag)?e)(?:[\s,]|$)/i,
-  // Clients whose endpoint lacks the version request `/clusters`.
+  // Cinder clients request `/clusters` if their configured endpoint lacks the API version.
   shared: /^\/(?:clusters(?:[/?]|$)|\?|$)/,
   prefix: "/volume",
 };

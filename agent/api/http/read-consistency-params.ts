@@ -5,7 +5,7 @@ import { durationMs } from "#shared/lib/duration.ts";
 export interface ReadOptions {
   /** The response must reflect every write committed before the request. */
   readonly linearizable: boolean;
-  /** A log index that this agent must have applied first. */
+  /** A registry log index that this agent must have applied before it serves the read. */
   readonly minIndex: Wait | null;
   /** Blocks until the data changes after this index, or until timeout. Index 0 never blocks. */
   readonly changedAfter: Wait | null;

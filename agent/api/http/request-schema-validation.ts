@@ -55,12 +55,12 @@ function lazyValidator(compile: () => Check) {
 
 /** Paths where client templates send null for unset fields. The other APIs define their own meaning of null. */
 const NULL_TOLERANT_PATHS = /^\/(v1|bootstrap|muster)\//;
-/** Paths where an empty string also means unset. */
+/** Bootstrap paths, where an empty string in the request body means unset, as null does. */
 const BOOTSTRAP = /^(\/v1)?\/boo(t)?strap\//;
-/** Exceeds the number of fields in any request body. */
+/** Limit on empty fields dropped from a request body; more than the number of fields in any body. */
 const DROPPED_FIELDS_MAX = 256;
 
-/** Treats null, and with `texts` the empty string, as omitted wherever the schema rejects it. */
+/** Wraps a validator to treat null, and optionally the empty string, as omitted where the schema rejects it. */
 function ignoringEmptyValues(check: ValidateFunction, { texts }: { readonly texts: boolean }) {
   const validate = (body: unknown): boolean => {
     for (let dropped = 0; !check(body); dropped += 1) {

@@ -3,9 +3,9 @@ import { hash } from "node:crypto";
 import type { FastifyRequest } from "fastify";
 
 export interface CacheSource {
-  /** Returns a string that changes whenever the data does. */
+  /** Returns a string that changes whenever the data behind the cached responses does. */
   readonly version: () => string;
-  /** Counts frequent updates, which expensive responses may lag behind. */
+  /** Counts frequent data updates, which cached responses may lag behind if they are slow to build. */
   readonly updateCount?: () => number;
 }
 
@@ -18,7 +18,7 @@ interface Options {
 interface CacheEntry {
   readonly version: string;
   readonly updateCount: number;
-  /** Monotonic time until which changes of `updateCount` do not invalidate the entry. */
+  /** Monotonic time until which frequent updates (`updateCount`) do not invalidate the cached response. */
   readonly goodUntilMs: number;
   readonly text: Buffer;
 }
@@ -32,7 +32,7 @@ export const NOT_MODIFIED = Symbol("unchanged");
 export class ResponseCache {
   readonly #source: CacheSource;
   readonly #options: Options;
-  /** Keyed by name, oldest first. */
+  /** Cached responses by name, oldest first. */
   readonly #entries = new Map<string, CacheEntry>();
   readonly #tags = new WeakMap<Buffer, string>();
   #bytes = 0;
@@ -69,8 +69,8 @@ export class ResponseCache {
   }
 
   /**
-   * Like `text`, with a content-based ETag for responses that the registry's ETag does not cover. Returns
-   * `NOT_MODIFIED` on a match.
+   * Returns the serialized response, with a content-based ETag for responses that the registry's ETag does not cover.
+   * Returns `NOT_MODIFIED` on a match.
    */
   withEtag(name: string, request: FastifyRequest, build: () => unknown): Buffer | typeof NOT_MODIFIED {
     const text = this.text(name, build);

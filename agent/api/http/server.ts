@@ -121,7 +121,7 @@ function registerGate(app: FastifyInstance, accessControl: AccessControl): void 
       return done(new AppError("too_large", { what: "the URL", limit_bytes: HTTP_URL_BYTES_MAX }));
     }
     const { gate } = request.routeOptions.config;
-    if (gate === undefined) return done(); // Left to the not-found handler.
+    if (gate === undefined) return done(); // Unmatched requests go to the not-found handler.
     const admitted = accessControl.admit(request, gate);
     if (admitted === undefined) return done();
     return admitted;

@@ -9,7 +9,7 @@ import { defineRoutes } from "./route-access.ts";
 
 const LIMIT_DEFAULT = 100;
 
-/** Not available to viewers. Works without quorum. */
+/** The audit log is not available to viewers. Reading it works without quorum. */
 const READ_AUDIT: FastifyContextConfig = { dialect: "native", gate: { ...READS_REGISTRY, auth: "operate" } };
 
 /** Audit log route: who changed what, through which agent and API. */

@@ -29,7 +29,7 @@ const Recent = Type.Object({
   after: Type.Optional(Type.Integer({ minimum: 0 })),
   limit: Type.Optional(Type.Integer({ minimum: 1, maximum: EVENT_QUEUE_MAX })),
 });
-/** Sent by a reconnecting EventSource. */
+/** The Last-Event-ID header, sent by a reconnecting EventSource. */
 const Headers = Type.Object({ "last-event-id": Type.Optional(PositionText) });
 
 /** GET events: every change of the registry after an index (`from`, or Last-Event-ID), as it is applied here. */
@@ -49,7 +49,7 @@ export const eventRoutes = defineRoutes("Troubles", (route, { registry, clock },
     for (const stream of streams.keys()) stream.advance();
   });
   const keepAlive = clock.every(KEEP_ALIVE_MS, () => {
-    endForbidden(); // Tokens expire.
+    endForbidden(); // End the streams whose login token has expired.
     for (const stream of streams.keys()) stream.keepAlive();
   });
   app.addHook("preClose", async () => {
@@ -120,7 +120,7 @@ export const eventRoutes = defineRoutes("Troubles", (route, { registry, clock },
       void begin(stream, requested === null ? "now" : positionOf(requested, app.history), closed.signal);
     });
 
-  /** Waits for the client's position first, as it may come from an agent that is ahead. Avoids gaps and duplicates. */
+  /** To stream events without gaps or repeats, awaits the client's log index, which may be ahead of this agent. */
   async function begin(stream: EventStream, from: Position | "now", signal: AbortSignal): Promise<void> {
     if (from === "now" || from === "unknown") return stream.begin(from);
     const timeoutMs = from.isStamped ? CATCH_UP_MS_MAX : AHEAD_MS_MAX;
@@ -137,7 +137,7 @@ export const eventRoutes = defineRoutes("Troubles", (route, { registry, clock },
 
 /** How long to wait for this agent to reach a client's event id. */
 const CATCH_UP_MS_MAX = 60_000;
-/** How long to wait for a bare index, which may be from another cluster incarnation. */
+/** How long to wait to reach a client's unqualified log index, which may be from another cluster incarnation. */
 const AHEAD_MS_MAX = 2000;
 
 /** A client's stream position. `isStamped`: it names this cluster incarnation. `unknown`: it names another. */

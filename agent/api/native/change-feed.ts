@@ -10,7 +10,7 @@ import type { Change } from "#shared/registry/state.ts";
 export class ChangeFeed implements Disposable {
   readonly #registry: Registry;
   readonly #batches: ChangesEvent[] = [];
-  /** Changes up to this index are not buffered. */
+  /** Registry changes up to this log index are not buffered. */
   #droppedIndex = 0;
   #resets = 0;
   readonly #listeners = new Set<() => void>();
@@ -33,7 +33,7 @@ export class ChangeFeed implements Disposable {
     return this.#registry.state.index;
   }
 
-  /** Number of full state replacements. A stream cannot continue across one. */
+  /** How many times the whole registry state was replaced. An event stream cannot continue across that. */
   get resets(): number {
     return this.#resets;
   }
@@ -48,7 +48,7 @@ export class ChangeFeed implements Disposable {
     return this.#batches.slice(Math.max(this.#firstAfter(after), this.#batches.length - count));
   }
 
-  /** Calls `listener` after each change and each reset. */
+  /** Calls `listener` after each registry change and each registry reset. */
   onAdvance(listener: () => void): Disposable {
     this.#listeners.add(listener);
     return { [Symbol.dispose]: () => void this.#listeners.delete(listener) };
@@ -83,7 +83,7 @@ export class ChangeFeed implements Disposable {
     for (const listener of this.#listeners) listener();
   }
 
-  /** Position of the first batch with a higher index; the batches are in order of index. */
+  /** Position of the first buffered batch of changes after a log index; the batches are sorted by index. */
   #firstAfter(index: number): number {
     let [low, high] = [0, this.#batches.length];
     while (low < high) {

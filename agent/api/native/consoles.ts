@@ -14,7 +14,7 @@ const CONSOLE_ACCESS: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "member", auth: "write", needs: "nothing" },
 };
-/** Treated as routine traffic, because every keystroke is a request. */
+/** Console input and output are logged as routine traffic, because every keystroke is a request. */
 const IN_SESSION: FastifyContextConfig = { ...CONSOLE_ACCESS, routine: "probe" };
 
 const Named = Type.Object({ instance: Type.String({ minLength: 1, maxLength: 256 }) });

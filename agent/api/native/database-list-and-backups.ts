@@ -31,7 +31,7 @@ import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
 
-/** Data reported by hosts is not in the registry. */
+/** Route config for reads that include live data reported by hosts, which is not in the registry. */
 const READ_LIVE: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: { topics: ["configVersions"], hasLiveData: true },
@@ -82,7 +82,7 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries 
       const set = setOf(registry, node);
       if (peer === undefined || set === undefined)
         throw new AppError("not_found", { what: `a replica set with the database ${node}` });
-      // Check for version support now, instead of failing after the backup is fetched.
+      // Check now that the cluster's version supports restores, not after the backup is fetched.
       requireRulesLevelFor(registry, { type: "master.restore", replicaset: set.uuid, node, job: 0 });
       const pick = (found: readonly FoundBackup[] = []) => found.find(({ id }) => id === backup);
       // A backup on another host is transferred over the mesh.

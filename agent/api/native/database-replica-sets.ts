@@ -38,7 +38,7 @@ const VALKEY = "valkey";
 const DropQuery = Type.Object({ backup: Type.Optional(Type.Boolean()) });
 const Params = Type.Object({ set: Type.String({ minLength: 1, maxLength: 128 }) });
 
-/** Host liveness is not in the registry. */
+/** A replica set's response has live data: host liveness is not in the registry. */
 const READ_SET: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: { topics: ["replicaSets", "nodes", "configVersions", "masters", "members"], hasLiveData: true },
@@ -178,7 +178,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
     });
 });
 
-/** Throws `bad_request` if any host would run Redis, which hosts prefer when both are installed. */
+/** Requires Valkey: throws `bad_request` if any host would run Redis, which hosts prefer if both are installed. */
 function requireValkey({ registry, membership }: Queries): void {
   const others = membersByUid(registry).filter(({ peer }) => {
     const { engines = [] } = membership.view(peer).report ?? {};

@@ -6,7 +6,7 @@ import type { ChangesEvent, PositionEvent } from "#shared/contract/native-api.ts
 
 import type { ChangeFeed } from "./change-feed.ts";
 
-/** Reconnect delay sent to clients. */
+/** Reconnect delay sent to Server-Sent Events clients. */
 const RETRY_MS = 1000;
 /** Time for an ended stream to flush before its connection is destroyed. */
 const LINGER_MS = 5000;
@@ -21,7 +21,7 @@ export class EventStream {
   readonly #clock: Clock;
   readonly #history: Pick<IndexStamps, "stamp">;
   #position = 0;
-  /** The feed's reset count at `begin`; null before that. */
+  /** The change feed's count of registry resets when this stream began; null before that. */
   #resets: number | null = null;
   #blocked = false;
   #ended = false;

@@ -49,15 +49,15 @@ export interface NativeDeps extends ApiDeps {
   readonly services: LocalServices;
   readonly issues: Issues;
   readonly diagnostics: Diagnostics;
-  /** If absent, the console routes are disabled. */
+  /** Access to instance consoles. If absent, the console routes are disabled. */
   readonly consoles?: Consoles;
-  /** If absent, no CA can be created. */
+  /** Manages the cluster's certificate authority. If absent, no CA can be created. */
   readonly authorities?: Authorities;
-  /** If absent, the instance usage routes are disabled. */
+  /** Source of instance resource usage. If absent, the usage routes are disabled. */
   readonly usages?: Usages;
-  /** If absent, the metric history routes are disabled. */
+  /** Source of recent metrics. If absent, the metric history routes are disabled. */
   readonly metricHistory?: RecentHistory;
-  /** If absent, agent logs are empty. */
+  /** Reads the agents' logs. If absent, the API returns them empty. */
   readonly agentLogs?: AgentLogs;
   /** Packs the local registry replica as a backup. Throws `not_in_cluster`. */
   readonly packBackup: () => Promise<{ readonly head: BackupHeader; readonly bytes: Buffer }>;

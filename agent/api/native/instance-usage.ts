@@ -39,12 +39,12 @@ export const usageRoutes = defineRoutes("Instances", (route, { queries, usages }
     });
 });
 
-/** Returns null unless the instance is running, to avoid waiting for a host that is down. */
+/** Returns the host to query for usage; null unless the instance runs, to avoid waiting for a down host. */
 function hostToQuery(view: InstanceView): string | null {
   return isRunning(view) === true ? (view.host?.peer ?? null) : null;
 }
 
-/** @param reported Omitted if the host was not queried. */
+/** @param reported The resource usage from the instance's host. Omitted if the host was not queried. */
 function toUsage(
   { instance: { name, uuid }, host, status }: InstanceView,
   reported?: HostUsage,

@@ -12,7 +12,7 @@ import type { JoinToken as TokenRecord } from "#shared/registry/records/join-tok
 
 import { WRITE, defineRoutes } from "./route-access.ts";
 
-/** Administrators only; works without quorum. Token state depends on the clock as well as the registry. */
+/** Only administrators list join tokens; no quorum needed. Token state depends on the clock and the registry. */
 const READ_TOKENS: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "member", auth: "write", needs: "nothing" },
@@ -65,7 +65,7 @@ function keyReusedError(key: string): AppError {
   return new AppError("idempotency_key_reused", { key }, text);
 }
 
-/** Formats a token without its keys. `at` is the best estimate of the registry log's time. */
+/** Formats a join token without its keys. `at` is the best estimate of the registry log's time. */
 function toWire(token: TokenRecord, { registry }: Queries, at: EpochMs): JoinToken {
   const { usedBy } = token;
   return {

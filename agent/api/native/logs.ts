@@ -31,7 +31,7 @@ export const logRoutes = defineRoutes("Troubles", (route, { queries, diagnostics
     )
     .handle(async ({ params, query }) => {
       const { kind, uuid, member } = resolveLogSource(queries, params.name, query);
-      // A cursor is valid only on the host that issued it, and instances can move.
+      // A log cursor is valid only on the host that issued it, and instances can move.
       const [uid, own = ""] = query.cursor?.split(":") ?? [];
       const part = { lines: query.lines ?? LINES_DEFAULT, cursor: Number(uid) === member.uid ? own : "" };
       const chunk = await (kind === "agent"

@@ -8,22 +8,22 @@ import type { NativeDeps } from "./index.ts";
 
 export const defineRoutes = routePlugin<NativeDeps & { readonly jobs: Jobs }>;
 
-/** Always public: health probes and joining hosts have no credentials. */
+/** Access rule for routes that are always public: health probes and joining hosts have no credentials. */
 export const OPEN: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "any", auth: "open", needs: "nothing" },
 };
 
-/** For routes that load balancers and watchdogs poll every few seconds. */
+/** Config for routes that load balancers and watchdogs poll every few seconds. */
 export const PROBE: FastifyContextConfig = { ...OPEN, routine: "probe" };
 
-/** For host-local routes on the unix socket, with or without a cluster. */
+/** Access rule for host-local routes on the unix socket, with or without a cluster. */
 export const ON_SOCKET: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "any", auth: "write", needs: "nothing", callers: "socket" },
 };
 
-/** Any user; before there is a cluster, callers on this host. */
+/** Read access for any user; before there is a cluster, for callers on this host. */
 export const READ: FastifyContextConfig = {
   dialect: "native",
   gate: { before: "any", auth: "read", needs: "nothing" },
@@ -32,7 +32,7 @@ export const READ: FastifyContextConfig = {
 export const READ_CLUSTER: FastifyContextConfig = { dialect: "native", gate: READS_REGISTRY };
 export const WRITE: FastifyContextConfig = { dialect: "native", gate: CHANGES_REGISTRY };
 export const OPERATE: FastifyContextConfig = { ...WRITE, gate: { ...CHANGES_REGISTRY, auth: "operate" } };
-/** For writes that need a vote or the leader before they are committed. */
+/** Access rule for writes that need a vote or the leader before they are committed. */
 export const WRITE_CLUSTER: FastifyContextConfig = { dialect: "native", gate: CHANGES_CLUSTER };
 export const OPERATE_CLUSTER: FastifyContextConfig = {
   ...WRITE,
@@ -53,13 +53,13 @@ export const DIAGNOSTICS: FastifyContextConfig = {
   gate: { before: "any", auth: "operate", needs: "nothing" },
 };
 
-/** Administrators only, since programs may print secrets. Works without quorum. */
+/** Only administrators may read logs, since programs may print secrets. Works without quorum. */
 export const READ_LOGS: FastifyContextConfig = {
   ...PROBE,
   gate: { before: "any", auth: "write", needs: "nothing" },
 };
 
-// Leadership, liveness and host inventory are not in the registry.
+// Member responses have live data: leadership, liveness and host inventory are not in the registry.
 export const READ_MEMBERS: FastifyContextConfig = {
   ...READ_CLUSTER,
   shows: { topics: ["members", "groups"], hasLiveData: true },

@@ -148,7 +148,7 @@ type Change =
   | CommandOf<"servicecluster.disable">
   | CommandOf<"servicecluster.set">;
 
-/** Maps the patch to a single command, so that it is atomic. */
+/** Maps a service cluster patch to a single registry command, so that it is atomic. */
 function commandOf(id: number, { disabled, disabled_reason: reason, ...replication }: Patch): Change {
   const type = "servicecluster.set";
   if (disabled === undefined && reason === undefined) return { type, id, ...replication };

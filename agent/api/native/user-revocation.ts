@@ -30,7 +30,7 @@ const USER_PATH = { pathParams: { name: "Name of a user." } };
 
 /** Routes for a compromised account: list what it created since a given time, and revoke that. */
 export const revocationRoutes = defineRoutes("Access", (route, { commands, queries, jobs }) => {
-  /** Also accepts a deleted user, whose resources may remain. */
+  /** Finds what a user created since a time. Also accepts a deleted user, whose resources may remain. */
   const findActivity = (text: string, since: EpochMs) => {
     const user = findUserByName(queries.registry.users, text);
     const name = user?.name ?? text;
@@ -61,7 +61,7 @@ export const revocationRoutes = defineRoutes("Access", (route, { commands, queri
       if (rule !== null) throw new AppError("bad_request", { field: "password", rule });
       const fresh = password === undefined ? {} : { verifier: await commands.verifierOf(password, context) };
       await commands.submit({ type: "user.revoke", name, since, ...fresh }, context);
-      // The command may have revoked the caller's own login. It was authorized, so cancel without checking again.
+      // The revocation was authorized but may have ended the caller's login, so cancel jobs without rechecking.
       const { name: by, role } = context.by;
       for (const { kind, id } of activity)
         if (kind === "job")
@@ -92,7 +92,7 @@ function activityOf({ registry }: Queries, name: string, since: EpochMs): UserAr
   ): UserArtifact => {
     return { kind, id, name: label, by, at_ms: at };
   };
-  /** Builds the item for a user or host from the record of who admitted it. */
+  /** Builds the revocation list item for a user or host, from the record of who admitted it. */
   const entry = (
     kind: UserArtifact["kind"],
     id: string,

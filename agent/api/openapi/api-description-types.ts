@@ -6,11 +6,11 @@ import type { Fields } from "./operation.ts";
 export interface ApiDescription {
   readonly title: string;
   readonly about: string;
-  /** The prefix omitted from the derived ids of undescribed routes. */
+  /** The path prefix omitted when deriving OpenAPI operation ids for routes without a description. */
   readonly base: string;
   /** Maps a route to its documented path, which aliases may share; null hides a stub. Default: unchanged. */
   readonly pathOf?: (method: string, url: string) => string | null;
-  /** Introductions by chapter name, in display order. */
+  /** The introduction to each chapter of the API documentation, by name, in display order. */
   readonly chapters: Readonly<Record<string, string>>;
   /** Path parameter descriptions by name. */
   readonly pathParams: Readonly<Record<string, string>>;

@@ -32,7 +32,7 @@ export interface Document {
   readonly info: Json & { readonly title: string; readonly version: string; readonly description: string };
   readonly servers: readonly Json[];
   readonly tags: readonly { readonly name: string; readonly description: string }[];
-  /** Operations by path and method. */
+  /** OpenAPI operations by URL path and HTTP method. */
   readonly paths: Readonly<Record<string, Readonly<Record<string, Json>>>>;
   readonly components: Readonly<Record<string, Readonly<Record<string, Json>>>>;
 }
@@ -60,7 +60,7 @@ export function documentOf(description: ApiDescription, routes: readonly Route[]
     for (const route of byChapter.get(chapter) ?? []) {
       const path = templateOf(description, route);
       const method = route.method.toLowerCase();
-      // Of several aliases, only the first is documented.
+      // Of several aliases of a route, only the first is documented.
       if (path === null || paths[path]?.[method] !== undefined) continue;
       const operation = route.config.operation ?? defaultOperation(route.method, path.replace(base, ""));
       (paths[path] ??= {})[method] = { tags: [chapter], ...writer.operation(route, path, operation) };

@@ -23,7 +23,7 @@ export const PAGE_POLICY = `default-src 'none'; style-src 'sha256-${hash("sha256
 
 const BOUNDS = ["minimum", "maximum", "minLength", "maxLength", "minItems", "maxItems", "pattern", "default"];
 
-/** `names` lists all APIs, for links to their pages under `directory`. */
+/** Renders an API's HTML documentation. `names` lists all APIs, for links to their pages under `directory`. */
 export function renderPage(
   document: Document,
   { name, names, directory }: { name: string; names: readonly string[]; directory: string },

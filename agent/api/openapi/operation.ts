@@ -14,7 +14,7 @@ export interface ResponseDoc {
 
 /** Documentation that extends or overrides a route's schema. It never validates or filters anything. */
 export interface OperationDetails {
-  /** CommonMark: paragraphs, lists and code spans. */
+  /** A longer explanation of the route, in CommonMark: paragraphs, lists and code spans. */
   readonly about?: string;
   /** Path parameter descriptions that override the API-wide ones. */
   readonly pathParams?: Readonly<Record<string, string>>;
@@ -28,10 +28,10 @@ export interface OperationDetails {
 }
 
 export interface Operation extends OperationDetails {
-  /** Becomes a function name in generated clients, so it must not change once released. */
+  /** The OpenAPI operation id. It names a function in generated clients, so it must not change once released. */
   readonly id: string;
   readonly summary: string;
-  /** One of the `chapters` of the API's description. */
+  /** The documentation chapter that lists this route: one of the `chapters` of the API's description. */
   readonly chapter: string;
 }
 
@@ -75,7 +75,7 @@ export function object<R extends Fields, O extends Fields = {}>(required: R, opt
   return schema as TUnsafe<ValuesOf<R> & Partial<ValuesOf<O>>>;
 }
 
-/** An object whose fields are all optional. */
+/** Builds an object schema whose fields are all optional. */
 export function partial<O extends Fields>(fields: O) {
   return object({}, fields);
 }

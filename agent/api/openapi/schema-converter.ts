@@ -16,7 +16,7 @@ const ANY_KEY = "^.*$";
 
 /** Converts JSON Schema draft 7 to OpenAPI 3.1 (draft 2020-12), replacing named schemas with `$ref`. */
 export class SchemaConverter {
-  /** Keyed by serialized schema, because TypeBox copies a schema to make it optional. */
+  /** Schema names, keyed by serialized schema, because TypeBox copies a schema to make it optional. */
   readonly #names = new Map<string, string>();
   readonly #used = new Map<string, Json>();
 

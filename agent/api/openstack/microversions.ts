@@ -14,7 +14,7 @@ export interface Service {
   readonly name: "volume" | "clustering";
   /** Catalog service types that some clients send instead of the name. */
   readonly aliases?: readonly string[];
-  /** Also the default for requests that specify no version. */
+  /** The lowest supported microversion, and the default for requests that specify none. */
   readonly min: Microversion;
   readonly max: Microversion;
 }
@@ -26,7 +26,7 @@ declare module "fastify" {
   }
 }
 
-/** `not_named`: the version header lists only other services. */
+/** Why a microversion was rejected. `not_named`: the version header lists only other services. */
 type Reason = "malformed" | "unsupported" | "not_named";
 
 /** A rejected microversion. Each OpenStack service words the error differently. */

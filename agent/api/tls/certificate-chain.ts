@@ -5,7 +5,7 @@ import { X509Certificate } from "node:crypto";
 // the API sends that cross-certificate along. Clients that trust the cluster's CA ignore it.
 
 export const HOST_CA_UNIT = "muster host CA";
-/** Not part of api-certificate.pem: in a CA file it would shadow the cluster's CA, whose name it has. */
+/** The cross-certificate is not in api-certificate.pem: in a CA file it would shadow the same-named cluster CA. */
 export const CROSS_FILE = "api-cross-certificate.pem";
 
 const PEM = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;

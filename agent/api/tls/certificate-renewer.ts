@@ -108,7 +108,7 @@ export class CertificateRenewer implements ServedCertificate, Disposable {
       log.info({}, "api certificate replaced");
     } catch (err) {
       log.error({ err }, "failed to reload the api certificate; keeping the previous one");
-      // Bad operator-supplied files are not retried: the operator reloads after fixing them.
+      // Bad operator-supplied TLS files are not retried: the operator reloads after fixing them.
       if (this.#daily !== null && !isKind(err, "path_error"))
         this.#retry = clock.every(RETRY_MS, () => void this.reload());
     }

@@ -164,7 +164,7 @@ function validateCa(given: TlsIdentity, now: number): TlsIdentity {
     throw invalid("certificate", "may not sign for servers: its extended key usage lacks serverAuth");
   const certificate = [own, ...chain.filter((one) => one !== own)].join("");
   const pem = key.export({ type: "pkcs8", format: "pem" }).toString();
-  // Every agent would save a certificate with this chain, and none could start with it.
+  // Reject a CA chain that TLS refuses: every agent would save a certificate with it, and none could start.
   if (orNull(() => createSecureContext({ cert: certificate, key: pem })) === null)
     throw invalid("certificate", "is too weak for TLS: RSA keys in its chain need 2048 bits");
   return { certificate, key: pem };

@@ -11,7 +11,7 @@ import { HOST_CA_UNIT } from "./certificate-chain.ts";
 export interface CertificateSubject {
   readonly commonName: string;
   readonly dnsNames: readonly string[];
-  /** IP addresses as text. */
+  /** The IP addresses that the certificate covers, as text. */
   readonly addresses: readonly string[];
   readonly notBefore: Date;
   readonly notAfter: Date;
@@ -23,9 +23,9 @@ export interface CertificateSubject {
   readonly issuer?: { readonly certificate: string; readonly key: string };
 }
 
-/** All fields are PEM-encoded. */
+/** A generated certificate and its key. All fields are PEM-encoded. */
 export interface GeneratedCertificate {
-  /** Includes the issuer's chain, or the host CA for an agent's self-signed certificate; see certificate-chain.ts. */
+  /** The certificate plus its issuer's chain, or the host CA if an agent self-signed it (certificate-chain.ts). */
   readonly certificate: string;
   readonly key: string;
   /** The issuer's certificate cross-signed by the host CA. Absent without an issuer. */
@@ -93,7 +93,7 @@ async function signedByHostCa(subject: CertificateSubject, keys: webcrypto.Crypt
         ...caExtensions(cluster === undefined ? 1 : 0),
         new x509.AuthorityKeyIdentifierExtension(id.keyId),
         ...(cluster?.getExtensions(x509.SubjectKeyIdentifierExtension) ?? [id]),
-        // Set on both the host CA and the cross-certificate: some clients ignore a trust anchor's constraints.
+        // Both host CA and cross-certificate get name constraints: some clients ignore a trust anchor's.
         nameConstraintsOf(subject),
       ],
     },
@@ -102,7 +102,7 @@ async function signedByHostCa(subject: CertificateSubject, keys: webcrypto.Crypt
   return `${certificate.toString("pem")}\n`;
 }
 
-/** Permits only the names and addresses of this host: RFC 5280, section 4.2.1.10. */
+/** Builds name constraints that permit only this host's names and addresses: RFC 5280, section 4.2.1.10. */
 function nameConstraintsOf({ dnsNames, addresses }: CertificateSubject): x509.Extension {
   const subtrees = [
     ...dnsNames.map((dNSName) => ({ dNSName })),

@@ -103,7 +103,7 @@ export async function partitionNamesByConstraints(
   return {
     permitted: all.filter(isPermitted),
     forbidden: all.filter((name) => !isPermitted(name)),
-    /** A certificate for loopback alone would serve no client. */
+    /** Whether the CA permits any name or address of this host. Loopback alone would serve no client. */
     isUsable: own.some(isPermitted),
   };
 }
@@ -132,7 +132,7 @@ async function signingFor(
 /** Scoped addresses (`%eth0`) are only meaningful on this host. */
 const isUnscoped = (address: string): boolean => !address.includes("%");
 
-/** Throws if the certificate cannot be parsed. */
+/** Reads the details of the API certificate. Throws if it cannot be parsed. */
 export function inspectCertificate(certificate: string, apiNames: readonly string[]): ApiCertificate {
   const x509 = new X509Certificate(certificate);
   return {
@@ -206,7 +206,7 @@ export async function generateInChildProcess(subject: CertificateSubject): Promi
     timeout: CHILD_TIMEOUT_MS,
     killSignal: "SIGKILL",
   });
-  running.child.stdin?.on("error", () => undefined).end(toWire(subject)); // An early exit of the child is reported below.
+  running.child.stdin?.on("error", () => undefined).end(toWire(subject)); // Ignore stdin errors: an early exit of the child process is reported below.
   const { stdout } = await running.catch(
     ({ killed, stderr }: { readonly killed: boolean; readonly stderr: string }) => {
       // Leave stdout out of the error: it may contain the key.

@@ -5,12 +5,12 @@ import ipaddr from "ipaddr.js";
 
 import { certificatesIn } from "./certificate-chain.ts";
 
-/** The extension's identifier, 2.5.29.30, in DER. */
+/** The identifier of the X.509 name constraints extension, 2.5.29.30, in DER. */
 const EXTENSION_ID = Buffer.from("0603551d1e", "hex");
 /** How the subject of every agent's certificate begins. */
 const AGENT_SUBJECT = "2.5.4.11=muster agent";
 
-/** Whether a subtree contains a name. Null: the subtree constrains another type of name. */
+/** Whether an X.509 name constraint subtree contains a name. Null: it constrains another type of name. */
 type Contains = (subtree: GeneralName) => boolean | null;
 
 /**
@@ -44,7 +44,7 @@ function containsHost(name: string): Contains {
   return ({ dNSName }) => {
     if (dNSName === undefined) return null;
     const domain = dNSName.toLowerCase();
-    // A leading dot means subdomains only.
+    // A leading dot in a DNS name constraint means subdomains only.
     return domain === "" || host === domain || host.endsWith(domain.startsWith(".") ? domain : `.${domain}`);
   };
 }

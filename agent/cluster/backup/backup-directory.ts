@@ -66,7 +66,7 @@ export class BackupDirectory implements Backups, BackupHealth {
     return this.#failure;
   }
 
-  /** Records a success without writing, for when the newest backup exists and is still current. */
+  /** Records a successful backup without writing one, for when the newest exists and is still current. */
   confirm(): void {
     this.#lastSuccessAt = this.#deps.clock.now();
     this.#failure = null;
@@ -77,7 +77,7 @@ export class BackupDirectory implements Backups, BackupHealth {
     return packBackup(state, identity, { ...this.#creator, at: clock.now() }, clock);
   }
 
-  /** Writes a backup. The state is captured before the first await; concurrent saves run in sequence. */
+  /** Writes a registry backup. The state is captured before the first await; concurrent saves run in sequence. */
   save(state: Readonly<RegistryState>, identity: ClusterIdentity): Promise<BackupFile> {
     const packed = this.pack(state, identity);
     const saving = this.#saveQueue.then(async () => this.#save(await packed));

@@ -9,7 +9,7 @@ import type { ClusterIdentity } from "#agent/ports/cluster-stores.ts";
 import type { BackupHeader } from "#shared/contract/registry-backup-format.ts";
 
 const POLL_INTERVAL_MS = 10_000;
-/** Delay before the first backup, because a member that has just started is busy. */
+/** Delay before the first registry backup, because a member that has just started is busy. */
 const INITIAL_DELAY_MS = 20_000;
 /** Maximum random delay of a backup, so that the cluster's agents do not all write at once. */
 const JITTER_MS_MAX = 300_000;
@@ -23,7 +23,7 @@ interface Deps {
     confirm(): void;
   };
   readonly registry: Pick<Registry, "state" | "status">;
-  /** Returns null if this host is not a cluster member. */
+  /** Returns the cluster identity, or null if this host is not a cluster member. */
   readonly identity: () => ClusterIdentity | null;
   readonly clock: Clock;
   /** Returns a random number in [0, 1). */
@@ -124,7 +124,7 @@ export class BackupScheduler implements Disposable {
     );
   }
 
-  /** Starts the schedule for a newly seen cluster or incarnation, counting from its newest existing backup. */
+  /** Starts the backup schedule of a newly seen cluster or incarnation, counting from its newest backup. */
   async #initSchedule({ clusterId, incarnation }: ClusterIdentity): Promise<void> {
     const newest = (await this.#logIfHung(this.#deps.backups.newest(clusterId)))?.head ?? null;
     const last = newest?.incarnation === incarnation ? newest : null;

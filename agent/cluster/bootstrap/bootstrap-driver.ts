@@ -30,7 +30,7 @@ const TICK_MS = 1000;
 
 const SAVE_RETRY_MS = 1000;
 
-/** Finds the agents at a request's addresses. The default uses DNS and their REST API. */
+/** Finds the agents at a bootstrap request's addresses. The default uses DNS and their REST API. */
 interface Discovery {
   readonly resolvePeer: ResolvePeer;
   readonly lookUp?: LookUp;
@@ -55,7 +55,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
   #uid: number | null = null;
   #attempt: Attempt | null = null;
   readonly #closing = new AbortController();
-  /** Resolves once every event so far has been processed. */
+  /** Resolves once the bootstrap state machine has processed every event so far. */
   #eventQueue: Promise<unknown> = Promise.resolve();
 
   constructor(deps: DriverDeps, options: Partial<Discovery> = {}) {
@@ -144,7 +144,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     await this.#send({ type: "removed", reason, peer: this.#deps.host.peer, clusterGoesOn });
   }
 
-  /** Stops a running attempt, which undoes its changes and ends in `error`. */
+  /** Stops a running bootstrap attempt, which undoes its changes and ends in `error`. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#closing.abort();
     await this.#eventQueue;
@@ -164,7 +164,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     return new AppError(kind, {}, where + out);
   }
 
-  /** Processes an event after all earlier ones. Rejects with `AppError` if the state machine refuses it. */
+  /** Processes a bootstrap event after all earlier ones. Rejects with `AppError` if the state machine refuses. */
   #send(event: BootstrapEvent, request?: BootstrapRequest): Promise<void> {
     const turn = this.#eventQueue.then(() => this.#process(event, request));
     this.#eventQueue = turn.catch(() => undefined);
@@ -210,7 +210,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     }
   }
 
-  /** Runs one attempt, from the event `begun` to `ended`. Never rejects. */
+  /** Runs one bootstrap attempt, from the event `begun` to `ended`. Never rejects. */
   async #run(
     action: BootstrapAction,
     attempt: number,
@@ -263,8 +263,8 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
   }
 
   /**
-   * Saves the attempt's outcome, retrying indefinitely; no new attempt can start until then. If the agent stops first,
-   * the next start ends the attempt.
+   * Saves a bootstrap attempt's outcome, retrying indefinitely; no new attempt can start until then. If the agent stops
+   * first, the next start ends the attempt.
    */
   async #saveOutcome(event: BootstrapEvent): Promise<void> {
     const { clock, log } = this.#deps;
@@ -280,7 +280,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     }
   }
 
-  /** The event for a request. On a member without a leader, `lost` is the incarnation of its cluster. */
+  /** Builds the event for a bootstrap request. On a leaderless member, `lost` is its cluster's incarnation. */
   async #requestedEvent(action: BootstrapAction): Promise<BootstrapEvent> {
     const { clock, identity, runtime } = this.#deps;
     const lost = this.#state.name === "completed" && runtime.registry.status().leader === null;
@@ -288,7 +288,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     return { type: "requested", action, at: clock.now(), lost: incarnation };
   }
 
-  /** The incarnation that a recovery on a member is about to replace; null in every other attempt. */
+  /** The cluster incarnation that a recovery on a member is about to replace; null in other bootstrap attempts. */
   #formerIncarnation(): number | null {
     return isAttemptInProgress(this.#state) ? (this.#state.member?.incarnation ?? null) : null;
   }

@@ -1,4 +1,4 @@
-/** Length of a measurement window. A delay is retained for one to two windows. */
+/** Length of a window for measuring event loop delay. A delay is retained for one to two windows. */
 const WINDOW_MS = 10_000;
 
 /** Measures event loop delay from how late a timer fires. */

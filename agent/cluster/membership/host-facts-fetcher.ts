@@ -10,16 +10,16 @@ const PULL_TIMEOUT_MS = 5000;
 
 interface ReportStore {
   needs(host: MemberId, version: Version): boolean;
-  /** Stores the valid, newer reports from a response and returns their hosts. */
+  /** Stores the valid, newer host reports from a peer's response and returns their hosts. */
   accept(from: MemberId, response: Wire): ReadonlySet<MemberId>;
 }
 
 /** Fetches advertised host reports, with one request per peer at a time and no report from two peers at once. */
 export class FactsFetcher {
   readonly #deps: { readonly transport: Transport; readonly log: Log; readonly store: ReportStore };
-  /** Report versions advertised by each peer. A peer has an entry while it is being fetched from. */
+  /** Host report versions advertised by each peer. A peer has an entry while it is being fetched from. */
   readonly #offers = new Map<MemberId, Map<MemberId, Version>>();
-  /** Reports being fetched, so that none is requested from two peers. */
+  /** Host reports being fetched, so that none is requested from two peers. */
   readonly #inFlight = new Map<MemberId, Version>();
 
   constructor(deps: { readonly transport: Transport; readonly log: Log; readonly store: ReportStore }) {
@@ -36,7 +36,7 @@ export class FactsFetcher {
     void this.#pullAll(from).finally(() => this.#offers.delete(from));
   }
 
-  /** Fetches until no advertised report is missing, including ones advertised meanwhile, or the peer returns none. */
+  /** Fetches all missing host reports that a peer advertises, even meanwhile. Stops if it returns none. */
   async #pullAll(from: MemberId): Promise<void> {
     for (;;) {
       const missing = [...(this.#offers.get(from) ?? [])].filter(([host, version]) =>

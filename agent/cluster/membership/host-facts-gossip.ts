@@ -28,12 +28,12 @@ import {
 const FANOUT = 3;
 const ROUNDS = 3;
 const ROUND_PERIOD_MS = 200;
-/** Maximum encoded size of the reports in one response. The rest needs another request. */
+/** Maximum encoded size of the host reports in one response. The rest needs another request. */
 const BATCH_BYTES_MAX = 1024 * 1024;
 
 interface StoredReport {
   readonly record: FactsRecord;
-  /** The report as received, forwarded unchanged to peers that may understand more of its fields. */
+  /** The host report as received, forwarded unchanged to peers that may understand more of its fields. */
   readonly raw: Wire;
   readonly bytes: number;
 }
@@ -165,8 +165,8 @@ export class FactsExchange {
   }
 
   /**
-   * Sends the report versions of all differing buckets. The peer responds with its newer versions and pulls what it
-   * lacks.
+   * Sends a peer the host report versions of all buckets whose hashes differ. The peer responds with its newer versions
+   * and pulls what it lacks.
    */
   #onCompare(from: MemberId, body: Wire): void {
     if (this.#stopped || !this.#members.has(from)) return;

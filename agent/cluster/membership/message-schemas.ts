@@ -43,14 +43,14 @@ export const swimFrame = lazyValidator(SwimFrame);
 export const Version = Type.Tuple([Count, Count]);
 export type Version = Static<typeof Version>;
 
-/** Body of topic `facts.compare`: the sender's bucket hashes, sent when two version tables differ. */
+/** Body of topic `facts.compare`: the sender's bucket hashes, sent when peers' host report versions differ. */
 const FactsCompare = Type.Object({ table: Fingerprints });
 export const factsCompare = lazyValidator(FactsCompare);
 
 /** Body of topic `facts.digest`: which report of each host the sender has. */
 const FactsDigest = Type.Object({
   versions: Type.Record(Peer, Version, { maxProperties: MEMBERS_MAX }),
-  /** Buckets that `versions` covers completely: the sender has no report for any other host in them. */
+  /** Buckets of hosts that this digest lists completely: the sender has no report for any other host in them. */
   buckets: BucketNumbers,
 });
 export type FactsDigest = Static<typeof FactsDigest>;
@@ -105,7 +105,7 @@ function dropUnknownItems(schema: TSchema, value: unknown): unknown {
   return Object.fromEntries(parts) as unknown;
 }
 
-/** Returns as many of the requested hosts' records as fit in one batch. Null stands for a malformed batch. */
+/** RPC that returns as many of the requested host reports as fit in one batch. Null means a malformed batch. */
 export const PULL_FACTS = defineRpc("facts.pull", "bulk", {
   request: Type.Object({ peers: Type.Array(Peer, { maxItems: MEMBERS_MAX }) }),
   response: Type.Union([

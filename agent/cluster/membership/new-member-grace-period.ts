@@ -10,7 +10,7 @@ const LINKS_MS_MAX = 30_000;
  * registry transfers are slow, and healthy members would otherwise be declared dead.
  */
 export class NewMemberGrace {
-  /** Monotonic start time of each peer's grace period. */
+  /** Monotonic time since which each new or returning peer has been exempt from suspicion. */
   readonly #sinceMs = new Map<MemberId, number>();
 
   /** Starts the grace period for a peer that is reported or presumed alive but has no link yet. */
@@ -18,7 +18,7 @@ export class NewMemberGrace {
     this.#sinceMs.set(peer, nowMs);
   }
 
-  /** Ends the grace period: the peer sent a message, or is linked and has been seen by other members. */
+  /** Ends a peer's exemption from suspicion: it sent a message, or is linked and was seen by other members. */
   endGrace(peer: MemberId): void {
     this.#sinceMs.delete(peer);
   }

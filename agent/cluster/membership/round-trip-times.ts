@@ -1,6 +1,6 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Samples per median; enough to discard a few outliers caused by queuing. */
+/** Round-trip samples per median; enough to discard a few outliers caused by queuing. */
 const SAMPLES = 8;
 
 interface Sample {
@@ -48,7 +48,7 @@ export class RoundTrips {
     return true;
   }
 
-  /** Returns null before the peer's first ack. A positive offset means that the peer's clock is ahead. */
+  /** Returns a peer's round-trip time and clock offset (positive if it is ahead), or null before its first ack. */
   of(peer: MemberId, now: { readonly monotonicMs: number; readonly wallMs: number }): RoundTrip | null {
     const samples = this.#samples.get(peer);
     if (samples === undefined) return null;
@@ -59,7 +59,7 @@ export class RoundTrips {
     };
   }
 
-  /** Discards a peer's samples; after a reconnect its clock or network route may have changed. */
+  /** Discards a peer's round-trip samples; after a reconnect its clock or network route may have changed. */
   forget(peer: MemberId): void {
     this.#pendingPings.delete(peer);
     this.#samples.delete(peer);

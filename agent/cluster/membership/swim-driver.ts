@@ -201,7 +201,7 @@ export class MembershipDriver implements Membership {
   #updateLinks(nowMs: number): void {
     const { transport } = this.#deps;
     const desired = this.#sources?.first ?? this.#swim.neighbourhood.links;
-    if (desired === null && this.#links === null) return; // Still a full mesh, as in every small cluster.
+    if (desired === null && this.#links === null) return; // Small clusters always link to every member.
     const connected = new Set(transport.connected());
     const members = this.#sources?.all ?? this.#names.keys();
     const links = desired === null ? null : this.#search.links(desired, { members, connected, nowMs });

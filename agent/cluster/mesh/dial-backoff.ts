@@ -20,8 +20,8 @@ export class DialBackoff {
   }
 
   /**
-   * Returns the delay in ms after another failure. `busyMs`, the time the peer was connected but unresponsive, is the
-   * minimum before jitter.
+   * Returns the redial delay in ms after another failure. `busyMs`, the time the peer was connected but unresponsive,
+   * is the minimum before jitter.
    */
   next(busyMs = 0): number {
     const full = Math.max(

@@ -61,7 +61,7 @@ export class DialSlot implements Disposable {
     this.#connectedMs ??= this.#clock.monotonicMs();
   }
 
-  /** Time since TCP connected, or 0 if it has not. */
+  /** Time since this dial established its TCP connection, or 0 if it has not. */
   get busyMs(): number {
     return this.#connectedMs === null ? 0 : this.#clock.monotonicMs() - this.#connectedMs;
   }

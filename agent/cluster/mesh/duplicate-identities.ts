@@ -1,6 +1,6 @@
 import type { Clock } from "#agent/ports/clock.ts";
 
-/** Time without contact after which a host counts as gone; longer than any agent version's redial interval. */
+/** Silence after which a host with a duplicated key counts as gone; exceeds every version's redial interval. */
 const EXPIRY_MS = 35_000;
 
 /** One of several live hosts that share a peer key. */
@@ -31,7 +31,7 @@ export class DuplicateIdentities {
     this.#deps = deps;
   }
 
-  /** Whether several hosts shared the key at the last connection attempt. */
+  /** Whether several hosts shared this peer key at the last connection attempt. */
   get areKnown(): boolean {
     return this.#known.size > 0;
   }
@@ -41,7 +41,7 @@ export class DuplicateIdentities {
     this.#known.set(boot, { boot, meshAddrs, remoteAddr, heardMs: this.#deps.clock.monotonicMs() });
   }
 
-  /** Returns whether a host other than `caller` still uses the key. Removes the hosts that are gone. */
+  /** Returns whether a host besides the connecting one still uses the peer key. Drops hosts that are gone. */
   async hasOther(caller: KeyHolder): Promise<boolean> {
     for (const holder of this.#known.values()) {
       if (holder.boot !== caller.boot && !(await this.#isAlive(holder, caller)))

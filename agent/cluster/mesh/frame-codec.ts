@@ -9,7 +9,7 @@ export class FrameViolation extends Error {
   override readonly name = "FrameViolation";
 }
 
-/** A frame with this JSON text as its body. Throws too_large beyond `bytesMax`, header included. */
+/** Encodes JSON text as a mesh frame. Throws `too_large` beyond `bytesMax`, header included. */
 export function encodeFrame(text: string, bytesMax: number): Uint8Array {
   const length = Buffer.byteLength(text);
   if (length + FRAME_HEADER_BYTES > bytesMax) {
@@ -37,13 +37,13 @@ export class FrameDecoder {
   #body: Buffer | null = null;
   #bodyFilled = 0;
 
-  /** `bytesMax` is the largest frame, header included. Heartbeats are swallowed. */
+  /** `bytesMax` is the largest frame that the decoder accepts, header included. It discards heartbeats. */
   constructor(deps: { readonly onValue: (value: unknown) => void }, options: { readonly bytesMax: number }) {
     this.#onValue = deps.onValue;
     this.#bytesMax = options.bytesMax;
   }
 
-  /** Throws FrameViolation for a frame that is too large or no JSON; after that the decoder must not be used. */
+  /** Decodes received bytes. An oversized or non-JSON frame throws `FrameViolation`; discard the decoder then. */
   push(data: Uint8Array | Uint8ArrayList): void {
     if (data instanceof Uint8Array) {
       this.#decodeChunk(Buffer.from(data.buffer, data.byteOffset, data.byteLength));

@@ -6,9 +6,9 @@ import { JOIN_EXCHANGE_MS_MAX, JOIN_FRAME_BYTES_MAX } from "#shared/lib/limits.t
 import { sourceOfConnection } from "./multiaddrs.ts";
 import { encodeFrame, FrameDecoder } from "./frame-codec.ts";
 
-/** Maximum unread messages. The protocol alternates request and response, so a backlog indicates an attack. */
+/** Maximum unread messages on a join channel. Requests and responses alternate, so a backlog means an attack. */
 const UNREAD_MAX = 16;
-/** Time allowed for flushing the last message when closing. */
+/** Time allowed for flushing the last message when closing a join channel. */
 const CLOSE_MS_MAX = 2000;
 
 /** One join protocol exchange, on a dedicated connection. */

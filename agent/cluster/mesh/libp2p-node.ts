@@ -13,7 +13,7 @@ import { limitNonMemberTraffic } from "./non-member-traffic-limit.ts";
 
 const DAY_MS = 86_400_000;
 
-/** Allows two connections per member, for simultaneous dials, plus some for non-members. */
+/** Mesh connection limit: two per member, for simultaneous dials, plus some for non-members. */
 const CONNECTIONS_MAX = 2 * MEMBERS_MAX + 256;
 /** Streams one peer may have open on a connection: control, bulk, join, and those still being negotiated. */
 const STREAMS_MAX = 8;
@@ -24,8 +24,8 @@ const STREAMS_MAX = 8;
 export const HANDSHAKE_MS_MAX = 15_000;
 
 /**
- * libp2p creates loggers per connection and stream and calls them about 20 times per message, even when disabled. The
- * mesh logs the relevant connection events itself.
+ * No-op logger for libp2p, which creates loggers per connection and stream and calls them about 20 times per message,
+ * even when disabled. The mesh logs the relevant connection events itself.
  */
 const NOOP_LOGGER: Logger = Object.assign(() => undefined, {
   enabled: false,
@@ -84,7 +84,7 @@ export async function createLibp2pNode(options: {
     connectionMonitor: { enabled: false },
     connectionManager: {
       maxConnections: CONNECTIONS_MAX,
-      // All agents of a site may come from one address at once: behind NAT, or after a power cut.
+      // No connection rate limit: a whole site may dial from one address at once (NAT, or after a power cut).
       inboundConnectionThreshold: Number.POSITIVE_INFINITY,
       // `HandshakeLimiter` limits pending connections per address instead.
       maxIncomingPendingConnections: Number.POSITIVE_INFINITY,
@@ -96,7 +96,7 @@ export async function createLibp2pNode(options: {
       outboundStreamProtocolNegotiationTimeout: HANDSHAKE_MS_MAX,
       // The mesh redials members indefinitely itself; libp2p's retries eventually stop.
       reconnectRetries: 0,
-      // The caller has put the addresses in order.
+      // Keep the caller's order of dial addresses.
       addressSorter: () => 0,
     },
     connectionGater: {

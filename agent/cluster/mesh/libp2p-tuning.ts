@@ -66,7 +66,7 @@ export function batchWindowUpdates(stream: Stream): void {
   stream.sendWindowUpdate = () => {
     // In other stream states the window update also signals an open or a resume, so it must be sent.
     if (stream.state === StreamState.Established && unreportedBytes < WINDOW_UPDATE_BYTES) return;
-    if (stream.state !== StreamState.Paused) unreportedBytes = 0; // A paused stream withholds the window update.
+    if (stream.state !== StreamState.Paused) unreportedBytes = 0; // A paused yamux stream withholds the window update.
     sendWindowUpdate();
   };
   enlargeWindow(stream);

@@ -4,7 +4,7 @@ import type { Log } from "#agent/ports/log.ts";
 import type { PeerEvent } from "#agent/ports/mesh-transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Refusal reasons that rarely resolve themselves, so a quick redial is pointless. */
+/** Reasons for refusing a peer link that rarely resolve themselves, so a quick redial is pointless. */
 const PERSISTENT_REASONS: readonly string[] = [
   "other_cluster",
   "other_incarnation",

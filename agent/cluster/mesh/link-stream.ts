@@ -9,7 +9,7 @@ const HEARTBEAT = heartbeatFrame();
 
 interface LaneEvents {
   readonly onEnvelope: (envelope: Envelope) => void;
-  /** Called whenever bytes arrive, including heartbeats. */
+  /** Called whenever bytes arrive on a peer link's stream, including heartbeats. */
   readonly onData: () => void;
   /** The stream has ended, or the peer broke the protocol on it. Called at most once. */
   readonly onEnd: (violation: string | null) => void;

@@ -94,7 +94,7 @@ export class Mesh implements Transport, JoinTransport {
     };
   }
 
-  /** Listens. Throws config_error when an address cannot be listened on. */
+  /** Starts listening for mesh connections. Throws `config_error` if an address cannot be listened on. */
   async start(): Promise<void> {
     assert(this.#node === null, "a mesh is started once");
     this.#bound = this.#options.listen.map(listenMultiaddr);
@@ -272,7 +272,7 @@ export class Mesh implements Transport, JoinTransport {
     };
   }
 
-  /** For a member without a persistent link. Returns null on failure or timeout; rejects on abort. */
+  /** Opens a temporary link to a member without a persistent one. Null on failure or timeout; rejects on abort. */
   async #openTemporaryLink(
     to: MemberId,
     { timeoutMs, signal }: { readonly timeoutMs: number; readonly signal?: AbortSignal },
@@ -308,7 +308,7 @@ export class Mesh implements Transport, JoinTransport {
     this.#inbound.untrack(connection);
     const { remotePeer } = connection;
     if (this.#peers.has(remotePeer.toString())) return;
-    // libp2p would otherwise retain every non-member that ever connected.
+    // Delete the peer from libp2p's store, which would otherwise retain every non-member that connected.
     this.#node?.peerStore.delete(remotePeer).catch((error: unknown) => {
       this.#deps.log.debug({ err: error }, "failed to remove a non-member from the peer store");
     });

@@ -3,11 +3,11 @@ import { defaultCrypto } from "@libp2p/noise/crypto";
 import { Uint8ArrayList } from "uint8arraylist";
 
 const ALGORITHM = "chacha20-poly1305";
-/** Bytes of the tag that follows each message (RFC 8439 §2.8). */
+/** Bytes of the Poly1305 authentication tag that follows each encrypted message (RFC 8439 §2.8). */
 const TAG_BYTES = 16;
 const OPTIONS = { authTagLength: TAG_BYTES } as const;
 
-/** Caching by buffer identity is safe because Noise replaces keys instead of mutating them. */
+/** Imported cipher keys, cached by buffer identity. Safe because Noise replaces keys instead of mutating them. */
 const keys = new WeakMap<Uint8Array, KeyObject>();
 
 /**

@@ -1,8 +1,8 @@
 import type { MultiaddrConnection } from "@libp2p/interface";
 
 /**
- * Traffic budget per connection; a unit is one write or one KiB received. A join uses a few dozen, plus 64 per
- * maximum-size frame.
+ * Traffic budget per non-member connection; a unit is one write or one KiB received. A join uses a few dozen, plus 64
+ * per maximum-size frame.
  */
 const UNITS_MAX = 512;
 const KIB = 1024;
@@ -23,7 +23,7 @@ export function limitNonMemberTraffic(connection: MultiaddrConnection, isMember:
   const spend = (units: number): void => {
     left -= units;
     if (left >= 0) return;
-    // Lift the limit first, because closing the connection may also write.
+    // Lift the traffic limit first, because closing the connection may also write.
     left = Infinity;
     if (!isMember()) connection.abort(new Error("a stranger has used up its budget"));
   };

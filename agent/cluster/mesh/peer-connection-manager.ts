@@ -36,7 +36,7 @@ export interface PeerDeps {
   readonly prng: Prng;
   readonly handlers: MeshHandlers;
   readonly dialQueue: DialQueue;
-  /** This agent's hello now; null while it belongs to no cluster. */
+  /** Returns this agent's current hello for link handshakes; null while it belongs to no cluster. */
   readonly hello: () => WireHello | null;
   /** Opens a dedicated connection to one of the addresses, or rejects. Calls `onConnected` when TCP connects. */
   readonly dial: Dialer["dial"];

@@ -4,15 +4,15 @@ import { backoffMs } from "#shared/lib/backoff.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
 const POLL_INTERVAL_MS = 500;
-/** Fallback check interval while no member is reported disconnected. */
+/** Fallback interval between checks for disconnected members, while none is reported. */
 const IDLE_POLL_INTERVAL_MS = 10_000;
 const BACKOFF_MS_MIN = 1000;
 const BACKOFF_MS_MAX = 30_000;
 
 export interface DiscoveryMethod {
-  /** Runs one discovery attempt. Results are reported through a callback, possibly later. */
+  /** Runs one peer discovery attempt. Results are reported through a callback, possibly later. */
   discover(): Promise<void>;
-  /** Releases resources until the next attempt. Called when all members are connected. */
+  /** Releases resources until the next peer discovery attempt. Called when all members are connected. */
   suspend(): void;
 }
 
@@ -54,7 +54,7 @@ export class PeerDiscovery implements Disposable {
     });
   }
 
-  /** Resumes frequent checks because a member may have disconnected. */
+  /** Resumes frequent checks for missing peers, because a member may have disconnected. */
   wake(): void {
     this.#timer?.resume();
   }

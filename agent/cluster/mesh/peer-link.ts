@@ -73,9 +73,9 @@ export class Link {
   #hello: { readonly wire: WireHello; readonly hello: Hello } | null = null;
   #heartbeat: Disposable | null = null;
   #missedHeartbeats = 0;
-  /** Monotonic time at which data last arrived. */
+  /** Monotonic time at which data last arrived on this peer link. */
   #receivedMs = -Infinity;
-  /** Monotonic time of the last traffic other than heartbeats and pings. */
+  /** Monotonic time of this peer link's last traffic other than heartbeats and pings. */
   #usedMs: number;
   readonly #sinceMs: number;
   #lastProbe = 0;
@@ -113,7 +113,7 @@ export class Link {
     return this.#clock.monotonicMs() - this.#sinceMs;
   }
 
-  /** Time since data last arrived, or Infinity if none has. */
+  /** Time since data last arrived on this peer link, or Infinity if none has. */
   get lastReceivedMsAgo(): number {
     return this.#clock.monotonicMs() - this.#receivedMs;
   }
@@ -123,7 +123,7 @@ export class Link {
     return this.#serving.size + this.#requests.size > 0 ? 0 : this.#clock.monotonicMs() - this.#usedMs;
   }
 
-  /** Takes a stream that was opened on the connection. A second one of the same class breaks the protocol. */
+  /** Attaches a control or bulk stream to the link. A second one of the same class violates the protocol. */
   attach(kind: StreamClass, stream: Stream): void {
     if (this.#state === "ended" || this.#lanes[kind] !== null) {
       stream.abort(new Error("this link has that stream already"));
@@ -156,7 +156,7 @@ export class Link {
     this.#maybeUp();
   }
 
-  /** Sends a one-way message. Returns false if it was dropped. */
+  /** Sends a one-way message to the peer. Returns false if it was dropped. */
   send(kind: StreamClass, topic: string, body: Wire): boolean {
     const lane = this.#lanes[kind];
     if (this.#state !== "up" || lane === null) return false;

@@ -50,12 +50,12 @@ export class SendQueue {
     return true;
   }
 
-  /** Bytes that were accepted and that the stream's transport has not taken. */
+  /** Bytes queued for sending that the stream's transport has not taken yet. */
   get waitingBytes(): number {
     return this.#bytes + this.#stream.writeBufferLength;
   }
 
-  /** Writes as much as possible synchronously. Used before closing the stream. */
+  /** Writes as many queued frames as possible synchronously. Used before closing the stream. */
   flush(): void {
     while (!this.#closed && this.#hasWork() && !this.#stream.writableNeedsDrain) this.#sendChunk();
   }

@@ -54,9 +54,9 @@ export type Envelope =
   | { readonly bye: string }
   | { readonly ping: number }
   | { readonly pong: number }
-  /** A message: topic and body. */
+  /** A one-way mesh message: topic and body. */
   | { readonly t: string; readonly b: Wire }
-  /** A request: id, method and body. */
+  /** A mesh RPC request: id, method and body. */
   | { readonly q: number; readonly m: string; readonly b: Wire }
   /** Response to the request with this id: a body or an error. */
   | { readonly a: number; readonly b: Wire }
@@ -74,7 +74,7 @@ const Handshake = lazyValidator(
   ]),
 );
 
-/** Returns null for an invalid envelope. Messages are the hot path, so they are checked first, by hand. */
+/** Parses a mesh frame; null if invalid. Messages are the hot path, so they are checked first, by hand. */
 export function readEnvelope(value: unknown): Envelope | null {
   if (value === null || typeof value !== "object" || Array.isArray(value)) return null;
   const fields = value as Record<string, unknown>;

@@ -18,7 +18,7 @@ import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { ForwardedCommand, PullRequest, StatePoint } from "./protocol/rpc-schemas.ts";
 
-/** Maximum interval between deadline checks while no request is pending. */
+/** Maximum interval between deadline checks while no registry request is pending. */
 const IDLE_CHECK_INTERVAL_MS = 1000;
 /** Commands that can store many kilobytes of user text in each of possibly thousands of records. */
 const MAY_BE_LARGE = /^(?:node\.(?:register|update)|(?:profile|receiver)\.(?:create|update)|policy\.create)$/;
@@ -31,7 +31,7 @@ export class Participant {
   #timer: IntervalTimer | null = null;
   #config: VoterConfig | null = null;
   #listening: Disposable | null = null;
-  /** Why this participant stopped. Its state is still served until another one starts. */
+  /** Why this consensus participant stopped. Its registry state is still served until another one starts. */
   #stopped: AppError | null = null;
 
   constructor(deps: ParticipantDeps, initial: InitialState, options: RegistryNodeOptions) {
@@ -80,7 +80,7 @@ export class Participant {
     const { loop } = this.#components;
     loop.do((core) => core.tick());
     const { commit } = loop.status;
-    await this.waitForIndex(commit + 1, { timeoutMs }); // The new leader's own first entry.
+    await this.waitForIndex(commit + 1, { timeoutMs }); // Wait for the new leader's first log entry.
   }
 
   async stop(reason: AppError): Promise<void> {
@@ -100,7 +100,7 @@ export class Participant {
     this.#components.waiters.failAll(reason);
   }
 
-  // ---- Local requests
+  // ---- Registry requests from this agent
 
   submit<C extends Command>(command: C, options: SubmitOptions): Promise<Submitted<C>> {
     if (this.#components.machine.halted !== null) return Promise.reject(this.#haltedError());
@@ -148,7 +148,7 @@ export class Participant {
     await this.#components.transfer.toAny(timeoutMs);
   }
 
-  // ---- Requests from other members
+  // ---- Registry requests from other members
 
   /** Handles a Raft message from an authenticated peer. */
   onMessage(from: MemberId, body: Wire): void {
@@ -196,7 +196,7 @@ export class Participant {
     return this.#components.consistency.serve(points);
   }
 
-  // ---- Timer and loop callbacks
+  // ---- Callbacks of the deadline timer and the consensus loop
 
   #onTurn(): void {
     const { tracker, source, submitter, barriers, pulls, controllers, snapshotter, loop, machine } =
@@ -223,13 +223,13 @@ export class Participant {
     snapshots.onTurn();
     waiters.expire(machine.index);
     consistency.onTick();
-    // Also checked on the timer because the state may be repaired before the next iteration, and an agent whose state
-    // was corrupt must still give up leadership.
+    // Check for a halted registry on the timer too: it may be repaired before the next loop iteration, and an agent
+    // whose state was corrupt must still give up leadership.
     if (machine.halted !== null) this.#onHalted();
     else if (submitter.idle && barriers.idle) this.#sleep();
   }
 
-  /** Sleeps until the next deadline or a new request. */
+  /** Pauses the deadline timer until the next deadline or a new registry request. */
   #sleep(): void {
     const { waiters, pulls } = this.#components;
     const nextMs = Math.min(waiters.nextDeadlineMs, pulls.nextDeadlineMs);

@@ -18,7 +18,7 @@ export interface InitialState {
   readonly snapshotBytes: number;
 }
 
-/** Index of the oldest entry on the disk, or of the next one where there is none. */
+/** Index of the oldest Raft log entry on disk, or of the next entry if the log is empty. */
 export function firstEntryOf({ core: { entries, snapshot } }: InitialState): number {
   return entries[0]?.index ?? (snapshot?.index ?? 0) + 1;
 }
@@ -63,7 +63,7 @@ export async function loadInitialState(
   return initialStateOf({ ...(await stores.log.load()), snapshot }, previousState);
 }
 
-/** Builds the initial state from store contents that are already loaded. Throws `StoreDamaged`. */
+/** Builds the initial Raft and registry state from store contents already loaded. Throws `StoreDamaged`. */
 export function initialStateOf(
   stored: Omit<StoredClusterState, "identity">,
   previousState: Readonly<RegistryState> | null = null,

@@ -103,7 +103,7 @@ export class RegistryNode implements Registry, Voting {
     return monitor;
   }
 
-  /** For the watchdog: false when a restart may help. */
+  /** Reports the registry's health to the watchdog: false when restarting the agent may help. */
   healthy(): boolean {
     return !this.#swap.needsRestart && (this.#disk?.monitor.healthy() ?? true);
   }
@@ -113,7 +113,7 @@ export class RegistryNode implements Registry, Voting {
     const { stores, transport } = this.#deps;
     assert(this.#participant === null, "an agent is in one cluster at a time");
     const { entry, hardState } = initialConfigEntry(transport.self);
-    await stores.forgetCluster(); // An interrupted attempt may have left data behind.
+    await stores.forgetCluster(); // An interrupted bootstrap attempt may have left data behind.
     await stores.log.append({ truncateFrom: null, entries: [entry], hardState, sync: true });
     await stores.identity.saveCluster(cluster);
     this.#cluster = cluster;
@@ -131,7 +131,7 @@ export class RegistryNode implements Registry, Voting {
     await this.#startParticipant();
   }
 
-  /** Resumes from what the disk holds, after a restart. Rejects with StoreDamaged. */
+  /** Resumes consensus from the data on disk after a restart. Rejects with `StoreDamaged`. */
   async resume(cluster: ClusterIdentity): Promise<void> {
     assert(this.#participant === null, "an agent is in one cluster at a time");
     this.#cluster = cluster;
@@ -155,7 +155,7 @@ export class RegistryNode implements Registry, Voting {
   async recover(cluster: ClusterIdentity, state: RegistryState, onDurable: () => void): Promise<void> {
     const participant = await this.#swapStores(async () => {
       const { stores, transport } = this.#deps;
-      if (this.#damage !== null) throw this.#damage; // The new cluster's data would be damaged as well.
+      if (this.#damage !== null) throw this.#damage; // Never recover into damaged stores.
       const former = this.#participant;
       const stops = this.#stopCount;
       await former?.stop(new AppError("not_in_cluster", {}));
@@ -173,7 +173,10 @@ export class RegistryNode implements Registry, Voting {
     await participant.lead(SELF_ELECTION_TIMEOUT_MS);
   }
 
-  /** Ends the participation. The disk keeps its data, and the state is still served. Waiting callers get not_in_cluster, or outcome_unknown. */
+  /**
+   * Stops participating in consensus. The disk keeps its data, and the registry state is still served. Waiting callers
+   * get `not_in_cluster` or `outcome_unknown`.
+   */
   async stop(): Promise<void> {
     const participant = this.#participant;
     this.#stoppedState = this.state;
@@ -182,7 +185,7 @@ export class RegistryNode implements Registry, Voting {
     await participant?.stop(new AppError("not_in_cluster", {}));
   }
 
-  /** Stops, and removes log, snapshots and cluster identity from the disk. */
+  /** Stops consensus, and removes log, snapshots and cluster identity from the disk. */
   async forget(): Promise<void> {
     await this.stop();
     await this.#deps.stores.forgetCluster();
@@ -299,7 +302,7 @@ export class RegistryNode implements Registry, Voting {
     return this.#disk?.space.error(host) ?? new AppError("disk_full", unknown);
   }
 
-  /** After reopening the stores, pass the state applied so far; see `loadInitialState`. */
+  /** Starts consensus. After reopening the stores, pass the state applied so far; see `loadInitialState`. */
   async #startParticipant(
     previousState: Readonly<RegistryState> | null = null,
     how: { readonly resumes?: boolean } = {},

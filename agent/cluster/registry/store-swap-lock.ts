@@ -18,7 +18,7 @@ export class StoreSwapLock {
     return this.#needsRestart;
   }
 
-  /** Rejects with the error of `busy` while another swap is under way. */
+  /** Runs an operation that replaces the stores. Rejects with the error from `busy` if another is running. */
   async exclusively<T>(swap: () => Promise<T>, busy: () => Error): Promise<T> {
     if (this.#inProgress) throw busy();
     this.#inProgress = true;

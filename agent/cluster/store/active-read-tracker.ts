@@ -2,7 +2,7 @@
 export class ActiveReads {
   readonly #open = new Set<Promise<void>>();
 
-  /** Registers a read. Call the returned function when it ends. */
+  /** Registers a LevelDB read as in progress. Call the returned function when it ends. */
   begin(): () => void {
     const { promise, resolve } = Promise.withResolvers<void>();
     this.#open.add(promise);
@@ -12,7 +12,7 @@ export class ActiveReads {
     };
   }
 
-  /** Waits for the reads now in progress, which are short. Ignores reads that start later. */
+  /** Waits for the LevelDB reads now in progress, which are short. Ignores reads that start later. */
   async ended(): Promise<void> {
     await Promise.all(this.#open);
   }

@@ -29,7 +29,7 @@ const Step = Type.Object({
   start: Time,
   end: Type.Union([Time, Type.Null()]),
 });
-/** Records written by older versions have no `steps`. */
+/** The recorded steps of a bootstrap attempt. Absent in records written by older versions. */
 const steps = Type.Optional(Type.Array(Step, { maxItems: BOOTSTRAP_STEPS_MAX }));
 const completed = { ...attempt, endedAt: Time, steps, doubt: Type.Optional(Type.String()) };
 const member = Type.Optional(Type.Object({ ...completed, incarnation: Type.Integer({ minimum: 1 }) }));

@@ -15,11 +15,11 @@ interface Deps {
   readonly writes: JournaledWriter;
   readonly scrub: Scrub;
   readonly log: Log;
-  /** Closes and reopens the database, and invalidates cached contents. */
+  /** Closes and reopens LevelDB, and invalidates cached contents. */
   readonly reopenDatabase: () => Promise<void>;
 }
 
-/** Health checks for the database's disk. Uses the sibling files `DIR.canary` for probes and, briefly, `DIR.proof`. */
+/** Health checks for LevelDB's disk. Uses the sibling files `DIR.canary` for probes and, briefly, `DIR.proof`. */
 export class LevelDisk implements StoreDisk, AsyncDisposable {
   readonly path: string;
   readonly #deps: Deps;

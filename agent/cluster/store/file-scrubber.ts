@@ -8,7 +8,7 @@ import { errorCode } from "#shared/lib/system-error-code.ts";
 
 /** Matches LevelDB's append-only files: write-ahead logs, tables, manifests and `CURRENT`. */
 const APPEND_ONLY_FILE = /^(?:\d+\.(?:ldb|sst|log)|MANIFEST-\d+|CURRENT)$/;
-/** Bytes covered by one checksum, and the size of each read. */
+/** Bytes of a LevelDB file covered by one scrub checksum, and the size of each read. */
 const CHUNK_BYTES = 256 * 1024;
 
 const CALLS_PER_PASS = 5;
@@ -30,7 +30,7 @@ export class FileScrub {
   readonly #dir: string;
   readonly #buffer = Buffer.allocUnsafe(CHUNK_BYTES);
   #known = new Map<string, Chunk[]>();
-  /** Files remaining in this pass, and the next chunk index in the first of them. */
+  /** Files remaining in this scrub pass, and the next chunk index in the first of them. */
   #files: string[] = [];
   #next = 0;
 
@@ -49,7 +49,7 @@ export class FileScrub {
     this.#next = 0;
   }
 
-  /** Verifies the next portion of the files. Throws `StoreDamaged`. */
+  /** Verifies the next portion of LevelDB's files against their earlier checksums. Throws `StoreDamaged`. */
   async next(): Promise<void> {
     if (this.#files.length === 0) await this.#begin();
     let left = this.#budget;
@@ -62,7 +62,7 @@ export class FileScrub {
     }
   }
 
-  /** Bytes to read per call. Reading starts at full speed, since corruption is undetectable until a baseline exists. */
+  /** Bytes to scrub per call. Starts at the maximum: corruption is undetectable until files were read once. */
   get #budget(): number {
     let known = 0;
     for (const chunks of this.#known.values()) for (const { bytes } of chunks) known += bytes;

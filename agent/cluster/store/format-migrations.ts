@@ -14,12 +14,12 @@ import { AppError } from "#shared/errors/app-error.ts";
 // bounded synced batches, and the version is written after each. There is no downgrade; an older agent refuses the
 // store.
 
-/** Version of the layout that this program writes. */
+/** Version of the on-disk store format that this agent writes. */
 const FORMAT = 3;
 
 /**
- * Migrates format `from` to the next. Must be idempotent, since a crash can occur between any two batches or before the
- * version is written.
+ * Migrates the store from format `from` to the next. Must be idempotent, since a crash can occur between any two
+ * batches or before the version is written.
  */
 interface Migration {
   readonly from: number;

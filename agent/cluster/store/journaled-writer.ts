@@ -57,7 +57,7 @@ export async function initBatchCounter(db: Database): Promise<boolean> {
 export class JournaledWriter implements AsyncDisposable {
   readonly #db: Database;
   readonly #journal: Journal;
-  /** Number of the last durable batch. */
+  /** Sequence number of the store's last durable write batch. */
   #count = 0;
   /** Journaled changes not yet flushed to LevelDB; null marks a deleted key. */
   #unflushed = new Map<string, Uint8Array | null>();
@@ -231,10 +231,10 @@ export class JournaledWriter implements AsyncDisposable {
     if (this.#unflushedBytes < FLUSH_BYTES && this.#unflushedBatches < FLUSH_BATCHES) return;
     const flushed = this.flush();
     if (this.#unflushedBytes >= UNFLUSHED_BYTES_MAX) await flushed;
-    else flushed.catch(() => undefined); // The next write reports a failed flush.
+    else flushed.catch(() => undefined); // The next write reports a failed LevelDB flush.
   }
 
-  /** Queues a flush of the journaled changes followed by `steps`. If given, `number` is the batch number of `steps`. */
+  /** Queues a LevelDB flush of the journaled changes, then of the batch `steps`, numbered `number` if given. */
   #flush(steps: readonly BatchOperation[], number?: number): Promise<void> {
     // `#flushedCount` can exceed `#count`, because a large batch reaches LevelDB before it is counted.
     const flushed = this.#flushing.then(() =>
@@ -294,7 +294,7 @@ export async function readBatchCount(db: Database): Promise<number> {
   return count;
 }
 
-/** Creates the error for lost batches. `of` is the expected batch count, or null if unknown. */
+/** Creates the error for write batches that the store lost. `of` is the expected count, or null if unknown. */
 export function lostWritesError(flushedCount: number, of: number | null): StoreDamaged {
   const counted =
     of === null ? `${flushedCount} are there` : `${flushedCount} of ${of} are there without a gap`;

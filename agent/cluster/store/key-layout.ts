@@ -1,7 +1,7 @@
 import { assert } from "#shared/lib/assert.ts";
 
 /**
- * All database keys. A key or prefix is never reused, so retired ones stay listed. A prefix ends in `/` and is followed
+ * All LevelDB keys. A key or prefix is never reused, so retired ones stay listed. A prefix ends in `/` and is followed
  * by zero-padded decimals, so that byte order matches numeric order.
  */
 export const KEYS = {
@@ -9,13 +9,13 @@ export const KEYS = {
   format: "meta/format",
   /** `meta/written/COUNT`: a single key holding the number of durable batches; see agent/cluster/store/journaled-writer.ts. */
   written: "meta/written/",
-  /** Generation of the current database opening, also recorded in the journal. */
+  /** Key of the store's generation, which changes each time LevelDB is opened. The journal records it too. */
   life: "meta/life",
   /** This host's UUID, peer id and agent start count. */
   host: "host/identity",
   bootstrap: "bootstrap/state",
   cluster: "cluster/identity",
-  /** Term, vote and commit index. */
+  /** Key of the Raft hard state: term, vote and commit index. */
   hardState: "log/hard-state",
   /** Index and hash of the entry preceding the retained log; see raft-log-store.ts. */
   anchor: "log/anchor",

@@ -74,12 +74,12 @@ export function createLevelDatabase(dir: string): Database {
   return db;
 }
 
-/** Returns null unless the error means corruption; a full disk or too many open files does not. */
+/** Converts a LevelDB corruption error to `StoreDamaged`. Null for others, e.g. a full disk or the file limit. */
 export function asStoreDamage(error: unknown): StoreDamaged | null {
   if (error instanceof StoreDamaged) return error;
   if (!(error instanceof Error)) return null;
   const code = errorCode(error);
-  // Matches a table file that is missing, unreadable or empty.
+  // Matches LevelDB's error for a table file that is missing, unreadable or empty.
   const isUnreadable = /\.(?:ldb|sst): (?:No such file|Input\/output error|Invalid argument)/.test(
     error.message,
   );

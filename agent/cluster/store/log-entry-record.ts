@@ -10,12 +10,12 @@ import type { Entry } from "#shared/cluster/consensus/raft-messages.ts";
 /** Previous-record hash of the first entry in a log. */
 export const CHAIN_START = "00000000";
 
-/** `INDEX TERM HASH-BEFORE KIND DATA`: the data is text already and is not encoded a second time. */
+/** Matches a stored log entry, `INDEX TERM HASH-BEFORE KIND DATA`. The data is text and is not encoded again. */
 const ENTRY = /^(\d{1,16}) (\d{1,16}) ([0-9a-f]{8}) (noop|command|config) /;
 
 export interface LinkedEntry {
   readonly entry: Entry;
-  /** Hash of the previous record, as stored in this one. */
+  /** Hash of the previous log record, as stored in this one. */
   readonly before: string;
   readonly hash: string;
 }
@@ -27,7 +27,7 @@ export function encodeEntry(
   return encodeRecordWithHash(`${index} ${term} ${before} ${kind} ${data}`);
 }
 
-/** Returns `torn` on a bad checksum. Throws `StoreDamaged` for an intact record of another entry. */
+/** Decodes a log entry; `torn` on a bad checksum. Throws `StoreDamaged` for an intact record of another entry. */
 export function readEntry(index: number, record: Uint8Array): LinkedEntry | "torn" {
   const text = decodeRecord(record);
   if (text === null) return "torn";

@@ -33,7 +33,7 @@ export async function chainEntries(db: Database): Promise<void> {
   }
 }
 
-/** Converts a record to format 2. Returns null if it is already converted or unreadable. */
+/** Converts a log record to store format 2. Returns null if it is already converted or unreadable. */
 function chain(record: Uint8Array, before: string): Buffer | null {
   const text = decodeRecord(record);
   const match = text === null ? null : ENTRY_1.exec(text);

@@ -155,7 +155,7 @@ async function checkReadable(dir: string): Promise<void> {
   }
 }
 
-/** Level hides the reason behind a general error; it is in `cause.code`. */
+/** Translates a failure to open LevelDB. Level hides the reason in `cause.code` of a general error. */
 function openError(dir: string, error: unknown): Error {
   const cause = error instanceof Error ? (error.cause as (Error & { code?: string }) | undefined) : undefined;
   if (cause?.code === "LEVEL_LOCKED") {

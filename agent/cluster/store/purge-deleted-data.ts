@@ -14,14 +14,14 @@ interface Deps {
  */
 export class DeletedDataPurger {
   readonly #deps: Deps;
-  /** Initially false, because an earlier process may have left deleted data. */
+  /** Whether the store's files are free of deleted data. Initially false: an earlier run may have left some. */
   #cleared = false;
 
   constructor(deps: Deps) {
     this.#deps = deps;
   }
 
-  /** Set `removed` if records were just deleted. Never rejects, since the deletion itself succeeded. */
+  /** Purges deleted data; set `removed` right after a deletion. Never rejects, as the deletion succeeded. */
   async clear({ removed }: { readonly removed: boolean }): Promise<void> {
     if (this.#cleared && !removed) return;
     this.#cleared = false;
@@ -37,8 +37,8 @@ export class DeletedDataPurger {
 }
 
 /**
- * Compacts twice, each time after active reads end. A read that predates the deletion pins the old values, and one
- * during compaction pins the old tables, which the second, trivial compaction removes.
+ * Compacts LevelDB twice, each time after active reads end. A read that predates a deletion pins the old values, and
+ * one during compaction pins the old tables, which the second, trivial compaction removes.
  */
 async function compactTables(db: Database): Promise<void> {
   // `compactRange` exists on Node but is missing from Level's cross-platform types.

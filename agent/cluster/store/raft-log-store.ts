@@ -32,10 +32,10 @@ const AnchorRecord = lazyValidator(Anchor);
 
 const READ_BYTES = 1024 * 1024;
 const READ_ENTRIES = 1000;
-/** Entries deleted per batch; small because a synced write may have to wait for one. */
+/** Log entries deleted per batch; small because a synced write may have to wait for a batch. */
 const DELETE_BATCH_ENTRIES = 512;
 
-/** First and last entry on disk, and the hash of the last. */
+/** Indexes of the first and last Raft log entry on disk, and the hash of the last. */
 interface Extent {
   readonly first: number;
   readonly last: number;
@@ -47,9 +47,9 @@ interface Scanned {
   readonly hardState: HardState;
   readonly anchor: Anchor | null;
   readonly entries: Entry[];
-  /** Indexes of trailing records that fail their checksum. */
+  /** Indexes of records at the end of the Raft log that fail their checksum. */
   readonly torn: readonly number[];
-  /** Hash of the last entry. */
+  /** Hash of the last Raft log entry. */
   readonly hash: string;
 }
 
@@ -85,7 +85,7 @@ export class LevelLogStore implements LogStore {
     return { hardState, entries, cut: torn.length };
   }
 
-  /** Read-only variant of `load`, safe during writes. A torn tail is skipped but not deleted. */
+  /** Reads the Raft log without changing it; safe during writes. A torn tail is skipped but not deleted. */
   async read(view: ReadView): Promise<{ hardState: HardState; entries: Entry[] }> {
     const { hardState, entries } = await this.#scan(view);
     return { hardState, entries };
@@ -123,7 +123,7 @@ export class LevelLogStore implements LogStore {
     const extent = await this.#loadExtent();
     if (extent === null || upTo < extent.first) return;
     const index = Math.min(upTo, extent.last);
-    // Sync the anchor before the unsynced deletes, or a power loss could persist the deletes without it.
+    // Sync the log's new start before the unsynced deletes, or a power loss could persist only the deletes.
     await this.#writes.write([anchorStep({ index, hash: await this.#hashAt(index) })]);
     await this.#deleteEntries(extent.first, index);
     // Concurrent appends may have moved the end of the log, so read the range again.
@@ -218,7 +218,7 @@ export class LevelLogStore implements LogStore {
     }
   }
 
-  /** Removes entries in small batches, from the oldest on. */
+  /** Deletes Raft log entries in small batches, oldest first. */
   async #deleteEntries(from: number, upTo: number): Promise<void> {
     const range = { gte: numberedKey(KEYS.entry, from), lte: numberedKey(KEYS.entry, upTo) };
     const keys = await this.#db.keys(range).all();

@@ -15,7 +15,7 @@ import type { Log } from "#agent/ports/log.ts";
 import { StoreDamaged, type SnapshotStore } from "#agent/ports/cluster-stores.ts";
 import { SnapshotMeta } from "#shared/cluster/consensus/raft-messages.ts";
 
-/** Bytes of the compressed body in one record. */
+/** Bytes of a compressed snapshot stored in one LevelDB record. */
 const PART_BYTES = 1024 * 1024;
 /** Snapshots kept: the newest, and the one before it in case the disk damages the newest. */
 const RETAINED_SNAPSHOTS = 2;
@@ -27,18 +27,18 @@ type Snapshot = { meta: SnapshotMeta; body: Uint8Array };
 
 const Head = Type.Object({
   meta: SnapshotMeta,
-  /** Size and SHA-256 (hex) of the body before compression. */
+  /** Size and SHA-256 (hex) of the snapshot body before compression. */
   bytes: Type.Integer({ minimum: 0 }),
   sha256: Type.String({ minLength: 64, maxLength: 64 }),
   parts: Type.Integer({ minimum: 1 }),
-  /** CRC-32 of each part, so that they can be read back one by one; absent in what earlier versions wrote. */
+  /** CRC-32 of each snapshot part, so that parts can be verified one by one. Earlier versions omit it. */
   crcs: Type.Optional(Type.Array(Type.Integer({ minimum: 0 }))),
 });
 type Head = Static<typeof Head>;
 const HeadRecord = lazyValidator(Head);
 
-// Off the main thread: a state of many megabytes takes long enough to delay a heartbeat. One job at a time, so that
-// three of the pool's four threads stay free for the log.
+// Compresses snapshots off the main thread, as many megabytes would delay a heartbeat. One job at a time, so that three
+// of the pool's four threads stay free for the log.
 const compress = promisify(zstdCompress);
 const decompress = promisify(zstdDecompress);
 
@@ -66,7 +66,7 @@ export class LevelSnapshotStore implements SnapshotStore {
     return this.#enqueue(() => this.#save(meta, body));
   }
 
-  /** Read-only variant of `load`, safe during writes. Rejects with `StoreDamaged`. */
+  /** Reads the newest intact snapshot, changing nothing; safe during writes. Rejects with `StoreDamaged`. */
   async read(view: ReadView): Promise<Snapshot | null> {
     return this.#newestIntact(await this.#generations(view), view);
   }
@@ -155,7 +155,7 @@ export class LevelSnapshotStore implements SnapshotStore {
     generations: readonly number[],
   ): Promise<{ readonly generation: number; readonly head: BatchOperation }> {
     const generation = (generations.at(-1) ?? 0) + 1;
-    await this.#deleteOrphanedParts(new Set(generations), UNFINISHED); // Parts left by a failed save would have the same generation number.
+    await this.#deleteOrphanedParts(new Set(generations), UNFINISHED); // Delete snapshot parts left by a failed save, which would have the same generation number.
     const packed = await compress(body);
     const parts = Math.max(1, Math.ceil(packed.length / PART_BYTES));
     const crcs: number[] = [];

@@ -8,7 +8,7 @@ import type { LevelSnapshotStore } from "./snapshot-store.ts";
 import { StoreDamaged } from "#agent/ports/cluster-stores.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
-/** Log entries and bytes verified per call. A long log of 8,192 entries takes seven calls, after five for the files. */
+/** Log entries and bytes per scrub call. A log of 8,192 entries takes seven calls, after five for the files. */
 const ENTRIES = 1200;
 const ENTRY_BYTES = 1024 * 1024;
 
@@ -38,7 +38,7 @@ export class Scrub {
   /** Key of the last verified log entry, or null to start from the beginning. */
   #cursor: string | null = null;
   #part = 0;
-  /** Which kinds of data have been fully verified in this pass. */
+  /** Which kinds of stored data have been fully verified in this scrub pass. */
   #finished = { ...NONE_FINISHED };
 
   constructor(
@@ -57,13 +57,13 @@ export class Scrub {
     this.#finished = { ...NONE_FINISHED };
   }
 
-  /** Whether the last call completed a pass over all data. */
+  /** Whether the last scrub call completed a pass over all stored data. */
   get roundIsOver(): boolean {
     const { files, entries, parts } = this.#finished;
     return files && entries && parts;
   }
 
-  /** Verifies the next chunk and returns any damage. Returns null if it is intact or the database is closed. */
+  /** Scrubs the next chunk of the store and returns any damage. Null if it is intact or LevelDB is closed. */
   async next(): Promise<StoreDamaged | null> {
     if (this.roundIsOver) this.#finished = { ...NONE_FINISHED };
     const finished = this.#finished;
@@ -85,7 +85,7 @@ export class Scrub {
     }
   }
 
-  /** Verifies more of the hash chain. The entry at the cursor may since have been replaced or compacted. */
+  /** Verifies more of the log's hash chain. The last verified entry may since have been replaced or compacted. */
   async #verifyEntries(): Promise<void> {
     const range = { ...prefixRange(KEYS.entry), ...(this.#cursor === null ? {} : { gte: this.#cursor }) };
     await using records = this.#db.iterator({ ...range, fillCache: false, highWaterMarkBytes: ENTRY_BYTES });

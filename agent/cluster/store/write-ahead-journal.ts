@@ -19,22 +19,22 @@ import { errorCode } from "#shared/lib/system-error-code.ts";
 
 const SECTOR_BYTES = 512;
 const HALF_BYTES = 2 * 1024 * 1024;
-/** Larger batches bypass the journal and are written directly to the database. */
+/** Write batches larger than this bypass the journal and go directly to LevelDB. */
 export const JOURNALED_BYTES_MAX = 256 * 1024;
 
 const HEADER_BYTES = 27;
-/** Sizes of the key header (operation, length) and the value header (length). */
+/** Sizes of a journaled operation's key header (operation, length) and value header (length). */
 const KEY_HEADER_BYTES = 3;
 const VALUE_HEADER_BYTES = 4;
 
 const KIND = { steps: 0, note: 1 } as const;
 const OPERATION = { put: 0, del: 1 } as const;
 
-/** One opening of the database. The key is random, so user data cannot be mistaken for a journal record. */
+/** Identifies one opening of LevelDB. The key is random, so user data cannot be mistaken for a journal record. */
 export interface JournalGeneration {
-  /** Generation number, starting at 1. */
+  /** Journal generation number, starting at 1. */
   readonly number: number;
-  /** Random key of 16 hex digits. */
+  /** Random key of 16 hex digits that marks this generation's journal records. */
   readonly key: string;
 }
 
@@ -46,7 +46,7 @@ export interface JournalRecord {
 
 type Half = 0 | 1;
 
-/** Durably stores numbered batches until they reach the database. Supports one write at a time. */
+/** Journal that durably holds numbered write batches until they reach LevelDB. Supports one write at a time. */
 export class Journal implements AsyncDisposable {
   readonly #file: FileHandle;
   #generation: JournalGeneration | null = null;
@@ -79,13 +79,13 @@ export class Journal implements AsyncDisposable {
     return journal;
   }
 
-  /** Returns the generation of the file's first record, or 0 if that is unreadable. */
+  /** Returns the generation number of the journal's first record, or 0 if that is unreadable. */
   async newestGeneration(): Promise<number> {
     const bytes = await this.#read(0, HEADER_BYTES + JOURNALED_BYTES_MAX);
     return recordAt(bytes, 0) === null ? 0 : bytes.readUInt32BE(16);
   }
 
-  /** Returns a generation's intact records, sorted by batch number. */
+  /** Returns a generation's intact journal records, sorted by batch number. */
   async records(generation: JournalGeneration): Promise<JournalRecord[]> {
     const key = Buffer.from(generation.key, "hex");
     const found: JournalRecord[] = [];
@@ -120,14 +120,14 @@ export class Journal implements AsyncDisposable {
     return this.#newest[this.#half === 0 ? 1 : 0];
   }
 
-  /** Returns whether the batch fits in the active half. If not, flush up to `lastInOtherHalf` before appending it. */
+  /** Whether a batch fits in the journal's active half. If not, flush up to `lastInOtherHalf` before appending. */
   hasSpaceFor(steps: readonly BatchOperation[]): boolean {
     return this.#fits(HEADER_BYTES + bytesOf(steps));
   }
 
   /**
-   * Durably appends a batch, or a marker if `steps` is null. Rejects with the OS error, after which the disk contents
-   * are unknown.
+   * Durably appends a batch to the journal, or only its number if `steps` is null. Rejects with the OS error, after
+   * which the disk contents are unknown.
    */
   append(number: number, steps: readonly BatchOperation[] | null): Promise<void> {
     assert(this.#generation !== null, "a journal is written in some life");
@@ -203,7 +203,7 @@ function encode(
   return record;
 }
 
-/** Returns the intact record at this offset, of any generation, or null. */
+/** Returns the intact journal record at this offset, of any generation, or null. */
 function recordAt(bytes: Buffer, at: number): Buffer | null {
   if (at + HEADER_BYTES > bytes.length) return null;
   const length = bytes.readUInt32BE(at + 4);

@@ -46,7 +46,7 @@ export class DirectoryStore implements BackupStore {
         if (name.endsWith(UNFINISHED_SUFFIX)) return null;
         const text = await readFile(join(this.location, name, MANIFEST_FILE), "utf8").catch(() => null);
         const manifest = text === null ? null : parseManifest(text);
-        // A copy under another name cannot be read by its id, and retention would count the backup twice.
+        // Skip a backup copied under another name: it cannot be read by its id, and retention would count it twice.
         return manifest?.id === name ? manifest : null;
       }),
     );

@@ -27,7 +27,7 @@ export async function readKeys(keyFile: string | undefined): Promise<readonly st
   return keys;
 }
 
-/** Encrypts a backup's files with the last key, into a private directory of the agent's. */
+/** Encrypts a backup's files with the last key of the key file, into a private directory of the agent's. */
 export async function encrypt(
   { directory, files, manifest }: NewBackup,
   { keys, into }: { readonly keys: readonly string[]; readonly into: string },

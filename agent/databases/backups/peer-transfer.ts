@@ -21,7 +21,7 @@ const LIST = defineRpc("databases.backups", "bulk", {
 const { id: BackupId, files: Files } = DatabaseBackup.properties;
 const READ_CHUNK = defineRpc("databases.backups.piece", "bulk", {
   request: Type.Object({ id: BackupId, file: Files.items.properties.name, at: Type.Integer({ minimum: 0 }) }),
-  /** The chunk is Base64-encoded. */
+  /** A chunk of a backup file, Base64-encoded. */
   response: Type.Object({ piece: Type.String() }),
   onBadRequest: badRequest("id", "must name a piece of a backup"),
   onBadResponse: () => {

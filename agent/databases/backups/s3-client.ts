@@ -16,7 +16,7 @@ const IDLE_MS_MAX = 30_000;
 const RESPONSE_BYTES_MAX = 8 * 2 ** 20;
 const RETRY_DELAYS_MS = [500, 2000, 8000] as const;
 const TRANSIENT_STATUSES = new Set([429, 500, 502, 503, 504]);
-/** Error codes of transient failures, which may come with status 200 or 400. */
+/** S3 error codes of transient failures, which may come with HTTP status 200 or 400. */
 const TRANSIENT_CODES = new Set(["InternalError", "RequestTimeout", "ServiceUnavailable", "SlowDown"]);
 const TEXT_CHARS_MAX = 300;
 
@@ -59,7 +59,7 @@ export class BucketClient {
     this.#setting = setting;
   }
 
-  /** Sends a request, retrying transient failures. Rejects with `BucketError` or on timeout. */
+  /** Sends an S3 request, retrying transient failures. Rejects with `BucketError` or on timeout. */
   async request(
     method: Method,
     key: string,
@@ -95,7 +95,7 @@ export class BucketClient {
       .join("/");
     const query = Object.entries(options.query ?? {}).map((pair) => pair.map(uriEncode).join("="));
     const host = inHostName ? `${bucket}.${endpoint.host}` : endpoint.host;
-    // A bucket with Object Lock refuses uploads without this header.
+    // An S3 bucket with Object Lock refuses uploads without a Content-MD5 header.
     const checksum = method === "PUT" && {
       "content-md5": createHash("md5")
         .update(options.body ?? "")
@@ -138,7 +138,7 @@ export class BucketClient {
     const { statusCode: status = 0, headers } = response;
     // Google Cloud Storage returns 404 for deleting a missing key, where S3 returns 204.
     if (method === "DELETE" && status === 404) return { headers, body };
-    // A write may fail after status 200 was sent.
+    // An S3 write may fail after status 200 was sent, so look for an error in the body.
     const hasFailed = status >= 300 || (method !== "GET" && /<Error[\s>]/.test(body.toString("utf8")));
     if (hasFailed) throw this.#parseError(status, body.toString("utf8"));
     return { headers, body };

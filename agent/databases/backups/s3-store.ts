@@ -22,7 +22,7 @@ const PART_BYTES = 16 * 2 ** 20;
 const PARTS_MAX = 9000;
 /** Size of a download chunk, which must fit into one response to another host. */
 const CHUNK_BYTES = 2 * 2 ** 20;
-/** Timeout for cleaning up a failed upload. Any remainder is deleted later. */
+/** Timeout for cleaning up a failed backup upload to S3. Any remainder is deleted later. */
 const CLEANUP_MS_MAX = 5000;
 const CONCURRENT_READS_MAX = 8;
 
@@ -32,7 +32,7 @@ interface Upload {
   /** The object key without the configured prefix. */
   readonly name: string;
   readonly uploadId: string;
-  /** When the upload started; 0 if the store does not report that. */
+  /** When the multipart upload started; 0 if the S3 store does not report that. */
   readonly atMs: number;
 }
 
@@ -77,7 +77,7 @@ export class BucketStore implements BackupStore {
       const backup = completeManifest(manifest, saved);
       const text = `${JSON.stringify(backup, null, 2)}\n`;
       await this.#request("PUT", `${manifest.id}/${MANIFEST_FILE}`, { body: text }, signal);
-      // `list` skips forbidden objects, so a key without read access has to fail here.
+      // Read the manifest back: listing skips forbidden objects, so an S3 key that cannot read must fail here.
       await this.readChunk(manifest.id, MANIFEST_FILE, 0, signal);
       return backup;
     } catch (error) {
@@ -106,7 +106,7 @@ export class BucketStore implements BackupStore {
     this.#manifestCache.delete(id);
   }
 
-  /** Returns 0, because a bucket does not report its free space. */
+  /** Reports no shortage of space, because an S3 bucket does not report its free space. */
   async missingBytesFor(): Promise<number> {
     return 0;
   }
@@ -127,7 +127,7 @@ export class BucketStore implements BackupStore {
       }
     } catch (error) {
       if (error instanceof AppError && error.kind === "not_found") return null;
-      // The object is archived, or belongs to another user of the bucket.
+      // Status 403 means that the S3 object is archived, or belongs to another user of the bucket.
       if (error instanceof BucketError && error.status === 403) return null;
       throw error;
     }
@@ -137,7 +137,7 @@ export class BucketStore implements BackupStore {
     return manifest;
   }
 
-  /** Names of all directories under the prefix, including those of other programs. */
+  /** Names of all directories under the S3 bucket's backup prefix, including those of other programs. */
   async #listIds(signal: AbortSignal): Promise<readonly string[]> {
     const pages = await this.#listPages({ prefix: this.#prefix, delimiter: "/" }, signal);
     return pages.flatMap((xml) =>

@@ -39,7 +39,7 @@ import type { BackupStore } from "./store-interface.ts";
 // user.
 
 const CHECK_INTERVAL_MS = 60_000;
-/** Shorter check interval while a replica set has no healthy database, as at startup. */
+/** Shorter interval between checks for due backups while a replica set has no healthy database, as at startup. */
 const UNHEALTHY_CHECK_INTERVAL_MS = 5000;
 const LIST_INTERVAL_MS = 600_000;
 const RETRY_MS = 900_000;
@@ -222,7 +222,7 @@ export class BackupScheduler implements AsyncDisposable {
     const cfg = appliedConfiguration(registry.state)?.nodes.find(({ uuid }) => uuid === node)?.cfg;
     return {
       node,
-      // Use the role recorded in the registry, whatever the node's current state.
+      // Take the primary role from the registry's record, whatever the database's current state.
       isMaster: (primary?.node ?? primary?.former) === node,
       isHealthy: (report?.history ?? []).length > 0 && status?.error === null,
       isSpare: Number(cfg?.["replica-priority"] ?? 100) === 0,
@@ -330,7 +330,7 @@ export class BackupScheduler implements AsyncDisposable {
     const lacksBytes = bytes === 0 ? 0 : await store.missingBytesFor(bytes);
     const beforeMs = clock.now() - this.#options.keepMs;
     for (const id of backupsToRemove(backups, { beforeMs, lacksBytes })) {
-      // A locked backup must not prevent new ones.
+      // Failing to delete an old, locked backup must not prevent new ones.
       await store.remove(id, this.#stop.signal).then(
         () => log.info({ id }, "deleted an old backup"),
         (err: unknown) => log.warn({ err, id }, "failed to delete an old backup"),

@@ -15,13 +15,13 @@ export interface NewBackup {
 export const MANIFEST_FILE = "backup.json";
 
 export interface BackupSource {
-  /** Reads a chunk of unspecified size at offset `at`. Returns an empty chunk at the end of the file. */
+  /** Reads a chunk of a backup file, of unspecified size, at offset `at`. Empty at the end of the file. */
   readChunk(id: string, file: string, at: number, signal: AbortSignal): Promise<Uint8Array>;
 }
 
 /** Storage for database backups. A backup is visible either completely or not at all. */
 export interface BackupStore extends BackupSource {
-  /** The store's path or URL, for messages. */
+  /** The backup store's path or URL, for messages. */
   readonly location: string;
   list(signal: AbortSignal): Promise<readonly DatabaseBackup[]>;
   /** Uploads a backup and resolves once it is durable. Rejects if the store is full. */

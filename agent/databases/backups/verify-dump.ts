@@ -8,7 +8,7 @@ import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 
 const MEMORY_RESERVE_BYTES = 256 * 1024 ** 2;
-/** Loading a dump takes this multiple of its data size, and at least `MEMORY_BYTES_MIN`. */
+/** The memory needed to load a dump is this multiple of its data size, and at least `MEMORY_BYTES_MIN`. */
 const MEMORY_OVERHEAD_FACTOR = 1.3;
 const MEMORY_BYTES_MIN = 64 * 1024 ** 2;
 

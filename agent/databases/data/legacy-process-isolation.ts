@@ -8,7 +8,7 @@ import { nextToIsolate } from "#shared/databases/plans/legacy-process-isolation.
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 
 const CHECK_INTERVAL_MS = 2000;
-/** Loop interval when there is nothing to isolate before the agent's next start. */
+/** Check interval when no database process needs a restart in isolation before the agent's next start. */
 const IDLE_MS = 3_600_000;
 
 const STANDALONE_WARNING =

@@ -26,7 +26,7 @@ export class OrphanCleaner implements Disposable {
   readonly #ended = new AbortController();
   readonly #stack = new DisposableStack();
   #isRunning = false;
-  /** Whether the registry has changed since the current pass started. */
+  /** Whether the registry has changed since the current search for orphaned databases started. */
   #isDue = false;
 
   constructor(deps: Deps, host: Host) {
@@ -37,7 +37,7 @@ export class OrphanCleaner implements Disposable {
   start(): void {
     const reconcile = (): void => void this.#reconcile();
     this.#stack.use(this.#deps.registry.watch(["jobs", "nodes", "configVersions", "masters"], reconcile));
-    // Run once now, because changes made while this host was down trigger no event.
+    // Look for orphaned databases now, because changes made while this host was down trigger no event.
     reconcile();
   }
 

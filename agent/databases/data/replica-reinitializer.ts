@@ -30,7 +30,7 @@ const FLUSH_MS_MAX = 3_600_000;
 /** SIGTERM is repeated, because Redis ignores it while creating an append-only file. */
 export const STOP_OPTIONS = { timeoutMs: 60_000, sigtermIntervalMs: 1000 };
 const RELEASE_POLL_INTERVAL_MS = 100;
-/** The reason recorded with data that is retained because of a restore. */
+/** The reason recorded with a database's old data when it is set aside to restore a backup. */
 export const RESTORE_REASON = "a backup took its place";
 /** Disk space to leave free: a fraction of the disk, up to a maximum. */
 const RESERVE = { part: 0.05, bytesMax: 1024 ** 3 };
@@ -43,7 +43,7 @@ interface Deps {
   readonly supervisor: Pick<Supervisor, "end">;
   readonly engine: Pick<Engine, "fenceWrites" | "flush" | "resetDataState">;
   readonly localState: LocalStateStore;
-  /** Starts the process. Null for an unmanaged database. */
+  /** Starts the database process. Null for an unmanaged database. */
   readonly run: (() => void) | null;
   readonly data: () => Promise<DataFiles>;
   /** Makes the database start without a replication source. See `HostedEngine`. */
@@ -55,9 +55,9 @@ interface Deps {
 /** An explicit request to reinitialize a database, even if it could keep replicating. */
 export interface ReinitializeRequest {
   readonly reason: string;
-  /** The requesting job's id, which makes the request idempotent. */
+  /** The id of the job that requests the reinitialization, which makes the request idempotent. */
   readonly job: number;
-  /** Whether to retain a copy of the current data. */
+  /** Whether to retain a copy of the database's data when it is reinitialized. */
   readonly keeps: boolean;
   /** Called once: with null when the database has restarted empty, or with the reason why it keeps its data. */
   readonly resolve: (obstacle: string | null) => void;
@@ -77,7 +77,7 @@ export class Reinitializer implements AsyncDisposable {
   #isRunning = false;
   pendingRequest: ReinitializeRequest | null = null;
   isBusy = false;
-  /** Retained copies of earlier data, oldest first. */
+  /** Retained copies of the database's earlier data, oldest first. */
   copies: readonly CopyOnDisk[] = [];
 
   constructor(deps: Deps, setting: EngineSetting) {
@@ -179,12 +179,12 @@ export class Reinitializer implements AsyncDisposable {
     const source = primary === null ? null : await this.#deps.reportOf(primary);
     const obstacle = await this.#whyDataMustStay(primary, source, signal);
     if (obstacle !== null) return obstacle;
-    // All data will come from the primary, so adopt its restore generation.
+    // All data will come from the primary, so adopt its generation: the backup restore its data descends from.
     await this.#restartEmpty(reason, source?.generation, signal);
     return null;
   }
 
-  /** Returns why the data must not be discarded now, or null. No node may need it, and a sync source must exist. */
+  /** Returns why a replica's data must stay for now, or null if no node needs it and a sync source exists. */
   async #whyDataMustStay(
     primary: string | null,
     report: EngineReport | null,
@@ -265,7 +265,7 @@ export class Reinitializer implements AsyncDisposable {
       await this.#copies.setAside(this.#copyMetadata(reason));
       if (generation !== undefined) await localState.change({ generation });
     } finally {
-      // If the agent is stopping, its next run resumes from the state on disk.
+      // If the agent is stopping, its next run resumes the reinitialization from the state on disk.
       if (!signal.aborted) await this.#run();
     }
     this.copies = await this.#copies.list();
@@ -300,7 +300,7 @@ export class Reinitializer implements AsyncDisposable {
     }
   }
 
-  /** Finishes pending file moves, then starts the process. Rejects without starting it if they fail. */
+  /** Finishes pending moves of data files, then starts the database. Rejects without starting it if they fail. */
   async #run(): Promise<void> {
     await this.#copies.finish();
     await this.#finishRestore();

@@ -5,10 +5,10 @@ import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import { Generation } from "#shared/model/engine-status.ts";
 
-/** Staging is inside the data directory, so that files of any size can be moved by renaming. */
+/** A backup to restore is staged inside the data directory, so that files of any size move by renaming. */
 const DIRECTORY = "muster-restore";
 const FILES = "files";
-/** Records the restore's progress. Written only once all files are staged. */
+/** The file that records a backup restore's progress. Written only once all files are staged. */
 const METADATA_FILE = "about.json";
 
 const Metadata = Type.Object({
@@ -16,7 +16,7 @@ const Metadata = Type.Object({
   job: Type.Integer(),
   /** Set once the restore is committed: the generation that the restored data will have. */
   generation: Type.Optional(Generation),
-  /** The previous data has been moved aside. */
+  /** Set once the restore has moved the database's previous data aside. */
   isClear: Type.Optional(Type.Literal(true)),
 });
 type Metadata = Readonly<Static<typeof Metadata>>;
@@ -24,14 +24,14 @@ type Metadata = Readonly<Static<typeof Metadata>>;
 /** Backup files staged to replace a database's data. Progress is persisted, so an interrupted restore can resume. */
 export class StagedBackup {
   readonly #data: () => Promise<DataFiles>;
-  /** Whether a task in this agent process is staging files. */
+  /** Whether a task in this agent process is staging backup files for a restore. */
   isInUse = false;
 
   constructor(options: { readonly data: () => Promise<DataFiles> }) {
     this.#data = options.data;
   }
 
-  /** Creates and returns an empty staging directory. */
+  /** Creates and returns an empty staging directory for a backup to restore. */
   async begin(): Promise<string> {
     this.isInUse = true;
     const directory = await this.#directory();
@@ -39,7 +39,7 @@ export class StagedBackup {
     return directory.below(FILES).makePrivate();
   }
 
-  /** Marks staging as complete. The files must have the names that the database expects. */
+  /** Marks the backup as completely staged. Its files must have the names that the database expects. */
   async finish(job: number): Promise<void> {
     const directory = await this.#directory();
     await directory.below(FILES).syncFiles();
@@ -47,11 +47,11 @@ export class StagedBackup {
     await (await this.#data()).directory.syncDirectory();
   }
 
-  /** Returns null if no backup is completely staged. */
+  /** Reads the restore's progress record. Returns null if no backup is completely staged. */
   async readMetadata(): Promise<Metadata | null> {
     try {
       const directory = await this.#directory();
-      // Check the owner, because the database could create a directory of this name too.
+      // Check the staging directory's owner, because the database could create one of this name too.
       if ((await directory.stat())?.uid !== process.getuid?.()) return null;
       return Value.Parse(Metadata, JSON.parse(await directory.below(METADATA_FILE).readText()));
     } catch {

@@ -10,14 +10,14 @@ import type { RetainedData } from "#shared/databases/plans/old-data-retention.ts
 // `redis-server --port 0 --unixsocket /tmp/look.sock --dir COPY` (with `--appendonly yes` if it has an appendonlydir),
 // or `tarantool -i -e 'box.cfg{read_only = true}'`. To remove it, delete its directory.
 
-/** Copies are inside the data directory, so that files of any size can be moved by renaming. */
+/** A database's old data is retained inside its data directory, so that files of any size move by renaming. */
 const DIRECTORY = "muster-copies";
 const UNFINISHED_SUFFIX = ".unfinished";
 const METADATA_FILE = "about.json";
 
 const Metadata = Type.Object({
   version: Type.Literal(1),
-  /** When the data was set aside, in Unix milliseconds. */
+  /** When the database's old data was set aside, in Unix milliseconds. */
   at: Type.Integer(),
   reason: Type.String(),
   engine: Type.String(),
@@ -74,7 +74,7 @@ export class RetainedCopies {
     const directory = await this.#directory();
     for (const name of (await directory.list()).filter((one) => one.endsWith(UNFINISHED_SUFFIX))) {
       const copy = directory.below(name);
-      // Without a metadata file, no data has been moved yet.
+      // If an unfinished retained copy has no metadata file, no data has been moved into it yet.
       if ((await readMetadata(copy)) === null) await copy.remove();
       else await this.#complete(copy, directory.below(name.slice(0, -UNFINISHED_SUFFIX.length)));
       await directory.syncDirectory();

@@ -25,7 +25,7 @@ import { DiscoveryListener, type Certificate } from "./tcp-listener.ts";
 
 const POLL_INTERVAL_MS = 500;
 const STATUS_TTL_MS = 3000;
-/** Polling stops after this long without a health check request. */
+/** Polling of databases stops after this long without a health check request from a load balancer. */
 const POLL_IDLE_TIMEOUT_MS = 60_000;
 const BIND_RETRY_MS = 30_000;
 const REQUEST_MS_MAX = 10_000;
@@ -47,7 +47,7 @@ export class HealthChecks implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #listener: DiscoveryListener;
   readonly #server = createServer({
-    // Older probes, and probes to an IP address, send no Host header.
+    // Older load balancer probes, and probes to an IP address, send no Host header.
     requireHostHeader: false,
     maxHeaderSize: REQUEST_BYTES_MAX,
     requestTimeout: REQUEST_MS_MAX,
@@ -92,7 +92,7 @@ export class HealthChecks implements AsyncDisposable {
       withFairScheduling(clock, (request, response) => void this.#respond(request, response)),
     );
     this.#server.timeout = IDLE_MS_MAX;
-    // Node enforces request deadlines only after this event, and this server is handed its connections instead of listening.
+    // Node enforces request deadlines only after `listening`, but this HTTP server is only handed connections.
     this.#server.emit("listening");
     await this.#listener.open();
   }
@@ -157,7 +157,7 @@ export class HealthChecks implements AsyncDisposable {
     return { status: 200, body: Object.fromEntries(endpoints) as object };
   }
 
-  /** Refreshes the status cache. Concurrent calls share one refresh. Never rejects. */
+  /** Refreshes the cached database statuses. Concurrent calls share one refresh. Never rejects. */
   #refresh(): Promise<void> {
     this.#pendingRefresh ??= this.#pollAll().finally(() => {
       this.#pendingRefresh = null;

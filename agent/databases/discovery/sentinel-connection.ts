@@ -14,11 +14,11 @@ import {
   type Session,
 } from "#shared/databases/discovery/sentinel-session.ts";
 
-/** Idle clients are disconnected after this long, unless they are subscribed to events. */
+/** Idle Sentinel clients are disconnected after this long, unless they are subscribed to events. */
 const IDLE_MS_MAX = 15 * 60_000;
-/** How long a client may take to complete a command, or to close after its last reply. */
+/** How long a Sentinel client may take to complete a command, or to close after its last reply. */
 const COMMAND_MS_MAX = 10_000;
-/** Events that may wait for one subscriber before it is disconnected. */
+/** How many Sentinel events may be queued for one subscriber before it is disconnected. */
 const EVENTS_MAX = 4096;
 
 interface Deps {
@@ -45,7 +45,7 @@ export class SentinelConnection {
     socket.setTimeout(IDLE_MS_MAX, () => {
       if (!isSubscribed(this.#session) || socket.writableLength > 0) socket.destroy();
     });
-    // Commands may still be queued when the client closes its side.
+    // Sentinel commands may still be queued when the client closes its side of the connection.
     socket.allowHalfOpen = true;
     // latin1 maps each byte to one character.
     socket.setEncoding("latin1");
@@ -72,7 +72,7 @@ export class SentinelConnection {
     this.#deps.work.run(this.#source, () => (this.#isQueued = this.#step()));
   }
 
-  /** Sends one event, or runs one command. Returns whether there may be more to do. */
+  /** Sends a Sentinel client one event, or runs one of its commands. Returns whether there may be more to do. */
   #step(): boolean {
     const socket = this.#socket;
     if (!socket.writable) return false;

@@ -29,11 +29,11 @@ import { ReplicaStatusCache } from "./replica-status-cache.ts";
 
 const TOPICS: readonly Topic[] = ["configVersions", "masters", "members"];
 const QUORUM_CHECK_INTERVAL_MS = 1000;
-/** Check interval while there are no Redis replica sets. A registry change triggers a check earlier. */
+/** The Sentinel's reconcile interval while there are no Redis replica sets. A registry change wakes it earlier. */
 const IDLE_INTERVAL_MS = 60_000;
 /** If the local registry is staler than this, the agent is considered cut off from the cluster. */
 const AGE_MS_MAX = 10_000;
-/** A local registry staler than this is still catching up, so its changes are not published as events. */
+/** A local registry staler than this is still catching up, so its changes cause no Sentinel events. */
 const FRESH_MS_MAX = 3000;
 
 interface Deps {
@@ -67,7 +67,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
   readonly #throttle = new PasswordThrottle();
   readonly #refusedLogins: RefusedLogins;
   #timer: IntervalTimer | null = null;
-  /** Whether the registry or host liveness has changed since `#sets` was computed. */
+  /** Whether the registry or host liveness has changed since the advertised replica sets were computed. */
   #hasChanged = true;
   #passwordDigest: Buffer | null = null;
   #sets: readonly AdvertisedSet[] = [];
@@ -147,7 +147,7 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
     this.#listener.close();
   }
 
-  /** Coalesces consecutive changes, so that superseded states are not published. */
+  /** Coalesces consecutive cluster changes, so that the Sentinel does not publish superseded states. */
   #scheduleReconcile(): void {
     if (this.#isDue) return;
     this.#isDue = true;

@@ -61,7 +61,7 @@ export class DiscoveryListener {
     return this.#options.listen.filter((at) => this.#open.has(at));
   }
 
-  /** Binds any address that is not bound yet. Idempotent. */
+  /** Binds each configured TCP listen address that is not bound yet. Idempotent. */
   async open(): Promise<void> {
     this.#shouldListen = true;
     for (const at of this.#options.listen)

@@ -7,7 +7,7 @@ export interface DataFiles {
   readonly names: readonly string[];
   /** Peak disk usage during a full sync from the primary, as a multiple of the data size. */
   readonly spaceFactor: number;
-  /** Why the process cannot start if its data files are removed or replaced. Absent if it can. */
+  /** Why the database cannot start if its data files are removed or replaced. Absent if it can. */
   readonly whyNotReplaceable?: string;
   /** For engines that load a single dump file: its name, and why it would be ignored (null if it is read). */
   readonly dump?: { readonly name: string; readonly obstacle: string | null };

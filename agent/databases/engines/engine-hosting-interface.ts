@@ -21,7 +21,7 @@ export interface HostingOptions {
 /** The process of one database and its driver. */
 export interface HostedEngine {
   readonly engine: Engine;
-  /** Starts and supervises the process. Null for an unmanaged database. */
+  /** Starts and supervises the database process. Null for an unmanaged database. */
   readonly run: (() => void) | null;
   readonly data: () => Promise<DataFiles>;
   /** Makes a stopped database start without a replication source, until one is configured. */

@@ -8,19 +8,19 @@ export type { Login, Peer, DesiredEngineState } from "#shared/databases/desired-
 export interface Lease {
   /** The primary's term. See `Primary` in the registry. */
   readonly term: number;
-  /** Expiry as time since boot (/proc/uptime), the one clock that all processes on a host share. */
+  /** Lease expiry as time since boot (/proc/uptime), the one clock that all processes on a host share. */
   readonly untilMs: number;
 }
 
 /** A point-in-time snapshot of a database, in files that do not change until `releaseDump`. */
 export interface EngineDump {
-  /** Reported by the database and therefore untrusted, like `files`. See `Locate`. */
+  /** The dump's directory. Reported by the database and therefore untrusted, like its files. See `Locate`. */
   readonly directory: string;
   /** File paths relative to the dump's directory. */
   readonly files: readonly string[];
   readonly position: Position;
   readonly version: string;
-  /** Approximate memory use of the data once loaded. */
+  /** Approximate memory use of the dump's data once a database has loaded it. */
   readonly memoryBytes: number;
 }
 
@@ -44,7 +44,7 @@ export interface Engine extends AsyncDisposable {
   configure(desired: DesiredEngineState, outdated?: AbortSignal): Promise<readonly string[]>;
   /** Throws `CfgRefused` for invalid operator options, as far as detectable without applying them. */
   validateOptions(cfg: DesiredEngineState["cfg"]): Promise<void>;
-  /** Loads existing data for reporting. Does not create data, join a replica set or accept writes. */
+  /** Loads a database's existing data for status reports. Creates none, joins no set and accepts no writes. */
   load(desired: DesiredEngineState): Promise<void>;
   /**
    * Makes the database read-only for all clients, even across agent restarts. Resolves with its final position, or null
@@ -86,7 +86,7 @@ export interface Engine extends AsyncDisposable {
 /** The database, or a peer that the operation needs, did not respond in time. */
 export class EngineUnreachable extends Error {
   override readonly name = "EngineUnreachable";
-  /** The error persists until an operator acts on its message. The database itself may be healthy. */
+  /** Whether the engine stays unreachable until an operator acts on the message. The database may be healthy. */
   readonly needsOperator: boolean;
 
   constructor(message: string, { needsOperator = false }: { readonly needsOperator?: boolean } = {}) {

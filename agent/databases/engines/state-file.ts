@@ -27,7 +27,7 @@ export class StateFile<S extends TObject> {
   #stored: Readonly<Static<S>> | null = null;
   #pendingSave: Promise<void> = Promise.resolve();
 
-  /** @param defaults Used while the file does not exist, and for fields that it lacks. */
+  /** @param defaults The state to use while the state file does not exist, and for fields that it lacks. */
   constructor(
     path: string,
     { schema, defaults }: { readonly schema: S; readonly defaults: Readonly<Static<S>> },
@@ -37,11 +37,11 @@ export class StateFile<S extends TObject> {
     this.#defaults = defaults;
   }
 
-  /** Returns the state. If the file is unreadable, rejects with an error that reveals none of its content. */
+  /** Returns a database's local state. If its file is unreadable, rejects without revealing any of the content. */
   async read(): Promise<Readonly<Static<S>>> {
     if (this.#current !== null) return this.#current;
     const loaded = await this.#load();
-    // A concurrent update may have set the state during the load.
+    // A concurrent update may have set the state while its file was being read.
     this.#current ??= loaded;
     return this.#current;
   }
@@ -57,7 +57,7 @@ export class StateFile<S extends TObject> {
     const first = await this.read();
     const current = this.#current ?? first;
     this.#current = { ...current, ...(typeof changes === "function" ? changes(current) : changes) };
-    // Saves are serialized, and each writes the latest state.
+    // Writes of the state file are serialized, and each saves the latest state.
     this.#pendingSave = this.#pendingSave.catch(() => {}).then(() => this.#save());
     await this.#pendingSave;
   }

@@ -30,7 +30,7 @@ export function locatorOf(
 ): Locate {
   return async (path, purpose) => {
     const [real, root] = await Promise.all([realpath(resolve(workDir, path)), resolved(workDir)]);
-    // `real` contains no symlinks now, and a `WorkloadPath` does not follow any that appear later.
+    // The resolved path contains no symlinks now, and a `WorkloadPath` does not follow any that appear later.
     if (isUnder(real, root)) return new WorkloadPath(workDir).below(relative(root, real));
     const isAgentPath =
       AGENT_SECRETS.test(real) || AGENT_ENTRIES.test(relative(await realpath(dataDir), real));

@@ -55,13 +55,13 @@ export class Configurator implements AsyncDisposable {
   #failures = 0;
   /** The configuration version that the engine rejected or crashed with. */
   #rejectedVersion: number | null = null;
-  /** Whether the options crashed the process. Options that were only rejected may work after a restart. */
+  /** Whether the configured options crashed the database. Options that it only rejected may work after a restart. */
   #isCrashLooping = false;
-  /** Aborted when a new process replaces the one that rejected the options. */
+  /** Aborted when a new database process replaces the one that rejected the configured options. */
   #replaced = new AbortController();
-  /** Process starts since the last successful `configure`. */
+  /** How often the database process has started since it was last configured successfully. */
   #starts = 0;
-  /** Set while the database is known to be as configured. `untilMs` is the deadline of `#shouldDefer`. */
+  /** Set while the database is known to be as configured. A switchover may defer reconciling until `untilMs`. */
   #configured: { untilMs: number | null } | null = null;
   #wakes = 0;
   /** The last term for which clients were disconnected so that they move to a new primary. */
@@ -101,7 +101,7 @@ export class Configurator implements AsyncDisposable {
   started(): void {
     this.#starts += 1;
     if (!this.#isCrashLooping && this.#rejectedVersion !== null) {
-      // The new process may accept the options that the previous one rejected.
+      // The new database process may accept the options that the previous one rejected.
       this.#rejectedVersion = null;
       this.error = null;
       this.#replaced.abort(new EngineUnreachable("it has started anew"));
@@ -196,7 +196,7 @@ export class Configurator implements AsyncDisposable {
       await localState.change({ generation: needed });
       return null;
     }
-    // Load the database first, so that data held only in memory is retained too.
+    // Load the database before reinitializing it, so that data held only in memory is retained too.
     if (reinitializer.pendingRequest === null) await engine.load(own);
     if (primary.node !== null && (await this.#deps.isPrimary(primary.node)))
       throw new Diverged("it has the data from before a backup was restored");

@@ -4,7 +4,7 @@ import { defineRpc } from "#agent/lib/rpc.ts";
 import type { Transport } from "#agent/ports/mesh-transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Timeout for a host's approval. A later one would come too late to extend the lease. */
+/** Timeout for a host's approval of a failsafe lease. A later one would come too late to extend the lease. */
 const RESPONSE_MS_MAX = 1000;
 
 /** Requests approval from `node` for its set's primary in `term` to accept writes without a quorum. */

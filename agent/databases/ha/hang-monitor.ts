@@ -5,7 +5,7 @@ import { EngineUnreachable, type Engine } from "#agent/databases/engines/engine-
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { Loop } from "#agent/lib/wakeable-loop.ts";
 
-/** Drivers also rely on the hang monitor's poll to record the replication position. */
+/** Interval between checks for a hung database. Drivers also rely on them to record the replication position. */
 const POLL_INTERVAL_MS = 1000;
 /** A database counts as hung after this long without a response or CPU use. */
 const HANG_TIMEOUT_MS = 20_000;
@@ -26,7 +26,7 @@ export class HangMonitor implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #workDir: string;
   readonly #loop: Loop;
-  /** When the process became idle, and its CPU time at that point. */
+  /** When the unresponsive database process became idle, and its CPU time at that point. */
   #idle: { readonly sinceMs: number; readonly ticks: number } | null = null;
   #uptimeS = 0;
   #hasDiverged = false;

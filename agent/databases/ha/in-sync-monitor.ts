@@ -15,7 +15,7 @@ import { appliedSetMembers } from "#shared/databases/ha/replica-set-members.ts";
 const POLL_INTERVAL_MS = 2000;
 const LAGGING_POLL_INTERVAL_MS = 1000;
 const CATCH_UP_POLL_INTERVAL_MS = 50;
-/** Poll interval while this database is not the primary. A registry change wakes the loop earlier. */
+/** The in-sync monitor's interval while this database is not the primary. A registry change wakes it earlier. */
 const IDLE_MS = 60_000;
 const SUBMIT_MS = 5000;
 /** The first rules level at which the registry records in-sync replicas. */
@@ -62,7 +62,7 @@ export class InSyncMonitor implements AsyncDisposable {
     return this.#loop[Symbol.asyncDispose]();
   }
 
-  /** All replicas reported to the registry in this term, including reports not yet applied locally. */
+  /** All replicas reported to the registry as in sync in this term, including reports not yet applied locally. */
   get reported(): ReadonlySet<string> {
     return this.#tracking?.reported ?? new Set();
   }

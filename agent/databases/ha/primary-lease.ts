@@ -15,7 +15,7 @@ interface Deps {
   readonly registry: Pick<Registry, "state">;
   readonly clock: Clock;
   readonly uptimeMs: () => number;
-  /** The replicas reported to the registry in this term. See `failsafeGrantorsOf`. */
+  /** The replicas reported to the registry as in sync in the primary's term. See `failsafeGrantorsOf`. */
   readonly reportedReplicas: () => Iterable<string>;
 }
 

@@ -21,7 +21,7 @@ import { raceTimeout } from "#agent/lib/timeouts.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
 const RETRY_MS = 200;
-/** How long a stopping agent waits for its final lease. */
+/** How long a stopping agent waits for its primary database's final write lease. */
 const LAST_LEASE_MS = 1500;
 /** How long a stopping agent waits for a replica to catch up for a switchover. */
 const CANDIDATE_WAIT_MS = 1000;
@@ -29,7 +29,7 @@ const CANDIDATE_WAIT_MS = 1000;
 const WRITE_ERROR_MS_MAX = 3000;
 /** Catch-up timeout of one promotion attempt; short, so that the attempt's lease stays fresh. */
 const PROMOTE_MS = 500;
-/** Loop interval while this database is not the primary. */
+/** Interval between checks of the primary role while this database does not have it. */
 const IDLE_MS = 60_000;
 
 interface Deps {
@@ -50,14 +50,14 @@ interface Deps {
   readonly findCandidate: (waitMs: number) => Promise<string | null>;
   /** Whether the stopping agent is about to start again, in which case the primary keeps its role. */
   readonly willRestart: () => Promise<boolean>;
-  /** Whether the process has used CPU since the last call or is waiting for the disk. */
+  /** Whether the database process has used CPU since the last call or is waiting for the disk. */
   readonly isActive: () => Promise<boolean>;
   readonly busyTimeoutMs: number;
   /** Whether the primary's process has definitely exited. */
   readonly hasEnded: () => Promise<boolean>;
   /** Resolves once an unresponsive database, with at most `leaseMs` of lease left, can accept no writes. */
   readonly fence: (leaseMs: number) => Promise<void>;
-  /** Called once the database accepts writes, which changes such as new logins require. */
+  /** Called once the promoted database accepts writes, so that changes such as new logins can be applied. */
   readonly onPromoted: () => void;
 }
 
@@ -71,7 +71,7 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
   readonly #record: PrimaryRoleRecord;
   readonly #unresponsiveness: UnresponsivenessTracker;
   #writeError: { readonly reason: string; readonly sinceMs: number } | null = null;
-  /** The last iteration's error, so that it is logged only once. */
+  /** The last error in reconciling the primary role, kept so that it is logged only once. */
   #failure: string | null = null;
 
   /** Why the primary does not accept writes. */
@@ -143,7 +143,7 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
       return now.type === "holds" && now.term === promoted?.term;
     };
     if (promoted === null || !isHeld()) return;
-    // Record the longer lease first, so that no failover starts before it expires.
+    // Record the longer lease for an agent restart first, so that no failover starts before it expires.
     await this.#record.serve(promoted, ENGINE_RESTART_GRACE_MS, cancellation);
     const untilMs = await leases.renew(null, ENGINE_RESTART_GRACE_MS);
     if (!cancellation.aborted && isHeld()) await engine.renewLease({ term: promoted.term, untilMs });
@@ -208,7 +208,7 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
       this.#attempt = null;
       if (!wasPromoted) await this.#recordPromotion(held);
       this.#record.announceWritable(held, signal);
-      // The long lease from the agent's previous run has expired.
+      // The long write lease that kept the primary writable across the agent's restart has expired.
       if (held.leaseMs !== null && uptimeMs() - this.#startedMs > held.leaseMs)
         await this.#record.serve(held, null, signal);
       return leaseManager.nextRenewalInMs(fromMs);
@@ -254,7 +254,7 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
     }
     this.error = `it does not take writes yet: ${reason}`;
     const isLate = uptimeMs() - attempt.sinceMs >= PROMOTION_MS_MAX;
-    // Keep retrying while the set has no data, because no other node could initialize it.
+    // Keep retrying the promotion while the replica set has no data, as no other node could initialize it.
     if (!isLate || !held.hasOthers || !held.hasBegun) return RETRY_MS;
     const position = await this.#fenceWrites();
     return this.#stepDown(held, this.#positionNeeded(held.replicaset, position), reason, signal);

@@ -8,7 +8,7 @@ export const PROMOTION_MS_MAX = 10_000;
 interface Deps {
   readonly uptimeMs: () => number;
   readonly hasEnded: () => Promise<boolean>;
-  /** Whether the process has used CPU since the last call or is waiting for the disk. */
+  /** Whether the primary's process has used CPU since the last call or is waiting for the disk. */
   readonly isActive: () => Promise<boolean>;
   readonly busyTimeoutMs: number;
 }

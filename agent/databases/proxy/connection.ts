@@ -47,7 +47,7 @@ export class ProxyConnection {
   #retry: NodeJS.Timeout | undefined;
   #isHeld = (): boolean => false;
 
-  /** @param onEnd Called once. `hadServer` is true if the client ever reached a database. */
+  /** @param onEnd Called once when the proxied connection ends, with whether the client ever reached a database. */
   constructor(client: Socket, upstream: Upstream | null, onEnd: (hadServer: boolean) => void) {
     this.#client = client;
     this.#onEnd = onEnd;
@@ -70,7 +70,7 @@ export class ProxyConnection {
     return this.#client.bytesWritten;
   }
 
-  /** Changes the upstream, or clears it with null. A client that is already relayed must reconnect. */
+  /** Changes the database that a proxy client is routed to (null: none). A client already relayed must reconnect. */
   setUpstream(upstream: Upstream | null): void {
     if (this.#isRelaying) {
       this.#server?.destroy();
@@ -110,13 +110,13 @@ export class ProxyConnection {
     server.once("connect", () => this.#logIn(server, upstream));
     server.once("close", () => {
       if (this.#server !== server) return;
-      // Keep the client connected while held responses remain to be delivered.
+      // Keep the client connected while responses held back for replication remain to be delivered.
       if (this.#isRelaying && !this.#isHeld()) closeAfterFlush(this.#client);
       else if (!this.#isRelaying) this.#retry = setTimeout(() => this.#connect(), RETRY_MS);
     });
   }
 
-  /** A refused login is retried like a refused connection. A TLS server refuses it until the client's handshake has arrived here. */
+  /** Logs in to Redis, retrying like a refused connection. TLS Redis refuses until the client's handshake is in. */
   #logIn(server: Socket, upstream: Upstream): void {
     const command = isTls(this.#early[0]) ? null : upstream.login;
     if (command === null) {
@@ -143,7 +143,7 @@ export class ProxyConnection {
     if (confirmer === null) relay(server, client);
     else {
       const held = new ReplyBuffer((command) => confirmer.mayWrite(command));
-      // Track each request before the database receives it.
+      // The proxy's reply buffer must see each client request before the database receives it.
       for (const bytes of early) held.onRequestData(bytes);
       client.on("data", (bytes: Buffer) => held.onRequestData(bytes));
       this.#isHeld = () => held.bytes > 0;

@@ -30,7 +30,7 @@ import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { CONTROL_SOCKET, LineSplitter } from "./control-socket.ts";
 
 const PROXY_SCRIPT = fileURLToPath(new URL("./forwarder-child.ts", import.meta.url));
-/** Routes depend on the level, the replica sets, their primaries and their hosts. */
+/** Registry topics that the proxy's routes depend on: rules level, replica sets, their primaries and hosts. */
 const TOPICS: readonly Topic[] = ["cluster", "configVersions", "masters", "members"];
 const MEMBERSHIP_DEBOUNCE_MS = 500;
 const RECONNECT_DELAY_MS = 50;
@@ -70,7 +70,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
   readonly #stack = new AsyncDisposableStack();
   readonly #stop = new AbortController();
   readonly #debouncer: Debouncer;
-  /** Null until the routes are first computed. */
+  /** The database proxy's configuration. Null until the routes are first computed. */
   #config: ProxyConfig | null = null;
   /** Sends the configuration to the proxy process. Null while disconnected. */
   #sendConfig: ((config: ProxyConfig) => void) | null = null;
@@ -102,7 +102,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     return { [Symbol.dispose]: () => void this.#listeners.delete(listener) };
   }
 
-  /** Leaves the routes from before the restart in place until this agent has caught up or failed to. */
+  /** The proxy keeps its routes from before an agent restart until the local registry has caught up or failed to. */
   start(): void {
     this.#lifecycleQueue = this.#begin();
   }
@@ -202,7 +202,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     }
   }
 
-  /** Resolves with null when the control connection closes, or with the error if connecting failed. */
+  /** Connects to the proxy's control socket. Resolves with null on close, or with the error if connecting failed. */
   #runControlSession(signal: AbortSignal): Promise<Error | null> {
     return new Promise((resolve) => {
       let failure: Error | null = null;

@@ -6,7 +6,7 @@ const PING_EVERY_MS = 10_000;
 
 export type RedisClient = Awaited<ReturnType<typeof redisClient>>;
 
-/** A client that is not connected yet, and never reconnects. */
+/** Creates a Redis client that is not connected yet, and never reconnects. */
 export async function redisClient({ host, port, login }: Server) {
   // Imported lazily, because most hosts never need the Redis library.
   const { createClient } = await import("redis");
@@ -20,7 +20,7 @@ export async function redisClient({ host, port, login }: Server) {
   });
 }
 
-/** Before 7.0, INFO takes one section at a time. */
+/** Reads a Redis server's state from INFO, which before Redis 7.0 takes one section at a time. */
 export async function readState(
   client: RedisClient,
   ...sections: readonly ("replication" | "persistence" | "stats")[]

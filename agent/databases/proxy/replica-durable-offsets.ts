@@ -12,7 +12,7 @@ interface Probe {
   readonly server: Server;
   client: RedisClient | null;
   durable: Durable | null;
-  /** When the next query may start; Infinity while one is running. */
+  /** When the next query of a replica's on-disk offset may start; Infinity while one is running. */
   nextMs: number;
 }
 
@@ -30,7 +30,7 @@ export class ReplicaProbes {
     for (const probe of former.values()) if (!this.#probes.includes(probe)) disconnect(probe);
   }
 
-  /** Whether every replica that WAIT can count is durable. */
+  /** Whether every replica that Redis's WAIT can count has a usable append-only file. */
   areAllDurable({ syncs, replicas }: ServerState): boolean {
     return replicas <= this.#probes.length && this.#probes.every(({ durable }) => durable?.syncs === syncs);
   }
@@ -56,7 +56,7 @@ export class ReplicaProbes {
     probe.nextMs = Infinity;
     const deadline = setTimeout(() => disconnect(probe), RESPONSE_MS_MAX);
     try {
-      // The running query rejects with the same error.
+      // Ignore the Redis client's error events: the running query rejects with the same error.
       const client = (probe.client ??= (await redisClient(probe.server)).on("error", () => {}));
       if (!client.isOpen) await client.connect();
       const replica = await readState(client, "replication", "persistence");
@@ -64,7 +64,7 @@ export class ReplicaProbes {
       probe.nextMs = 0;
       if (hasReached(probe, primary)) this.#wake();
     } catch {
-      // An unreachable replica does not count. Its own agent reports why.
+      // An unreachable replica does not count towards confirming a write. Its own agent reports why.
       disconnect(probe);
       probe.nextMs = performance.now() + RETRY_MS;
     }

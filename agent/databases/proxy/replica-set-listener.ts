@@ -13,18 +13,18 @@ import { ProxyConnection, type Upstream } from "./connection.ts";
 
 const RECONNECT_DELAY_MS = 200;
 const REPORT_FAILURE_AFTER_MS = 15_000;
-/** Key for errors about the primary. All other errors are keyed by listen address. */
+/** Key for a proxy port's errors about the primary. Its other errors are keyed by listen address. */
 const PRIMARY_ERROR_KEY = "master";
 const NO_IPV6_ERRORS = ["EAFNOSUPPORT", "EADDRNOTAVAIL"];
 
 interface Deps {
   /** Takes a connection slot and returns its release function, or null if the address is over its share. */
   readonly admit: (address: string) => (() => void) | null;
-  /** Called when the port's error status changes. */
+  /** Called when the proxy port's error status changes. */
   readonly onChange: () => void;
 }
 
-/** The port of one replica set on this host. */
+/** The proxy port of one replica set on this host. */
 export class ReplicaSetPort {
   readonly #deps: Deps;
   readonly #servers = new Map<string, Server>();
@@ -38,7 +38,7 @@ export class ReplicaSetPort {
   #failingSinceMs: number | null = null;
   #accepted = 0;
   #refused = 0;
-  /** Byte totals of closed connections. */
+  /** Total bytes sent and received by the proxy port's closed connections. */
   #sent = 0;
   #received = 0;
 
@@ -98,7 +98,7 @@ export class ReplicaSetPort {
       return;
     }
     this.#setUpstream(null);
-    // Skip the confirmer while there are no clients, so that a primary need not serve every host.
+    // Connect no write confirmer while the proxy port has no clients, so a primary need not serve every host.
     if (this.#connections.size === 0) {
       this.#failingSinceMs = null;
       this.#setError(PRIMARY_ERROR_KEY, null);
@@ -114,7 +114,7 @@ export class ReplicaSetPort {
       onLost: (reason) => {
         this.#setUpstream(null);
         this.#failingSinceMs ??= performance.now();
-        // Shorter outages are not reported, since a failover is probably in progress.
+        // Brief failures to reach the primary are not reported, since a failover is probably in progress.
         if (performance.now() - this.#failingSinceMs > REPORT_FAILURE_AFTER_MS)
           this.#setError(
             PRIMARY_ERROR_KEY,

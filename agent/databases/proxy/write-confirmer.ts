@@ -8,7 +8,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { readState, redisClient, type RedisClient } from "./redis-client.ts";
 import { ReplicaProbes } from "./replica-durable-offsets.ts";
 
-/** Maximum time that the response to a write is held back. */
+/** Maximum time that the proxy holds back the response to a write while it waits for replicas. */
 const CONFIRM_MS_MAX = 5000;
 /** Timeout of a single wait for replicas. Writes that arrive meanwhile join the next wait. */
 const WAIT_MS = 500;
@@ -24,9 +24,9 @@ interface Write {
 }
 
 interface ConfirmerCallbacks {
-  /** Called when clients can be admitted. `user` is null if the application's own user may write. */
+  /** Called when the proxy can admit clients, with its port's login; null if the application's user may write. */
   readonly onReady: (user: PortLogin | null) => void;
-  /** Called once, when the database goes away or is replaced. */
+  /** Called once, when the Redis primary goes away or is replaced. */
   readonly onLost: (reason: string) => void;
 }
 
@@ -65,13 +65,13 @@ export class WriteConfirmer {
     return this.#mayWrite(command);
   }
 
-  /** Replicas may be added and removed while clients stay connected. */
+  /** Sets the replicas that are checked for having writes on disk. They may change while clients stay connected. */
   setPeers(peers: Route["peers"]): void {
     this.#checksDisks = peers !== undefined;
     this.#probes.use(peers ?? []);
   }
 
-  /** Opens `gate` once enough replicas have all of the primary's writes so far, or marks it lost. */
+  /** Releases held responses once enough replicas have all of the primary's writes so far, or marks them lost. */
   confirm(gate: ConfirmationGate, done: () => void): void {
     this.#waiting.push({ gate, done, untilMs: performance.now() + CONFIRM_MS_MAX });
     if (this.#isClosed) this.#settle("lost", () => true);
@@ -100,7 +100,7 @@ export class WriteConfirmer {
     if (!this.#isClosed) this.#callbacks.onReady(user);
   }
 
-  /** Confirms pending writes in batches. One check covers all writes that preceded it. */
+  /** Confirms the replication of pending writes in batches. One check covers all writes that preceded it. */
   async #confirmPending(): Promise<void> {
     this.#isConfirming = true;
     try {

@@ -37,7 +37,7 @@ export async function runReinitializeTask(
   return { copy: copy?.path ?? null };
 }
 
-/** Resolves with null on success, or with the reason why the database must keep its data. */
+/** Requests a replica's reinitialization. Resolves with null on success, or with why it must keep its data. */
 async function requestReinitialize(
   spec: Omit<ReinitializeRequest, "resolve">,
   signal: AbortSignal,

@@ -35,7 +35,7 @@ interface Parts {
   readonly kind: EngineKind;
   readonly registry: Pick<Registry, "state" | "submit" | "readBarrier">;
   readonly clock: Clock;
-  /** Reads backups from the host named by the task's `from`. */
+  /** Reads backups from the source host that the restore task names. */
   readonly source: BackupSource;
   readonly encryptionKeyFile: string | undefined;
   readonly configurator: Pick<Configurator, "error">;
@@ -109,7 +109,7 @@ async function stageBackup(
   const { dump, whyNotReplaceable = dump?.obstacle ?? null } = await data();
   if (whyNotReplaceable !== null) throw new Error(whyNotReplaceable);
   const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(encryptionKeyFile) : null;
-  // Free the space used by an earlier attempt first.
+  // First free the disk space used by an earlier restore attempt.
   await reinitializer.staged.remove();
   await reinitializer.requireSpaceFor(backup.bytes * (keys === null ? 1 : 2));
   const directory = await reinitializer.staged.begin();

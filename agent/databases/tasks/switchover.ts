@@ -79,7 +79,7 @@ export async function switchOver(
   return { host: nameOf(writer) };
 }
 
-/** Returns the best eligible replica in `to`. If there is none, rejects with the reason for each. */
+/** Returns the best eligible replica among a switchover's targets. If none, rejects with the reason for each. */
 async function findCandidate(
   { replicaset, node, to }: SwitchoverParams,
   signal: AbortSignal,

@@ -24,7 +24,7 @@ export class Probe<T> {
       readonly name: string;
       readonly fallback: T;
       readonly read: () => Promise<T>;
-      /** Called when a read finishes after its deadline. */
+      /** Called when an inventory probe's read finishes after its deadline. */
       readonly onLate?: () => void;
     },
   ) {
@@ -39,12 +39,12 @@ export class Probe<T> {
     return this.#value;
   }
 
-  /** Whether the last read failed or is overdue, so that `value` is outdated. */
+  /** Whether the inventory probe's last read failed or is overdue, so that its cached value is outdated. */
   get stale(): boolean {
     return this.#stale;
   }
 
-  /** Whether a read is in flight; stays true forever if it hangs. */
+  /** Whether the inventory probe has a read in flight; stays true forever if it hangs. */
   get running(): boolean {
     return this.#current !== null;
   }

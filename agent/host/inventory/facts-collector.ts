@@ -24,9 +24,9 @@ const FIRST_FACTS_MS = 250;
 const LIVE_PERIOD_MS = 10_000;
 const STATIC_PERIOD_MS = 60_000;
 const PROBE_DEADLINE_MS = 5000;
-/** Delays the slow probe so that the rest of the agent can start first. */
+/** Delay before the slow hardware facts are read, so that the rest of the agent can start first. */
 const SLOW_PROBE_DELAY_MS = 1000;
-/** Timeout for the slow-facts child process, which takes many times longer on a busy machine. */
+/** Timeout for the child process that reads hardware facts, which takes many times longer on a busy machine. */
 const SLOW_PROBE_TIMEOUT_MS = 30_000;
 
 interface Deps {
@@ -58,7 +58,7 @@ export class HostInventory implements Inventory {
   readonly #network: Probe<Network>;
   readonly #time: Probe<LiveFacts["clock"]>;
   readonly #slow: Probe<SlowFacts>;
-  /** Resolves once the slow-facts process may compete with the starting agent for CPU. */
+  /** Resolves once the child process that reads hardware facts may compete with the starting agent for CPU. */
   readonly #slowProbeAllowed = Promise.withResolvers<void>();
   readonly #storage: StorageProbe;
   readonly #listeners = new Set<(facts: HostFacts) => void>();
@@ -114,7 +114,7 @@ export class HostInventory implements Inventory {
       else retryTimer[Symbol.dispose]();
     });
     this.#running.use(retryTimer);
-    // The clock probe rate-limits its own expensive queries.
+    // The time synchronization probe rate-limits its own expensive queries.
     this.#running.use(schedule(this.#livePeriodMs, [...this.#liveProbes, this.#time]));
   }
 
@@ -150,7 +150,7 @@ export class HostInventory implements Inventory {
   }
 
   async #remeasureStorage(): Promise<void> {
-    await this.#storage.run(this.#deadlineMs); // May join an in-flight measurement of the old paths.
+    await this.#storage.run(this.#deadlineMs); // May join a running measurement of the old storage paths.
     await this.#storage.run(this.#deadlineMs);
     this.#assemble();
   }

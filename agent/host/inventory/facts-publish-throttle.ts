@@ -23,7 +23,7 @@ const REPUBLISH_INTERVAL_MS = 3_600_000;
  */
 export class FactsChangeFilter {
   #published: { readonly facts: HostFacts; readonly atMs: number } | null = null;
-  /** When the facts began to differ from the published ones; null while they match. */
+  /** When this host's facts began to differ from the published ones; null while they match. */
   #differSinceMs: number | null = null;
 
   /** Returns whether to publish these facts now, and if so marks them published. `atMs` is monotonic time. */
@@ -45,7 +45,7 @@ export class FactsChangeFilter {
  */
 export function publishDelayMs(published: HostFacts, now: HostFacts): number {
   if (steadyPart(published) !== steadyPart(now)) return 0;
-  // Publish immediately when a stale probe recovers; a newly stale probe has no new data yet.
+  // Publish host facts at once when a stale probe recovers; a newly stale probe has no new data yet.
   if (published.stale.some((name) => !now.stale.includes(name))) return 0;
   const free = freeOf(now);
   const changes = freeOf(published).map((before, i) => classifyChange(before, free[i] ?? 0));

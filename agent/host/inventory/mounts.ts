@@ -16,7 +16,7 @@ export interface Mount {
 export function parseMountInfo(text: string): readonly Mount[] {
   const mounts: Mount[] = [];
   for (const line of text.split("\n")) {
-    // A variable number of optional fields precedes the " - " separator.
+    // In a mountinfo line, a variable number of optional fields precedes the " - " separator.
     const [left, right] = line.split(" - ", 2).map((half) => half.split(" "));
     const [device, root, mountPoint] = [left?.[2], left?.[3], left?.[4]];
     const [filesystem, source] = [right?.[0], right?.[1]];

@@ -21,9 +21,9 @@ export interface Machine {
   exists(path: string): Promise<boolean>;
   /** Returns the wall-clock time since a file was last modified; null if it is missing. */
   ageMs(path: string): Promise<number | null>;
-  /** May never resolve: a dead network mount blocks the call in the kernel. */
+  /** Returns a filesystem's size and free space. May never resolve: a dead network mount blocks in the kernel. */
   space(path: string): Promise<FilesystemSpace>;
-  /** May hang forever on a dead network mount. Rejects if the path does not exist. */
+  /** Resolves a path's symlinks. May hang forever on a dead network mount. Rejects if the path does not exist. */
   realPath(path: string): Promise<string>;
   /** Returns a command's output; null if the command is missing, fails or times out. */
   run(file: string, args: readonly string[], deadlineMs: number): Promise<string | null>;
@@ -42,7 +42,7 @@ function isInMemory(path: string): boolean {
   return /^\/(proc|run|sys)\//.test(path) && !path.endsWith("/speed");
 }
 
-/** The machine itself, or a recorded file tree below `root`. */
+/** Gives inventory probes access to the real Linux host, or to a recorded file tree below `root`. */
 export class LinuxMachine implements Machine {
   readonly #root: string;
 
@@ -56,7 +56,7 @@ export class LinuxMachine implements Machine {
       const text = isInMemory(path) ? readFileSync(file, "utf8") : await readFile(file, "utf8");
       return text.replace(/\n$/, "");
     } catch {
-      return null; // Absent on this kernel, forbidden, or a device that has no such value (EINVAL).
+      return null; // The file is absent on this kernel or forbidden, or its device has no such value (EINVAL).
     }
   }
 

@@ -3,20 +3,20 @@
  * service (`NOTIFY_SOCKET`), or apply only to its process (`NODE_OPTIONS`).
  */
 const VARIABLES = {
-  /** Third-party programs: databases, instances, balancers, checks and hooks. */
+  /** Environment of third-party programs: databases, instances, balancers, checks and hooks. */
   hosted: { passedOn: ["PATH", "LANG", "LC_ALL", "TZ"], set: {} },
-  /** Tools whose output the agent parses, which must be in English. */
+  /** Environment of system tools. The agent parses their output, so it must be in English. */
   tool: { passedOn: ["PATH"], set: { LC_ALL: "C" } },
 } as const;
 
 export const OUTPUT_BYTES_MAX = {
   /** Log size at which a long-running program's output is rotated. One rotated file is kept. */
   hosted: 16 * 1024 * 1024,
-  /** The tail of the output that is read to explain an exit. */
+  /** How many bytes at the end of a program's output are read to explain its exit. */
   lastWords: 4096,
-  /** The start of a check's or hook's output. The rest is discarded. */
+  /** How many bytes at the start of a check's or hook's output are kept. The rest is discarded. */
   check: 4096,
-  /** A tool that prints more than this fails. */
+  /** Output limit of a system tool, in bytes. A tool that prints more fails. */
   tool: 1024 * 1024,
 } as const;
 

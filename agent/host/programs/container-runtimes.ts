@@ -4,7 +4,7 @@ import type { Container } from "#agent/ports/privileged.ts";
 import { CONTAINERS_OPT_IN_FILE, CONTAINER_INIT, RUNTIMES } from "#agent/privileged/container-config.ts";
 import { hasProgram } from "./find-program.ts";
 
-/** Required programs, keyed by package name. */
+/** Programs required to run containers, keyed by package name. */
 const REQUIRED_PROGRAMS = { catatonit: CONTAINER_INIT, fakeroot: "fakeroot", e2fsprogs: "/sbin/mke2fs" };
 
 /** Returns the installed container runtimes. Rejects with setup instructions if a prerequisite is missing. */

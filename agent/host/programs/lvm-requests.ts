@@ -7,7 +7,7 @@ import { runTool, toolErrorMessage } from "./run-tool.ts";
 const SEARCH_PATH = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 const REQUEST_TIMEOUT_MS = 60_000;
 
-/** Executes a volume request and returns the output of volume.sh. */
+/** Executes an LVM volume request and returns the output of volume.sh. */
 export type VolumeRequester = (request: VolumeRequest) => Promise<string>;
 
 /** @param privileged The root helper, or null to run requests in this process, which must then be root. */

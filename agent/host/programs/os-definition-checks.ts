@@ -5,7 +5,7 @@ import {
 } from "#agent/privileged/os-definitions.ts";
 import { hasProgram } from "./find-program.ts";
 
-/** Required programs, keyed by package name. */
+/** Programs required to run Ganeti OS definitions, keyed by package name. */
 const REQUIRED_PROGRAMS = { "util-linux": "setpriv", mount: "/sbin/losetup" };
 
 /**
@@ -31,7 +31,7 @@ export async function requireRunnableDefinition(
     if (hasRootHelper) requireAllowedDefinition(directory);
     requireRootOwnedTree(directory);
   } catch (error) {
-    // Ignore EACCES: the root helper repeats the check with full read access.
+    // Ignore EACCES: the root helper checks the OS definition again with full read access.
     if ((error as NodeJS.ErrnoException).code !== "EACCES") throw error;
   }
 }

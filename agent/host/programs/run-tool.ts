@@ -6,7 +6,7 @@ import { OUTPUT_BYTES_MAX, childEnvironment } from "./child-environment.ts";
 const run = promisify(execFile);
 
 interface Options extends Pick<ExecFileOptions, "cwd" | "killSignal" | "signal" | "timeout"> {
-  /** Additional environment variables. */
+  /** Additional environment variables for the system tool. */
   readonly env?: Readonly<Record<string, string>>;
 }
 

@@ -10,7 +10,7 @@ export const LEASE_TICK_MS = 500;
  * block later renewals.
  */
 const COALESCE_MS = 50;
-/** Tolerance for waking before a tick, since system uptime has a resolution of 10 ms. */
+/** Tolerance for waking before a lease renewal is due, since system uptime has a resolution of 10 ms. */
 const EARLY_MS = 20;
 
 interface Deps {
@@ -20,7 +20,7 @@ interface Deps {
 
 interface Barrier {
   readonly fromMs: number;
-  /** The state that the barrier applies to. It proves nothing about a state installed from a snapshot. */
+  /** The registry state that a read barrier applies to. It proves nothing about one installed from a snapshot. */
   readonly state: WeakRef<Readonly<RegistryState>>;
   readonly completed: Promise<unknown>;
 }
@@ -67,7 +67,7 @@ export class LeaseManager {
     const completed = registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS });
     const barrier = { fromMs, state, completed };
     this.#last = barrier;
-    // Do not reuse a failed barrier.
+    // Later lease renewals must not reuse a failed read barrier.
     completed.catch(() => {
       if (this.#last === barrier) this.#last = null;
     });

@@ -12,7 +12,7 @@ export interface Socket {
 
 /** A listening TCP socket on this host. */
 export interface Listener extends Socket {
-  /** An IPv4 address, or an IPv6 address in brackets. */
+  /** The address that the socket listens on: IPv4, or IPv6 in brackets. */
   readonly address: string;
   readonly uid: number;
 }
@@ -97,7 +97,7 @@ async function listenersIn(path: string, port: number): Promise<readonly Listene
   return found;
 }
 
-/** Decodes an address written as 32-bit hex words in host byte order. */
+/** Decodes an IP address from `/proc/net/tcp`, written as 32-bit hex words in host byte order. */
 function parseHexAddress(hex: string): string {
   const words = Array.from({ length: hex.length / 8 }, (_, at) =>
     Buffer.from(hex.slice(8 * at, 8 * at + 8), "hex"),

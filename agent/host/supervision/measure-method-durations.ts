@@ -1,7 +1,7 @@
 import type { Clock } from "#agent/ports/clock.ts";
 
 export interface TimedCall {
-  /** The method's name. */
+  /** The name of the method whose call was timed. */
   readonly call: string;
   readonly args: readonly unknown[];
   readonly seconds: number;

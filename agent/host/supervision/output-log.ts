@@ -40,6 +40,6 @@ export async function rotateOutput(directory: string, bytesMax: number = BYTES_M
     await using copy = await rotated.open("create");
     await copy.writeFile(buffer.subarray(0, bytesRead));
   } finally {
-    await file.truncate(); // Truncate even if the copy failed: the disk may be full.
+    await file.truncate(); // Truncate the log even if copying it failed: the disk may be full.
   }
 }

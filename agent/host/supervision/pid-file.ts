@@ -13,7 +13,7 @@ const Stored = Type.Object({
   startTicks: Type.String(),
   bootId: Type.String(),
   unit: Type.Optional(Type.String()),
-  /** The directory's inode, so that a copied directory does not claim the original's process. */
+  /** The inode of the pid file's directory, so that a copied directory does not claim the original's process. */
   inode: Type.Integer(),
   /** The supervising agent's pid and start time. Not written before 0.3.0. */
   agent: Type.Optional(Type.Object({ pid: Type.Integer(), startTicks: Type.String() })),
@@ -43,7 +43,7 @@ export async function readOwnPidFile(directory: string): Promise<ProcessIdentity
 async function read(directory: string) {
   try {
     await using file = await WorkloadPath.entry(pathIn(directory)).open();
-    // Check the file's owner, since an isolated program can also write to its directory.
+    // Check the pid file's owner, since an isolated program can also write to its directory.
     if (!isOwn((await file.stat()).uid)) return null;
     const { inode, agent, ...identity } = Value.Parse(Stored, JSON.parse(await file.readFile("utf8")));
     return inode === statSync(directory).ino ? { identity, agent } : null;

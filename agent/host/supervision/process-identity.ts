@@ -16,7 +16,7 @@ export function startTicksIn(stat: string): string | null {
   return state === "Z" || state === "X" ? null : (fields[18] ?? null);
 }
 
-/** Null when there is no such process. */
+/** Returns the unique identity of the process with this pid, or null if there is no such process. */
 export function identify(pid: number): ProcessIdentity | null {
   try {
     const startTicks = startTicksIn(readFileSync(`/proc/${pid}/stat`, "utf8"));

@@ -11,7 +11,7 @@ import { errorCode } from "#shared/lib/system-error-code.ts";
 /** Where the root helper listens, when it is installed: see agent/privileged/main.ts. */
 const SOCKET = "/run/muster-privileged.sock";
 const RESPONSE_MS_MAX = 60_000;
-/** Per-queue limits. Each running request is a process and counts against the socket's `MaxConnections=`. */
+/** Limits per root helper queue. A running request is a process, counted in the socket's `MaxConnections=`. */
 const RUNNING_MAX = 8;
 const WAITING_MAX = 2048;
 const WAIT_MS_MAX = 600_000;
@@ -26,7 +26,7 @@ export type Privileged = (request: PrivilegedRequest) => Promise<PrivilegedRespo
 /** Shared root helper client. Retained if the socket disappears, so nothing falls back to the agent's user. */
 let client: Privileged | null = null;
 
-/** Null where there is no root helper: programs then run as the agent's own user. */
+/** Returns the root helper's client, or null if there is no helper: programs then run as the agent's own user. */
 export async function findPrivileged(): Promise<Privileged | null> {
   const isAvailable = await access(SOCKET, constants.W_OK).then(
     () => process.getuid?.() !== 0,
@@ -55,8 +55,8 @@ export function privilegedClient(socket: string): Privileged {
 }
 
 /**
- * Signals fence workloads and starts race a lease, so each has its own queue. Instances also have one, so that
- * databases do not wait behind hundreds of them.
+ * Picks a root helper request's queue. Signals fence workloads and starts race a lease, so each has its own. Instances
+ * also have one, so that databases do not wait behind hundreds of them.
  */
 function queueOf(request: PrivilegedRequest): "signals" | "starts" | "storage" | "instances" | "others" {
   if (request.do === "signal") return "signals";
@@ -65,7 +65,7 @@ function queueOf(request: PrivilegedRequest): "signals" | "starts" | "storage" |
   return request.unit.startsWith("instance-") ? "instances" : "others";
 }
 
-/** Sends a request without queuing. The caller reads the reply, which is streamed for an installation. */
+/** Sends a root helper request without queuing. The caller reads the reply, streamed for an OS installation. */
 export function sendPrivileged(request: InstallOsRequest | PrivilegedRequest, socket = SOCKET): Socket {
   const connection = connect(socket);
   connection.write(`${JSON.stringify(request)}\n`);

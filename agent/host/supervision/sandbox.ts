@@ -8,7 +8,7 @@ import { runTool } from "#agent/host/programs/run-tool.ts";
 import { identify, isAlive } from "./process-identity.ts";
 import { findPrivileged, type Privileged } from "./root-helper-client.ts";
 
-// A database's files can hold code that its engine runs while loading them. Every program that reads such files runs here.
+// Every program that reads a database's files is sandboxed: they can hold code that the engine runs on load.
 
 const RUN_S_MAX = 7200;
 const POLL_MS = 50;
@@ -25,7 +25,7 @@ export interface SandboxOptions {
 
 interface Result {
   readonly succeeded: boolean;
-  /** Standard output and standard error. */
+  /** The sandboxed program's standard output and standard error. */
   readonly output: string;
 }
 
@@ -61,14 +61,14 @@ async function runAsUnit(
   command: readonly string[],
   { cwd, signal }: SandboxOptions,
 ): Promise<Result> {
-  // The unit is named after the directory, so the next attempt finds one that a killed agent left running.
+  // The sandbox's unit is named after its directory, so a retry finds one that a killed agent left running.
   const unit = `sandbox-${createHash("sha256").update(cwd).digest("hex").slice(0, 16)}`;
   const directories = [{ path: cwd }];
   const stop = async (): Promise<void> => {
     const deadline = AbortSignal.timeout(STOP_MS_MAX);
     while ((await privileged({ do: "take", unit, folders: directories, forget: true })).pid !== undefined) {
       if (deadline.aborted) throw new Error(`the unit muster-${unit} does not stop`);
-      // The signal fails if the unit has just ended.
+      // Killing the sandbox fails if its systemd unit has just ended.
       await privileged({ do: "signal", unit, signal: "SIGKILL" }).catch(() => {});
     }
   };
@@ -85,7 +85,7 @@ async function runAsUnit(
       variables: childEnvironment("tool"),
     });
     const identity = identify(pid);
-    // systemd enforces the deadline.
+    // systemd enforces the sandboxed program's time limit.
     if (identity !== null) while (isAlive(identity)) await sleep(POLL_MS, undefined, { signal });
   } finally {
     await stop();

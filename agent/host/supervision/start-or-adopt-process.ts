@@ -15,15 +15,15 @@ import type { Privileged } from "./root-helper-client.ts";
 export interface Command {
   /** Program and arguments, run without a shell. The program must stay in the foreground. */
   readonly command: readonly [string, ...string[]];
-  /** Working directory, created if missing. */
+  /** The supervised program's working directory, created if missing. */
   readonly workDir: string;
-  /** Called before each start. Returns extra arguments. */
+  /** Called before each start of the supervised program. Returns extra command-line arguments. */
   readonly prepare?: () => Promise<readonly string[]>;
   /** Runs the program as this systemd unit, confined to these directories, if the host supports isolation. */
   readonly isolated?: Pick<StartUnitRequest, "unit" | "folders" | "lowPorts">;
   /** Reason to run as the agent's user even though isolation is configured. */
   readonly exempt?: string;
-  /** Enables a fallback for a program that may not work in a systemd unit. */
+  /** Enables falling back to the agent's user for a program that may not work isolated in a systemd unit. */
   readonly trial?: IsolationTrial;
 }
 
@@ -31,19 +31,19 @@ export interface RunningProcess {
   readonly pid: number;
   /** Whether the process runs in its own systemd unit. */
   readonly isIsolated: boolean;
-  /** Resolves with a human-readable exit reason. */
+  /** Resolves when the process exits, with a human-readable reason. */
   readonly ended: Promise<string>;
 }
 
 interface Deps {
   readonly clock: Clock;
-  /** If null, every program runs as the agent's user. */
+  /** The root helper's client. If null, every program runs as the agent's user. */
   readonly privileged: Privileged | null;
 }
 
 /** Poll interval for a process that is not the agent's child, since its exit raises no event. */
 const POLL_INTERVAL_MS = 250;
-/** The root helper sets this bit on a directory while a unit has its files. */
+/** The sticky bit, which the root helper sets on a directory while a systemd unit has its files. */
 const STICKY = 0o1000;
 
 /** Adopts the process that an earlier agent started; null if it has exited. `ended` rejects on abort. */
@@ -55,7 +55,7 @@ export async function adopt(
   const identity = await readOwnPidFile(directory);
   if (identity === null || !isAlive(identity)) return null;
   try {
-    writePidFile(directory, identity); // Claim the process for this agent.
+    writePidFile(directory, identity); // Record this agent as the adopted process's supervisor.
   } catch {
     // On a full disk the pid file keeps naming the previous agent, which is gone.
   }

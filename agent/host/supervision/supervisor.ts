@@ -13,7 +13,7 @@ import type { Privileged } from "./root-helper-client.ts";
 interface SupervisorDeps {
   readonly clock: Clock;
   readonly log: Log;
-  /** If omitted, every program runs as the agent's user. */
+  /** The root helper's client. If omitted, every program runs as the agent's user. */
   readonly privileged?: Privileged | null;
 }
 
@@ -230,7 +230,7 @@ class SupervisedProcess implements AsyncDisposable {
   }
 }
 
-/** Resolves when `signal` aborts. `over` cancels the wait. */
+/** Resolves when `signal` aborts. A second abort signal, `over`, cancels the wait. */
 async function aborted(signal: AbortSignal, over: AbortSignal): Promise<string> {
   if (!signal.aborted) await once(signal, "abort", { signal: over });
   return "left";

@@ -26,7 +26,7 @@ interface TrialOptions {
   /** A file out of the program's reach, which records that it has run isolated. */
   readonly marker: string;
   readonly endpoint: NetConnectOpts;
-  /** What would go wrong in a unit although the program starts; null if nothing is known. */
+  /** What would go wrong for a program isolated in a systemd unit although it starts; null if nothing is known. */
   readonly obstacle: () => Promise<string | null>;
 }
 

@@ -3,7 +3,7 @@ import type { Log } from "#agent/ports/log.ts";
 import { runTool } from "#agent/host/programs/run-tool.ts";
 
 export interface NotifySettings {
-  /** Path of a unix datagram socket, or `@name` for an abstract one. */
+  /** systemd's notification socket: the path of a Unix datagram socket, or `@name` for an abstract one. */
   readonly socket: string;
   /** systemd kills the service after this long without a keep-alive. Null if the watchdog is disabled. */
   readonly watchdogMs: number | null;

@@ -14,7 +14,7 @@ import { backoffMs } from "#shared/lib/backoff.ts";
 import { Haproxy } from "./haproxy.ts";
 
 const RECONCILE_INTERVAL_MS = 10_000;
-/** Initial retry delay after a failure; doubles up to `RECONCILE_INTERVAL_MS`. */
+/** Initial retry delay after a failure to reconcile a load balancer; doubles up to `RECONCILE_INTERVAL_MS`. */
 const RETRY_MS = 50;
 /** Consecutive failures before a warning is logged. A few are normal while HAProxy starts. */
 const FAILURES_BEFORE_WARNING = 5;
@@ -32,7 +32,7 @@ export interface BalancerDeps {
 type Deps = BalancerDeps & { readonly onGone: () => void };
 
 export interface BalancerOptions {
-  /** Contains one subdirectory per elastic cluster. */
+  /** The load balancers' directory, with one subdirectory per elastic cluster. */
   readonly directory: string;
   readonly listen: string;
 }

@@ -12,7 +12,7 @@ const CLEANUP_TIMEOUT_MS = 60_000;
 /** Matches the JSON result that definition.sh prints as its last line. */
 const RESPONSE_LINE = /^\{"(?:error|ended)":/;
 
-/** Streams of the running scripts. Closing `input` stops them. */
+/** Streams of the running OS install scripts. Closing `input` stops the scripts. */
 interface ScriptStreams {
   readonly input: Writable;
   readonly output: Readable;
@@ -41,7 +41,7 @@ export async function runScripts(
     input.end();
     timers.push(setTimeout(giveUp, CLEANUP_TIMEOUT_MS));
   };
-  input.on("error", () => undefined); // The scripts have already exited.
+  input.on("error", () => undefined); // The OS install scripts have already exited.
   signal.addEventListener("abort", stop, { once: true });
   let [response, last] = ["", ""];
   try {
@@ -74,7 +74,7 @@ function runDirectly(request: InstallOsRequest): ScriptStreams {
   const [program, ...args] = command;
   const child = spawn(program, args, {
     cwd: "/",
-    detached: true, // The script must finish its cleanup even if the agent dies.
+    detached: true, // The OS install script must finish its cleanup even if the agent dies.
     stdio: ["pipe", "pipe", "ignore"],
     env: variables,
   });

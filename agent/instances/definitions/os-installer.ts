@@ -44,10 +44,10 @@ interface Options {
 }
 
 interface Attempt {
-  /** The installation inputs as JSON, used to detect changes. */
+  /** The OS installation's inputs as JSON, used to detect changes. */
   readonly spec: string;
   readonly canceled: AbortController;
-  /** The latest output lines not yet sent to a job's log. */
+  /** The OS install scripts' latest output lines not yet sent to a job's log. */
   readonly lines: string[];
   failed?: { readonly error: Error; readonly untilMs: number };
 }
@@ -145,7 +145,7 @@ export class OsInstaller {
     }
   }
 
-  /** Builds an install request without disks, which only verifies the parameters. */
+  /** Builds an OS install request without disks, which only verifies the OS definition's parameters. */
   #verifyRequestFor(system: string, given: Instance["params"]): InstallOsRequest {
     const found = this.#options.variants.get(system);
     if (found === undefined) throw new Error("its host does not offer that");
@@ -161,7 +161,7 @@ export class OsInstaller {
     const { state } = registry;
     const cards = instance.nics.map((nic) => resolveNic(state, state.members.get(self) ?? null, nic));
     const all = osScriptVariables(instance, { host: nameOf(state, self), cards });
-    // Omit free-text variables that the root helper would reject, except the name, which scripts require.
+    // Omit free-text variables that the root helper would reject, except INSTANCE_NAME, which OS scripts require.
     return Object.fromEntries(
       Object.entries(all).filter(
         ([name, value]) => name === "INSTANCE_NAME" || isAllowedScriptVariable(name, value),

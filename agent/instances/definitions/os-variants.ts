@@ -11,14 +11,14 @@ import { INSTANCE_FIELDS } from "#shared/registry/records/instance.ts";
 
 export interface OsVariant extends DefinitionSetting {
   readonly variant: string;
-  /** If false, VMs already installed with this variant still start, but no new ones are placed on this host. */
+  /** Whether this host accepts new VMs with this OS variant. Those already installed start either way. */
   readonly isRunnable: boolean;
 }
 
 export interface Systems {
   /** The configured systems, with each OS definition replaced by one entry per variant. */
   readonly systems: readonly SystemSetting[];
-  /** Keyed by system name. */
+  /** The variants of OS definitions, keyed by system name. */
   readonly variants: ReadonlyMap<string, OsVariant>;
 }
 
@@ -42,7 +42,7 @@ export async function expandOsVariants(
       },
     );
     for (const { name, variant } of systemsOfDefinition(setting.name, variantsIn(definition.directory))) {
-      // Skip a variant that already has its own entry.
+      // Skip an OS variant that already has its own entry among the systems.
       if (variants.has(name) || settings.some((one) => one !== setting && one.name === name)) continue;
       if (!isValidSystemName(name)) warn(`no system can be called ${name}`);
       else if (systems.length >= SYSTEMS_PER_HOST_MAX) warn(`with ${name} there would be too many systems`);
@@ -61,6 +61,6 @@ function variantsIn(directory: string): readonly string[] {
   try {
     return readDefinition(directory).variants;
   } catch {
-    return []; // An unreadable definition is not runnable either, and that reason is already logged.
+    return []; // An unreadable OS definition is not runnable either, and that reason is already logged.
   }
 }

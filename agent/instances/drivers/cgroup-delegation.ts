@@ -22,7 +22,7 @@ export async function delegateControllers(directory: string, controllers: string
     const pids = (await readFile(join(directory, "cgroup.procs"), "utf8"))
       .split("\n")
       .filter((pid) => pid !== "");
-    // A process that cannot be moved has usually exited. Otherwise `enable` fails below.
+    // A process that cannot be moved to the leaf cgroup has usually exited. If not, enabling controllers fails.
     for (const pid of pids) await writeFile(join(leaf, "cgroup.procs"), pid).catch(() => undefined);
     await enable();
   }

@@ -26,7 +26,7 @@ export class ControlGroups {
     this.#directories = directories;
   }
 
-  /** Returns null if the agent is not permitted to create cgroups. */
+  /** Sets up the parent cgroups for instances. Returns null if the agent is not permitted to create cgroups. */
   static async open(location: Partial<CgroupLocation> = {}): Promise<ControlGroups | null> {
     const { mount = "/sys/fs/cgroup", own = await readFile("/proc/self/cgroup", "utf8").catch(() => "") } =
       location;
@@ -120,7 +120,7 @@ export async function cgroupPids([directory]: readonly string[]): Promise<readon
   return text.match(/\d+/g)?.map(Number) ?? [];
 }
 
-/** Returns null if none of the cgroups tracks CPU time. */
+/** Returns the CPU seconds used by these cgroups, or null if none of them tracks CPU time. */
 export async function cgroupCpuSeconds(directories: readonly string[]): Promise<number | null> {
   for (const directory of directories) {
     const [, us] =

@@ -22,7 +22,7 @@ export interface InstancePaths {
 /** An instance's desired configuration, from the registry. */
 export interface DesiredInstance
   extends Limits, Pick<Instance, "uuid" | "name" | "system" | "nics" | "params" | "installed" | "hvparams"> {
-  /** Log index of the command that requested this run; see `Instance`. */
+  /** Log index of the registry command that requested this run of the instance; see `Instance`. */
   readonly run: number;
   /** The instance's `nics`, resolved against this host's networks. */
   readonly cards: readonly ResolvedNic[];
@@ -32,7 +32,7 @@ export interface DesiredInstance
 
 /** A program that the VM or container driver passes to a runner. */
 interface Program {
-  /** @param port The port assigned to the instance. */
+  /** Builds the program's command line, given the port assigned to the instance. */
   readonly command: (port: number) => readonly [string, ...string[]];
   /** The system user to run as; see `SystemSetting`. */
   readonly user: string | null;
@@ -42,7 +42,7 @@ interface Program {
 }
 
 export interface LaunchSpec extends DesiredInstance, InstancePaths {
-  /** Defaults to the program configured for the instance's system. */
+  /** The program to launch. Defaults to the one configured for the instance's system. */
   readonly program?: Program;
   /**
    * Lease expiry in milliseconds since boot. The instance must not start later, however long the start is delayed. Null
@@ -101,7 +101,7 @@ export interface Driver extends AsyncDisposable {
   killAndKeepStopped(uuid: string, why: string): Promise<void>;
   /** Returns the host disk space that the instance uses in `directory`, including its own disks. */
   diskUsageBytes(uuid: string, directory: string): Promise<number>;
-  /** Returns false if the new limits only take effect at the next start. */
+  /** Applies an instance's memory and CPU limits. Returns false if they only take effect at its next start. */
   setLimits(uuid: string, limits: Limits): Promise<boolean>;
   usage(): Promise<readonly InstanceUsage[]>;
   /** Removes the driver's recorded state of a stopped instance. */
@@ -138,7 +138,7 @@ export interface OutputChunk {
 export interface Runner extends Driver {
   /** Returns the user that the instance will run as, given the `user` of its `SystemSetting`. */
   ownerOf(of: Pick<LaunchSpec, "uuid" | "home">, user: string | null): Promise<Owner>;
-  /** @param after A cursor from an earlier call, or null to start shortly before the end of the output. */
+  /** Reads an instance's output after a cursor from an earlier call or, given null, from shortly before its end. */
   readOutput(uuid: string, after: string | null): Promise<OutputChunk>;
 }
 

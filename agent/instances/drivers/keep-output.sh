@@ -2,7 +2,7 @@
 # Appends stdin to output.log and rotates it to output.log.1 when full, so output never exceeds twice the limit, at any
 # rate and even without a running agent.
 # Arguments: directory, maximum file size in bytes.
-trap '' HUP INT TERM # Keep reading until end of input.
+trap '' HUP INT TERM # Ignore stop signals, to log the program's output until it ends.
 cd "$1" || exit
 while first=$(head -c 1 | od -An -tx1) && [ -n "$first" ]; do
 	size=$(stat --format=%s output.log || echo 0)

@@ -14,7 +14,7 @@ exec 5<> <(:) # An empty pipe: a timed read from it acts as a sleep.
 exec > >(exec "$BASH" "${0%/*}/keep-output.sh" "$3" "$4" 3>&- 5>&-) 2>/dev/null
 output_writer=$!
 shift 4
-# The program receives these signals too; wait for it to exit.
+# The instance's program receives stop signals too, so the launcher waits for it to exit.
 asked=
 trap asked=yes HUP INT TERM
 [ -n "$asked" ] || "$@" 2>&1 3>&- 5>&-

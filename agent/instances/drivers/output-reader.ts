@@ -3,7 +3,7 @@ import { open } from "node:fs/promises";
 import { outputLogPath } from "#agent/host/supervision/output-log.ts";
 import type { OutputChunk } from "./driver-interface.ts";
 
-/** Limits on the first read and on each later read per file. Output that arrives faster is skipped. */
+/** Limits on the first and each later read of an instance's output file. Output that arrives faster is skipped. */
 const BACKLOG_BYTES = 8 * 1024;
 const CHUNK_BYTES_MAX = 128 * 1024;
 
@@ -12,7 +12,7 @@ export async function readOutputLog(directory: string, after: string | null): Pr
   const [inode, offset] = after?.split(" ") ?? [];
   const chunks: Buffer[] = [];
   let next = after ?? "";
-  // The cursor's file may have been rotated since the last read.
+  // The output log that the cursor points into may have been rotated since the last read.
   for (const path of [outputLogPath(directory), `${outputLogPath(directory)}.1`]) {
     await using file = await open(path, "r").catch(() => null);
     if (file === null) break;

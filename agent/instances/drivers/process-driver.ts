@@ -66,7 +66,7 @@ const StartRecord = Type.Object({
   port: Type.Integer(),
   /** The instance's cgroup directories, if any. */
   groups: Type.Array(Type.String()),
-  /** Not recorded by agents before 0.3.0. */
+  /** ID of the host boot in which the process started. Not recorded by agents before 0.3.0. */
   boot: Type.Optional(Type.String()),
 });
 type StartRecord = Readonly<Static<typeof StartRecord>>;
@@ -90,7 +90,7 @@ interface Options {
   readonly directory: string;
   readonly systems: readonly SystemSetting[];
   readonly ports?: InstancePortAllocator;
-  /** Null if cgroups are unavailable, in which case only per-process memory is limited. */
+  /** Manages instance cgroups. Null if cgroups are unavailable; then only per-process memory is limited. */
   readonly groups: ControlGroups | null;
 }
 
@@ -171,7 +171,7 @@ export class ProcessDriver implements Runner {
       env: childEnvironment("hosted", { ...variables, MUSTER_INSTANCE: join(directory, uuid) }),
     });
     const startPipe = child.stdio[4] as Writable;
-    startPipe.on("error", () => undefined); // The child has already exited, which `inspect` detects.
+    startPipe.on("error", () => undefined); // An error on the start pipe means that the launcher has exited, which `inspect` detects.
     child.unref();
     child.once("exit", () => this.#deps.onEnd(uuid));
     const identity = await identityOf(child);
@@ -319,7 +319,7 @@ export class ProcessDriver implements Runner {
       this.#monitorMemory(found.started);
       return found;
     } catch {
-      // The record was torn by a power loss, so the process is gone. Any survivor is found by `MUSTER_INSTANCE`.
+      // A power loss tore the start record, so the process is gone. Any survivor is found by `MUSTER_INSTANCE`.
       return null;
     }
   }

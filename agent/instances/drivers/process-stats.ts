@@ -43,7 +43,7 @@ export async function sessionProcesses(
   }
   return [...all.values()].flatMap((one) => {
     let ancestor = all.get(one.pid);
-    // The parent links were read at different times and may form a cycle, so the walk is bounded.
+    // Parent PIDs were read at different times and may form a cycle, so the walk up the process tree is bounded.
     for (let left = all.size; ancestor !== undefined && left > 0; left -= 1) {
       if (sessions.has(ancestor.session)) return { ...one, session: ancestor.session };
       ancestor = all.get(ancestor.parent);

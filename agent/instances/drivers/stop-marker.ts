@@ -5,6 +5,6 @@ export function writeStopMarker(path: string, text = ""): void {
   try {
     writeFileSync(path, text, { mode: 0o600 });
   } catch {
-    // Without the marker, the instance appears to have exited on its own.
+    // Without the stop marker file, the instance appears to have exited on its own.
   }
 }

@@ -1,7 +1,7 @@
 import type { InstanceUsage } from "#agent/ports/instances.ts";
 import { runTool } from "#agent/host/programs/run-tool.ts";
 
-/** systemd takes several milliseconds per unit, so a host with more units queries them in rotation. */
+/** Units per network traffic query. Each takes systemd several milliseconds, so more are queried in rotation. */
 const UNITS_PER_QUERY_MAX = 16;
 const QUERY_TIMEOUT_MS = 2000;
 
@@ -9,7 +9,7 @@ type Traffic = Pick<InstanceUsage, "received" | "sent">;
 
 /** Reads the network traffic of systemd units; see `IPAccounting` in systemd.resource-control(5). */
 export class UnitTraffic {
-  /** Keyed by service name, least recently queried first. */
+  /** Cached network traffic by systemd service name, least recently queried first. */
   readonly #cache = new Map<string, Traffic>();
 
   /**

@@ -135,7 +135,7 @@ export class IsolatedDriver implements Runner {
       ...(volumes.length > 0 && { volumes: volumes.map(({ path }) => path) }),
       room: homeMb === 0 || !isLocal ? 0 : files.reduce((sum, { size }) => sum + size, homeMb),
     });
-    // The process may already have exited.
+    // The process of the unit that was just started may already have exited.
     const boot = currentBoot();
     const identity = identify(pid) ?? { pid, startTicks: "", bootId: boot };
     // Never reclaim shared directories: by then the instance may be running on another host as the same user.
@@ -284,7 +284,7 @@ export class IsolatedDriver implements Runner {
       this.#watch(uuid, found);
       return found;
     } catch {
-      // Ignore a corrupt record. If the instance is running, it is killed when its lease expires and then restarted.
+      // Ignore a corrupt start record. A running instance is killed when its lease expires and then restarted.
       return null;
     }
   }
@@ -310,7 +310,7 @@ export class IsolatedDriver implements Runner {
       while (isAlive(record)) await sleep(LIVENESS_POLL_MS, undefined, { signal, ref: false });
       this.#deps.onEnd(uuid);
     };
-    watch().catch(() => undefined); // Aborted at agent shutdown.
+    watch().catch(() => undefined); // Polling for the process's exit is aborted at agent shutdown.
   }
 }
 

@@ -15,7 +15,7 @@ export class DiskFile implements AsyncDisposable {
     this.blocks = blocks;
   }
 
-  /** @param disk `size` is in MiB. */
+  /** Opens a VM's disk file for block-level access. The disk's size is in MiB. */
   static async open(
     disk: { readonly path: string; readonly size: number },
     mode: "read" | "write",

@@ -25,7 +25,7 @@ const QUORUM_TIMEOUT_MS = 2500;
 const REQUEST_TIMEOUT_MS = 120_000;
 const PROBE_INTERVAL_MS = 1000;
 const RESYNC_BACKOFF_MS = { first: 250, most: 10_000 };
-/** Number of failed resync attempts after which a waiting caller gets the error. */
+/** Number of failed attempts to resync a disk replica after which a waiting caller gets the error. */
 const ATTEMPTS = 4;
 const POLL_INTERVAL_MS = 25;
 /** QEMU run states in which the guest may be resumed here. A guest paused by a migration must not be. */
@@ -70,7 +70,7 @@ export class ReplicationPrimary implements AsyncDisposable {
   #resync: Resync | null = null;
   #failures = { count: 0, last: "", untilMs: 0 };
 
-  /** @param wake Wakes the reconciler, which calls `detachIfNeeded` and `resyncIfBehind`. */
+  /** @param wake Wakes the instance's reconciler, which detaches or resyncs the disk replica as needed. */
   constructor(deps: PrimaryDeps, uuid: string, wake: () => void) {
     this.#deps = deps;
     this.#uuid = uuid;
@@ -123,8 +123,7 @@ export class ReplicationPrimary implements AsyncDisposable {
   }
 
   /**
-   * Resolves once the replica is in sync and responsive. Rejects after repeated failures.
-   *
+   * Resolves once the disk replica is in sync and responsive. Rejects after repeated failures.
    * @param onProgress Called repeatedly with the progress from 0 to 1. Throws to stop waiting.
    */
   async untilCaughtUp(signal: AbortSignal, onProgress: (done: number) => void): Promise<void> {
@@ -235,7 +234,7 @@ export class ReplicationPrimary implements AsyncDisposable {
       log.warn({ name: instance.name }, "instance lost its disk replica and continues unreplicated");
   }
 
-  /** Marks the replica equal after a clean power-off: no writes were in flight, so no comparison is needed. */
+  /** Marks the disk replica identical after a clean power-off: with no writes in flight, it needs no comparison. */
   async #handleGuestExit({ isOff, isBroken, attached }: Guest): Promise<void> {
     const [isEqual, instance] = [isOff && !isBroken && this.#isInSync, this.#ownedInstance];
     await this.release();

@@ -22,9 +22,9 @@ export const OpenRequest = Type.Object({
 export const OpenResponse = Type.Object({
   /** Session ID, so that delayed requests from an earlier resync have no effect. */
   session: Type.String(),
-  /** The port that accepts mirrored writes, or 0 if there is none. */
+  /** The port on which the disk replica accepts the guest's writes, or 0 if there is none. */
   port: Type.Integer({ minimum: 0, maximum: 65_535 }),
-  /** Whether the replica was ever fully synced. If not, it may lack more than the tracked changes. */
+  /** Whether the disk replica was ever fully synced. If not, it may lack more than the tracked changes. */
   wasWhole: Type.Boolean(),
   /** The replica's allocated blocks, by disk UUID. */
   written: Type.Record(PlainUuid, Type.Array(BlockRange, { maxItems: BLOCK_RANGES_MAX })),
@@ -37,10 +37,10 @@ const Blocks = (max: number) => ({
   disk: PlainUuid,
   blocks: Type.Array(Index, { maxItems: max }),
 });
-/** The response lists the blocks whose hashes differ on the replica. */
+/** Compares block hashes with a disk replica. The response lists the blocks that differ. */
 const CompareRequest = Type.Object({ ...Blocks(COMPARE_BLOCKS_MAX), hashes: Type.Array(Type.String()) });
 const CompareResponse = Type.Array(Index, { maxItems: COMPARE_BLOCKS_MAX });
-/** Block data is in base64. The response is sent once the blocks are on disk. */
+/** Writes base64-encoded blocks to a disk replica. The response is sent once they are on disk. */
 const WriteRequest = Type.Object({ ...Blocks(WRITE_BLOCKS_MAX), data: Type.Array(Type.String()) });
 
 export const OPEN = defineRpc("instances.replica.open", "bulk", {

@@ -23,7 +23,7 @@ import {
 const PAUSED_BLOCKS_MAX = 16;
 const PASSES_MAX = 10;
 
-/** Resync progress, in blocks. */
+/** Progress of a disk replica's resync, in blocks. */
 export interface Progress {
   all: number;
   compared: number;
@@ -37,7 +37,7 @@ interface ResyncContext {
   readonly opened: Static<typeof OpenResponse>;
   /** The running guest's disk mirror, or null if the guest is stopped. */
   readonly mirror: Guest | null;
-  /** Sends a request within the opened session. */
+  /** Sends a request to the disk replica's host within the open resync session. */
   readonly request: <Request extends Session, Response>(
     rpc: Rpc<Request, Response>,
     body: NoInfer<Omit<Request, keyof Session>>,
@@ -79,7 +79,7 @@ async function converge(
     const left = suspects;
     if (passes === PASSES_MAX || (passes > 1 && sizeOf(left) <= PAUSED_BLOCKS_MAX))
       return mirror.whilePaused(() => copyDiffering(left, context));
-    // Drain first, or the comparison could miss a write that has reached only one copy.
+    // Wait for in-flight writes, or comparing the disk with its replica could miss one that reached only one copy.
     await mirror.drain();
     suspects = await copyDiffering(left, context);
   }

@@ -103,7 +103,7 @@ export class ReplicationSecondary {
   async #open(from: string, request: Static<typeof OpenRequest>): Promise<Static<typeof OpenResponse>> {
     const { registry, transport, driver } = this.#deps;
     const { uuid, epoch, writers, key } = request;
-    // After a restart, both hosts may have stale registries from before they swapped roles.
+    // After a restart, both hosts may have stale registries from before they swapped disk replication roles.
     await registry.readBarrier({ timeoutMs: QUORUM_TIMEOUT_MS });
     this.#requireBehind(from, uuid, epoch);
     return this.#runExclusive(uuid, async () => {

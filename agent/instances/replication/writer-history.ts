@@ -12,15 +12,15 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
 const FILE = "history.json";
-/** Version of the file's format. Agents before 0.4.0 wrote this format without the field. */
+/** Format version of the disks' writer history file. Agents before 0.4.0 wrote this format without the field. */
 const FORMAT = 1;
 
 /** Records which hosts have written a guest's disks. Stored next to the disks if several hosts may run it. */
 const WriterHistory = Type.Object({
-  /** Exports include the history file, so it is ignored if this UUID is another instance's. */
+  /** The instance's UUID. Exports include the writer history, so a history with another UUID is ignored. */
   uuid: Type.String(),
   writers: DiskWriters,
-  /** Set until a replica's first full sync: the replica's `madeAt`, or 0 if its disks were lost. */
+  /** Set until a disk replica's first full sync: the replica's `madeAt`, or 0 if its disks were lost. */
   unfinished: Type.Optional(Type.Integer()),
 });
 export type WriterHistory = Readonly<Static<typeof WriterHistory>>;
@@ -43,7 +43,7 @@ export async function readHistory(directory: string, uuid: string): Promise<Writ
   return found.uuid === uuid ? found : null;
 }
 
-/** A `catch` handler for replicas, which rebuild a damaged history but must not overwrite one of a newer format. */
+/** A `catch` handler for disk replicas, which rebuild a damaged writer history but never one of a newer format. */
 export function nullIfDamaged(error: unknown): null {
   if (error instanceof NewerFormatError) throw error;
   return null;

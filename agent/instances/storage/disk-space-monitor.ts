@@ -26,7 +26,7 @@ const USAGE_AGE_MS_MAX = 60_000;
  * fraction of the time.
  */
 const MEASURE_TIME_FRACTION = 0.05;
-/** Check interval while no instance is running or the disk cannot be queried. */
+/** Interval between free space checks while no instance is running or the disk cannot be queried. */
 const IDLE_MS = 10_000;
 
 interface Deps {
@@ -65,7 +65,7 @@ export class DiskSpaceMonitor implements AsyncDisposable {
     });
   }
 
-  /** Triggers a check. Call when an instance has started. */
+  /** Triggers a check of free disk space. Call when an instance has started. */
   wake(): void {
     this.#timer?.resume();
   }

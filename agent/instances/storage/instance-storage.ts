@@ -35,7 +35,7 @@ interface Options {
   readonly local: string;
   /** Directory shared with other hosts, if any. */
   readonly shared: string | null;
-  /** Omitted if this host has no volume group. */
+  /** The store for disks on LVM volumes. Omitted if this host has no volume group. */
   readonly volumes?: DiskStore | undefined;
   readonly stopped?: AbortSignal;
 }
@@ -116,10 +116,10 @@ export class InstanceStorage {
       if (basename(entry).startsWith(`${instance.uuid}.`)) await WorkloadPath.entry(entry).remove();
   }
 
-  /** Deletes retired files that have expired, or whose space is needed. */
+  /** Deletes superseded instance files that have expired, or whose space is needed. */
   async prune(): Promise<void> {
     await pruneRetired(this.local);
-    // A share may hang, so the caller does not wait for it, and only one pass runs there.
+    // Shared storage may hang, so pruning it is not awaited, and only one pass runs there at a time.
     if (this.#shared !== null && this.#pruningShared === null)
       this.#pruningShared = pruneRetired(this.#shared)
         .catch(() => undefined)
@@ -270,7 +270,7 @@ export class InstanceStorage {
     const paths = (await readdir(directory)).map((name) => join(directory, name));
     const system = paths.filter((path) => path === join(directory, HOME) || files.includes(path));
     await retire(dirname(directory), { uuid, installed }, system);
-    // A logical volume is not a file in the directory, so it cannot be retired.
+    // A logical volume is not a file in the instance's directory, so it is deleted instead of moved aside.
     if (first !== undefined) await store.remove(owner, first.uuid);
     await pruneRetired(dirname(directory), (first?.size ?? 0) * MIB);
     return [...(await store.list(owner)).keys(), ...(await RAW_FILES.list(owner)).keys()];
@@ -306,7 +306,7 @@ export class InstanceStorage {
     throw new DisksLostError(directory, lost);
   }
 
-  /** @param marker Null for a new installation, whose missing disks do not count as lost. */
+  /** Creates, grows and removes an instance's disks. For a new installation (null `marker`), none counts as lost. */
   async #reconcileDisks(
     instance: StoredInstance,
     marker: InstallMarker | null,
@@ -335,7 +335,7 @@ export class InstanceStorage {
     return this.pathsOf(instance);
   }
 
-  /** Without a marker file, all disks count as lost unless they were never created. */
+  /** Finds an instance's lost disks. Without an install marker, all count as lost unless they were never created. */
   async #findLostDisks(
     instance: StoredInstance,
     marker: InstallMarker | null,

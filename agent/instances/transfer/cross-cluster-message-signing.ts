@@ -24,7 +24,7 @@ const SIGNATURE = "X-Ganeti-Signature";
 const SECRET_CHARS_MIN = 20;
 const SECRET_BYTES_MAX = 4096;
 const OTHERS_MODE_MASK = 0o007;
-/** Validity of a generated key name, and the clock skew tolerated between clusters. */
+/** Validity of a key name generated for an instance transfer, and the clock skew tolerated between clusters. */
 const KEY_VALIDITY_MS = 86_400_000;
 
 const Hex = Type.String({ pattern: "^[0-9a-f]{1,128}$" });
@@ -54,8 +54,8 @@ export class DomainSecret {
   }
 
   /**
-   * Reads the secret without caching, since it may change. Rejects with `path_error`, or `change_refused` if none is
-   * configured.
+   * Reads the clusters' shared secret without caching, since it may change. Rejects with `path_error`, or
+   * `change_refused` if none is configured.
    */
   static async read(path: string | null): Promise<DomainSecret> {
     if (path === null)
@@ -137,7 +137,7 @@ export class DomainSecret {
     return text;
   }
 
-  /** Signs the endpoint once per disk, in Ganeti's per-disk format. */
+  /** Signs the receiving cluster's endpoint once per disk, in Ganeti's per-disk format. */
   signEndpoints({ host, port, magic }: TransferEndpoint, count: number): Static<typeof SignedEndpoint>[] {
     return Array.from({ length: count }, (_, i) => [
       host,
@@ -147,7 +147,7 @@ export class DomainSecret {
     ]);
   }
 
-  /** Verifies the per-disk endpoints and returns the single endpoint that all disks must share. */
+  /** Verifies the receiving cluster's signed per-disk endpoints and returns the one that all disks must share. */
   verifyEndpoints(given: readonly unknown[]): TransferEndpoint {
     const endpoints = given.map((one, i) => {
       const [host, port, magic, digest, salt] = parse(SignedEndpoint, one, `Target info for disk ${i}`);

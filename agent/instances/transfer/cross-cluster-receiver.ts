@@ -30,7 +30,7 @@ const LOGGED_PATH_CHARS_MAX = 100;
 
 type Create = CommandOf<"instance.create">;
 
-/** Parameters of the receive task. The registry validates the rest of the `create` command. */
+/** Task parameters for receiving an instance from another cluster. The registry validates the rest of `create`. */
 const ReceiveParams = Type.Object({
   create: Type.Object({
     uuid: PlainUuid,
@@ -62,7 +62,7 @@ export class RemoteReceiver implements AsyncDisposable {
     this.#secretPath = options.secretPath;
   }
 
-  /** Runs the receive task on the instance's future host. The instance is created stopped. */
+  /** Receives an instance from another cluster, as a task on its future host. The instance is created stopped. */
   async receive({ params, signal, appendLog }: HostTask): Promise<null> {
     const { handshake, certificate } = parseOrBadRequest(ReceiveParams, params);
     const create = params["create"] as Create;
@@ -164,7 +164,7 @@ export class RemoteReceiver implements AsyncDisposable {
     }
   }
 
-  /** Retries the create command until a quorum responds, since its outcome is unknown until then. */
+  /** Retries creating the instance in the registry until a quorum responds, as the outcome is unknown until then. */
   async #create(create: Create, signal: AbortSignal): Promise<void> {
     const { registry, clock } = this.#deps;
     for (;;) {

@@ -26,7 +26,7 @@ const COMMIT_TIMEOUT_MS = 120_000;
 const REQUEST_TIMEOUT_MS = 30_000;
 const RETRY_MS = 1000;
 
-/** Parameters of the send task. Parts signed by the other cluster are verified with the shared secret. */
+/** Task parameters for sending an instance to another cluster, whose signatures the shared secret verifies. */
 const SendParams = Type.Object({
   uuid: PlainUuid,
   leaves: Type.Boolean(),
@@ -58,7 +58,7 @@ export class RemoteSender {
     this.#secretPath = options.secretPath;
   }
 
-  /** Runs the prepare task, which returns this cluster's handshake and certificate in Ganeti's format. */
+  /** Prepares to send an instance: returns this cluster's handshake and certificate in Ganeti's format. */
   async prepare(): Promise<object> {
     const secret = await DomainSecret.read(this.#secretPath);
     const name = secret.generateKeyName(this.#deps.clock.now());
@@ -69,14 +69,14 @@ export class RemoteSender {
     };
   }
 
-  /** Runs the send task, which follows the prepare task. */
+  /** Runs the task that sends an instance to another cluster, after the prepare task. */
   async send({ params, signal, appendLog }: HostTask): Promise<null> {
     const { uuid, leaves, ...to } = parseOrBadRequest(SendParams, params);
     const secret = await DomainSecret.read(this.#secretPath);
     const endpoint = secret.verifyEndpoints(to.disks);
     const ca = secret.verifyCertificate(to.certificate, this.#deps.clock.now());
     const peer = { ...endpoint, ...secret.identityOf(secret.verifyKeyName(to.key)), ca };
-    // A stopped instance may already have been handed over by a previous agent run.
+    // A previous agent run may already have handed a stopped instance over to the other cluster.
     const isDown = leaves && requireInstance(this.#deps.registry, uuid).wanted !== "up";
     if (isDown && (await this.#isCommitted(peer))) return null;
     try {
@@ -186,7 +186,7 @@ export class RemoteSender {
   async #isCommitted(peer: Peer): Promise<boolean> {
     return this.#requestCommit(peer).then(
       ({ status }) => status === 200,
-      () => false, // The receiver is not listening.
+      () => false, // The receiving cluster is not listening.
     );
   }
 
@@ -239,7 +239,7 @@ function openRequest(
   request.on("timeout", () =>
     request.destroy(new Error(`nothing has come for ${TRANSFER_IDLE_TIMEOUT_MS / 1000} s`)),
   );
-  request.on("error", () => undefined); // Errors surface where the response is awaited.
+  request.on("error", () => undefined); // Errors of the request to the other cluster surface where its response is awaited.
   return request;
 }
 

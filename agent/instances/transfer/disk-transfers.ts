@@ -20,15 +20,15 @@ import { ArchiveExtractor } from "#agent/instances/storage/archives/extractor.ts
 import { defineRpc, badRequest, peerRefused } from "#agent/lib/rpc.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
 
-/** Payload size of one response, before base64 encoding. */
+/** Size of one chunk of a disk transfer, before base64 encoding. */
 const CHUNK_BYTES = 512 * 1024;
 const REQUEST_TIMEOUT_MS = 30_000;
 const ARCHIVE_WAIT_MS = REQUEST_TIMEOUT_MS / 2;
 const READ_BARRIER_TIMEOUT_MS = 5000;
-/** Attempts per chunk before the whole transfer has to restart. */
+/** Attempts per chunk before the whole disk transfer has to restart. */
 const TRIES = 10;
 const RETRY_MS = 1000;
-/** An outgoing transfer is dropped after this long without a request. */
+/** An outgoing disk transfer is dropped after this long without a request. */
 const IDLE_MS = 60_000;
 
 /** What a host can send: the disks of an instance that is moving or being exported, or an existing export. */
@@ -71,7 +71,7 @@ interface Deps {
 }
 
 interface DownloadOptions {
-  /** The target directory, which is recreated. */
+  /** The directory to download the disks into, which is recreated. */
   readonly into: string;
   readonly disks: Instance["disks"];
   readonly owner?: SystemUser | null;
@@ -85,7 +85,7 @@ interface OutgoingTransfer {
   readonly archive: Promise<Archive>;
   readonly controller: AbortController;
   piece: number;
-  /** Cached for retries, since a response may be lost or arrive after the receiver's timeout. */
+  /** The last chunk, cached for retries, since a response may be lost or arrive after the receiver's timeout. */
   lastResponse: Promise<Chunk>;
   isActive: boolean;
 }
@@ -130,13 +130,13 @@ export class DiskTransfers implements Disposable {
     const options = { into: unfinished, disks, owner, signal, check };
     await this.download({ kind: "move", of: uuid }, source, options);
     await new WorkloadPath(unfinished).below(ARRIVAL_MARKER).write(`${term}\n`);
-    // Any existing local copy is outdated.
+    // Any existing local copy of the instance's directory is outdated.
     await WorkloadPath.entry(directory).remove();
     await WorkloadPath.entry(unfinished).moveTo(WorkloadPath.entry(directory));
     await syncDirectory(dirname(directory));
   }
 
-  /** Resolves once the whole archive is unpacked and synced to disk. */
+  /** Downloads an archive of disks from another host. Resolves once all of it is unpacked and synced. */
   async download(
     subject: TransferSubject,
     source: string,
@@ -204,7 +204,7 @@ export class DiskTransfers implements Disposable {
     await this.#deps.registry.readBarrier({ timeoutMs: READ_BARRIER_TIMEOUT_MS }).catch(() => undefined);
   }
 
-  /** Allows only the host that an instance has moved to, or one with a job task to write or read the export. */
+  /** Allows disk downloads only by an instance's new host, or one with a job task to write or read the export. */
   #isAuthorized(from: string, { kind, of }: TransferSubject): boolean {
     const { registry, transport } = this.#deps;
     if (kind === "move") {

@@ -94,7 +94,7 @@ export class Exports {
     const arrival = { into: unfinished, disks: instance.disks, signal };
     try {
       await this.#deps.transfers.download({ kind: "instance", of: uuid }, from, arrival);
-      // Check again, because copying can take hours.
+      // Check again that an existing export may be replaced, because copying the disks can take hours.
       await this.#requireReplaceable(instance.name);
     } catch (error) {
       // Remove the partial export: it may never be retried, and can be as large as the disks.
@@ -160,7 +160,7 @@ export class Exports {
   }
 }
 
-/** No instance name can start with this prefix. */
+/** Directory name prefix of unfinished exports. No instance name can start with it. */
 const UNFINISHED_PREFIX = ".arriving-";
 
 function ignoreMissing(error: unknown): undefined {

@@ -15,7 +15,7 @@ export const DISKS_HEADER = "x-muster-disks";
 export const TRANSFER_IDLE_TIMEOUT_MS = 600_000;
 /** Time limit for the sending cluster to connect, and between its two requests (Ganeti: RIE_CONNECT_TIMEOUT). */
 const CONNECT_TIMEOUT_MS = 180_000;
-/** How long the result stays available, in case a response is lost. */
+/** How long an import's result stays available to the sending cluster, in case a response is lost. */
 const LINGER_MS = 60_000;
 
 interface Deps {
@@ -87,7 +87,7 @@ export class ImportListener implements AsyncDisposable {
     this.#completion.reject(reason);
   }
 
-  /** Keeps listening for a while after a commit, in case the sender missed the response. */
+  /** Keeps listening for a while after an import is committed, in case the sending cluster missed the response. */
   async linger(): Promise<void> {
     if (this.#committing !== null)
       await this.#deps.clock.sleep(LINGER_MS, this.#closed.signal).catch(() => undefined);

@@ -13,7 +13,7 @@ const LONG_YEARS_FROM = 2050;
 
 const TAG = { integer: 0x02, bits: 0x03, text: 0x0c, shortTime: 0x17, longTime: 0x18, list: 0x30, set: 0x31 };
 
-/** The PEM-encoded key and certificate of one end of a transfer. */
+/** The PEM-encoded key and certificate of one end of an instance transfer between clusters. */
 export interface TlsIdentity {
   readonly key: string;
   readonly cert: string;

@@ -1,9 +1,9 @@
 import type { Clock } from "#agent/ports/clock.ts";
 
 interface DebounceTiming {
-  /** Delay from the first change to the action. If omitted, the action runs as soon as `everyMs` allows. */
+  /** Delay from the first change to the debounced action. If omitted, only the minimum interval applies. */
   readonly afterMs?: number;
-  /** Minimum interval between runs of the action. */
+  /** Minimum interval between runs of the debounced action. */
   readonly everyMs?: number;
 }
 
@@ -45,7 +45,7 @@ export class Debouncer implements Disposable {
         if (this.#pending === pending) this.runNow();
         return null;
       },
-      () => null, // The pending run was canceled.
+      () => null, // The pending run of the debounced action was canceled.
     );
   }
 

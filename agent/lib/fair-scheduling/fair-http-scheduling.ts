@@ -9,7 +9,7 @@ import { WorkQueue } from "./work-queue.ts";
 
 interface Connection {
   readonly source: string;
-  /** Releases the slot of each pipelined request, oldest first. */
+  /** Callbacks that release the slots held by a connection's pipelined HTTP requests, oldest first. */
   readonly pipelined: (() => void)[];
 }
 
@@ -40,14 +40,14 @@ export function withFairScheduling(
       queue.run(source, () => {
         if (!socket.destroyed) serve(request, response);
       });
-    // A response gets its socket once the previous response has been sent.
+    // A pipelined HTTP response gets its socket once the previous response has been sent.
     if (response.socket !== null) return start();
     const release = slots.take(source);
     if (release === null) return void socket.destroy();
     pipelined.push(release);
     response.once("socket", () => {
       pipelined.shift()?.();
-      // Node is still assigning the socket, and would finish a synchronous response twice.
+      // Defer the HTTP handler: Node is still assigning the socket and would finish a synchronous response twice.
       queueMicrotask(start);
     });
   };

@@ -12,7 +12,7 @@ type Step = () => boolean | void;
  */
 export class WorkQueue {
   readonly #clock: Pick<Clock, "monotonicMs">;
-  /** Pending steps by client address, in round-robin order. */
+  /** Queued pieces of work by client address, in round-robin order. */
   readonly #queues = new Map<string, Step[]>();
   #spentMs = 0;
   #isScheduled = false;

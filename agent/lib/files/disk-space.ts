@@ -6,7 +6,7 @@ interface StatfsCounts {
   readonly bavail: number;
   /** Optimal transfer size, which may be a multiple of the block size on network file systems and FUSE. */
   readonly bsize: number;
-  /** Block size. Early releases of Node 24 do not report it. */
+  /** The file system's block size. Early releases of Node 24 do not report it. */
   readonly frsize?: number;
 }
 

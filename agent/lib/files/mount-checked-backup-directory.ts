@@ -23,7 +23,7 @@ export class BackupDirectory {
     this.#mountRecordFile = join(options.dataDir, `mount-${key}`);
   }
 
-  /** Describes the expected mount that is missing; null if there is none. Writes nothing. */
+  /** Describes the backup directory's expected mount if it is missing, otherwise returns null. Writes nothing. */
   async missingMount(): Promise<string | null> {
     const { real } = await resolvePath(this.#path);
     const expected = mountPointsIn(await textOf(this.#fstab)).map((point) => ({
@@ -41,7 +41,7 @@ export class BackupDirectory {
     return null;
   }
 
-  /** Rejects if an expected mount is missing; otherwise records the current mount. */
+  /** Rejects if the backup directory's expected mount is missing; otherwise records its current mount. */
   async requireMounted(): Promise<void> {
     const missing = await this.missingMount();
     if (missing !== null) throw new Error(missing);

@@ -80,7 +80,7 @@ export class WorkloadPath {
     return path;
   }
 
-  /** `upsert` and `append` create a missing file; `create` rejects an existing one. */
+  /** Opens a workload's file. `upsert` and `append` create a missing one; `create` rejects an existing one. */
   async open(to: keyof typeof FLAGS = "read", mode = 0o600): Promise<FileHandle> {
     // Without O_NONBLOCK, opening a FIFO would block a thread forever.
     const file = await this.#withPinnedParent((path) =>
@@ -183,7 +183,7 @@ export class WorkloadPath {
     await copyFile(pathOf(file), target, COPYFILE_EXCL);
   }
 
-  /** Like `copyTo`, but makes a hard link where that is possible. */
+  /** Hard-links this file into a private directory, or copies it where a link is not possible. */
   async linkTo(target: string): Promise<void> {
     await this.#withPinnedParent((path) => link(path, target)).catch(() => this.copyTo(target));
     if ((await lstat(target)).isFile()) return;

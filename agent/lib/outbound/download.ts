@@ -10,7 +10,7 @@ import { outboundAddressFilter } from "./address-filter.ts";
 const REDIRECTS = new Set([301, 302, 303, 307, 308]);
 const REDIRECTS_MAX = 20;
 const HEADERS = { "user-agent": `muster/${SOFTWARE_VERSION}`, accept: "*/*", connection: "close" };
-/** Object stores send the encoding that a file was uploaded with, whatever the request accepts. */
+/** HTTP content decoders. Object stores send a file's upload encoding, whatever the request accepts. */
 const DECODERS = new Map([
   ["gzip", createUnzip],
   ["x-gzip", createUnzip],

@@ -7,7 +7,7 @@ export type Check = (context: RunContext) => Promise<Verdict>;
 
 const CACHE_TTL_MS = 500;
 
-/** Lets the checks that run within `CACHE_TTL_MS` share one call of `query`. */
+/** Caches a query's result, so that health checks running within `CACHE_TTL_MS` share one call. */
 export function sharedQuery<T>(clock: Clock, query: () => Promise<T>): () => Promise<T> {
   let last: { readonly atMs: number; readonly result: Promise<T> } | null = null;
   return () => {

@@ -7,7 +7,7 @@ import { fail, pass, type Check } from "./check-interface.ts";
 
 const TOO_MANY_REQUESTS = 429;
 
-/** Passes on an expected status, by default any 2xx or 3xx. By default, 429 is only a warning. */
+/** An HTTP health check that passes on an expected status. By default 2xx and 3xx pass, and 429 only warns. */
 export function httpCheck({ url, insecure, method, headers: own, body, expected }: HttpCheckSetting): Check {
   return async ({ signal, begin }) => {
     begin();

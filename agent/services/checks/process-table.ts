@@ -41,7 +41,7 @@ async function readAll(): Promise<readonly ProcessState[]> {
   return found;
 }
 
-/** Returns null if the process does not exist or is hidden from this agent. */
+/** Reads a process's name and state. Returns null if it does not exist or is hidden from this agent. */
 export async function readProcess(pid: number): Promise<ProcessState | null> {
   try {
     const stat = await readFile(`/proc/${pid}/stat`, "utf8");

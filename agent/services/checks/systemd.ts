@@ -3,7 +3,7 @@ import type { CommandRunner } from "#agent/services/commands/command-runner.ts";
 import type { ServiceState } from "#shared/services/health-state-machine.ts";
 import { fail, type Check } from "./check-interface.ts";
 
-/** systemd(1), "Units"; any other state is a failure. */
+/** Service health for each systemd unit state (systemd(1), "Units"). Any other state is a failure. */
 const STATES: Readonly<Record<string, ServiceState>> = {
   active: "pass",
   reloading: "pass",
@@ -31,7 +31,7 @@ export function systemdCheck({ clock, commands }: Deps, unit: string): Check {
     if (properties.get("LoadState") === "not-found") return fail(`there is no unit ${unit}`);
 
     const atMs = clock.monotonicMs();
-    const restarts = Number(properties.get("NRestarts") ?? 0); // Sockets and targets have no restart count.
+    const restarts = Number(properties.get("NRestarts") ?? 0); // systemd socket and target units have no restart count.
     // A manual start resets systemd's restart counter.
     samples = samples.filter(
       (sample) => sample.restarts <= restarts && atMs - sample.atMs <= CRASH_LOOP_WINDOW_MS,

@@ -3,7 +3,7 @@ import { connect } from "node:net";
 
 import { pass, type Check } from "./check-interface.ts";
 
-/** Passes if the address accepts a TCP connection. */
+/** A health check that passes if the address accepts a TCP connection. */
 export function tcpCheck({ host, port }: { readonly host: string; readonly port: number }): Check {
   return async ({ signal, begin }) => {
     begin();

@@ -13,7 +13,7 @@ const DEFAULT_MEMORY_BYTES = 256 * 1024 * 1024;
 export interface RunContext {
   /** Kills the program when aborted. */
   readonly signal: AbortSignal;
-  /** Called when the run leaves the queue. Its timeout starts then. */
+  /** Called when the health check or hook leaves the queue. Its timeout starts then. */
   readonly begin: () => void;
 }
 
@@ -35,7 +35,7 @@ export class CommandRunner implements Disposable {
     this.#reaper = new OrphanReaper(deps, owner);
   }
 
-  /** Rejects with the signal's reason, and when the program cannot be started. */
+  /** Runs a health check or hook command. Rejects with the abort reason, or if the program cannot be started. */
   async run(
     command: CommandLine,
     { signal, begin }: RunContext,
@@ -52,7 +52,7 @@ export class CommandRunner implements Disposable {
     return await run(command, { ...options, user: runsAs, env, mark: keepsChildren ? null : mark.text });
   }
 
-  /** Waits for a slot. Abort frees it at once, so an unkillable process (on a hung disk) blocks no others. */
+  /** Waits for a command slot. Abort frees it at once, so an unkillable process (hung disk) blocks no others. */
   async #acquireSlot(signal: AbortSignal): Promise<Disposable> {
     if (this.#running < CONCURRENCY_MAX) this.#running += 1;
     else await new Promise<void>((resolve) => this.#waiting.push(resolve));

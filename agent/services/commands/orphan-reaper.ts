@@ -16,7 +16,7 @@ export class OrphanReaper implements Disposable {
   readonly #running = new Set<string>();
   readonly #timer: Disposable;
   #count = 0;
-  /** Whether orphans may exist. Initially true, since the agent's previous run may have left some. */
+  /** Whether orphaned health check processes may exist. Initially true: the last agent run may have left some. */
   #isDue = true;
   #sweeping = false;
 
@@ -27,7 +27,7 @@ export class OrphanReaper implements Disposable {
     this.#timer = deps.clock.every(SWEEP_EVERY_MS, () => void this.#sweep());
   }
 
-  /** Returns a marker for one run. Processes that carry it count as orphans once it is disposed. */
+  /** Returns a marker for one health check run. Processes that carry it count as orphans once it is disposed. */
   mark(): Disposable & { readonly text: string } {
     this.#count += 1;
     const text = `${this.#owner}/${process.pid}/${this.#count}`;

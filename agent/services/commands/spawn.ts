@@ -8,7 +8,7 @@ import { asUser, type SystemUser } from "#agent/host/supervision/run-as-user.ts"
 const { check: BYTES_MAX } = OUTPUT_BYTES_MAX;
 
 export interface CommandExit {
-  /** Null if the process was killed by a signal. */
+  /** The exit code, or null if the process was killed by a signal. */
   readonly code: number | null;
   readonly signal: NodeJS.Signals | null;
   /** The start of the command's combined stdout and stderr. */
@@ -53,7 +53,7 @@ export async function run([program, ...args]: CommandLine, options: RunOptions):
     return { code, signal: killedBy, output: read() };
   } finally {
     signal.removeEventListener("abort", stop);
-    // Stop reading, even if a surviving child process still holds the pipes.
+    // Stop reading the command's output, even if a surviving child process still holds the pipes.
     child.stdout?.destroy();
     child.stderr?.destroy();
   }

@@ -15,7 +15,7 @@ interface Deps {
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
   readonly registry: Pick<Registry, "state">;
   readonly clock: Clock;
-  /** Null if log lines are not retained in memory. */
+  /** This agent's recent log lines, or null if they are not retained in memory. */
   readonly logBuffer: RecentLog | null;
 }
 

@@ -48,7 +48,7 @@ interface Options {
 export class MeshDiagnostics implements Diagnostics {
   readonly #deps: Deps;
   readonly #options: Options;
-  /** In-flight probes, shared by concurrent callers. */
+  /** In-flight probes of registry lag, disk sync latency and the backup location, shared by concurrent callers. */
   #lags: Promise<ReadonlyMap<MemberId, number>> | null = null;
   #sync: Promise<number | string> | null = null;
   #backupProbe: Promise<string | null> | null = null;
@@ -61,7 +61,7 @@ export class MeshDiagnostics implements Diagnostics {
   start(): void {
     const { transport, registry } = this.#deps;
     RPC.applied.handle(transport, () => ({ applied: registry.state.index }));
-    // Probe only the caller's own addresses.
+    // Probe ports only at the requesting member's own addresses.
     RPC.probePorts.handle(transport, async (_request, from) => {
       const member = registry.state.members.get(from);
       return { knocks: member === undefined ? [] : await probeMemberPorts(member) };

@@ -21,7 +21,7 @@ import { ISSUES_PER_HOST_MAX } from "#shared/lib/limits.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 
 const POLL_INTERVAL_MS = 5000;
-/** While there are issues, the delay between a job change and checking whether they are resolved. */
+/** While this host has issues, the delay between a job change and checking whether they are resolved. */
 const AFTER_JOB_MS = 1000;
 /** Minimum and maximum intervals for listing manual backups, which only jobs create. */
 const LIST_EVERY_MS = { afterJob: 900, idle: 3_600_000 };

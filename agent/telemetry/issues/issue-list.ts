@@ -7,7 +7,7 @@ import type { IssueContext } from "#shared/issues/rule-types.ts";
 import { issuesOf } from "#shared/issues/evaluate-rules.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
-/** Start times from an older issue list are discarded, since an issue may have ended and recurred. */
+/** How long issues keep their start times between listings. After that, an issue may have ended and recurred. */
 const PREVIOUS_LIST_TTL_MS = 300_000;
 
 interface Deps {
@@ -20,11 +20,11 @@ interface Deps {
   readonly refresh?: () => void;
 }
 
-/** Evaluates the rules in shared/issues on request only. */
+/** Lists the cluster's issues by evaluating the rules in shared/issues, on request only. */
 export class IssueList implements Issues {
   readonly #deps: Deps;
   #last: readonly Issue[] = [];
-  /** Monotonic time of the last listing. */
+  /** Monotonic time at which the cluster's issues were last listed. */
   #lastMs = 0;
 
   constructor(deps: Deps) {

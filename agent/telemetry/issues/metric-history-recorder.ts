@@ -52,7 +52,7 @@ interface Deps {
  */
 export class HistoryRecorder implements RecentHistory, Disposable {
   readonly #deps: Deps;
-  /** Ring buffer of samples. */
+  /** Ring buffer of this host's load, memory and disk samples. */
   readonly #points = new Float64Array(TIME_SERIES_POINTS_MAX * VALUES_PER_POINT);
   #sampleCount = 0;
   #facts = new Map<MemberId, StaticFacts>();
@@ -111,7 +111,7 @@ export class HistoryRecorder implements RecentHistory, Disposable {
   async roundTrips(host: MemberId): Promise<RoundTrips> {
     const { transport, registry } = this.#deps;
     const { state } = registry;
-    // Prefer connected peers, since the others would have to be dialed.
+    // Prefer connected peers for measuring round trips, since the others would have to be dialed.
     const near = new Set([host, transport.self, ...transport.connected(), ...state.members.keys()]);
     const uidOf = (peer: MemberId): number => state.members.get(peer)?.uid ?? 0;
     const peers = [...near].slice(0, ROUND_TRIP_HOSTS_MAX).toSorted((a, b) => uidOf(a) - uidOf(b));

@@ -27,9 +27,9 @@ export class BatchedLogWriter implements DestinationStream {
   #calls: DeferredCall[] = [];
   /** Estimated serialized length of the deferred log calls. */
   #callChars = 0;
-  /** Serialized lines awaiting the write. All were logged before the calls in `#calls`. */
+  /** Serialized log lines awaiting the write. All precede the log calls that are still deferred. */
   #text = "";
-  /** Timestamp of the deferred call being serialized; null means the current time. */
+  /** Timestamp of the deferred log call being serialized; null means the current time. */
   #atMs: number | null = null;
   #timer: NodeJS.Timeout | null = null;
 
@@ -50,7 +50,7 @@ export class BatchedLogWriter implements DestinationStream {
       this.#serializeAll();
       serialize.apply(logger, args);
     } else {
-      args[0] = { ...(fields as object) }; // Copy the fields: the caller may mutate them later.
+      args[0] = { ...(fields as object) }; // Copy the log fields: the caller may mutate them before they are serialized.
       this.#calls.push({ logger, serialize, args, atMs: Date.now() });
       this.#callChars += chars;
     }

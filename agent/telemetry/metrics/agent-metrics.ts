@@ -59,7 +59,7 @@ export class AgentMetrics implements Metrics {
     labelNames: ["method", "route", "class"],
     registers: [this.#all],
   });
-  /** Completed requests not yet counted. Counting in batches is much cheaper than one at a time. */
+  /** Completed API requests not yet counted in the metrics. Counting in batches is much cheaper than singly. */
   #uncounted: CompletedRequest[] = [];
 
   constructor(deps: Deps, options: { readonly version: string }) {
@@ -129,7 +129,7 @@ export class AgentMetrics implements Metrics {
         registers: [],
         collect() {
           const now = value();
-          // Omit an unknown value instead of reporting 0.
+          // Omit a gauge whose value is unknown instead of reporting 0.
           if (now === null) this.remove();
           else this.set(now);
         },

@@ -8,13 +8,13 @@ import { hasEnded } from "#shared/registry/records/job.ts";
 
 /** Job duration buckets. Registry-only steps are instant, while disk copies take hours. */
 const JOB_BUCKETS = [0.1, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 1800, 7200];
-/** Controller run buckets. A run blocks all other work on the leader. */
+/** Histogram buckets for the duration of a controller run, which blocks all other work on the leader. */
 const RUN_BUCKETS = [0.001, 0.005, 0.025, 0.1, 0.5];
 const CALL_BUCKETS = [0.01, 0.1, 0.5, 1, 5, 30, 120];
 /** Write latency buckets, from a sub-millisecond fsync to the write timeout of a few seconds. */
 const WRITE_BUCKETS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5];
 
-/** Values of the public `call` label that differ from the name of the driver's method. */
+/** Values of the public `call` metric label that differ from the name of the driver's method. */
 const CALL_LABELS: Readonly<Record<string, string>> = {
   clearState: "forget",
   disconnectWriters: "dismissWriters",

@@ -15,7 +15,7 @@ export interface AddressChoice {
   readonly family?: AddressCandidate["family"] | null;
   /** The host's addresses, in the order of its interfaces. */
   readonly host: readonly AddressCandidate[];
-  /** Mesh listen addresses with wildcards resolved. Unlike `host`, includes loopback. */
+  /** Mesh listen addresses with wildcards resolved. Unlike the host's address list, includes loopback. */
   readonly mesh: readonly AddressCandidate[];
 }
 
@@ -38,7 +38,7 @@ export function chooseAddress({ requested, family = null, host, mesh }: AddressC
   return best === undefined ? { ok: false, allowed: [] } : { ok: true, address: best.text };
 }
 
-/** Merges both address lists, preferring host entries because only they identify bridges. */
+/** Merges the host's and the mesh's addresses, preferring host entries because only they identify bridges. */
 function merge(
   host: readonly AddressCandidate[],
   mesh: readonly AddressCandidate[],
@@ -50,7 +50,7 @@ function merge(
   return [...known.values()];
 }
 
-/** Ranks an address; lower is better, and ties keep their order. */
+/** Ranks a candidate for the host's internal address; lower is better, and ties keep their order. */
 function rank({ loopback, bridge, private: isPrivate, family }: AddressCandidate): number {
   return (loopback ? 8 : 0) + (bridge ? 4 : 0) + (isPrivate ? 0 : 2) + (family === "ipv4" ? 0 : 1);
 }

@@ -5,11 +5,11 @@ import { NEW_KEY_ADVICE } from "./join-leave-advice-messages.ts";
 
 /** How a joining host's key is already used in the cluster. */
 export interface KnownKey {
-  /** The member that has this key; null when the registry has none. */
+  /** The member that already has the joining host's key; null when the registry has none. */
   readonly owner: Pick<Member, "uid" | "name" | "addr" | "status" | "failedAt"> | null;
   /** Whether the key's owner is responding as a member, which means that the joiner is a second host. */
   readonly isResponsive: boolean;
-  /** Whether the key's owner votes, or is about to. */
+  /** Whether the member that has the joining host's key is a voter, or is about to become one. */
   readonly votes: boolean;
 }
 

@@ -55,7 +55,7 @@ export function toFailure(error: AppError): BootstrapFailure {
   return { code, details: { ...error.facts, field, rule, message: `${field}: ${rule}` } };
 }
 
-/** Returns whether a retry, possibly at another agent, may succeed without operator action. */
+/** Returns whether retrying a failed bootstrap, possibly at another agent, may succeed without an operator. */
 export function isTransientFailure(failure: BootstrapFailure): boolean {
   return failure.code === "connect_error";
 }

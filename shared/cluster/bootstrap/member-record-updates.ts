@@ -89,7 +89,7 @@ export function nextMemberUpdate(
 /** Matches the temporary host name used during boot, which must not become a member name. */
 const PLACEHOLDER_NAME = /^localhost(?:\.|$)/i;
 
-/** Returns the rename command, `taken` if another member has the name, or null if nothing is to be done. */
+/** Returns the command to rename this member, `taken` if another has the name, or null if there is no need. */
 export function planMemberRename(
   state: Readonly<RegistryState>,
   { peer, name }: Pick<OwnMemberFacts, "peer" | "name">,
@@ -106,7 +106,7 @@ export function planMemberRename(
   return other === undefined ? { type: "member.update", peer, name } : { taken: other.name };
 }
 
-/** Compares sizes with a tolerance. A currently unknown size counts as unchanged. */
+/** Compares a host's recorded and current memory or disk size, with a tolerance. Unknown now means unchanged. */
 function sameSize(recorded: number | undefined, own: number | undefined): boolean {
   if (own === undefined) return true;
   return recorded !== undefined && Math.abs(recorded - own) <= recorded * SIZE_NOISE;

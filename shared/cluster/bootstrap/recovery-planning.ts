@@ -9,11 +9,11 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 /** One copy of a cluster's registry that a recovery could start from. */
 export interface CopyInfo {
-  /** `store`: this host's own; `file`: a backup; `agent`: what another agent holds. */
+  /** Source of the registry copy. `store`: this host's own; `file`: a backup; `agent`: another agent's. */
   readonly source: "store" | "file" | "agent";
-  /** Location of the copy: a file path, an agent's address, or this host's name for the local store. */
+  /** Location of the registry copy: a file path, an agent's address, or this host's name for the local store. */
   readonly where: string;
-  /** Peer that holds the copy; null for a file. */
+  /** Peer that holds the registry copy; null for a backup file. */
   readonly peer: MemberId | null;
   readonly clusterId: string;
   readonly clusterName: string;
@@ -23,9 +23,9 @@ export interface CopyInfo {
   /** Term and index of the copy's last entry. The copy with the highest pair is the most complete. */
   readonly term: number;
   readonly index: number;
-  /** Timestamp of the copy's last log entry. */
+  /** Timestamp of the registry copy's last log entry. */
   readonly at: EpochMs;
-  /** Time since the holder last confirmed that it had every committed entry; null if it never did, or for a file. */
+  /** Time since the registry copy was last confirmed to have every committed entry; null if never, or for a file. */
   readonly ageMs: number | null;
 }
 
@@ -38,11 +38,11 @@ export interface RecoveryPlan {
   readonly incarnation: number;
   /** This host's uid after the recovery. */
   readonly uid: number;
-  /** Members that must join again, as replacements, with these uids. */
+  /** Members that must join again after the recovery, as replacements, with these uids. */
   readonly rejoin: readonly { readonly uid: number; readonly name: string }[];
   /** Agents that could not be queried, and why. Data that only they held is lost. */
   readonly unreachable: readonly { readonly address: string; readonly cause: string }[];
-  /** Descriptions of possible data loss; empty if every member's copy was inspected. */
+  /** Descriptions of what the recovery may lose; empty if every member's registry copy was inspected. */
   readonly losses: readonly string[];
 }
 
@@ -66,7 +66,7 @@ export interface UnavailableCopy {
 
 /** Findings about the surviving copies and agents of a cluster. */
 export interface Survey {
-  /** This host's cluster and leader status, even if its copy is unreadable. Null if it is not a member. */
+  /** This host's cluster and leader status, even if its registry copy is unreadable. Null for a non-member. */
   readonly own: { readonly clusterId: string; readonly incarnation: number; readonly leader: boolean } | null;
   readonly copies: readonly CopyInfo[];
   /** Status of every other agent that responded. */
@@ -76,15 +76,15 @@ export interface Survey {
 
 export interface CopyChoice {
   readonly chosen: CopyInfo;
-  /** Eligible copies, best first, including the chosen one. */
+  /** Registry copies eligible for the recovery, best first, including the chosen one. */
   readonly candidates: readonly CopyInfo[];
-  /** Descriptions of copies and agents that were found but excluded. */
+  /** Descriptions of registry copies and agents that were found but excluded from the recovery. */
   readonly leftOut: readonly string[];
   /** Cluster incarnation after the recovery. */
   readonly incarnation: number;
 }
 
-/** Newest first: later incarnation, then greater term, then greater index (Raft dissertation §3.6.1 on up-to-date logs). */
+/** Orders registry copies newest first: by incarnation, then term, then index (Raft dissertation §3.6.1). */
 export function byNewestCopy(a: CopyInfo, b: CopyInfo): number {
   return b.incarnation - a.incarnation || b.term - a.term || b.index - a.index;
 }
@@ -142,7 +142,7 @@ export function buildRecoveryPlan(
   return { candidates, chosen, incarnation, uid: own.uid, rejoin, unreachable, losses };
 }
 
-/** Returns the cluster id shared by all copies, or null if there are none. Throws if they differ. */
+/** Returns the cluster id shared by all registry copies, or null if there are none. Throws if they differ. */
 function onlyCluster(copies: readonly CopyInfo[]): string | null {
   const [first] = copies;
   const other = copies.find(({ clusterId }) => clusterId !== first?.clusterId);
@@ -157,7 +157,7 @@ function filterByLineage(
   copies: readonly CopyInfo[],
 ): { readonly chosen: CopyInfo; readonly others: readonly CopyInfo[]; readonly leftOut: readonly string[] } {
   const same = copies.filter(({ clusterId }) => clusterId === first.clusterId);
-  // Prefer this host's own lineage. Without a local copy, the operator must choose.
+  // Prefer copies from the same recovery as this host's registry. Without one, the operator must choose.
   const own = same.find(({ source, incarnation }) => source === "store" && incarnation === first.incarnation);
   const anchor = own ?? first;
   const divergent = same.filter((copy) => hasOtherLineage(copy, anchor));
@@ -178,7 +178,7 @@ function hasOtherLineage(a: CopyInfo, b: CopyInfo): boolean {
   return known && a.incarnation === b.incarnation && a.lineage !== b.lineage;
 }
 
-/** Checked first: agents with a leader or in recovery withhold copies, so "no copy found" would mislead. */
+/** Refuses recovery early if an agent has a leader or is recovering: its withheld copy would seem missing. */
 function refuseWhileAlive(members: readonly AgentClusterStatus[]): void {
   for (const { where, leader, recovering } of members) {
     if (leader) throw refused(`${where} knows a leader of the cluster; it is not lost: join it`);

@@ -25,7 +25,7 @@ export interface BootstrapRequest {
    * create.
    */
   readonly nodes: readonly string[];
-  /** API port of `nodes` entries without one. Default 9443. */
+  /** API port for agent addresses in `nodes` that lack one. Default 9443. */
   readonly apiPort: number;
   readonly credentials: JoinCredentials;
   readonly identity: {
@@ -48,12 +48,12 @@ export interface BootstrapRequest {
   readonly policy: Partial<ClusterPolicy>;
   readonly dnsSuffixes: readonly DnsSuffix[];
   readonly license?: string;
-  /** recover_cluster: a backup, absolute or relative to the persistent or the ephemeral path. */
+  /** Path of the backup to recover the cluster from: absolute, or relative to the persistent or ephemeral path. */
   readonly recoveryFilename?: string;
   /** Joins only a cluster all of whose members have at least this version. */
   readonly requiredVersion?: string;
   /** Number of retries after transient errors (`connect_error`). Defaults to 0. */
   readonly maxRetries: number;
-  /** Longest wait between tries. Seconds. */
+  /** Longest wait between bootstrap retries, in seconds. */
   readonly retryTimeS: number;
 }

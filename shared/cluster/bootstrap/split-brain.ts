@@ -12,9 +12,9 @@ import type { EpochMs } from "#shared/lib/time.ts";
 /** The other side of a split brain: another live incarnation of this cluster. */
 export interface Split {
   readonly incarnation: number;
-  /** A member of the other side that is listed in the local registry. */
+  /** A member on the other side of the split brain that is listed in the local registry. */
   readonly peer: MemberId;
-  /** Index of the last local log entry that both sides share, or null if unknown. */
+  /** Index of the last local log entry that both sides of the split brain share, or null if unknown. */
   readonly partedAt: number | null;
 }
 
@@ -36,15 +36,15 @@ export interface LaterIncarnation {
 }
 
 /**
- * `stands`: this side is live and leaves only on an operator's request. `gives_way`: it is a remnant of a lost cluster
- * and leaves. `waits`: it may still elect a leader.
+ * What this side of a split brain does. `stands`: it is live and leaves only on an operator's request. `gives_way`: it
+ * is a remnant of a lost cluster and leaves. `waits`: it may still elect a leader.
  */
 export type SplitDecision = "stands" | "waits" | "gives_way";
 
 /** Time within which restarted or reconnected members find each other and elect a leader. */
 export const ELECTION_MS = 10_000;
 
-/** Decides how to react to a newer incarnation. Compares only durations, so clock skew is harmless. */
+/** Decides how to react to a newer cluster incarnation. Compares only durations, so clock skew is harmless. */
 export function decideOnSplit(own: LeaderEvidence, later: LaterIncarnation): SplitDecision {
   if (own.led || later.knowsSplit || hadLeaderAfterRecovery(own.ledMsAgo, later.recoveredMsAgo))
     return "stands";

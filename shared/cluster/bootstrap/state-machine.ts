@@ -23,7 +23,7 @@ export const BOOTSTRAP_ERROR_CODES = [
 ] as const;
 export type BootstrapErrorCode = (typeof BOOTSTRAP_ERROR_CODES)[number];
 
-/** Why an attempt failed: code, and the object shown as `error_details` (always with a `message`). */
+/** Why a bootstrap attempt failed: code, and the object shown as `error_details` (always with a `message`). */
 export interface BootstrapFailure {
   readonly code: BootstrapErrorCode;
   readonly details: { readonly message: string } & { readonly [key: string]: unknown };
@@ -38,7 +38,7 @@ export interface BootstrapStepRecord {
   readonly end: EpochMs | null;
 }
 
-/** The attempt by which this host became a member. */
+/** The bootstrap attempt by which this host became a cluster member. */
 interface Completed {
   readonly action: BootstrapAction;
   readonly attempt: number;
@@ -92,11 +92,11 @@ export type BootstrapState =
   /** `recovery` is set if the last attempt was a failed recovery; the host is still a member. */
   | ({ readonly name: "completed"; readonly recovery?: FailedRecovery } & Completed);
 
-/** State machine inputs. `at` is for display; durations are passed separately because wall clocks jump. */
+/** Bootstrap state machine inputs. `at` is for display; durations are passed separately as wall clocks jump. */
 export type BootstrapEvent =
   /**
-   * A POST requests an attempt. `lost` is this member's cluster incarnation if it has no leader; only then may a member
-   * recover it.
+   * A POST requests a bootstrap attempt. `lost` is this member's cluster incarnation if it has no leader; only then may
+   * a member recover it.
    */
   | {
       readonly type: "requested";
@@ -104,9 +104,9 @@ export type BootstrapEvent =
       readonly at: EpochMs;
       readonly lost?: number | null;
     }
-  /** The attempt has started, and leftovers of earlier attempts have been removed from disk. */
+  /** The bootstrap attempt has started, and leftovers of earlier attempts have been removed from disk. */
   | { readonly type: "begun"; readonly attempt: number }
-  /** The attempt has either succeeded (`failure` is null) or failed and rolled back its changes. */
+  /** The bootstrap attempt has either succeeded (`failure` is null) or failed and rolled back its changes. */
   | {
       readonly type: "ended";
       readonly attempt: number;
@@ -132,10 +132,10 @@ export type BootstrapEvent =
       readonly clusterGoesOn?: boolean;
     };
 
-/** What the driver does once the new state is on disk. */
+/** What the bootstrap driver does once the new bootstrap state is on disk. */
 export type BootstrapEffect =
   | { readonly type: "run"; readonly action: BootstrapAction; readonly attempt: number }
-  /** Stop the attempt and roll it back; it then ends with this failure. */
+  /** Stop the bootstrap attempt and roll it back; it then ends with this failure. */
   | { readonly type: "abort"; readonly attempt: number; readonly failure: BootstrapFailure }
   /** Delete the log, snapshots and cluster identity from disk. */
   | { readonly type: "forget" };
@@ -250,7 +250,7 @@ function restarted(state: BootstrapState, incarnation: number | null, at: EpochM
   }
 }
 
-/** Resolves an attempt that was interrupted by an agent restart. */
+/** Resolves a bootstrap attempt that was interrupted by an agent restart. */
 function interrupted(state: InProgress, incarnation: number | null, at: EpochMs): BootstrapStep {
   const { action, member } = state;
   const undone = member === undefined ? "what it had begun is undone" : "this host is the member that it was";

@@ -8,7 +8,7 @@ import { isVersion } from "#shared/lib/compare-versions.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { BOOTSTRAP_RETRIES_MAX, JOIN_NODES_MAX, NODE_SERVERS_MAX } from "#shared/lib/limits.ts";
 
-/** Letters, digits, `-` and `_`; starts with a letter, ends with a letter or digit. Compared without case. */
+/** Rack id: letters, digits, `-` and `_`; starts with a letter, ends with a letter or digit. Case is ignored. */
 const RACK_ID = /^[A-Za-z]([A-Za-z0-9_-]{0,61}[A-Za-z0-9])?$/;
 const RACK_RULE =
   "must have at most 63 letters, digits, - or _, start with a letter and end with a letter or digit";

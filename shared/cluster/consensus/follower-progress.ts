@@ -14,7 +14,7 @@ import type { Entry } from "./raft-messages.ts";
 export class Progress {
   /** Last index known to be durable at the follower and equal to the leader's. */
   match = 0;
-  /** First index not yet sent. */
+  /** First log index not yet sent to the follower. */
   next: number;
   /** Whether the follower responded within the last election timeout. */
   active: boolean;
@@ -137,7 +137,7 @@ export class Progress {
     this.#probeSent = true;
   }
 
-  /** Probes immediately on a new connection, since in-flight appends may have been lost. */
+  /** Probes the follower's log immediately on a new connection, since in-flight appends may have been lost. */
   connected(): void {
     if (this.#state === "replicate") this.probe(this.match + 1);
     this.#reconnected = true;

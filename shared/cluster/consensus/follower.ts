@@ -34,7 +34,7 @@ export function onAppend(state: CoreState, message: Append): void {
   acknowledge(state, message.from, index);
 }
 
-/** Adds the entries that are new, replacing an uncommitted tail that differs. False: they contradict what is committed. */
+/** Adds new log entries, replacing a differing uncommitted tail. False if they contradict committed ones. */
 function merge(state: CoreState, entries: readonly Entry[]): boolean {
   const { log } = state;
   const at = entries.findIndex((entry) => {
@@ -63,7 +63,7 @@ function acknowledge(state: CoreState, to: MemberId, index: number): void {
   state.sendAfter.push({ type: "append_answer", from: id, to, term, ok: true, index, hintTerm: 0 });
 }
 
-/** The rejection hints where the logs may match, skipping terms that the leader cannot have there (§3.3). */
+/** Rejects an append, hinting where the logs may match. Skips terms that the leader cannot have there (§3.3). */
 function rejectAppend(state: CoreState, to: MemberId, prevIndex: number, prevTerm: number): void {
   const { id, term, log } = state;
   const index = log.lastWithTermAtMost(prevIndex, prevTerm, log.commit);
@@ -159,7 +159,7 @@ function contradicts(log: RaftLog, { index, term, kind, data }: Entry): boolean 
   return own.kind !== kind || own.data !== data;
 }
 
-/** Returns false if the log already covers the snapshot; then at most the commit index advances. */
+/** Installs a fetched snapshot. False if the log already covers it; then at most the commit index advances. */
 export function installSnapshot(state: CoreState, meta: SnapshotMeta): boolean {
   const { log } = state;
   if (meta.index <= log.commit) return false;
@@ -175,7 +175,7 @@ export function installSnapshot(state: CoreState, meta: SnapshotMeta): boolean {
     log.restore(meta);
     state.incoming = meta;
   }
-  // Acknowledge only up to the offered index; beyond it, the logs are not known to match.
+  // Acknowledge only up to the leader's offered snapshot; beyond it, the logs are not known to match.
   if (state.leader !== null && offered > 0) acknowledge(state, state.leader, offered);
   return !known;
 }

@@ -109,7 +109,7 @@ export function stepLeader(state: CoreState, lead: LeaderState, message: Message
     if (lead.transfer?.to === message.from) sendTimeoutNow(state, lead);
   } else {
     const { log } = state;
-    // Search down to one index below the comparable log; a follower that far behind needs a snapshot.
+    // Search for a log match down to one index below the comparable entries; there a follower needs a snapshot.
     progress.rejected(log.lastWithTermAtMost(message.index, message.hintTerm, log.first - 2));
   }
 }
@@ -169,7 +169,7 @@ export function propose(state: CoreState, lead: LeaderState, data: readonly stri
   return { ok: true, index, term: state.term };
 }
 
-/** §4.1 with the correction of 2015: no change before an entry of this leader's own term is committed. */
+/** Changes voters and learners, only once an entry of this leader's term commits (§4.1 as corrected in 2015). */
 export function changeConfig(state: CoreState, lead: LeaderState, target: ConfigTarget): ConfigChangeResult {
   const { log, configs } = state;
   if (lead.transfer !== null) return { ok: false, reason: "transferring" };
@@ -233,7 +233,7 @@ function commitAt(state: CoreState, progress: Progress): number {
   return Math.min(progress.confirmedMatch, state.log.commit);
 }
 
-/** Whether `flushLeader` would produce something. */
+/** Whether the leader has pending messages to generate for its followers. */
 export function leaderHasWork(state: CoreState, lead: LeaderState): boolean {
   if (lead.heartbeatDue || canOpenReads(state, lead)) return true;
   for (const progress of lead.progress.values()) {

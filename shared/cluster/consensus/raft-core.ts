@@ -46,7 +46,7 @@ import type {
  */
 export class RaftCore implements Consensus {
   readonly #state: CoreState;
-  /** The hard state that is on disk, or will be once the last `Ready` is saved. */
+  /** The Raft term, vote and commit index that are on disk, or will be once the last `Ready` is saved. */
   #emitted: HardState;
   #outstanding: Ready | null = null;
 
@@ -137,7 +137,7 @@ export class RaftCore implements Consensus {
       case "commit":
       case "heartbeat":
       case "snapshot":
-        // A term has only one leader, so a leader receives these messages only from a faulty peer.
+        // A term has only one leader, so a leader gets leader messages for its own term only from a faulty peer.
         if (state.role.name === "leader") return;
         this.#follow(message.from);
         if (message.type === "append") onAppend(state, message);

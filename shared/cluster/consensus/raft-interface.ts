@@ -22,7 +22,7 @@ export interface CoreStatus {
   readonly lastIndex: number;
   readonly lastTerm: number;
   readonly config: VoterConfig;
-  /** Index of the entry that `config` came from; it may be uncommitted. */
+  /** Index of the log entry that the voter configuration came from; it may be uncommitted. */
   readonly configIndex: number;
   /** The member leadership is being handed to, if any. */
   readonly transferee: MemberId | null;
@@ -87,7 +87,7 @@ export type ConfigChangeResult =
 export interface CoreStart {
   readonly hardState: HardState;
   readonly snapshot: SnapshotMeta | null;
-  /** Retained entries in order; they may begin at or before `snapshot.index + 1`, without a gap. */
+  /** Retained log entries in order; they may begin at or before `snapshot.index + 1`, without a gap. */
   readonly entries: readonly Entry[];
   /** Index up to which the state machine given to the driver already holds everything (normally `snapshot.index`). */
   readonly applied: number;
@@ -98,7 +98,7 @@ export interface CoreOptions {
   /** Minimum election timeout in ticks. Each actual timeout is random, up to 1.5 times this. */
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
-  /** The only source of randomness: a number in [0, 1). */
+  /** The Raft core's only source of randomness: a number in [0, 1). */
   readonly random: () => number;
   /** About how many bytes of entries one append carries at most; `APPEND_BYTES_MAX` when left out. */
   readonly appendBytesMax?: number;
@@ -113,7 +113,7 @@ export interface Consensus {
   tick(): void;
   /** Returns how many upcoming ticks have no effect unless other input arrives; Infinity if none will have any. */
   idleTicks(): number;
-  /** Returns whether `step` would process the message, i.e. its sender is a known consensus participant. */
+  /** Returns whether the Raft core would process the message, i.e. its sender is a known consensus participant. */
   accepts(message: Message): boolean;
   /**
    * A message from a member, already checked against its schema and against the identity of its sender. After a `snapshot`

@@ -5,7 +5,7 @@ import type { CoreStart } from "./raft-interface.ts";
 
 /** Estimated wire size of an entry's index, term and kind, used for sizing batches. */
 const ENTRY_OVERHEAD_BYTES = 64;
-/** Entries in one batch: what the schema of an append message allows. */
+/** Maximum log entries in one batch: what the schema of an append message allows. */
 const ENTRIES_PER_BATCH_MAX = 8192;
 
 /** About how many bytes an entry takes on the wire. */
@@ -31,11 +31,11 @@ export class RaftLog {
   #commit: number;
   #delivered: number;
   #applied: number;
-  /** Last index known to be on this disk. */
+  /** Last log index known to be on this host's disk. */
   #durable: number;
-  /** Last index of the Ready that is being saved and is still valid; 0 when none is. */
+  /** Last log index of the batch that is being saved and is still valid; 0 when none is. */
   #saving = 0;
-  /** Highest index the disk may hold, valid or not. */
+  /** Highest log index that the disk may hold, whether or not that entry is still valid. */
   #diskLast: number;
   #truncateFrom: number | null = null;
   #uncommittedBytes: number;
@@ -103,7 +103,7 @@ export class RaftLog {
     return this.#snapshot;
   }
 
-  /** Term of the entry at an index, the base included; null when unknown here. Index 0 has term 0. */
+  /** Term of the log entry at an index, including the last compacted one; null if unknown. Index 0 has term 0. */
   termAt(index: number): number | null {
     if (index === this.#base) return this.#baseTerm;
     return this.#entries[index - this.#base - 1]?.term ?? null;
@@ -122,7 +122,7 @@ export class RaftLog {
     }
   }
 
-  /** Removes this index and everything after it. */
+  /** Removes the log entry at this index and all later ones. */
   truncate(from: number): void {
     assert(from > this.#commit, "a committed entry is never removed");
     if (from > this.last) return;
@@ -142,13 +142,13 @@ export class RaftLog {
     return true;
   }
 
-  /** All entries from one index to another, both included. */
+  /** Returns all log entries from one index to another, both included. */
   slice(from: number, to: number): Entry[] {
     assert(from >= this.first, "the entries asked for are retained");
     return this.#entries.slice(from - this.first, to - this.#base);
   }
 
-  /** As `slice`, but at most about maxBytes (at least one entry if there is one) and no more than a message may carry. */
+  /** Returns a range of log entries, cut to about `maxBytes` and to one message, but at least one if any exist. */
   batch(from: number, to: number, maxBytes: number): Entry[] {
     assert(from >= this.first, "the entries asked for are retained");
     const begin = from - this.first;
@@ -217,7 +217,7 @@ export class RaftLog {
     return { truncateFrom, entries };
   }
 
-  /** Marks the entries from `takeUnsaved` as durable, except any truncated since. */
+  /** Marks the log entries that were being saved as durable, except any truncated since. */
   saved(): void {
     this.#durable = Math.max(this.#durable, this.#saving);
     this.#saving = 0;

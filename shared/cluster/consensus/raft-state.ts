@@ -128,7 +128,7 @@ export class CoreState {
     for (const entry of entries) this.configs.appended(entry);
   }
 
-  /** Removes an uncommitted tail, and with it the configurations it brought. */
+  /** Removes an uncommitted tail of the log, and the voter configurations in it. */
   truncate(from: number): void {
     this.log.truncate(from);
     this.configs.truncated(from);

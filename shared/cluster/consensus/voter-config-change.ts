@@ -75,7 +75,7 @@ export class ConfigHistory {
     return this.#newest.config;
   }
 
-  /** Log index of the entry or snapshot that holds the current configuration. */
+  /** Log index of the entry or snapshot that holds the current voter configuration. */
   get currentIndex(): number {
     return this.#newest.index;
   }
@@ -86,7 +86,7 @@ export class ConfigHistory {
     return newest;
   }
 
-  /** Records a snapshot's configuration, retaining earlier committed ones until the snapshot is installed. */
+  /** Records a snapshot's voter configuration, retaining earlier committed ones until it is installed. */
   restored(index: number, config: VoterConfig): void {
     this.#history.push({ index, config });
   }
@@ -102,12 +102,12 @@ export class ConfigHistory {
     while (this.#history.length > 1 && this.currentIndex >= from) this.#history.pop();
   }
 
-  /** The configuration as of an index that has not been compacted away. */
+  /** The voter configuration as of a log index that has not been compacted away. */
   at(index: number): VoterConfig {
     return (this.#history.findLast((item) => item.index <= index) ?? this.#newest).config;
   }
 
-  /** Discards configurations older than the one in effect at this index. */
+  /** Discards voter configurations older than the one in effect at this log index. */
   compacted(index: number): void {
     const keep = this.#history.findLastIndex((item) => item.index <= index);
     if (keep > 0) this.#history.splice(0, keep);

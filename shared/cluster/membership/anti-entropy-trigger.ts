@@ -1,8 +1,8 @@
-/** How long tables must differ before a sync. Gossip in flight takes about a second to reach all members. */
+/** How long two agents' gossiped tables must differ before a sync. Gossip reaches all in about a second. */
 const LASTING_MS = 2000;
-/** Minimum interval between syncs caused by persistent differences; bounds their cost under churn. */
+/** Minimum interval between syncs of gossiped tables that keep differing; bounds their cost under churn. */
 const PERIOD_MS = 5000;
-/** Minimum interval between syncs with returning members; one sync brings the updates for all of them. */
+/** Minimum interval between gossip table syncs with returning members; one sync brings the updates for all. */
 const RETURN_PERIOD_MS = 1000;
 
 /**
@@ -24,7 +24,7 @@ export class AntiEntropyTrigger {
     return this.#begin(nowMs, PERIOD_MS);
   }
 
-  /** Returns whether to start a full comparison with a peer that has reconnected and probably has updates. */
+  /** Returns whether to fully compare gossiped tables with a peer that reconnected and probably has updates. */
   onPeerReturned(nowMs: number): boolean {
     return this.#begin(nowMs, RETURN_PERIOD_MS);
   }

@@ -4,7 +4,7 @@ import { randomSample } from "./random-sample-set.ts";
 
 /** How long all preferred peers may be unreachable before other members are dialed. */
 const ALONE_MS_MAX = 30_000;
-/** Number of extra members dialed at first; doubles at each step. */
+/** Number of extra members that an isolated host dials at first; doubles at each step. */
 const INITIAL_PEERS = 4;
 /**
  * Delay before dialing more members: with no connection at all, and when connected to a peer that may be equally

@@ -21,7 +21,7 @@ interface QueuedUpdate {
  * suspicions from different members coexist because each counts.
  */
 export class GossipQueue {
-  /** Updates grouped by transmit count, so the cost of taking some does not depend on the queue length. */
+  /** Gossip updates grouped by transmit count, so the cost of taking some is independent of the queue length. */
   readonly #levels: Map<string, QueuedUpdate>[] = [];
   readonly #byPeer = new Map<MemberId, QueuedUpdate[]>();
 
@@ -44,7 +44,7 @@ export class GossipQueue {
     this.#byPeer.delete(peer);
   }
 
-  /** Returns up to `count` updates for one message, dropping those that reach the retransmit limit. */
+  /** Returns up to `count` gossip updates for one message, dropping those that reach the retransmit limit. */
   take(count: number, members: number): readonly GossipUpdate[] {
     const chosen: QueuedUpdate[] = [];
     for (const level of this.#levels) {

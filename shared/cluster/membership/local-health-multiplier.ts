@@ -11,7 +11,7 @@ export class LocalHealth {
     return this.#score;
   }
 
-  /** What every timeout and the probe period are multiplied by. */
+  /** Factor by which this agent's health score stretches its SWIM timeouts and probe period. */
   get multiplier(): number {
     return this.#score + 1;
   }

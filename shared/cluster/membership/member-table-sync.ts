@@ -45,7 +45,7 @@ export class TableExchange {
       this.#host.send(from, { type: "sync", buckets, members: this.#entriesIn(buckets) });
   }
 
-  /** Merges a peer's entries and replies with newer local ones. Empty `buckets` marks a reply, which ends the sync. */
+  /** Merges a peer's member entries and replies with newer local ones. Empty `buckets` marks the final reply. */
   onSync(from: MemberId, buckets: readonly number[], theirs: readonly GossipUpdate[]): void {
     for (const update of theirs) this.#host.apply(update);
     if (buckets.length === 0) return;

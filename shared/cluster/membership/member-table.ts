@@ -17,7 +17,7 @@ export interface MemberEntry {
   readonly heardMs: number | null;
   /** Time of the member's last ack, or null. Its own pings do not count: only round trips measure clocks. */
   readonly probedMs: number | null;
-  /** Set only while the member is suspect. */
+  /** The pending suspicion that the member has failed. Set only while its status is suspect. */
   readonly suspicion: Suspicion | null;
   /** Whether the connection to the member is known to be down. */
   readonly lost: boolean;

@@ -32,7 +32,7 @@ export function expectedConfirmations(members: number): number {
  */
 export function suspicionMs(given: {
   readonly members: number;
-  /** Number of suspecting members besides the first. */
+  /** Number of members that confirmed the suspicion, besides the first accuser. */
   readonly confirmations: number;
   readonly connectionLost: boolean;
 }): number {
@@ -56,7 +56,7 @@ export class Suspicion {
     this.#sinceMs = nowMs;
   }
 
-  /** Records a confirmation. Returns true if it is new and shortens the timeout, and so should be gossiped. */
+  /** Confirms a suspicion. Returns true if that is new and shortens the timeout, and so should be gossiped. */
   confirm(accuser: MemberId, members: number): boolean {
     if (this.#accusers.has(accuser) || this.confirmations >= expectedConfirmations(members)) return false;
     this.#accusers.add(accuser);
@@ -67,7 +67,7 @@ export class Suspicion {
     return this.#accusers.size - 1;
   }
 
-  /** Extends the timeout by the length of a local stall, during which no refutation could be received. */
+  /** Extends the suspicion timeout by the length of a local stall, during which no refutation could arrive. */
   postpone(byMs: number): void {
     this.#sinceMs += byMs;
   }

@@ -8,12 +8,12 @@ import { BUCKETS } from "./table-bucket-hashes.ts";
 export const UPDATES_PER_MESSAGE = 16;
 
 const Peer = Type.String({ minLength: 1, maxLength: 128 });
-/** Capped well below the point where incrementing a number loses precision. */
+/** SWIM incarnation number, capped well below the point where incrementing it loses precision. */
 const Incarnation = Type.Integer({ minimum: 0, maximum: 2 ** 52 });
-/** Matches an ack to its ping. Chosen by the sender and opaque to others. */
+/** Sequence number that matches an ack to its ping. Chosen by the sender and opaque to others. */
 const Seq = Type.Integer({ minimum: 0, maximum: 2 ** 52 });
 
-/** Hash of a table or of one bucket. */
+/** Hash of a gossiped table or of one of its buckets. */
 export const Fingerprint = Type.Integer({ minimum: 0, maximum: 2 ** 32 - 1 });
 export const Fingerprints = Type.Array(Fingerprint, { minItems: BUCKETS, maxItems: BUCKETS });
 export const BucketNumbers = Type.Array(Type.Integer({ minimum: 0, maximum: BUCKETS - 1 }), {
@@ -43,7 +43,7 @@ export const SwimMessage = Type.Union([
   Type.Object({ type: Type.Literal("gossip"), ...common }),
   /** Starts a member table sync by sending the sender's bucket hashes. */
   Type.Object({ type: Type.Literal("compare"), table: Fingerprints, ...common }),
-  /** The sender's entries in these buckets. The reply has empty `buckets` and the receiver's newer entries. */
+  /** The sender's member table entries in these buckets. The reply has no buckets, only newer entries. */
   Type.Object({
     type: Type.Literal("sync"),
     buckets: BucketNumbers,

@@ -137,7 +137,7 @@ export class Swim {
     return this.#prober.health.score;
   }
 
-  /** How long ticks can be skipped unless another event arrives; 0 while probes, suspicions or gossip are pending. */
+  /** How long SWIM may skip ticks if no other event arrives; 0 while probes, suspicions or gossip are pending. */
   get idleMs(): number {
     if (this.#prober.busy || this.#members.suspects().size > 0 || this.#gossip.waiting) return 0;
     return Math.max(0, Math.min(this.#nextProbeMs - EARLY_MS, this.#nextDeadPingMs) - this.#nowMs);

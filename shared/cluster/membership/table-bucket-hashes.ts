@@ -11,7 +11,7 @@ export class BucketHashes {
   readonly #entries = new Map<string, number>();
   #whole = 0;
 
-  /** Sets an entry in constant time. A null value removes it. */
+  /** Updates a table's hashes for one entry, in constant time. A null value removes the entry. */
   set(key: string, value: string | null): void {
     const before = this.#entries.get(key) ?? 0;
     const now = value === null ? 0 : hash32(`${key} ${value}`);

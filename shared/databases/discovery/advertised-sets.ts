@@ -7,7 +7,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 export interface AdvertisedNode {
   readonly uuid: string;
-  /** The address exactly as registered, since clients compare addresses as strings. */
+  /** The database node's address exactly as registered, since Sentinel clients compare addresses as strings. */
   readonly host: string;
   readonly port: string;
   /** Whether the node's host is alive. */
@@ -24,7 +24,7 @@ export interface AdvertisedSet {
   readonly master: AdvertisedNode;
   readonly takesWrites: boolean;
   readonly replicas: readonly AdvertisedNode[];
-  /** Increases with each change of primary. */
+  /** The replica set's Sentinel epoch, which increases with each change of primary. */
   readonly epoch: number;
 }
 
@@ -79,7 +79,7 @@ function writerOf(
   if (record === undefined) return null;
   const { node, former, term, writer, begun = false } = record;
   if (writer !== undefined) return { node: writer.node, isCurrent: node !== null && writer.term === term };
-  // Older agents do not record `writer`.
+  // Older agents do not record which node last accepted writes (`writer`).
   const last = node ?? former;
   return last === null ? null : { node: last, isCurrent: node !== null && begun };
 }

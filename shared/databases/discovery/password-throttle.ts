@@ -10,7 +10,7 @@ import { FAILED_LOGIN_SOURCES_MAX } from "#shared/lib/limits.ts";
 export const FREE_ATTEMPTS = 10;
 /** After the free attempts, each wrong password blocks the address's logins for this long. */
 export const BLOCKED_MS = 2000;
-/** Wrong passwords that are remembered per address. */
+/** Maximum number of wrong passwords remembered per client address. */
 const DIGESTS_MAX = 32;
 
 export type Verdict = "right" | "wrong" | "throttled";
@@ -27,7 +27,7 @@ interface Attempt {
  * other clients of its host.
  */
 export class PasswordThrottle {
-  /** Failed attempts by address, least recent first. */
+  /** Failed logins by client address, least recent first. */
   readonly #failuresBySource = new Map<
     string,
     { readonly failures: FailedLogins; readonly digests: readonly string[] }
@@ -36,7 +36,7 @@ export class PasswordThrottle {
   check({ source, digest, isRight }: Attempt, nowMs: number): Verdict {
     const { failures = NO_FAILED_LOGINS, digests = [] } = this.#failuresBySource.get(source) ?? {};
     if (digests.includes(digest)) return "wrong";
-    // The right password is refused too: otherwise the reply would still confirm a guess.
+    // A blocked address is refused even with the right password, or the reply would still confirm a guess.
     if (failureCountAt(failures, nowMs) >= FREE_ATTEMPTS && nowMs - failures.lastMs < BLOCKED_MS)
       return "throttled";
     if (isRight) return "right";

@@ -3,7 +3,7 @@ export class RespProtocolError extends Error {
   override readonly name = "RespProtocolError";
 }
 
-/** Limits on a command's size and argument count. The longest real one subscribes to many channels. */
+/** Limits on a Sentinel command's size and argument count. The longest real one subscribes to many channels. */
 const COMMAND_BYTES_MAX = 16 * 1024;
 const PARTS_MAX = 256;
 /** Maximum length of a RESP length prefix such as `*3` or `$12`. */

@@ -1,4 +1,4 @@
-/** A map in RESP 3, a flat list in RESP 2. */
+/** A reply of named fields, encoded as a map in RESP 3 and as a flat list in RESP 2. */
 export interface Fields {
   readonly fields: readonly (readonly [name: string, value: Reply])[];
 }

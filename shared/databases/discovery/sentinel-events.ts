@@ -5,10 +5,10 @@ export interface SentinelEvent {
   readonly message: string;
 }
 
-/** Each replica set as last published to clients, by uuid. */
+/** Each replica set as last published to Sentinel clients, by uuid. */
 export type PublishedSets = ReadonlyMap<string, AdvertisedSet>;
 
-/** Returns the net changes since the last published state. A new primary is announced once it accepts writes. */
+/** Returns Sentinel events for net changes since last published. A primary is announced once it takes writes. */
 export function eventsSince(
   published: PublishedSets,
   sets: readonly AdvertisedSet[],

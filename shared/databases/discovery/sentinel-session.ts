@@ -7,7 +7,7 @@ import { sentinelInfoLines, sentinelCommand, type SentinelView } from "./sentine
 const EMULATED_VERSION = "7.2.0";
 /** Limit on one connection's channel subscriptions, and on its pattern subscriptions. */
 const SUBSCRIPTIONS_MAX = 64;
-/** Total length of the channels, or of the patterns. Every event is matched against all of them. */
+/** Limit on the total length of a client's subscribed channels, or patterns. Each event is matched against all. */
 const SUBSCRIBED_CHARS_MAX = 2048;
 
 export interface Session {
@@ -27,7 +27,7 @@ export interface CommandOutcome {
 }
 
 export interface SentinelContext extends SentinelView {
-  /** Null if no authentication is required. Any password is then accepted. */
+  /** Checks a Sentinel client's password. Null if none is required; any password is then accepted. */
   readonly checkPassword: ((text: string) => Verdict) | null;
 }
 
@@ -78,7 +78,7 @@ const LOGIN_ERRORS = {
   throttled: `ERR ${FREE_ATTEMPTS} or more wrong passwords from this address; try again in ${BLOCKED_MS / 1000} seconds`,
 } as const;
 
-/** Handles one non-empty command. */
+/** Handles one non-empty command from a Sentinel client. */
 export function handleCommand(
   session: Session,
   [word = "", ...parts]: readonly string[],

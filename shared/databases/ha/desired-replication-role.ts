@@ -23,8 +23,8 @@ export interface Assignment {
 }
 
 /**
- * Returns null if the node is in no applied replica set and should be left alone. A node that is `off` is its own
- * primary, without peers. Errors of `decryptLogins` propagate from `desiredState`.
+ * Returns a node's replication assignment, or null (leave it alone) if it is in no applied replica set. An `off` node
+ * is its own primary, without peers. Errors of `decryptLogins` propagate from `desiredState`.
  */
 export function assignmentOf(
   state: State,
@@ -98,7 +98,7 @@ export type PrimaryRole =
        * failback. See `Primary`.
        */
       readonly version: number;
-      /** Current lease duration, if it is longer than the default. */
+      /** Current duration of the primary's lease, if it is longer than the default. */
       readonly leaseMs: number | null;
     }
   /** The node must stop accepting writes and confirm that it has. */

@@ -84,7 +84,7 @@ function mayHaveLostTail({ master, quorum }: SetView, { node, report }: Candidat
   return node === master?.former || report.uptimeS < CAUGHT_UP_S;
 }
 
-/** Returns a grant that preserves every quorum-acknowledged write, or null if that cannot be ensured yet. */
+/** Returns a promotion that preserves every quorum-acknowledged write, or null if that is not yet certain. */
 function grantWithAcknowledgedWrites(
   view: SetView,
   primary: Primary,
@@ -144,7 +144,7 @@ function coversAll(
 export function grantAfterRestore(view: SetView, node: string): PrimaryStep {
   const report = view.reportOf(node);
   const isLoaded = report !== null && report.history?.length !== 0;
-  // The former primary may keep running on a failsafe lease, which excludes members unknown to it.
+  // The former primary may still run on a failsafe lease, so members unknown to it cannot be promoted.
   const { released = false, among } = view.master ?? {};
   const isKnown = released || node === view.master?.former || (among?.includes(node) ?? true);
   if (!isLoaded || !isKnown || setMemberOf(view, node) === undefined) return { type: "ask", nodes: [node] };
@@ -236,7 +236,7 @@ interface Candidate extends SetMember {
   readonly progress: number;
 }
 
-/** Returns the nodes that have reported, except diverged or stuck ones. */
+/** Returns the nodes that have reported for a primary election, except diverged or stuck ones. */
 function respondersOf(view: SetView, primary: Primary): readonly Candidate[] {
   const { position: desired, began } = primary;
   return view.setMembers.flatMap((member): Candidate[] => {
@@ -259,7 +259,7 @@ function respondersOf(view: SetView, primary: Primary): readonly Candidate[] {
 /** Returns a sort key for a node's data. Writes from a later primary outrank a larger amount. */
 function dataRankOf({ engine, report, isCaughtUp, hasFollowed }: Candidate): readonly number[] {
   return [
-    // A recovered registry may lack the latest restore.
+    // Rank nodes first by which database restore their data is from: a recovered registry may lack the latest.
     report.generation?.index ?? 0,
     Number(isCaughtUp),
     report.turn ?? Number(hasFollowed),
@@ -284,7 +284,7 @@ function mostAdvanced(
   const holders = responders.filter(hasData);
   const able = eligibleAmong(view, primary, { holders, isComplete });
   if (holders.length === 0 && isComplete) return responders.find(({ node }) => node === former);
-  // With a write quorum, no heuristics apply. See `grantWithAcknowledgedWrites`.
+  // With a write quorum, the election uses no restart heuristics. See `grantWithAcknowledgedWrites`.
   const eligible = view.quorum === null ? preferUninterrupted(able, former) : able;
   const last = view.quorum === null ? lastWriter(eligible, former) : undefined;
   if (last !== undefined) return last;

@@ -10,7 +10,7 @@ import { nodeLocationsOf } from "./replica-set-members.ts";
 // Only grantors can replace a primary that has not confirmed its release (`Primary.among`), so there are never two
 // primaries, whatever the quorum decides.
 
-/** How long a grantor blocks writes on its own database: the lease duration plus clock drift. */
+/** How long granting a failsafe lease blocks writes on the grantor's database: the lease plus clock drift. */
 export const FAILSAFE_LEASE_MS = ENGINE_LEASE_MS + 100;
 
 export interface FailsafeGrantor {
@@ -55,7 +55,7 @@ export class FailsafeGrant {
     this.#untilMs = untilMs;
   }
 
-  /** Grants the lease to the primary of `term`. Returns false if this host has seen a later term. */
+  /** Grants a failsafe lease to the primary of `term`. Returns false if this host has seen a later term. */
   grant(known: Primary | undefined, term: number, nowMs: number): boolean {
     if ((known?.term ?? 0) > term) return false;
     this.#untilMs = Math.max(this.#untilMs, nowMs + FAILSAFE_LEASE_MS);

@@ -14,7 +14,7 @@ export type FirstPrimary =
   | { readonly type: "rivals"; readonly nodes: readonly [string, string] }
   | { readonly type: "nobody" };
 
-/** @param configuredPrimary Wins ties, and is the only empty node that can be chosen. */
+/** Chooses a replica set's first primary. The configured one wins ties, and only it may be chosen when empty. */
 export function firstPrimary(candidates: readonly Candidate[], configuredPrimary: string): FirstPrimary {
   const holders = candidates
     .filter(({ history }) => history.length > 0)

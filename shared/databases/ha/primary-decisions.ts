@@ -15,7 +15,7 @@ import { grantAfterRestore, electPrimary } from "./election.ts";
 /** How long an unresponsive primary may still accept writes after its release: its lease plus clock drift. */
 export const RELEASE_MS_MAX = ENGINE_LEASE_MS + 100;
 
-/** Returns `RELEASE_MS_MAX` plus any lease extension that the primary has while its agent is away. */
+/** Returns how long a released primary may still write, including any lease extension while its agent is away. */
 export function releaseMsOf(primary: Primary | null): number {
   return RELEASE_MS_MAX + Math.max(0, (primary?.leaseMs ?? 0) - ENGINE_LEASE_MS);
 }
@@ -44,7 +44,7 @@ function reviewPrimary(view: SetView, master: Primary, node: string): PrimarySte
   if (isGone) return release(master, null, version);
   // An agent that stopped deliberately does not count as dead. Its extended lease sets the grace period.
   const isLost = member.peer === null || (master.leaseMs === undefined && view.isDown(member.peer));
-  // A version that names this primary counts as fulfilled. One that names another node stays pending.
+  // A configuration version that names this primary is fulfilled. One that names another node stays pending.
   const isLapsed = view.isLeaseExpired && hasLiveCandidate(view, master);
   const isReplaced = view.failover && (isLost || isLapsed || isStuck(view, master, node));
   if (isReplaced) return release(master, null, configuredPrimary === node ? view.version : version);

@@ -16,26 +16,27 @@ interface Candidate extends SetMember {
 /** A change of the primary that can wait for a good replica. */
 interface PlannedChange {
   /**
-   * `handover`: the primary's agent decides, from reports taken after the primary's. `drain`: the leader decides, from reports that may be
-   * seconds old. `version`: the same, and a configuration version names the candidate.
+   * Why the primary changes. `handover`: its agent decides, from reports taken after the primary's. `drain`: the leader
+   * decides, from reports maybe seconds old. `version`: likewise, and a configuration version names the candidate.
    */
   readonly type: "handover" | "drain" | "version";
   readonly primary: Pick<Candidate, "node" | "report">;
 }
 
-/** With `isForced`, an operator has named the candidate since the primary was lost. */
+/** A planned primary change or failover. `isForced`: an operator named the candidate after the primary's loss. */
 type PrimaryChange = PlannedChange | { readonly type: "failover"; readonly isForced: boolean };
 
 interface Ineligible {
-  /** Follows the replica's name in a sentence. */
+  /** Why the replica cannot be promoted, phrased to follow its name. */
   readonly reason: string;
-  /** The replica only lacks data, so waiting may help. */
+  /** Set if only missing data prevents the replica's promotion, so waiting may help. */
   readonly isBehind?: true;
 }
 
 /**
- * Null: the candidate may take over. In a failover, null means that its data counts: even a member that is full, drained or of priority 0 may hold
- * the only copy of a write. The election then chooses by data, among the members that `isFailoverCandidate` allows.
+ * Returns why a replica cannot become primary, or null. In a failover, null means that its data counts: even a full,
+ * drained or priority 0 member may hold the only copy of a write. The election then chooses by data, among the members
+ * that `isFailoverCandidate` allows.
  */
 export function whyIneligible(candidate: Candidate, change: PrimaryChange): Ineligible | null {
   const { report } = candidate;
@@ -59,7 +60,7 @@ export function whyIneligible(candidate: Candidate, change: PrimaryChange): Inel
   };
 }
 
-/** The part of `whyIneligible` that needs no report: what the operator has ruled out. */
+/** Returns why the operator's settings rule out promoting a replica, or null. Needs no status report. */
 export function whyExcluded({
   priority,
   inService,

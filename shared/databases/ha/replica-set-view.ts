@@ -45,7 +45,7 @@ export interface SetView {
    * after the last one stopped count.
    */
   readonly reportOf: (node: string) => EngineReport | null;
-  /** Whether a report is missing only because no recent query to its host has ended yet. */
+  /** Whether a node's status report is missing only because no recent query to its host has ended yet. */
   readonly isPending: (node: string) => boolean;
 }
 
@@ -84,7 +84,7 @@ export function canBecomePrimary(view: SetView, member: SetMember | undefined): 
  */
 export function isFailoverCandidate(view: SetView, primary: Primary, { node, priority }: SetMember): boolean {
   if (node === (primary.node ?? primary.former)) return true;
-  // The former primary may keep running on a failsafe lease, which excludes members unknown to it.
+  // The former primary may still run on a failsafe lease, so members unknown to it cannot be promoted.
   const wasKnownToPrimary = primary.released || (primary.among?.includes(node) ?? true);
   if (isNamedByOperator(view, primary, node)) return wasKnownToPrimary;
   // With quorum writes, the primary's in-sync list does not determine which nodes have all data.
@@ -103,7 +103,7 @@ export function isNamedByOperator(
   );
 }
 
-/** Also checks the history, since a Redis replica's initial full sync does not advance its position. */
+/** Whether a node has data. Checks its history too: a Redis replica's first full sync advances no position. */
 export function holdsData({ position, history = [] }: EngineReport, engine: EngineKind): boolean {
   return history.length > 0 || ENGINES[engine].comparator.progress(position) > 0;
 }

@@ -12,7 +12,7 @@ export const BACKUP_TASK = "databases.backup";
 export const RESTORE_TASK = "databases.restore";
 
 export interface RestoreParams {
-  /** Uuid of the node that gets the data first. */
+  /** Uuid of the database node that receives the restored data first. */
   readonly node: string;
   /** Id of the backup, and a host that can reach it. */
   readonly backup: string;

@@ -18,7 +18,7 @@ type Backup = Omit<DatabaseBackup, "files"> & { readonly peer: MemberId };
 const MIB = 2 ** 20;
 /** The memory limit, as a multiple of the data's size, where the recorded or default limit is too small. */
 const HEADROOM = 1.5;
-/** Options that count replicas: a smaller set could never acknowledge a write. */
+/** Engine options that require a replica count, with which a smaller set could never acknowledge a write. */
 const COUNTS_REPLICAS = /^(?:min-(?:replicas|slaves)-to-write|replication_synchro_quorum)$/i;
 
 /** Plans a database from a backup, with its settings as defaults. Throws `bad_request` if it does not fit. */
@@ -30,7 +30,7 @@ export function createFromBackup(state: Readonly<RegistryState>, request: SetSpe
     port: request.port ?? formerPort(state, name, backup),
   };
   const restore = { replicaset, backup: backup.id, from: backup.peer };
-  // Older agents can neither validate saved options nor roll back.
+  // Older agents can neither validate a backup's engine options nor roll back a failed database creation.
   if (state.level < ROLLBACK_SINCE)
     return databaseJobSpec({ what: "create_database", set }, name, {
       after: [orderStep({ what: "restore_database", ...restore })],
@@ -41,7 +41,7 @@ export function createFromBackup(state: Readonly<RegistryState>, request: SetSpe
   );
 }
 
-/** Returns the memory limit in bytes, or null for the engine's default. */
+/** Returns the memory limit in bytes for a database created from a backup, or null for the engine's default. */
 function memoryFor({ engine, memory: requested }: SetSpec, backup: Backup): number | null {
   const memory = requested ?? backup.settings?.memory ?? null;
   const cfg = memory === null ? {} : { [ENGINES[engine].memory.option]: memory };
@@ -58,7 +58,7 @@ function formerPort(state: Readonly<RegistryState>, name: string, backup: Backup
   return port === null || usedPorts(state).has(port) ? null : port;
 }
 
-/** Returns the saved options, except those that conflict with the new set's durability mode or size. */
+/** Returns a backup's engine options, except those that conflict with the new set's durability mode or size. */
 function optionsFor({ engine, promise, copies }: SetSpec, { settings }: Backup): Record<string, unknown> {
   if (settings === undefined) return {};
   const unsafe =

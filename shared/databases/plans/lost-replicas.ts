@@ -7,7 +7,7 @@ import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 
 interface LostReplicas {
   readonly set: ReplicaSet;
-  /** Uuids of the lost nodes. */
+  /** Uuids of the replica set's nodes whose hosts failed long ago or left. */
   readonly lost: readonly string[];
 }
 

@@ -20,7 +20,7 @@ import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { switchoverSteps, SwitchoverRequest } from "./switchover.ts";
 import { upgradeSteps, UpgradeSpec } from "./upgrade-engine.ts";
 
-/** Schemas of the orders that act on a whole replica set, by name. */
+/** Schemas of the orders (job steps that the leader plans) that act on a whole replica set, by name. */
 export const DATABASE_ORDERS = {
   create_database: Type.Object({
     set: SetSpec,

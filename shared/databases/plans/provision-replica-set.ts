@@ -52,7 +52,7 @@ export const JoinTaskParams = Type.Object({
   uid: Type.Optional(Count),
   /** Engine options other than the memory limit. */
   cfg: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
-  /** Options from a backup. Each is added to `cfg` if the engine accepts it. */
+  /** Engine options from a backup. Each is added to the database's options if the engine accepts it. */
   saved_cfg: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
   /** The application login, encrypted for the first node. If absent, one named after the set is generated. */
   user: Type.Optional(EncryptedLogin),
@@ -125,7 +125,7 @@ export function createDatabaseSteps(
       nodes: copies,
       from_backup: restore !== undefined,
     } as const;
-    // An application may have written to the placeholder before the restore failed.
+    // Retain the data on rollback: an application may have written to the new database before its restore failed.
     const drop = dropStep(nodes, { keeps: abandon.from_backup });
     steps.push({ do: "commands", commands: [abandon], only: "rollback" }, { ...drop, only: "rollback" });
   }
@@ -243,7 +243,7 @@ function joinStep(set: JoinTaskParams, peer: MemberId): StepSpec {
   return { do: "hosts", work: JOIN_TASK, timeout_ms: START_MS_MAX, tasks: [{ peer, params: { ...set } }] };
 }
 
-/** The drop step is lenient, because a lost host removes its database by itself when it returns. */
+/** Builds the step that removes databases. It may fail: a lost host removes its own when it returns. */
 function dropStep(
   nodes: readonly { readonly uuid: string; readonly peer: MemberId }[],
   options: { readonly keeps?: boolean } = {},
@@ -314,7 +314,7 @@ export function whyOverbooked(view: ClusterView, peer: MemberId, more: number): 
     : null;
 }
 
-/** Returns the memory limit in bytes under these options, or null if unlimited. */
+/** Returns a database's memory limit in bytes under these engine options, or null if unlimited. */
 export function memoryOf(cfg: RegisteredNode["cfg"], engine: EngineKind): number | null {
   const { option, defaultBytes } = ENGINES[engine].memory;
   return parseMemorySize(cfg[option]) || defaultBytes;

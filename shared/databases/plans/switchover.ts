@@ -96,7 +96,7 @@ export function switchoverSteps(
   const peer = primary.place?.peer ?? "";
   if (liveReportOf(view, peer) === null)
     return refused(what, `${host}, which takes the writes, does not answer: ${failoverHint(view)}`);
-  // The primary's agent ranks again, with reports; older agents keep this order.
+  // Rank the switchover candidates. The primary's agent reranks by status reports; older ones keep this order.
   const applied = appliedSetMembers(view.registry, set.uuid);
   const order = rank(
     applied.setMembers.map((member) => ({ ...member, report: null })),

@@ -15,7 +15,7 @@ import { SWITCHOVER_TASK } from "./switchover.ts";
 type State = Readonly<RegistryState>;
 type Membership = Pick<JoinTaskParams, "replicaset" | "nodes">;
 
-/** Tasks that may be slow on a busy host. Excludes the switchover, whose lock would block a forced one. */
+/** Database tasks that may be slow on a busy host. Omits the switchover, whose lock would block a forced one. */
 const SLOW_WHEN_BUSY: ReadonlySet<string> = new Set([
   HOST_TASK,
   JOIN_TASK,
@@ -25,7 +25,7 @@ const SLOW_WHEN_BUSY: ReadonlySet<string> = new Set([
 ]);
 const BUSY_FACTOR = 5;
 
-/** Returns a step's timeout while its hosts are alive. */
+/** Returns the timeout of a database job step while its hosts are alive. */
 export function busyTimeoutMs({ work, timeout_ms }: HostsStep): number {
   return SLOW_WHEN_BUSY.has(work) ? timeout_ms * BUSY_FACTOR : timeout_ms;
 }

@@ -42,12 +42,12 @@ export const SetChange = Type.Object({
   name: Type.Optional(Type.String({ pattern: SET_NAME })),
   promise: Type.Optional(Type.Enum(["fast", "safe"])),
   port: Type.Optional(Type.Integer({ minimum: 1, maximum: 65_535 })),
-  /** Null removes the read port. */
+  /** The replica set's read-only proxy port. Null removes it. */
   read_port: Type.Optional(Type.Union([Type.Integer({ minimum: 1, maximum: 65_535 }), Type.Null()])),
   /** Memory limit per replica, in bytes. Null restores the engine's default. */
   memory: Type.Optional(Type.Union([Type.Integer({ minimum: 1 }), Type.Null()])),
   options: Type.Optional(Options),
-  /** The host that runs the task generates the password, so it is never stored in a job. */
+  /** Rotates the database password. The task's host generates it, so it is never stored in a job. */
   new_password: Type.Optional(Type.Literal(true)),
   /** A login that the caller chose, encrypted for the replica set. Agents before level 4 ignore it. */
   user: Type.Optional(EncryptedLogin),

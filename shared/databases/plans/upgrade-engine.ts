@@ -21,7 +21,7 @@ export const UpgradeSpec = Type.Object({
   replicaset: Uuid,
   /** Also restarts replicas that already run the installed version. */
   restart: Type.Optional(Type.Literal(true)),
-  /** Replicas that have already been processed. */
+  /** Replicas that the rolling upgrade has already processed. */
   done: Type.Optional(Nodes),
 });
 export type UpgradeSpec = Readonly<Static<typeof UpgradeSpec>>;
@@ -75,7 +75,7 @@ export function upgradeSteps(
     done.length > 0 ? [] : all.filter((replica) => !reachable.some(({ uuid }) => uuid === replica.uuid));
   const log = unreachable.map(({ node }) => `${node.hostname} does not answer: its copy stays as it is`);
   if (left.length > next.length) {
-    // Plan the rest later, since the primary may have changed by then.
+    // Plan the rest of the upgrade later, since the primary may have changed by then.
     const order = {
       what: "upgrade_database",
       replicaset,

@@ -22,14 +22,14 @@ const Route = Type.Object({
   port: Port,
   /** The node to proxy to, or null if none is currently available. */
   target: Nullable(Type.Object({ host: Type.String(), port: Port })),
-  /** Increases with each primary change, since the same target may have been a replica in between. */
+  /** The route's term, which increases with each primary change: the same target may have been a replica since. */
   term: Type.Integer(),
   /**
    * Number of replicas that must have a write before its reply is released, since Redis replies before replicating.
    * Null disables this.
    */
   safe: Nullable(ConfirmationConfig),
-  /** With `safe`: all replicas. Absent while older agents may run one without an append-only file: then WAIT alone decides. */
+  /** All replicas of a `safe` Redis. Absent while older agents may run one without an AOF: WAIT alone decides. */
   peers: Type.Optional(Type.Array(Server)),
   /** Set when a read port targets the primary, so the proxy must block writes. `login` is the registered one. */
   readOnly: Type.Optional(Type.Object({ protocol: Type.Enum(["resp", "iproto"]), login: Nullable(Login) })),
@@ -38,7 +38,7 @@ export type Route = Readonly<Static<typeof Route>>;
 
 /** The proxy's complete configuration, which the agent sends as one line of JSON on each change. */
 export const ProxyConfig = Type.Object({
-  /** IP addresses to listen on. */
+  /** IP addresses that the database proxy listens on. */
   listen: Type.Array(Type.String()),
   routes: Type.Array(Route),
 });

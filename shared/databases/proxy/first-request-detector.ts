@@ -11,7 +11,7 @@ export class FirstRequest {
   #head: Uint8Array = new Uint8Array();
   #bytes = 0;
 
-  /** Whether the request has ended with these bytes. True for an unknown protocol too, which the engine refuses. */
+  /** Whether these bytes end a client's first request. Also true for unknown protocols, which the engine refuses. */
   isCompleteAfter(bytes: Uint8Array): boolean {
     this.#bytes += bytes.length;
     this.#head = concat(this.#head, bytes.subarray(0, HEAD_BYTES - this.#head.length));

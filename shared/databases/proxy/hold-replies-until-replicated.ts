@@ -8,10 +8,10 @@ export interface ConfirmationGate {
 
 /** Whole or partial replies that are released to the client together. */
 interface Segment {
-  /** Null if the segment waits only for earlier segments. */
+  /** The write confirmation that these held replies wait for; null if they wait only for earlier replies. */
   readonly gate: ConfirmationGate | null;
   readonly pieces: Uint8Array[];
-  /** Number of replies that start in this segment. */
+  /** Number of Redis replies that start in this segment of held data. */
   replyCount: number;
 }
 
@@ -19,10 +19,10 @@ interface Segment {
 export const UNKNOWN =
   "-UNKNOWN whether this write lasts: too few databases of the set have confirmed it in time\r\n";
 
-/** Completed commands are dropped from the queue in batches of this size. */
+/** Completed Redis commands are dropped from the proxy's queue in batches of this size. */
 const QUEUE_TRIM_THRESHOLD = 1024;
 
-/** A script chooses its own reply, so even an error may follow a write. */
+/** Redis commands that run scripts. A script chooses its own reply, so even an error may follow a write. */
 const SCRIPTS = new Set(["eval", "evalsha", "fcall"]);
 
 /** Returns whether a command produces no reply, several replies, or an endless one. */
@@ -45,14 +45,14 @@ export class ReplyBuffer {
   #next = 0;
   #isPaired = true;
   #hasWritten = false;
-  /** Confirmation gate of the reply being read. Undefined before the first reply. */
+  /** The write confirmation that the Redis reply being read must wait for. Undefined before the first reply. */
   #current: ConfirmationGate | null | undefined;
-  /** Chunks of an incomplete status line, for which it is not yet known whether it must be held. */
+  /** Chunks of an incomplete Redis status reply, which may yet have to be held until a write is replicated. */
   #line: Uint8Array[] = [];
   #held: Segment[] = [];
   #heldBytes = 0;
 
-  /** @param mayWrite Classifies a command by its lowercase name. */
+  /** @param mayWrite Returns whether a Redis command may write, given its lowercase name. */
   constructor(mayWrite: (command: string) => boolean) {
     this.#mayWrite = mayWrite;
   }

@@ -14,7 +14,7 @@ const LOGIN_BYTES_MAX = 16 * 1024;
 
 const UTF8 = new TextEncoder();
 
-/** The application's login, and the variant of its user that a port uses instead. */
+/** The application's login, and the variant of its user that a proxy port uses instead. */
 export interface PortLogin {
   readonly login: Login;
   readonly role: PortRole;
@@ -24,9 +24,9 @@ export interface PortLogin {
 export class LoginRewriter implements RequestFilter {
   readonly #user: PortLogin;
   readonly #commands = new CommandReader();
-  /** The part of an incomplete command that has not been passed on. */
+  /** The part of an incomplete command that has not been forwarded to Redis. */
   #pending: Uint8Array[] = [];
-  /** Bytes received so far of the incomplete command. */
+  /** Bytes received so far of the incomplete Redis command. */
   #size = 0;
   #hasOtherUser = false;
 
@@ -39,7 +39,7 @@ export class LoginRewriter implements RequestFilter {
     return this.#hasOtherUser;
   }
 
-  /** Returns what to send to Redis. With `ends`, the connection's user would be unknown afterwards, so nothing more may be sent. */
+  /** Returns the client's data to send to Redis. Sets `ends` if no more may follow, as its user would be unknown. */
   push(bytes: Uint8Array): Filtered {
     const commands = this.#commands.push(bytes);
     if (commands === null) return { pieces: [], ends: true };
@@ -79,7 +79,7 @@ export class LoginRewriter implements RequestFilter {
   #rename(command: "auth" | "hello", sent: readonly string[]): readonly string[] | null {
     const { login, role } = this.#user;
     const words = command === "auth" && sent.length === 2 ? sent.toSpliced(1, 0, DEFAULT_USER) : sent;
-    // HELLO version [SETNAME name] AUTH user password
+    // Find the credentials. In HELLO, the syntax is `HELLO version [SETNAME name] AUTH user password`.
     let at = command === "auth" ? 0 : 2;
     while (words[at]?.toLowerCase() === "setname") at += 2;
     const name = words[at]?.toLowerCase() === "auth" ? words[at + 1] : undefined;

@@ -10,17 +10,17 @@ export interface SentCommand {
   readonly end: number;
 }
 
-/** Command words are truncated to this length. All relevant ones are shorter. */
+/** Parsed words of a Redis command are truncated to this length. All that the proxy needs are shorter. */
 const WORD_MAX = 32;
 /** Maximum length of an inline command, as in Redis. */
 const LINE_MAX = 64 * 1024;
 
 const [LF, CR, STAR, DOLLAR, MINUS, ZERO, NINE] = [10, 13, 42, 36, 45, 48, 57];
 
-/** Finds command boundaries in a stream, regardless of how it is chunked. */
+/** Finds Redis command boundaries in a stream, regardless of how it is chunked. */
 export class CommandReader {
   #state: "begin" | "line" | "count" | "length" | "word" | "rest" = "begin";
-  /** The count or length being parsed. */
+  /** The RESP array count or string length being parsed. */
   #number = 0;
   #isNegative = false;
   /** Words remaining in the command, and bytes remaining in the current word including CRLF. */
@@ -35,7 +35,7 @@ export class CommandReader {
     return this.#state === "begin" ? null : (this.#read[0]?.toLowerCase() ?? null);
   }
 
-  /** Returns the commands that this chunk completes. Null means invalid input: the rest cannot be parsed. */
+  /** Returns the Redis commands that this chunk completes. Null means invalid input: the rest cannot be parsed. */
   push(bytes: Uint8Array): readonly SentCommand[] | null {
     const found: SentCommand[] = [];
     let at = 0;
@@ -78,7 +78,7 @@ export class CommandReader {
     return to;
   }
 
-  /** Consumes one byte of a number. Returns false if it is invalid there. */
+  /** Consumes one byte of a RESP array count or string length. Returns false if it is invalid there. */
   #digit(byte: number): boolean {
     if (byte >= ZERO && byte <= NINE) this.#number = this.#number * 10 + byte - ZERO;
     else if (byte === MINUS) this.#isNegative = true;

@@ -20,7 +20,7 @@ const READS: ReadonlySet<string> = new Set(
     /\s+/,
   ),
 );
-/** The start of a command that has a read-only form since Redis 7.0. */
+/** Matches the start of a script command, which has a read-only form since Redis 7.0. */
 const SCRIPT = /^(\*\d+\r\n)\$\d+\r\n(eval|evalsha|fcall)\r\n/i;
 const SCRIPT_BYTES_MAX = 32;
 /** Buffer limit until a command's name is known. Equals Redis's limit for an inline command. */
@@ -42,9 +42,9 @@ export class RespFilter implements RequestFilter {
   readonly #logins: LoginRewriter | null;
   readonly #commands = new CommandReader();
   #isTls: boolean | undefined;
-  /** The start of a command whose name is incomplete. */
+  /** The buffered start of a Redis command whose name is incomplete. */
   #pending: Uint8Array = new Uint8Array();
-  /** Whether the rest of the current command is sent; null: undecided. */
+  /** Whether the rest of the current command is forwarded to Redis; null if undecided. */
   #passes: boolean | null = null;
 
   /** @param login The application's registered login. */
@@ -74,7 +74,7 @@ export class RespFilter implements RequestFilter {
     return { pieces, ends: renamed.ends || this.#pending.length > PENDING_BYTES_MAX };
   }
 
-  /** What to send for the next part of a command. */
+  /** Returns what the read-only filter sends to Redis for the next part of a client's command. */
   #filter(name: string, part: Uint8Array): readonly Uint8Array[] {
     if (this.#passes !== null) return this.#passes ? [part] : [];
     const head = this.#pending.length === 0 ? part : concat(this.#pending, part);

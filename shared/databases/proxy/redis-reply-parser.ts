@@ -18,18 +18,18 @@ const PUSH = 62;
 /** Redis's reply to a command that is queued in a transaction. */
 const QUEUED = "+QUEUED";
 
-/** Finds reply boundaries in a stream, regardless of how it is chunked. */
+/** Finds Redis reply boundaries in a stream, regardless of how it is chunked. */
 export class ReplyReader {
-  /** Values remaining in the current reply. At 0, the next byte starts a new reply. */
+  /** Values remaining in the current Redis reply. At 0, the next byte starts a new reply. */
   #values = 0;
   #bulkBytesLeft = 0;
-  /** Parser state of the current line: its type byte (0 before the line starts) and its number so far. */
+  /** Parser state of the current RESP line: its type byte (0 before the line starts) and its number so far. */
   #lineType = 0;
   #number = 0;
   #isNegative = false;
   #statusPrefix = "";
 
-  /** Type byte of the most recent reply. */
+  /** RESP type byte of the most recent Redis reply. */
   type = 0;
 
   get isComplete(): boolean {
@@ -44,7 +44,7 @@ export class ReplyReader {
     return this.type === MINUS;
   }
 
-  /** Whether the reply is a simple string. `isQueued` is valid only once that is complete. */
+  /** Whether the reply is a RESP simple string. The check for `+QUEUED` is valid only once that is complete. */
   get isStatus(): boolean {
     return this.type === PLUS;
   }

@@ -1,4 +1,4 @@
-/** What to send to the server. With `ends`, nothing more may be sent afterwards. */
+/** Filtered client data to send to the database. If `ends` is true, nothing more may be sent afterwards. */
 export interface Filtered {
   readonly pieces: readonly Uint8Array[];
   readonly ends: boolean;

@@ -26,7 +26,7 @@ interface RoutingContext {
   readonly userOf: (node: RegisteredNode) => string | undefined;
 }
 
-/** Returns all applied sets' routes. Skips ports that a database listens on, as a host would proxy to itself. */
+/** Returns all applied replica sets' proxy routes. Skips databases' own ports, as a host would proxy to itself. */
 export function routesOf(state: Readonly<RegistryState>, context: RoutingContext): readonly Route[] {
   const applied = appliedConfiguration(state);
   if (applied === null) return [];

@@ -1,4 +1,4 @@
-// https://www.tarantool.io/en/doc/latest/reference/internals/box_protocol/
+// Tarantool's binary protocol: https://www.tarantool.io/en/doc/latest/reference/internals/box_protocol/
 
 import { portUser } from "#shared/databases/proxy-user-variants.ts";
 
@@ -8,7 +8,7 @@ const KEY = { type: 0x00, sync: 0x01, tuple: 0x21, function: 0x22, user: 0x23 };
 const [AUTH, CALL] = [7, 10];
 /** Request types that write: INSERT, REPLACE, UPDATE, DELETE, UPSERT and INSERT_ARROW. */
 const WRITES: ReadonlySet<number> = new Set([2, 3, 4, 5, 9, 17]);
-/** How much of a request is buffered. The rest is streamed. */
+/** How many bytes of a Tarantool request the proxy buffers. The rest is streamed. */
 const HEAD_BYTES_MAX = 4096;
 /** Size of the longest MessagePack integer. */
 const UINT_BYTES_MAX = 9;
@@ -23,7 +23,7 @@ const UTF8 = new TextEncoder();
 export class IprotoFilter implements RequestFilter {
   readonly #applicationUser: string | null;
   #pending: Uint8Array = new Uint8Array();
-  /** The bytes of the current request that follow its head. */
+  /** The bytes of the current Tarantool request that follow its buffered start. */
   #rest = { bytes: 0, passes: true };
 
   constructor(applicationUser: string | null) {
@@ -51,7 +51,7 @@ export class IprotoFilter implements RequestFilter {
     }
   }
 
-  /** Classifies a request. A byte array result is the request to send instead. */
+  /** Decides whether a Tarantool request passes the read-only filter. A byte array result is sent instead. */
   #decide(head: Uint8Array): "pass" | "malformed" | Uint8Array {
     const header = headerOf(head);
     if (header === null) return "malformed";
@@ -85,7 +85,7 @@ const arrayAt = decoder(0x90, 0x9f, { 0xdc: 2, 0xdd: 4 });
 /** Decodes the length of a MessagePack string or binary value. */
 const textAt = decoder(0xa0, 0xbf, { 0xd9: 1, 0xda: 2, 0xdb: 4, 0xc4: 1, 0xc5: 2, 0xc6: 4 });
 
-/** `sync` stays encoded, as it may have 64 bits. */
+/** Parses a Tarantool request header. The request ID (`sync`) stays encoded, as it may have 64 bits. */
 function headerOf(head: Uint8Array): { type: number; sync: ArrayLike<number>; end: number } | null {
   const map = mapAt(head, 0);
   if (map === null) return null;
@@ -106,7 +106,7 @@ function headerOf(head: Uint8Array): { type: number; sync: ArrayLike<number>; en
 function rename(request: Uint8Array, body: number, user: string): Uint8Array | null {
   let key = uintAt(request, mapAt(request, body)?.end ?? Infinity);
   if (key?.value === KEY.tuple) {
-    // The method and the scramble may come first.
+    // In an AUTH request, the authentication method and password scramble may precede the user name.
     const method = textAt(request, arrayAt(request, key.end)?.end ?? Infinity);
     const scramble = method && textAt(request, method.end + method.value);
     key = scramble && uintAt(request, scramble.end + scramble.value);

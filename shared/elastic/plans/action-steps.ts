@@ -11,7 +11,7 @@ import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 
 export interface PlanContext {
   readonly clusterView: ClusterView;
-  /** The action's ID. */
+  /** ID of the Senlin action being planned. */
   readonly action: string;
   readonly random: Prng;
 }
@@ -26,7 +26,7 @@ export function commands(...all: readonly Command[]): StepSpec {
   return { do: "commands", commands: all };
 }
 
-/** Deletes nodes. With `isForced`, nodes on unresponsive hosts are removed immediately. */
+/** Returns commands that delete elastic nodes. If forced, those on unresponsive hosts are removed immediately. */
 export function deleteNodeCommands(
   { clusterView, action }: PlanContext,
   nodes: readonly ElasticNode[],

@@ -10,7 +10,7 @@ import { placeNodes, type PlacedNodes } from "#shared/elastic/node-placement.ts"
 import type { RegionAndZone } from "#shared/elastic/regions.ts";
 import { templateOf, zoneOfProfile } from "#shared/elastic/profile-instance-template.ts";
 
-/** Template for nodes that no host can run. It is never started. */
+/** Placeholder instance template for elastic nodes that no host can run. It is never started. */
 const PLACEHOLDER_TEMPLATE: NodeTemplate = {
   kind: "fake",
   system: "none",
@@ -27,7 +27,7 @@ interface Growth {
 }
 
 interface PlacementContext {
-  /** The cluster's remaining nodes. */
+  /** The nodes that stay in the elastic cluster, which placement takes into account. */
   readonly nodes: readonly ElasticNode[];
   readonly policies: Pick<EffectivePolicies, "regions" | "zones" | "affinity">;
   /** The nodes' previous region and zone. Omitted for new nodes. */

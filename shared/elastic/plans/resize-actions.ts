@@ -126,7 +126,7 @@ function resizeSteps(
   if (delta >= 0) {
     const clusterProfile = registry.profiles.get(profile);
     if (clusterProfile === undefined) return failureSteps(`The profile ${profile} could not be found.`);
-    // Skip placement for a size that the cluster's limits will reject.
+    // Skip choosing hosts for new nodes if the elastic cluster's limits will reject the new size.
     const isPossible = maxSize < 0 || desired <= maxSize;
     const growth = planNewInstances(clusterView, clusterProfile, isPossible ? delta : 0, { nodes, policies });
     if (typeof growth === "string") return failureSteps(policyFailure(growth));
@@ -185,7 +185,7 @@ function removalSteps(
   const first = [...also, ...drained];
   if (hook !== null && ids.length > 0 && !isForced) {
     const steps = clusterSteps(context, cluster, begin, [first, []], () => pauseSteps(waitS));
-    // The deletion hook's steps replace the empty second batch.
+    // The deletion hook's steps replace their placeholder, the node removal's empty second batch of commands.
     const index = steps.findLastIndex((step) => step.do === "commands" && step.commands.length === 0);
     return steps.toSpliced(index, 1, ...deletionHookSteps(context, cluster, { nodes: ids, destroys, hook }));
   }

@@ -112,7 +112,7 @@ export const LOAD_BALANCING_POLICY_VERSIONS = [
 /** Agents at an older rules level run no balancer for a policy that has one of these properties. */
 const NEWER_PROPERTIES = ["timeout_client_data", "timeout_member_data"];
 
-/** Returns a spec property that requires a newer rules level, with that level, or null. */
+/** Returns a load-balancing policy property that requires a newer rules level, with that level, or null. */
 export function laterPropertyIn(spec: Readonly<Record<string, unknown>>) {
   const { vip = {} } = (spec["properties"] ?? {}) as { readonly vip?: object | null };
   const name = NEWER_PROPERTIES.find((one) => one in (vip ?? {}));

@@ -2,9 +2,9 @@ import type { Fields } from "#shared/elastic/spec-property-resolver.ts";
 import { ADJUSTMENTS } from "#shared/elastic/resize-calculation.ts";
 import { LOAD_BALANCING_POLICY_VERSIONS } from "./load-balancing-policy.ts";
 
-/** A policy type or profile type. */
+/** A policy type or profile type of the Senlin clusters API. */
 export interface SpecType {
-  /** The type name without its version. */
+  /** The policy or profile type's name, without its version. */
   readonly name: string;
   readonly version: string;
   readonly support: readonly { readonly since: string; readonly status: string }[];

@@ -6,7 +6,7 @@ import type { ConfigVersion, Configuration } from "#shared/registry/records/data
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Returns the staged configuration, which the next version would contain. */
+/** Returns the staged database configuration, which the next version would contain. */
 export function stagedConfiguration(state: Readonly<RegistryState>): Configuration {
   return {
     zones: zonesById(state),
@@ -25,7 +25,7 @@ export function appliedConfiguration({
 }: Readonly<RegistryState>): ConfigVersion | null {
   const newest = configVersions.get(nextConfigVersion - 1);
   if (newest !== undefined || configVersions.size === 0) return newest ?? null;
-  // A recovery leaves a gap in the version numbers.
+  // A cluster recovery leaves a gap in the configuration version numbers.
   return configVersions.get(Math.max(...configVersions.keys())) ?? null;
 }
 
@@ -95,14 +95,14 @@ export type ListName = keyof typeof CONFIG_LIST_KEYS;
 
 export interface ConfigChange {
   readonly what: ListName | "weights";
-  /** The record's key; empty for the weights. */
+  /** Key of the changed configuration record; empty for the zone weights. */
   readonly id: string;
   readonly op: "add" | "change" | "remove";
   /** Names of changed fields, such as `uri` or `cfg.listen`. Values are omitted because some are secret. */
   readonly fields: readonly string[];
 }
 
-/** Returns the diff between two configurations, ordered by list and key. */
+/** Returns the diff between two database configurations, ordered by list and key. */
 export function changesBetween(from: Configuration, to: Configuration): ConfigChange[] {
   const lists = (Object.keys(CONFIG_LIST_KEYS) as ListName[]).flatMap((what) =>
     changesOfList(what, from, to),
@@ -134,7 +134,7 @@ function changesOfList(what: ListName, from: Configuration, to: Configuration): 
   return changes;
 }
 
-/** Returns the names of differing fields, listing `cfg` options individually. */
+/** Names the fields in which two configuration records differ, listing engine options (`cfg`) individually. */
 function differingFields(a: Fields, b: Fields): string[] {
   const names = [...new Set([...Object.keys(a), ...Object.keys(b)])].toSorted(byText);
   return names.flatMap((name) => {

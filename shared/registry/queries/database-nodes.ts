@@ -6,7 +6,7 @@ import type { Member } from "#shared/registry/records/member.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** A node that could be registered. */
+/** An agent or declared database that could be registered as a database node. */
 export interface DetectedNode {
   readonly uuid: string;
   readonly hostname: string;

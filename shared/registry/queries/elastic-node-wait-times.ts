@@ -9,7 +9,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 type State = Readonly<Pick<RegistryState, "elasticClusters" | "elasticNodes" | "instances" | "members">>;
 
-/** A node that a job step waited for, and when the wait ended. */
+/** An elastic node that a job step waited for, and when the wait ended. */
 interface NodeWait extends Pick<JobTime, "do" | "on" | "host" | "former" | "error"> {
   readonly overAt: EpochMs;
 }

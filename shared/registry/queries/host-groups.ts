@@ -7,7 +7,7 @@ const DEFAULT_NAME = "default";
 
 type State = Pick<RegistryState, "cluster" | "groups">;
 
-/** Looks up a group by UUID, including the default group, which has no record until it is modified. */
+/** Looks up a host group by UUID, including the default group, which has no record until it is modified. */
 export function groupByUuid(state: State, uuid: string): NodeGroup | undefined {
   const stored = state.groups.get(uuid);
   if (stored !== undefined) return stored;
@@ -19,7 +19,7 @@ export function groupOf(state: State, { group }: Pick<Member, "group">): NodeGro
   return (group === undefined ? undefined : state.groups.get(group)) ?? defaultGroup(state);
 }
 
-/** Returns all groups sorted by name. Includes the default group if it has a record or any hosts. */
+/** Returns all host groups sorted by name. Includes the default group if it has a record or any hosts. */
 export function allGroups(
   state: Pick<RegistryState, "cluster" | "groups" | "members">,
 ): readonly NodeGroup[] {
@@ -44,7 +44,7 @@ function hasUngrouped({ members }: Pick<RegistryState, "members">): boolean {
   return members.values().some(({ group }) => group === undefined);
 }
 
-/** Derives a version 8 UUID (RFC 9562, section 5.8) from the cluster ID, so no other record has it. */
+/** Derives the default host group's UUID from the cluster ID. Version 8 (RFC 9562, 5.8) keeps it unique. */
 function defaultUuid(clusterId: string): string {
   return `${clusterId.slice(0, 14)}8${clusterId.slice(15)}`;
 }

@@ -33,7 +33,7 @@ export function validateJobPredicates(predicates: readonly JobPredicate[]): stri
   }
 }
 
-/** Match results per filter. They never go stale, because a job's operations and reasons are immutable. */
+/** Caches which jobs match each job filter. Never stale, since a job's operations and reasons are immutable. */
 const MATCH_CACHE = new WeakMap<
   JobFilter,
   { readonly matchers: readonly JobMatcher[]; readonly results: Map<number, boolean> }
@@ -53,12 +53,12 @@ function matchesFilter({ jobs }: State, rule: JobFilter, job: Job): boolean {
   if (before !== undefined) return before;
   if (results.size >= CACHED_MATCHES_MAX) results.clear();
   const isMatch = matchers.every((one) => one(job));
-  // Do not cache an unsubmitted job: its ID may go to a different job.
+  // Do not cache the filter match of an unsubmitted job: its ID may go to a different job.
   if (jobs.has(job.id)) results.set(job.id, isMatch);
   return isMatch;
 }
 
-/** Throws `FilterError` if the predicate is invalid. */
+/** Compiles one predicate of a job filter. Throws `FilterError` if it is invalid. */
 function compilePredicate({ of, is }: JobPredicate, watermark: number): JobMatcher {
   if (of === "jobid") {
     const matches = matcherOf(withWatermark(is, watermark), new Set(["id"]));

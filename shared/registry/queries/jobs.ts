@@ -113,7 +113,7 @@ class Filters {
     if (rule !== null) this.#runningByFilter.set(rule.uuid, (this.#runningByFilter.get(rule.uuid) ?? 0) + 1);
   }
 
-  /** Returns null if no filter blocks the job. */
+  /** Returns the job filters' scheduling decision for a job, or null if no filter blocks it. */
   verdictOf(job: Job): Verdict | null {
     const rule = matchingJobFilter(this.#state, job);
     if (rule?.action === "reject") return { kind: "canceled", reason: `the filter ${rule.uuid} rejects it` };
@@ -176,7 +176,7 @@ export function nextJobTransition(state: State): JobTransition | null {
   return null;
 }
 
-/** Whether the verdict changes an unstarted job's status or, if it has a timeline, its wait cause. */
+/** Whether a scheduling decision changes an unstarted job's status or, if it has a timeline, its wait cause. */
 function changesJobRecord(
   { status, times }: Job,
   verdict: Exclude<Verdict, { readonly kind: "goes_on" }>,

@@ -6,12 +6,12 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 // `muster databases` keeps its replica sets in the same configuration as the orchestrator API. A rollback or a clean replaces that whole
 // configuration, so these functions exempt the managed sets. Reducers use them: they are rules of level 4.
 
-/** Whether the cluster placed the set's members and removes them when the set is deleted. */
+/** Whether the cluster placed the replica set's members and removes them when the set is deleted. */
 export function isManaged({ copies }: ReplicaSet): boolean {
   return copies !== undefined;
 }
 
-/** The managed sets of a configuration with their nodes and zones, except the sets whose uuids are in `included`. */
+/** A configuration's managed replica sets with their nodes and zones, except the uuids in `included`. */
 export function managedPart(config: Configuration, included: readonly string[]) {
   const replicaSets = config.replicaSets.filter((set) => isManaged(set) && !included.includes(set.uuid));
   const members = new Set(replicaSets.flatMap((set) => set.nodes.map(({ uuid }) => uuid)));
@@ -52,7 +52,7 @@ export function preserveManagedSets(
   };
 }
 
-/** Returns the managed replica sets that `target` would change or remove if they were not exempt. */
+/** Returns the managed replica sets that the target configuration would change or remove if not exempt. */
 export function preservedSets(
   target: Configuration,
   current: Configuration,

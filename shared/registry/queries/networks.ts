@@ -45,7 +45,7 @@ export function addressOwners(
   return owners;
 }
 
-/** Returns the first free address, or null. `taken` lists addresses about to be assigned. */
+/** Returns a network's first free IP address, or null. `taken` lists addresses about to be assigned. */
 export function freeAddress(state: InstanceState, network: Network, taken: readonly string[]): string | null {
   const { first, size } = subnetIn(network);
   const used = new Set([...reservedAddresses(network), ...addressOwners(state, network).keys(), ...taken]);

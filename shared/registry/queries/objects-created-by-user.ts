@@ -19,10 +19,10 @@ export interface CreatedObjects {
   /** Existing accounts to which the user gave a password or the admin role. */
   readonly changed: readonly User[];
   readonly receivers: readonly Receiver[];
-  /** Unused join tokens. */
+  /** Unused join tokens that the user created. */
   readonly tokens: readonly JoinToken[];
   readonly members: readonly Member[];
-  /** Unfinished jobs. */
+  /** Unfinished jobs that the user submitted. */
   readonly jobs: readonly Job[];
 }
 

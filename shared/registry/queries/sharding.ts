@@ -3,7 +3,7 @@ import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { Weights } from "#shared/registry/records/zone.ts";
 
 interface Replica {
-  /** Format: `login:password@HOST:PORT`. */
+  /** The URI with which vshard connects to the replica: `login:password@HOST:PORT`. */
   readonly uri: string;
   readonly name: string;
   readonly master?: true;
@@ -15,7 +15,7 @@ interface Replica {
 interface ShardingConfig {
   readonly bucket_count: number;
   readonly weights?: Weights;
-  /** The router's own zone. */
+  /** The vshard router's own zone. */
   readonly zone?: string;
   readonly sharding: Readonly<
     Record<string, { readonly weight: 1; readonly replicas: Readonly<Record<string, Replica>> }>

@@ -24,7 +24,7 @@ export function validateConfiguration(
   return validateNodes(config) ?? validateSets(config, context) ?? validateSharding(config, context);
 }
 
-/** Checks the addresses of set members and routers; other nodes need no address yet. */
+/** Checks the addresses of replica set members and vshard routers; other nodes need no address yet. */
 function validateNodes({ nodes, replicaSets, routers }: Configuration): ValidationError | null {
   const byUuid = new Map(nodes.map((node) => [node.uuid, node]));
   const used = [...replicaSets.flatMap((set) => set.nodes), ...routers].map(({ uuid }) => uuid);
@@ -66,7 +66,7 @@ function validateSets(
 
 const UUID = /^[\da-f]{8}(?:-[\da-f]{4}){3}-[\da-f]{12}$/i;
 
-/** The bucket count cannot change once storages hold data. */
+/** The vshard bucket count cannot change once storages hold data. */
 function validateSharding(
   { shardings }: Configuration,
   { buckets }: ValidationContext,

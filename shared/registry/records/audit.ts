@@ -16,7 +16,7 @@ export const AUDIT_NAME_CHARS_MAX = 80;
 /** The API request that caused a command. */
 export const Via = Type.Object({
   api: Type.String({ maxLength: 16 }),
-  /** Method and path, without query and secrets. */
+  /** HTTP method and path of the audited request, without query and secrets. */
   request: Type.String({ maxLength: VIA_CHARS_MAX }),
   /** ID of the login token used instead of a password. */
   token: Type.Optional(Type.String({ maxLength: 64 })),
@@ -30,11 +30,11 @@ export const AuditEntry = Type.Object({
   by: Type.String(),
   /** Name of the host whose agent took the request. */
   host: Type.String(),
-  /** Null for host joins, which arrive over the mesh rather than the API. */
+  /** The audited API request. Null for host joins, which arrive over the mesh rather than the API. */
   via: Type.Union([Via, Type.Null()]),
-  /** The command type or, for a job, the name of its first operation. */
+  /** The audited command's type or, for a job, the name of its first operation. */
   action: Type.String(),
-  /** The first few affected records, as `topic/name`. */
+  /** The first few records that the audited action affected, as `topic/name`. */
   objects: Type.Array(Type.String()),
 });
 export type AuditEntry = Readonly<Static<typeof AuditEntry>>;

@@ -56,20 +56,20 @@ export const ClusterInfo = Type.Object({
   rackAware: Type.Boolean(),
   createdAt: Timestamp,
   settings: ClusterSettings,
-  /** Starts at 1 and increases with each recovery. Agents of an earlier incarnation are no longer members. */
+  /** The cluster's incarnation: 1, raised by each recovery. Agents of an earlier one are no longer members. */
   incarnation: Count,
   recoveredAt: Type.Union([Timestamp, Type.Null()]),
-  /** When this record was changed last; absent before level 3. */
+  /** When the cluster record was last changed; absent before rules level 3. */
   changedAt: Type.Optional(Timestamp),
   policy: ClusterPolicy,
-  /** Empty if there is no license. */
+  /** The cluster's license text. Empty if there is none. */
   license: Type.String(),
   dnsSuffixes: Type.Array(DnsSuffix),
   /** Trusted CAs in PEM; empty disables authentication by certificate. */
   trustedCa: Type.String(),
   /** Minimum length of new passwords; defaults to 1. */
   passwordMinLength: Type.Optional(Count),
-  /** Sorted, unique tags; absent if there are none. */
+  /** The cluster's tags, sorted and unique; absent if there are none. */
   tags: Type.Optional(Type.Array(Type.String())),
   instancePolicy: Type.Optional(InstancePolicyOverrides),
   hostParameters: Type.Optional(HostParameterOverrides),
@@ -77,7 +77,7 @@ export const ClusterInfo = Type.Object({
 });
 export type ClusterInfo = Readonly<Static<typeof ClusterInfo>>;
 
-/** Long enough for a reboot or a minor repair of the host. */
+/** Default wait before a failed host's replicas are recreated elsewhere; allows for a reboot or minor repair. */
 export const COPY_AFTER_MS_DEFAULT = 600_000;
 
 export const SETTINGS_DEFAULT: ClusterSettings = {
@@ -86,7 +86,7 @@ export const SETTINGS_DEFAULT: ClusterSettings = {
   repairPolicy: "replace",
 };
 
-/** Redis Enterprise's defaults. */
+/** Redis Enterprise's default cluster policy. */
 export const POLICY_DEFAULT: ClusterPolicy = {
   default_shards_placement: "sparse",
   default_sharded_proxy_policy: "all-master-shards",

@@ -17,11 +17,11 @@ const Configuration = {
   shardings: Type.Array(Sharding),
 };
 
-/** A snapshot of the configuration as applied. Later changes take effect with the next version. */
+/** A snapshot of the database configuration as applied. Later changes take effect with the next version. */
 export const ConfigVersion = Type.Object({
   version: Count,
   createdAt: Timestamp,
-  /** For a rollback, the version that was restored. */
+  /** For a rollback, the database configuration version that was restored. */
   restores: Type.Optional(Count),
   /** The bucket count with which data has been sharded as of this version. Storages cannot change it. */
   buckets: Type.Optional(Count),

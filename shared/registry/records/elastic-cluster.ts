@@ -18,7 +18,7 @@ const IN_PROGRESS = [
 export const ElasticClusterStatus = Type.Enum([...IN_PROGRESS, "init", "active", "warning", "error"]);
 export type ElasticClusterStatus = Static<typeof ElasticClusterStatus>;
 
-/** A policy that is attached to a cluster. */
+/** A policy that is attached to an elastic cluster. */
 export const Binding = Type.Object({
   id: Id,
   policy: Id,
@@ -36,31 +36,31 @@ export const ElasticCluster = Type.Object({
   name: Type.String(),
   profile: Id,
   minSize: Count,
-  /** -1 means no maximum. */
+  /** Maximum number of nodes in the elastic cluster; -1 means unlimited. */
   maxSize: Type.Integer({ minimum: -1 }),
   desired: Count,
-  /** Timeout for the cluster's actions. */
+  /** Timeout for the elastic cluster's actions. */
   timeoutS: Count,
   metadata: FreeForm,
   config: FreeForm,
-  /** Index of the next node; never reused. */
+  /** Index that the elastic cluster's next new node gets; never reused. */
   nextIndex: Count,
   policies: Type.Array(Binding),
   status: ElasticClusterStatus,
   reason: Type.String(),
-  /** The running action, which locks the cluster; null if there is none. */
+  /** The running action, which locks the elastic cluster; null if there is none. */
   action: Nullable(Id),
   /** Name of the current or last action, such as `CLUSTER_RESIZE`. */
   actionName: Type.String(),
-  /** Why the current or last action failed in whole or in part; null if it did not. */
+  /** Why the elastic cluster's current or last action failed in whole or in part; null if it did not. */
   failure: Nullable(Type.String()),
-  /** Number of nodes that the current action is still working on. */
+  /** Number of nodes that the elastic cluster's current action is still working on. */
   working: Count,
   /** Number of nodes whose removal by the current action awaits a deletion hook (see `Departure`). */
   waiting: Count,
   by: Id,
   initAt: Timestamp,
-  /** When the cluster first became active. */
+  /** When the elastic cluster first became active. */
   createdAt: Nullable(Timestamp),
   updatedAt: Nullable(Timestamp),
 });

@@ -13,7 +13,7 @@ export const NodeTemplate = Type.Object({
   memory: INSTANCE_FIELDS.memory,
   vcpus: INSTANCE_FIELDS.vcpus,
   params: INSTANCE_FIELDS.params,
-  /** Disk sizes in MiB. */
+  /** Sizes of an elastic node's disks, in MiB. */
   disks: Type.Array(Type.Integer({ minimum: 1, maximum: INSTANCE_MIB_MAX }), {
     maxItems: INSTANCE_DISKS_MAX,
   }),
@@ -35,29 +35,29 @@ export const ElasticNode = Type.Object({
   id: Id,
   name: Type.String(),
   cluster: Nullable(Id),
-  /** The node's index in its cluster; -1 if standalone. */
+  /** The node's index in its elastic cluster; -1 if standalone. */
   index: Type.Integer({ minimum: -1 }),
   role: Type.String(),
   profile: Id,
   /** UUID of the node's instance, which does not exist if placement failed or it was deleted. */
   instance: Id,
-  /** Number of instances that the node has had. */
+  /** Number of instances that have backed this elastic node so far. */
   lives: Count,
-  /** Region chosen by the cluster's policies; null means any. */
+  /** Region that the elastic cluster's policies chose for the node; null means any. */
   region: Nullable(Id),
-  /** Node group chosen by the cluster's policies; null means any. */
+  /** Host group that the elastic cluster's policies chose for the node; null means any. */
   zone: Nullable(Id),
   /** Host port on which the node's instance listens; null until known. */
   port: Nullable(Count),
-  /** The action about to remove this node. While it holds the cluster, the node gets no new requests. */
+  /** The action about to remove this elastic node. While it locks the cluster, the node gets no new requests. */
   leaving: Nullable(Id),
   status: ElasticNodeStatus,
   reason: Type.String(),
   /** The operation in progress on the node's instance; null if idle. */
   work: Nullable(NodeWork),
-  /** Name of the operation, when `work` is `operate` or `recover`. */
+  /** Name of the operation on the elastic node's instance, when `work` is `operate` or `recover`. */
   operation: Nullable(Type.String()),
-  /** The action that requested the node's current or last work. */
+  /** The action that requested the elastic node's current or last work. */
   action: Id,
   metadata: FreeForm,
   tainted: Type.Boolean(),

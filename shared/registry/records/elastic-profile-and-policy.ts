@@ -12,7 +12,7 @@ export const Profile = Type.Object({
   name: Type.String(),
   /** Profile type with version, such as `os.nova.server-1.0`. */
   type: Id,
-  /** Immutable `{type, version, properties}`. */
+  /** The elastic profile's immutable spec: `{type, version, properties}`. */
   spec: FreeForm,
   metadata: FreeForm,
   by: Id,
@@ -27,7 +27,7 @@ export const Policy = Type.Object({
   name: Type.String(),
   /** Policy type with version, such as `senlin.policy.deletion-1.1`. */
   type: Id,
-  /** Immutable `{type, version, properties}`. */
+  /** The elastic policy's immutable spec: `{type, version, properties}`. */
   spec: FreeForm,
   by: Id,
   createdAt: Timestamp,

@@ -11,15 +11,15 @@ export const ReceiverKind = Type.Enum(["webhook", "message"]);
  * without logging in. A `message` receiver queues administrators' messages until their cluster is idle.
  */
 export const Receiver = Type.Object({
-  /** The receiver's key in the registry and in change events. */
+  /** The webhook or message receiver's key in the registry and in change events. */
   key: Id,
-  /** Random, because the ID is a webhook's secret. */
+  /** The receiver's ID. It is random, because it is a webhook's secret. */
   id: Id,
   name: Type.String(),
   kind: ReceiverKind,
-  /** Target cluster. For message receivers, `cluster` and `action` are defaults. */
+  /** The elastic cluster that the receiver acts on. For message receivers, it and `action` are defaults. */
   cluster: Nullable(Id),
-  /** Action name, such as `CLUSTER_SCALE_OUT`. */
+  /** The elastic cluster action that the receiver triggers, such as `CLUSTER_SCALE_OUT`. */
   action: Nullable(Id),
   params: FreeForm,
   /**

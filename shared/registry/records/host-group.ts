@@ -9,10 +9,10 @@ export const AllocPolicy = Type.Enum(["preferred", "last_resort", "unallocable"]
 /** A group of hosts, for example by location, hardware generation or customer. A member is in at most one. */
 export const NodeGroup = Type.Object({
   uuid: Id,
-  /** Unique among groups. */
+  /** The host group's name, unique among groups. */
   name: Id,
   allocPolicy: AllocPolicy,
-  /** Sorted, unique tags. */
+  /** The host group's tags, sorted and unique. */
   tags: Type.Array(Type.String()),
   /** Overrides of the cluster's instance policy and host parameters. */
   instancePolicy: Type.Optional(InstancePolicyOverrides),

@@ -14,7 +14,7 @@ const InstanceSize = Type.Object({
 });
 type InstanceSize = Readonly<Static<typeof InstanceSize>>;
 
-/** Ganeti's `ipolicy`. */
+/** Limits on instance sizes, disk templates and host oversubscription: Ganeti's `ipolicy`. */
 export const InstancePolicy = Type.Object({
   /** Allowed size ranges; an instance must be within at least one. */
   minmax: Type.Array(Type.Object({ min: InstanceSize, max: InstanceSize }), { minItems: 1, maxItems: 16 }),
@@ -60,11 +60,11 @@ export const INSTANCE_POLICY_DEFAULT: InstancePolicy = {
   "disk-templates": ["diskless", "file"],
 };
 
-/** The subset of Ganeti's `ndparams` that muster uses. */
+/** Host parameters for placement: the subset of Ganeti's `ndparams` that muster uses. */
 export const HostParameters = Type.Object({
   /** Number of physical disks that can work in parallel. */
   spindle_count: Type.Integer({ minimum: 0, maximum: 65_536 }),
-  /** No two instances share a disk. */
+  /** Whether the host's physical disks are exclusive, so that no two instances share one. */
   exclusive_storage: Type.Boolean(),
   /** CPU speed relative to the slowest host. */
   cpu_speed: Type.Number({ exclusiveMinimum: 0, maximum: 1_000_000 }),

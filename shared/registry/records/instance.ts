@@ -30,7 +30,7 @@ export const InstanceNic = Type.Object({
   mode: Nullable(Text),
   link: Nullable(Text),
   vlan: Nullable(Text),
-  /** Uuid or name of a network. */
+  /** Uuid or name of the network that the NIC is attached to. */
   network: Nullable(Text),
 });
 export type InstanceNic = Readonly<Static<typeof InstanceNic>>;
@@ -48,16 +48,16 @@ const LongText = Type.String({ maxLength: INSTANCE_LONG_PARAM_CHARS_MAX });
 export const INSTANCE_FIELDS = {
   /** The program or image to run, by its name in the hosts' `systems` setting. */
   system: Type.String({ pattern: "^[\\w.+-]{1,64}$" }),
-  /** Memory range. Placement and the memory limit use `max`. */
+  /** The instance's memory range. Placement and the memory limit use `max`. */
   memory: Type.Object({ min: Mib, max: Mib }),
   vcpus: Type.Integer({ minimum: 1, maximum: 4096 }),
-  /** Disk I/O load, as a number of physical disks. */
+  /** The instance's disk I/O load, as a number of physical disks. */
   spindles: Type.Integer({ minimum: 0, maximum: 65_536 }),
   disks: Type.Array(InstanceDisk, { maxItems: INSTANCE_DISKS_MAX }),
   nics: Type.Array(InstanceNic, { maxItems: INSTANCE_NICS_MAX }),
   /** Parameters passed to the instance's system at creation and at start. */
   params: stringMapOf(longerSince(3, INSTANCE_PARAM_CHARS_MAX, LongText)),
-  /** Annotations set by the owner or by other cluster components. */
+  /** Annotations on the instance, set by its owner or by other cluster components. */
   metadata: InstanceTexts,
 };
 
@@ -74,7 +74,7 @@ const Replica = Type.Object({
    * writes in flight. `behind`: any data may be missing.
    */
   state: Type.Enum(["behind", "mirrored", "equal"]),
-  /** Log index at which mirroring last restarted. Host reports for an earlier epoch are ignored. */
+  /** Log index at which disk replication last restarted. Host reports for an earlier epoch are ignored. */
   epoch: Count,
   /** Log index at which the replica was requested; older data on its host is invalid. Absent once fully synced. */
   madeAt: Type.Optional(Count),
@@ -89,7 +89,7 @@ export type Replica = Readonly<Static<typeof Replica>>;
  */
 export const Instance = Type.Object({
   uuid: Id,
-  /** Unique among instances, ignoring case. */
+  /** The instance's name, unique among instances, ignoring case. */
   name: Id,
   kind: InstanceKind,
   ...INSTANCE_FIELDS,
@@ -100,17 +100,17 @@ export const Instance = Type.Object({
   hvparams: Type.Optional(InstanceTexts),
   /** Whether the instance is restarted elsewhere when its host fails. */
   autoBalance: Type.Boolean(),
-  /** Sorted, unique tags. */
+  /** The instance's tags, sorted and unique. */
   tags: Type.Array(Type.String()),
   /** Desired state. An `offline` instance reserves no memory or CPU and must be set to `down` before it can start. */
   wanted: Type.Enum(["up", "down", "offline"]),
   /** Log index of the last start request. An instance that exited by itself stays down until a newer one. */
   started: Count,
-  /** Log index of the last restart request, or 0. A process started earlier is stopped first. */
+  /** Log index of the instance's last restart request, or 0. A process started earlier is stopped first. */
   restarted: Count,
-  /** Grace period for a clean shutdown. */
+  /** Grace period for a clean shutdown of the instance. */
   graceS: Count,
-  /** Log index of the last install request; an older first disk is replaced. */
+  /** Log index of the last request to install the instance's system; an older first disk is replaced. */
   installed: Count,
   /** Whether the disks were created. If so, missing ones count as lost and are not recreated automatically. */
   made: Type.Boolean(),
@@ -124,7 +124,7 @@ export const Instance = Type.Object({
   next: Host,
   /** Whether the previous host has confirmed that the instance stopped; false while `host` is set. */
   released: Type.Boolean(),
-  /** Log index of the last change of host. */
+  /** Log index at which the instance last changed hosts. */
   term: Count,
   /** The host whose disks are being copied to `host`, which then starts the instance; null if none. */
   source: Host,

@@ -22,14 +22,14 @@ export const JobFilter = Type.Object({
   uuid: Id,
   /** The highest job ID when the filter was created. */
   watermark: Count,
-  /** Filters with lower values are evaluated first. */
+  /** The job filter's priority; lower values are evaluated first. */
   priority: Count,
   /** A job matches the filter if it satisfies all predicates. */
   predicates: Type.Array(JobPredicate),
   action: FilterAction,
   /** Maximum concurrently running jobs, for the action `limit`. */
   most: Count,
-  /** Who created the filter, and why. */
+  /** Who created the job filter, and why. */
   reason: Type.Array(Reason),
 });
 export type JobFilter = Readonly<Static<typeof JobFilter>>;

@@ -11,7 +11,7 @@ import { Timestamp, Count, Id, Peer } from "./shared-field-schemas.ts";
 import { valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
-/** A stored error; its `facts` are not validated. */
+/** An error stored in a job; its details (`facts`) are not validated. */
 const RefusalRecord = Type.Unsafe<Refusal>(
   Type.Object({ kind: Id, facts: Type.Record(Type.String(), Type.Unknown()) }),
 );
@@ -34,7 +34,7 @@ const Scalar = Type.Union([Type.String({ maxLength: 256 }), Type.Number(), Type.
  * value listed in `never` fails the wait.
  */
 export const Condition = Type.Object({
-  /** One of the collections in tables.ts. */
+  /** The registry collection (see tables.ts) of the record that the job waits for. */
   topic: Type.String({ minLength: 1, maxLength: 64 }),
   id: Type.String({ maxLength: 256 }),
   is: Type.Union([
@@ -42,7 +42,7 @@ export const Condition = Type.Object({
     Type.Object({
       field: Type.String({ minLength: 1, maxLength: 64 }),
       in: Type.Array(Scalar, { minItems: 1, maxItems: 16 }),
-      /** Deletion of the record also satisfies the condition. */
+      /** Set if deletion of the awaited record also satisfies the job's wait condition. */
       or_gone: Type.Optional(Type.Literal(true)),
       never: Type.Optional(Type.Array(Scalar, { maxItems: 16 })),
     }),
@@ -52,24 +52,24 @@ export type Condition = Readonly<Static<typeof Condition>>;
 
 const TimeoutMs = Type.Integer({ minimum: 1, maximum: JOB_STEP_MS_MAX });
 
-/** The level since which an operation can have rollback steps. */
+/** The first rules level at which a job operation can have rollback steps. */
 export const ROLLBACK_SINCE = 4;
 /** Marks a step that is skipped unless an earlier step of its operation fails: see `abort` in shared/registry/reducers/job-step-execution.ts. */
 const Rollback = { only: Type.Optional(valuesSince({ rollback: ROLLBACK_SINCE }, Type.Enum(["rollback"]))) };
 
-/** A step whose commands are applied atomically. */
+/** A job step whose registry commands are applied atomically. */
 export const CommandsStep = Type.Object({
   do: Type.Literal("commands"),
   ...Rollback,
   commands: Type.Array(Type.Object({ type: Type.String({ maxLength: 64 }) }), { minItems: 1 }),
 });
-/** The step ends when all of its conditions hold. */
+/** A job step that waits until all of its registry conditions hold. */
 export const UntilStep = Type.Object({
   do: Type.Literal("until"),
   ...Rollback,
   conditions: Type.Array(Condition, { minItems: 1, maxItems: JOBS_RUNNING_MAX }),
   timeout_ms: TimeoutMs,
-  /** On timeout, the step completes instead of failing. */
+  /** Set if the waiting job step completes on timeout instead of failing. */
   lenient: Type.Optional(Type.Literal(true)),
 });
 
@@ -82,17 +82,17 @@ export const PlanStep = Type.Object({
   timeout_ms: TimeoutMs,
 });
 
-/** A step that sets the operation's result, overriding those of its other steps. */
+/** A job step that sets its operation's result, overriding those of the other steps. */
 export const ResultStep = Type.Object({ do: Type.Literal("answer"), result: Type.Unknown() });
 
-/** A step that fails the operation with an error detected before submission. */
+/** A job step that fails its operation with an error detected before submission. */
 export const FailStep = Type.Object({ do: Type.Literal("fail"), error: RefusalRecord });
 
 const Task = { peer: Peer, params: Type.Record(Type.String(), Type.Unknown()) };
 const Hosts = {
   do: Type.Literal("hosts"),
   ...Rollback,
-  /** Name of the agent's handler for the tasks; see `TaskHandler`. */
+  /** Name of the agent's handler that runs the job step's host tasks; see `TaskHandler`. */
   work: Type.String({ minLength: 1, maxLength: 64 }),
   timeout_ms: TimeoutMs,
   /** Best effort on any host: another host takes over from a failed one, and the job continues whatever the outcome. */
@@ -145,16 +145,16 @@ export const Reason = Type.Object({
 });
 
 export const JobOp = Type.Object({
-  /** The operation's name in its API dialect. */
+  /** The job operation's name in its API dialect. */
   name: Type.String({ minLength: 1, maxLength: 128 }),
-  /** The parameters shown to clients; contains no secrets. */
+  /** The job operation's parameters as shown to clients, without secrets. */
   params: Type.Record(Type.String(), Type.Unknown()),
   status: JobStatus,
-  /** After success, the result of the last step that returned one; null before. */
+  /** The job operation's result: that of its last step that returned one. Null until it succeeds. */
   result: Type.Unknown(),
-  /** Set with status `error`, unless an earlier operation's failure was the cause. */
+  /** Why the job operation has the status `error`; null if an earlier operation's failure was the cause. */
   error: Nullable(RefusalRecord),
-  /** Remaining steps; the first is in progress. */
+  /** The job operation's remaining steps; the first is in progress. */
   steps: Type.Array(JobStep),
 });
 export type JobOp = Readonly<Static<typeof JobOp>>;
@@ -179,27 +179,27 @@ export const JobTime = Type.Object({
   /** Start of the phase, relative to when the job was received. */
   from: Type.Optional(Count),
   ms: Type.Optional(Count),
-  /** Set while the phase is in progress; only on the last phase. */
+  /** Set while the job phase is in progress; only on the timeline's last phase. */
   open: Type.Optional(Type.Literal(true)),
-  /** Index of the phase's operation. */
+  /** Index of the job operation that this timeline phase belongs to. */
   op: Type.Optional(Count),
   /**
    * Subject of the phase, depending on `do`: a job ID, locked object, filter UUID, first command's type, awaited record
    * (TOPIC/ID), host work name or elastic node name.
    */
   on: Type.Optional(Type.String()),
-  /** For a lock wait, the job that was ahead. */
+  /** If the job waited for a lock, the job that was ahead of it. */
   behind: Type.Optional(Count),
-  /** The field awaited to change; absent when waiting for the record's deletion. */
+  /** The record field whose change the job waited for; absent when waiting for the record's deletion. */
   field: Type.Optional(Type.String()),
-  /** `host` is the host that finished last or failed; `hosts` is the number of hosts, if more than one. */
+  /** The host whose job task finished last or failed, and the number of hosts if more than one. */
   host: Type.Optional(Type.String()),
   hosts: Type.Optional(Count),
   /** For an elastic node, the host on which it was first placed. */
   former: Type.Optional(Type.String()),
-  /** How long `host` spent running its task. */
+  /** How long the job phase's host spent running its task. */
   ran: Type.Optional(Count),
-  /** Why the phase failed, unless the operation failed with the same error. */
+  /** Why the job phase failed, unless its operation failed with the same error. */
   error: Type.Optional(RefusalRecord),
   /** Position among the job's log lines, for phases that took time. */
   serial: Type.Optional(Count),
@@ -221,12 +221,12 @@ export const Job = Type.Object({
   by: Id,
   uid: Nullable(Count),
   ops: Type.Array(JobOp),
-  /** Priority from -20 (most urgent) to 19. */
+  /** The job's priority, from -20 (most urgent) to 19. */
   priority: Type.Integer(),
   depends: Type.Array(Dependency),
   locks: Type.Array(Lock),
   reason: Type.Array(Reason),
-  /** Whether to run only the checks, writing nothing but this record and contacting no host. */
+  /** Whether the job runs only its checks, writing nothing but its own record and contacting no host. */
   dryRun: Type.Boolean(),
   /** The most recent log lines. Serials increase across the job; `op` is the index of the line's operation. */
   log: Type.Array(
@@ -237,18 +237,18 @@ export const Job = Type.Object({
       text: Type.String({ maxLength: JOB_LOG_CHARS_MAX }),
     }),
   ),
-  /** Number of log serials assigned so far. */
+  /** How many serial numbers the job's log has assigned so far. */
   logged: Count,
   /** Counts the steps that waited for hosts or a condition. With the job ID, it identifies the current wait. */
   turn: Count,
-  /** Whether the first remaining step is currently waiting. */
+  /** Whether the job's first remaining step is currently waiting. */
   waits: Type.Boolean(),
   receivedAt: Timestamp,
   startedAt: Nullable(Timestamp),
   endedAt: Nullable(Timestamp),
   /** The job's timeline. Absent for jobs submitted before rules level 3. */
   times: Type.Optional(Type.Array(JobTime)),
-  /** Approximate serialized size of this record, in characters. */
+  /** Approximate serialized size of this job record, in characters. */
   size: Count,
 });
 export type Job = Readonly<Static<typeof Job>>;

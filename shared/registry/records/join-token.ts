@@ -12,14 +12,14 @@ export const TokenKeys = Type.Object({
 });
 export type TokenKeys = Static<typeof TokenKeys>;
 
-/** Permits one host to join the cluster. */
+/** A token that permits one host to join the cluster. */
 export const JoinToken = Type.Object({
   id: Id,
   keys: TokenKeys,
   note: Type.String(),
   createdBy: Type.String(),
   createdAt: Timestamp,
-  /** Expiry, in log time. */
+  /** When the join token expires, in log time. */
   expiresAt: Timestamp,
   /** The peer that used the token, and when; null if unused. That peer may reuse it, as after an aborted join. */
   usedBy: Type.Union([Id, Type.Null()]),

@@ -12,7 +12,7 @@ export const LoginToken = Type.Object({
   /** The user login that the token was issued for; the token is valid only as long as that login. */
   login: Login,
   createdAt: Timestamp,
-  /** Expiry, in log time. */
+  /** When the login token expires, in log time. */
   expiresAt: Timestamp,
   /** ID of the token that this one was derived from and ends with. Absent if issued for a password. */
   parent: Type.Optional(Id),

@@ -12,7 +12,7 @@ export const NewMember = Type.Object({
   uuid: Uuid,
   /** Hostname, unique among members. */
   name: Type.String({ minLength: 1, maxLength: 253 }),
-  /** Internal address (IP text, no port). */
+  /** The host's internal IP address, without a port. */
   addr: Address,
   external_addrs: Type.Array(Address, { maxItems: MEMBER_ADDRESSES_MAX }),
   mesh_addrs: Type.Array(Address, { maxItems: MEMBER_ADDRESSES_MAX }),
@@ -24,7 +24,7 @@ export const NewMember = Type.Object({
   /** Optional node fields from the bootstrap request. Only stored and reported, unless noted otherwise. */
   second_rack_id: Type.Optional(Type.String({ maxLength: 63 })),
   accept_servers: Type.Optional(Type.Boolean()),
-  /** Must be the same on all members; see `node_config_mismatch`. */
+  /** Whether internal addresses are IPv6. Must be the same on all members; see `node_config_mismatch`. */
   use_internal_ipv6: Type.Optional(Type.Boolean()),
   max_listeners: Type.Optional(Type.Integer({ minimum: 0 })),
   max_redis_servers: Type.Optional(Type.Integer({ minimum: 0 })),
@@ -47,7 +47,7 @@ export type NewMember = Static<typeof NewMember>;
 /** A database on a host. Can be registered as a node. */
 export const DeclaredEngine = Type.Object({
   uuid: Uuid,
-  /** Unique on its host. */
+  /** The database's name, unique on its host. */
   name: Type.String({ minLength: 1, maxLength: 63 }),
   engine: EngineKind,
 });
@@ -55,7 +55,7 @@ export type DeclaredEngine = Readonly<Static<typeof DeclaredEngine>>;
 
 export const Member = Type.Object({
   ...NewMember.properties,
-  /** Small integer, unique in the cluster, never reused. */
+  /** The member's numeric ID: small, unique in the cluster and never reused. */
   uid: Count,
   /** `joining`: added, but without a registry copy yet. `active`: a full member. Liveness is tracked separately. */
   status: Type.Enum(["joining", "active"]),
@@ -70,7 +70,7 @@ export const Member = Type.Object({
    * survives an aborted join.
    */
   tookOverAt: Type.Optional(Timestamp),
-  /** When this record was changed last; absent before level 3. */
+  /** When the member record was last changed; absent before rules level 3. */
   changedAt: Type.Optional(Timestamp),
   group: Type.Optional(Uuid),
   /** The databases declared in the host's configuration, if any. */
@@ -82,7 +82,7 @@ export const Member = Type.Object({
    * has capacity.
    */
   candidacy: Type.Optional(Type.Enum(["always", "never"])),
-  /** Sorted, unique tags; absent if there are none. */
+  /** The host's tags, sorted and unique; absent if there are none. */
   tags: Type.Optional(Type.Array(Type.String())),
   /** Who last admitted this host. Absent if it created the cluster or the user is unknown. */
   from: Type.Optional(Provenance),

@@ -7,12 +7,12 @@ export const LinkMode = Type.Enum(["bridged", "routed", "openvswitch"]);
 
 /** How the hosts of one node group are connected to a network. */
 const NetworkLink = Type.Object({
-  /** The group's uuid. */
+  /** UUID of the host group that is connected to the network. */
   group: Id,
   mode: LinkMode,
-  /** The bridge, routing table or switch on each host. */
+  /** The bridge, routing table or switch that carries the network on each host. */
   link: Id,
-  /** Empty if there is no VLAN. */
+  /** The network's VLAN in this host group. Empty if there is none. */
   vlan: Type.String(),
 });
 
@@ -21,9 +21,9 @@ const NullableId = Type.Union([Id, Type.Null()]);
 /** An address pool for instances. Used addresses are recorded on the instances. */
 export const Network = Type.Object({
   uuid: Id,
-  /** Unique among networks. */
+  /** The network's name, unique among networks. */
   name: Id,
-  /** IPv4, such as `192.0.2.0/24`. */
+  /** The network's IPv4 subnet, such as `192.0.2.0/24`. */
   subnet: Id,
   gateway: NullableId,
   subnet6: NullableId,
@@ -32,9 +32,9 @@ export const Network = Type.Object({
   macPrefix: NullableId,
   /** Addresses reserved in addition to the network, broadcast and gateway addresses; sorted and unique. */
   reserved: Type.Array(Id),
-  /** Sorted by group UUID. */
+  /** The network's connections to host groups, sorted by group UUID. */
   links: Type.Array(NetworkLink),
-  /** Sorted, unique tags. */
+  /** The network's tags, sorted and unique. */
   tags: Type.Array(Type.String()),
   createdAt: Timestamp,
   changedAt: Timestamp,

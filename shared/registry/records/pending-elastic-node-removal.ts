@@ -4,7 +4,7 @@ import { Id } from "./shared-field-schemas.ts";
 
 /** An elastic node whose removal waits for confirmation or a timeout (Senlin: lifecycle hook). */
 export const PendingNodeRemoval = Type.Object({
-  /** The ID sent in the hook's notification and used to confirm the removal. */
+  /** The ID sent in the deletion hook's notification and used to confirm the elastic node's removal. */
   id: Id,
   node: Id,
   /** The node's name when the removal began. */
@@ -14,7 +14,7 @@ export const PendingNodeRemoval = Type.Object({
   action: Id,
   /** Whether the node is deleted rather than only detached from the cluster. */
   destroys: Type.Boolean(),
-  /** True until the removal is confirmed. */
+  /** True until the elastic node's removal is confirmed. */
   waits: Type.Boolean(),
 });
 export type PendingNodeRemoval = Readonly<Static<typeof PendingNodeRemoval>>;

@@ -15,7 +15,7 @@ export const Primary = Type.Object({
   term: Count,
   /** The only node that may accept writes, while its agent holds the lease; null if none may. */
   node: Node,
-  /** The previous primary. */
+  /** The replica set's previous primary. */
   former: Node,
   /**
    * Host of the primary, or of the previous one while there is none; may be null. Other hosts that declare the same
@@ -55,7 +55,7 @@ export const Primary = Type.Object({
   /** The set's last restore from a backup. Data that predates it is invalid; see shared/databases/ha/restore-generations.ts. */
   restore: Type.Optional(
     Type.Object({
-      /** Index of the log entry that requested the restore. */
+      /** Index of the log entry that requested restoring the replica set from a backup. */
       index: Count,
       /** The node that loads the backup; the others replicate from it. */
       node: Id,

@@ -5,18 +5,18 @@ import { Count, Id } from "./shared-field-schemas.ts";
 /** Registered nodes that hold the same data; one is the primary. A node is in at most one set. */
 export const ReplicaSet = Type.Object({
   uuid: Id,
-  /** Numeric ID for Redis Enterprise API clients; never reused. Absent before rules level 3. */
+  /** The replica set's ID for Redis Enterprise API clients; never reused. Absent before rules level 3. */
   uid: Type.Optional(Count),
   /** The configured primary, which must be an enabled node of the set. */
   master: Id,
-  /** Set members in the given order. A member that is `off` neither replicates nor serves. */
+  /** The replica set's members, in the given order. A member that is `off` neither replicates nor serves. */
   nodes: Type.Array(Type.Object({ uuid: Id, off: Type.Boolean() }), { minItems: 1 }),
   /**
    * Durability mode. `safe` acknowledges a write once enough replicas have it to survive a failover. Absent means
    * `fast`, which acknowledges immediately.
    */
   promise: Type.Optional(Type.Literal("safe")),
-  /** Unique name for applications. If absent, they use the set's UUID. */
+  /** The replica set's unique name for applications. If absent, they use its UUID. */
   name: Type.Optional(Id),
   /** Number of set members that the cluster maintains automatically; absent if the operator manages them. */
   copies: Type.Optional(Count),

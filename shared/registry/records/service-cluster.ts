@@ -5,9 +5,9 @@ import { Nullable } from "#shared/model/nullable.ts";
 
 /** Interchangeable services on several hosts (Cinder clusters API). Hosts report their health separately. */
 export const ServiceCluster = Type.Object({
-  /** Assigned in creation order; never reused. */
+  /** The service cluster's ID, assigned in creation order and never reused. */
   id: Count,
-  /** Name and binary together are unique. */
+  /** The service cluster's name, which is unique together with its binary. */
   name: Id,
   binary: Id,
   /** Sorted uids of the members that run the service, including members that are down. */
@@ -15,12 +15,12 @@ export const ServiceCluster = Type.Object({
   /** Whether new placements on these services are blocked. */
   disabled: Type.Boolean(),
   disabledReason: Nullable(Type.String()),
-  /** Stored and reported as given. */
+  /** The service cluster's Cinder replication status, stored and reported as given. */
   replicationStatus: Nullable(Type.String()),
   frozen: Type.Boolean(),
   activeBackendId: Nullable(Type.String()),
   createdAt: Timestamp,
-  /** Time of the last change to a field other than `hosts`; null if never. */
+  /** When a service cluster field other than `hosts` last changed; null if never. */
   changedAt: Nullable(Timestamp),
 });
 export type ServiceCluster = Readonly<Static<typeof ServiceCluster>>;

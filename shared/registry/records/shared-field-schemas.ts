@@ -4,7 +4,7 @@ import type { EpochMs } from "#shared/lib/time.ts";
 import { USER_NAME_CHARS_MAX, TAG_CHARS_MAX, TAGS_MAX } from "#shared/registry/limits.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 
-// Fields that several records and commands have.
+// Schemas of the fields that several registry records and commands share.
 
 /** A peer id: see MemberId. */
 export const Peer = Type.String({ minLength: 1, maxLength: 128 });

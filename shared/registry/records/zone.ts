@@ -3,7 +3,7 @@ import { Type, type Static } from "typebox";
 import { Count, Id } from "./shared-field-schemas.ts";
 
 export const Zone = Type.Object({
-  /** Sequential from 1 in creation order; never reused. */
+  /** The zone's ID: sequential from 1 in creation order, and never reused. */
   id: Count,
   name: Id,
 });

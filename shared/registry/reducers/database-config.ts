@@ -152,7 +152,7 @@ const cleanConfig = ruleSince(
   },
 );
 
-/** @param unaffectedSets Replica sets that the new version carries over unchanged. */
+/** Adds a database configuration version, which carries the replica sets in `unaffectedSets` over unchanged. */
 function addVersion(
   state: RegistryState,
   content: Omit<ConfigVersion, "version">,
@@ -196,12 +196,12 @@ function carryOver(state: RegistryState, replicaset: string, version: number): T
   return [recordSet("masters", replicaset)];
 }
 
-/** Returns the bucket count that storages will use; undefined if there are none. */
+/** Returns the bucket count that vshard storages will use; undefined if there are no storages. */
 function bucketsAfter({ replicaSets, shardings }: Configuration): number | undefined {
   return replicaSets.length === 0 ? undefined : shardings[0]?.bucketCount;
 }
 
-/** Replaces the staged configuration and returns the changed records. */
+/** Replaces the staged database configuration and returns the changed records. */
 function stage(state: RegistryState, desired: Configuration): Touched[] {
   const changes = changesBetween(stagedConfiguration(state), desired);
   for (const name of Object.keys(CONFIG_LIST_KEYS) as ListName[]) {

@@ -15,7 +15,7 @@ const useKey = ruleSince(
   { id: Id, instead_of: Type.Union([Id, Type.Null()]), as_of: Count },
   (state, { id, instead_of, as_of }, { index }) => {
     const existing = loginKeyOf(state);
-    // Two leaders may each have generated a key.
+    // Two leaders may each have generated a login encryption key; only the first is activated.
     if ((existing?.id ?? null) !== instead_of)
       return refuse("precondition_failed", { what: "the key for logins" });
     const hadNodes = state.topicVersions.nodes > 0;
@@ -94,7 +94,7 @@ function isClear({ user, replUser }: RegisteredNode, encrypted: EncryptedNode): 
   );
 }
 
-/** Replaces only the logins that the node already has. */
+/** Replaces a database node's logins with their encrypted forms, but adds none that it lacks. */
 function withEncryptedLogins(node: RegisteredNode, { user, repl_user }: EncryptedNode): RegisteredNode {
   return {
     ...node,

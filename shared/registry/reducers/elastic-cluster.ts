@@ -102,7 +102,7 @@ const begin = ruleSince(
   },
 );
 
-/** Unlocks the cluster when an action ends, successfully or not, and derives its status from its nodes. */
+/** Unlocks an elastic cluster when its action ends, even by failing, and derives its status from its nodes. */
 const end = ruleSince(2, { id: Uuid, action: Uuid }, (state, { id, action }, { at }) => {
   const existing = state.elasticClusters.get(id);
   if (existing?.action !== action) return done([]);
@@ -110,7 +110,7 @@ const end = ruleSince(2, { id: Uuid, action: Uuid }, (state, { id, action }, { a
   return done([touched, ...refreshClusterStatus(state, id, at)]);
 });
 
-/** Fails the enclosing job if the cluster's action recorded a failure. */
+/** Fails the enclosing job if the elastic cluster's action recorded a failure. */
 const conclude = ruleSince(2, { id: Uuid }, ({ elasticClusters }, { id }) => {
   const failure = elasticClusters.get(id)?.failure ?? null;
   return failure === null ? done([]) : refuse("elastic_refused", { reason: failure });
@@ -151,16 +151,16 @@ const set = ruleSince(
   },
 );
 
-/** Creates nodes for the locking action or a concurrent one. Fails if `next_index` changed since planning. */
+/** Creates elastic nodes for the cluster's action or a concurrent one. Fails if `next_index` is outdated. */
 const grow = ruleSince(
   2,
   {
     id: Uuid,
     next_index: Count,
     action: newSince(3, Type.Optional(Uuid)),
-    /** The profile that the template derives from, if not the cluster's. */
+    /** The profile that the new nodes' template derives from, if not the elastic cluster's. */
     profile: newSince(3, Type.Optional(Uuid)),
-    /** Preassigned ID of the first new node. */
+    /** Preassigned ID of the first new elastic node. */
     node: newSince(3, Type.Optional(Uuid)),
     template: NodeTemplate,
     nodes: Type.Array(
@@ -282,7 +282,7 @@ const detach = ruleSince(2, { id: Uuid, policy: Uuid }, (state, { id, policy }, 
   return done([putCluster(state, { ...existing, policies, updatedAt: at })]);
 });
 
-/** Enables or disables an attached policy, or records that it just took part in a resize. */
+/** Enables or disables an elastic cluster's policy, or records that it just took part in a resize. */
 const setPolicy = ruleSince(
   2,
   { id: Uuid, policy: Uuid, enabled: Type.Optional(Type.Boolean()), acted: Type.Optional(Type.Boolean()) },

@@ -110,7 +110,7 @@ const set = ruleSince(
   },
 );
 
-/** Stops routing new requests to these nodes until the action removes them or ends. */
+/** Stops routing new requests to these elastic nodes until the action removes them or ends. */
 const drain = ruleSince(2, { nodes: Nodes, action: Uuid }, (state, { nodes, action }) =>
   done(existingNodes(state, nodes).map((node) => putNode(state, { ...node, leaving: action }))),
 );
@@ -134,10 +134,10 @@ const drop = ruleSince(
   },
 );
 
-/** Operations that keep a node's existing instance. */
+/** Operations on an elastic node that keep its existing instance. */
 const Operation = Type.Enum(["reboot", "rebuild", "start", "stop"]);
 
-/** Runs an operation on the nodes' instances. `work` records its purpose. */
+/** Reboots, rebuilds, starts or stops the instances of elastic nodes. `work` records the purpose. */
 const operate = ruleSince(
   2,
   { nodes: Nodes, action: Uuid, work: NodeWork, operation: Operation },
@@ -244,7 +244,7 @@ const finished = ruleSince(
   },
 );
 
-/** Records the observed status of idle nodes. */
+/** Records the observed health status of idle elastic nodes. */
 const recordHealth = ruleSince(
   2,
   {
@@ -265,7 +265,7 @@ const recordHealth = ruleSince(
   },
 );
 
-/** Fails the enclosing job if the node is in error. */
+/** Fails the enclosing job if the elastic node is in error. */
 const conclude = ruleSince(2, { id: Uuid }, ({ elasticNodes }, { id }) => {
   const node = elasticNodes.get(id);
   return node?.status === "error" ? refuse("elastic_refused", { reason: node.reason }) : done([]);

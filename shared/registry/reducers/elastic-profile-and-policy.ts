@@ -16,7 +16,7 @@ export const ElasticName = Type.String({ minLength: 1, maxLength: ELASTIC_NAME_C
 const CreateFields = {
   id: Uuid,
   name: ElasticName,
-  /** The record's `type`, renamed because `type` identifies the command. */
+  /** The profile's or policy's `type`, renamed because `type` identifies the command. */
   kind: Type.String({ minLength: 1, maxLength: 128 }),
   spec: FreeForm,
   by: UserName,

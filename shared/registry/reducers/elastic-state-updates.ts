@@ -115,7 +115,7 @@ export function runInstanceCommand<T extends keyof typeof instanceRules>(
   return outcome.ok ? outcome.touched : [];
 }
 
-/** Looks up nodes, skipping those deleted since planning. */
+/** Looks up elastic nodes, skipping those deleted since the job was planned. */
 export function existingNodes({ elasticNodes }: RegistryState, ids: readonly string[]): ElasticNode[] {
   return [...new Set(ids)].flatMap((id) => elasticNodes.get(id) ?? []);
 }

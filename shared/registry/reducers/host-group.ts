@@ -94,7 +94,7 @@ const deleteGroup = ruleSince(2, { uuid: Uuid }, (state, { uuid }) => {
   return done([recordDeleted("groups", uuid), ...networks]);
 });
 
-/** Moves members into a group atomically. */
+/** Moves hosts into a host group atomically. */
 const assignMembers = ruleSince(
   2,
   { uuid: Uuid, members: Type.Array(Peer, { maxItems: MEMBERS_MAX }) },

@@ -30,7 +30,7 @@ const mirror = ruleSince(3, { uuid: Uuid, to: Type.Union([Peer, Type.Null()]) },
   return checkHostInService(state, name, to) ?? putInstance(state, mirrored, entry);
 });
 
-/** Submitted by the instance's host before it writes unmirrored. `epoch` is the last one it saw, or 0. */
+/** Marks a disk replica behind before the instance's host writes alone. `epoch` is the last it saw, or 0. */
 const behind = ruleSince(3, { uuid: Uuid, host: Peer, epoch: Count }, (state, command, entry) => {
   const { uuid, host, epoch } = command;
   const existing = state.instances.get(uuid);

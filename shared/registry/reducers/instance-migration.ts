@@ -31,7 +31,7 @@ const migrate = ruleSince(3, { uuid: Uuid, to: Peer }, (state, { uuid, to }, ent
   return checkCanMoveTo(state, existing, to) ?? putInstance(state, migrating, entry);
 });
 
-/** Submitted by the target host once it has the full state and the VM is paused on both hosts. */
+/** Completes a live migration. Sent by the target once it has all state and the VM is paused on both hosts. */
 const migrated = ruleSince(3, MigrationRef, (state, { uuid, migration: index }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing?.migration?.index !== index || !state.members.has(existing.migration.to))

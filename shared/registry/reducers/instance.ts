@@ -114,7 +114,7 @@ const create = ruleSince(
   },
 );
 
-/** Updates the given fields. Some changes reach a running instance only at its next start. */
+/** Updates the given fields of an instance. Some changes reach a running one only at its next start. */
 const change = ruleSince(
   2,
   {
@@ -173,7 +173,7 @@ const start = ruleSince(2, { uuid: Uuid }, (state, { uuid }, entry) => {
   return putInstance(state, { ...existing, wanted: "up", started: entry.index }, entry);
 });
 
-/** Sets the desired state to `offline` if requested, else to `down`, even from `offline`. */
+/** Sets an instance's desired state to `offline` if requested, else to `down`, even from `offline`. */
 const stop = ruleSince(
   2,
   { uuid: Uuid, grace_s: Type.Optional(GraceS), offline: Type.Optional(Type.Boolean()) },
@@ -306,7 +306,7 @@ const place = ruleSince(2, { ...InstanceTerm, host: Peer }, (state, { uuid, term
   return putInstance(state, { ...existing, ...hostAssignment(existing, host, entry), source: null }, entry);
 });
 
-/** Submitted by the new host once all disks have arrived; the source may then delete its copies. */
+/** Submitted by an instance's new host once all disks have arrived; the source may then delete its copies. */
 const arrived = ruleSince(2, InstanceTerm, (state, { uuid, term }, entry) => {
   const existing = state.instances.get(uuid);
   if (existing?.term !== term || existing.host === null) return staleInstance(uuid);

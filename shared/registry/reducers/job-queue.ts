@@ -54,7 +54,7 @@ export function putJob({ state, touched }: Pick<JobContext, "state" | "touched">
 /** Evicts the oldest finished jobs until one more fits. */
 export function evictFinishedJobs({ state, touched }: JobContext): void {
   const { jobs } = state;
-  // IDs only increase and snapshots store them in order, so every agent iterates oldest first.
+  // Job IDs only increase and snapshots store jobs in order, so every agent iterates oldest first.
   for (const job of jobs.values()) {
     if (jobs.size < JOBS_MAX && jobIndex(jobs).chars <= JOBS_CHARS_MAX) return;
     if (!hasEnded(job)) continue;

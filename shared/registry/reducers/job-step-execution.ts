@@ -29,14 +29,14 @@ export interface JobContext {
   readonly entry: EntryContext;
   readonly ruleOf: (type: string) => Rule | undefined;
   readonly touched: Touched[];
-  /** Number of commands that may still start in this log entry; the rest wait for a later one. */
+  /** Number of job commands that may still start in this log entry; the rest wait for a later one. */
   budget: number;
 }
 
 type StepOutcome =
   | { readonly kind: "done"; readonly result?: unknown }
   | { readonly kind: "failed"; readonly error: Refusal }
-  /** The step waits for hosts, a condition or the next log entry. */
+  /** The job step waits for hosts, a condition or the next log entry. */
   | { readonly kind: "waits"; readonly step: JobStep };
 
 /** Runs a job as far as currently possible and returns its updated record. */
@@ -94,7 +94,7 @@ export function abort(context: JobContext, job: Job, opIndex: number, error: Ref
   const op = job.ops[opIndex] as JobOp;
   const rollback = job.dryRun ? [] : op.steps.filter(isRollback);
   const commands = rollback.flatMap((step) => (step.do === "commands" ? step.commands : []));
-  // The job may have failed because its user lost the right to write.
+  // Roll back without checking the user: the job may have failed because they lost the right to write.
   const isUndone =
     commands.length > 0 && runCommands(context, { ...job, uid: null }, commands).kind === "done";
   const noted = isUndone
@@ -137,7 +137,7 @@ function runStep(context: JobContext, job: Job, step: JobStep): StepOutcome {
   }
 }
 
-/** Applies a step's commands atomically. */
+/** Applies a job step's registry commands atomically. */
 function runCommands(
   context: JobContext,
   job: Job,

@@ -64,7 +64,7 @@ export function recordTaskOutcome(
   return replaceOpenPhase(job, updated);
 }
 
-/** Records that another host restarts a failed host's task. */
+/** Records in the job's timeline that another host restarts a failed host's task. */
 export function recordTakeover(state: Readonly<RegistryState>, job: Job, from: MemberId, at: EpochMs): Job {
   const last = openPhase(job);
   if (last === null) return job;
@@ -74,7 +74,7 @@ export function recordTakeover(state: Readonly<RegistryState>, job: Job, from: M
   return startPhase(replaceOpenPhase(job, { ...last, host, error }), cause, at);
 }
 
-/** Describes a step for the timeline; null for steps that do no work. */
+/** Describes a step for its job's timeline; null for steps that do no work. */
 export function phaseOfStep(state: Readonly<RegistryState>, step: JobStep, index: number): PhaseInfo | null {
   const op = index === 0 ? {} : { op: index };
   switch (step.do) {
@@ -116,7 +116,7 @@ function replaceOpenPhase(job: Job, updated: JobTime): Job {
   return { ...job, times: job.times?.with(-1, updated) ?? [] };
 }
 
-/** Inserts a phase that ended at `at`, before the open phase. */
+/** Inserts a phase that ended at `at` into a job's timeline, before the phase in progress. */
 function addClosedPhase(job: Job, phase: JobTime, at: EpochMs): Job {
   const { times = [], receivedAt, logged } = job;
   const open = openPhase(job);
@@ -128,7 +128,7 @@ function addClosedPhase(job: Job, phase: JobTime, at: EpochMs): Job {
   return { ...withTimes(job, [...before, { ...phase, ms, serial }, ...after]), logged: serial };
 }
 
-/** Sets the timeline, dropping the shortest phase beyond `JOB_TIMES_MAX`. */
+/** Sets a job's timeline, dropping the shortest phase beyond `JOB_TIMES_MAX`. */
 function withTimes(job: Omit<Job, "times">, times: readonly JobTime[]): Job {
   if (times.length <= JOB_TIMES_MAX) return { ...job, times: [...times] };
   const shortest = Math.min(...times.map(({ ms = 0, open }) => (open === true ? Infinity : ms)));

@@ -91,7 +91,7 @@ const TIMED_SINCE = 3;
 
 /** Builds the job command rules. `ruleOf` resolves the commands that jobs contain. */
 export function jobRules(ruleOf: JobContext["ruleOf"]) {
-  /** Runs `task`, then advances all jobs that can proceed. */
+  /** Runs a callback with this log entry's job context, then advances all jobs that can proceed. */
   const withJobContext = <A extends ResultValue>(
     state: RegistryState,
     entry: EntryContext,
@@ -189,7 +189,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
     });
   });
 
-  /** Submitted by the leader to restart failed hosts' `lenient` tasks on another host. */
+  /** Submitted by the leader to restart failed hosts' best-effort (`lenient`) job tasks on another host. */
   const move = ruleSince(
     2,
     { id: Count, turn: Count, from: Type.Array(Peer, { maxItems: MEMBERS_MAX }), to: Peer },
@@ -221,7 +221,7 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
     },
   );
 
-  /** Applies plans in order, each assuming the earlier ones. Applies none if a record in `expect` changed. */
+  /** Applies job plans in order, each assuming the earlier ones, or none if a record in `expect` changed. */
   const plans = ruleSince(
     3,
     {
@@ -351,7 +351,7 @@ function handleTimeout(context: JobContext, initial: Job, step: JobStep): Job {
   return withStep(updated, opIndex, { ...step, tasks });
 }
 
-/** Completes the job's current step and inserts `others` in its place. */
+/** Completes the job's current step and inserts the given steps in its place. */
 function withoutStep(job: Job, others: readonly JobStep[] = []): Job {
   const opIndex = currentOpIndex(job);
   const ops = job.ops.map((op, i) =>
@@ -365,7 +365,7 @@ function withStep(job: Job, opIndex: number, step: JobStep): Job {
   return { ...job, ops };
 }
 
-/** Retains only the last change of each record. */
+/** Deduplicates a list of registry changes, retaining only the last change of each record. */
 function dedupeTouched(touched: readonly Touched[]): Touched[] {
   return [...new Map(touched.map((one) => [versionKey(one.topic, one.id), one])).values()];
 }

@@ -9,7 +9,7 @@ const LONGER = "longerSince";
 
 type Levels = Readonly<Record<string, number>>;
 
-/** The level annotations, and the JSON Schema keywords that contain subschemas. */
+/** A schema's rules level annotations, and the JSON Schema keywords that contain subschemas. */
 interface SchemaKeywords {
   readonly [VALUES]?: Levels;
   readonly [LONGER]?: { readonly chars: number; readonly level: number };
@@ -69,7 +69,7 @@ export function levelGatedValues(
 function gatedString(schema: TSchema, text: string): readonly (readonly [text: string, level: number])[] {
   const { [VALUES]: levels = {}, [LONGER]: longer } = schema as SchemaKeywords;
   if (longer === undefined) return Object.entries(levels).filter(([value]) => value === text);
-  // Measure the length with the same validator that older agents use for this limit.
+  // Measure the string with the same validator that older agents use for their length limit.
   const isShort = Value.Check(Type.String({ maxLength: longer.chars }), text);
   return isShort ? [] : [[`a text of more than ${longer.chars} characters`, longer.level]];
 }

@@ -82,17 +82,17 @@ const issue = ruleSince(
 
 type Tokens = Map<string, LoginToken>;
 
-/** Returns a token followed by its ancestors. */
+/** Returns a login token followed by the tokens that it derives from. */
 function ancestryOf(tokens: Tokens, id: string | undefined): readonly LoginToken[] {
   const token = id === undefined ? undefined : tokens.get(id);
   return token === undefined ? [] : [token, ...ancestryOf(tokens, token.parent)];
 }
 
-/** Deletes tokens and all tokens derived from them. */
+/** Deletes login tokens and all tokens derived from them. */
 export function deleteLoginTokens(tokens: Tokens, ended: readonly LoginToken[]): readonly Touched[] {
   const children = Map.groupBy(tokens.values(), ({ parent }) => parent);
   const gone = new Set(ended);
-  // Iterating a `Set` also visits entries added meanwhile, so this reaches all descendants.
+  // Iterating a `Set` also visits entries added meanwhile, so this reaches all derived login tokens.
   for (const { id } of gone) for (const child of children.get(id) ?? []) gone.add(child);
   const ids = [...gone].map(({ id }) => id).toSorted(byText);
   for (const id of ids) tokens.delete(id);

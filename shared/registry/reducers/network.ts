@@ -17,10 +17,10 @@ import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-t
 import { ruleSince } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Network names appear in URL paths. */
+/** Network names allow few characters, because they appear in URL paths. */
 const Name = Type.String({ minLength: 1, maxLength: GROUP_NAME_CHARS_MAX, pattern: "^[\\w.-]+$" });
 const Addresses = Type.Optional(Type.Array(Address, { maxItems: NETWORK_ADDRESSES_MAX }));
-/** Null clears the value. */
+/** An optional address setting of a network, such as its gateway. Null clears it. */
 const OptionalAddress = Type.Optional(Type.Union([Address, Type.Null()]));
 
 const Details = {

@@ -32,7 +32,7 @@ const hold = ruleSince(
   },
 );
 
-/** Completes the pending node removal `only`, or all. A no-op if the action no longer holds the cluster. */
+/** Completes one pending elastic node removal, or all. A no-op if the action no longer locks the cluster. */
 const release = ruleSince(
   2,
   { id: Uuid, action: Uuid, only: Type.Optional(Uuid) },
@@ -58,7 +58,7 @@ const release = ruleSince(
 
 export const pendingNodeRemovalRules = { "elasticcluster.hold": hold, "elasticcluster.let_go": release };
 
-/** Deletes the cluster's earlier removal records and, if `more` would not fit, other clusters' completed ones. */
+/** Deletes an elastic cluster's earlier node removal records and, if space is short, others' completed ones. */
 function pruneRemovals({ departures }: RegistryState, cluster: string, more: number): readonly Touched[] {
   const isFull = departures.size + more > ELASTIC_NODES_MAX;
   const old = [...departures.values()].filter((one) => one.cluster === cluster || (isFull && !one.waits));
@@ -66,7 +66,7 @@ function pruneRemovals({ departures }: RegistryState, cluster: string, more: num
   return old.map(({ id }) => recordDeleted("departures", id));
 }
 
-/** Deletes or detaches the nodes. All `departures` must have the same `destroys` value. */
+/** Carries out pending elastic node removals, which must either all delete or all detach their nodes. */
 function removeNodes(
   state: RegistryState,
   departures: readonly PendingNodeRemoval[],

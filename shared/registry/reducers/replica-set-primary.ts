@@ -150,7 +150,7 @@ const restore = ruleSince(
     if (!isEnabledMember(state, replicaset, node))
       return refuse("node_not_in_replicaset", { node, replicaset });
     const existing = state.masters.get(replicaset);
-    // The agent may retry after a lost response.
+    // The agent may resubmit the same job's restore after a lost response.
     if (existing?.restore?.job === job) return staleTerm(replicaset);
     const pendingRestore = { index, node, job, awaited: true as const };
     const free = {

@@ -24,12 +24,12 @@ const TYPES = [
 ] as const;
 type TypeName = (typeof TYPES)[number];
 
-/** A command that may be part of a transaction. */
+/** A registry command that may be part of a replica set transaction. */
 export type SetCommand = {
   [T in TypeName]: { readonly type: T } & Static<(typeof RULES)[T]["body"]>;
 }[TypeName];
 
-/** The decoder checks the rest of each command, as it does for the commands of a job. */
+/** A transaction's commands. Only the type is checked here; the decoder checks the rest, as for jobs. */
 const Commands = Type.Array(Type.Unsafe<SetCommand>(Type.Object({ type: Type.Enum(TYPES) })), {
   maxItems: 4 * REPLICA_SET_NODES_MAX,
 });

@@ -28,7 +28,7 @@ const DurabilityMode = newSince(3, Type.Optional(Type.Union([Type.Literal("fast"
 const Name = newSince(3, Type.Optional(Type.String({ pattern: SET_NAME })));
 const Copies = newSince(3, Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX })));
 const Port = newSince(3, Type.Optional(Type.Integer({ minimum: 1, maximum: 65_535 })));
-/** Null removes the read-only port. */
+/** The replica set's read-only proxy port. Null removes it. */
 const ReadPort = newSince(
   3,
   Type.Optional(Type.Union([Type.Integer({ minimum: 1, maximum: 65_535 }), Type.Null()])),

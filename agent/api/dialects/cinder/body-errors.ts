@@ -15,7 +15,7 @@ export function bodyError(error: FastifyError, body: unknown): Error {
   return new AppError("bad_request", facts, messageOf(violation, field, body));
 }
 
-/** Bodies are flat, so a field's path is its name. */
+/** Words a schema violation as Cinder does. Request bodies are flat, so a field's path is its name. */
 function messageOf(violation: Violation, field: string, body: unknown): string {
   const { keyword, params } = violation;
   if (keyword === "required") return `${repr(params["missingProperty"])} is a required property`;

@@ -2,7 +2,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 
 import { invalidFieldMessage } from "./body-errors.ts";
 
-/** Length is counted in code points, as in Python. */
+/** The length of `disabled_reason` is counted in code points, as in Python. */
 const REASON = /^[\s\S]{1,255}$/u;
 
 /** Trims and validates `disabled_reason`. Empty stays empty; missing becomes null. Throws `bad_request`. */

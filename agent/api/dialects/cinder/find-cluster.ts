@@ -8,8 +8,8 @@ import { matchesClusterName } from "./cluster-list-filters.ts";
 export const DEFAULT_BINARY = "cinder-volume";
 
 /**
- * Resolves a name to one cluster, preferring a full match over the part before the backend. Throws `not_found`, or
- * `bad_request` if the name is ambiguous.
+ * Resolves a name to one service cluster, preferring a full match over the part before `@backend`. Throws `not_found`,
+ * or `bad_request` if the name is ambiguous.
  */
 export function findCluster(
   clusters: readonly ServiceClusterView[],

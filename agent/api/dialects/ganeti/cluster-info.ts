@@ -112,7 +112,7 @@ export function toInfo(queries: Queries) {
     vcs_version: `muster ${agent.softwareVersion}`,
     architecture: ["64bits", ARCHITECTURES[architecture] ?? architecture],
     name: cluster.name,
-    // Always a string: some clients otherwise fail to parse the whole response.
+    // The leader's name is always a string: some clients otherwise fail to parse the whole response.
     master: leader === null ? "" : nameOf(registry, leader),
     default_hypervisor: hypervisors[0],
     enabled_hypervisors: hypervisors,

@@ -61,6 +61,6 @@ function messageOf(error: AppError, { method, path }: RequestLine): string | nul
     return null;
   if (!isKind(error, "bad_request")) return error.message;
   if (error.facts.field === MEDIA) return null;
-  // Match by prefix: the position of the syntax error may follow.
+  // Match the invalid-JSON message by prefix: the position of the syntax error may follow.
   return error.facts.rule.startsWith(NOT_JSON.rule) ? "Unable to parse JSON data" : error.message;
 }

@@ -10,7 +10,7 @@ import { findNode } from "./name-lookup.ts";
 import type { OpcodeParams } from "./opcode-param-validation.ts";
 import { type OrFailure, unknownNode, wrongInput } from "./failing-job-steps.ts";
 
-/** The export to import from, and the request parameters with the export's defaults applied. */
+/** The instance export to import from, and the request parameters with the export's defaults applied. */
 interface Source {
   readonly from: { readonly peer: MemberId; readonly name: string };
   readonly params: OpcodeParams;

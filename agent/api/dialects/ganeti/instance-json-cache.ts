@@ -9,7 +9,7 @@ import { toPythonJsonFragment } from "./python-json.ts";
 const BATCH_SIZE = 256;
 
 interface CacheEntry {
-  /** The inputs of the cached text other than the instance record. */
+  /** The inputs of an instance's cached JSON, other than the instance record. */
   readonly fingerprint: string;
   readonly text: string;
 }
@@ -25,7 +25,7 @@ export class InstanceJsonCache {
     this.#queries = queries;
   }
 
-  /** Fills missing cache entries, yielding to other requests between batches. */
+  /** Serializes the instances missing from the cache, yielding to other requests between batches. */
   async prepare(): Promise<void> {
     let built = 0;
     for (const view of instanceViews(this.#queries)) {

@@ -76,7 +76,7 @@ export function mergedParams({ params }: Instance, given: OpcodeParams): Record<
   return merged("osparams", params, restoreMaskedSecrets(given, params));
 }
 
-/** Merges parameters. `default` or null removes a value. */
+/** Merges the requested parameters into an instance's current ones. `default` or null removes a value. */
 function merged(what: string, params: Instance["params"], given: OpcodeParams): Record<string, string> {
   const retained = Object.entries(params).filter(([name]) => !Object.hasOwn(given, name));
   const provided = Object.entries(given).filter(([, value]) => value !== "default" && value !== null);
@@ -169,7 +169,7 @@ function nicsOf(queries: Queries, { nics: before }: Instance, given: readonly Ch
     nics.splice(index, isNew ? 0 : 1, nic);
     touched.push({ uuid: nic.uuid, action, index });
   }
-  // Assign addresses now, so that the job result can list them.
+  // Assign the NICs' addresses now, so that the job result can list them.
   const addressed = withAddresses(queries.registry, nics);
   if (typeof addressed === "string") return { fails: wrongState("find an address", addressed) };
   const resolvedNics = withMacs(queries.registry, addressed);

@@ -66,7 +66,7 @@ const CREATE: Opcode = {
     commit: Flag,
     ignore_ipolicy: Flag,
     no_install: Flag,
-    // Accepted for compatibility. Muster ignores these, except `file_driver` and the import source.
+    // Creation options accepted for compatibility and ignored, except `file_driver` and the import source.
     force_variant: Flag,
     wait_for_sync: Flag,
     name_check: Flag,

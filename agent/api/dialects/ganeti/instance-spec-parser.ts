@@ -234,7 +234,7 @@ export function parseBeparams(given: unknown): Beparams {
 }
 
 const MEMORY: ReadonlySet<string> = new Set(["memory", "minmem", "maxmem"]);
-/** The defaults that `/2/info` reports. */
+/** The default instance memory and CPU parameters, as `/2/info` reports them. */
 const DEFAULTS: OpcodeParams = {
   memory: 128,
   minmem: 128,

@@ -136,7 +136,7 @@ export function toInstance(queries: ClusterQueries, view: InstanceView, showsSec
 
 export function toInstanceInfo(queries: ClusterQueries, instance: Instance, isStatic: boolean) {
   const view = instanceView(queries, instance);
-  // This becomes a job's result, which viewers can read.
+  // Hide secrets: the instance details become a job's result, which viewers can read.
   const full = toInstance(queries, view, false);
   const group = view.host === null ? undefined : groupOf(queries.registry, view.host);
   const { memory: _alias, ...beparams } = full.beparams;

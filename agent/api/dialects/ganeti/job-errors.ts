@@ -4,7 +4,7 @@ import type { ErrorKind, Refusal } from "#shared/errors/kinds.ts";
 
 import { isSentence } from "./failing-job-steps.ts";
 
-/** The result of a failed opcode. */
+/** The result of a failed Ganeti opcode (job operation). */
 export type JobError = readonly [type: string, about: readonly [text: string, errorClass?: string]];
 
 const CLASSES: Partial<Record<ErrorClass, string>> = {

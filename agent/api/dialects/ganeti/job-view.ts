@@ -19,7 +19,7 @@ import { toJobError } from "./job-errors.ts";
 
 type Registry = Parameters<typeof timingLogLines>[0];
 
-/** `[seconds, microseconds]` */
+/** A Ganeti timestamp: `[seconds, microseconds]`. */
 type Timestamp = readonly [number, number];
 
 /** A job log entry: a message, or connection details for a tool that moves an instance between clusters. */
@@ -148,7 +148,7 @@ function toOpcode({ id, dryRun, priority, depends, reason, receivedAt }: Job, op
   };
 }
 
-/** Returns a summary such as `GROUP_ADD(g2)`. */
+/** Returns the summary of a job operation, such as `GROUP_ADD(g2)`. */
 function summaryOf(op: JobOp): string {
   const target = op.params[TARGETS[op.name] ?? ""];
   return typeof target === "string" ? `${shortNameOf(op)}(${target})` : shortNameOf(op);

@@ -41,7 +41,7 @@ export function findNetwork({ registry }: Pick<Queries, "registry">, text: strin
   return registry.networks.values().find(({ name }) => name === text) ?? registry.networks.get(text);
 }
 
-/** Names must be usable in URL paths. Ganeti accepts any name but then cannot route to it. */
+/** Resource names must be usable in URL paths. Ganeti accepts any name but then cannot route to it. */
 const NAME = /^[\w.-]+$/;
 
 export function requireName(what: "group" | "network" | "instance", text: unknown): string {

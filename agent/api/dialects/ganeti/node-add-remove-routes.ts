@@ -62,7 +62,7 @@ export const nodeMembershipRoutes = defineRoutes("Nodes", (route, { queries, com
         const reason = `it has the instances ${names.join(", ")}; evacuate it first`;
         throw new AppError("change_refused", { what: `remove ${name}`, reason });
       }
-      // The idempotency key goes to the job instead, so that a retry finds the job.
+      // The idempotency key goes to the job, not the member removal, so that a retry finds the job.
       const { key: _key, ...context } = writeContext(request);
       if (!queryFlag(request, "dry-run")) await commands.removeMember(peer, { ...context, force });
       return submit(jobs, request, { name: "OP_NODE_REMOVE", params: { node_name: name }, result: null });

@@ -36,7 +36,7 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
     .about("The body may be left out where the query names the target.")
     .handle((request) => {
       const name = "OP_NODE_EVACUATE";
-      // Ganeti's 2010 documentation puts these parameters in the query.
+      // Ganeti's 2010 documentation puts the evacuation parameters in the URL query.
       const iallocator = queryValue(request, "iallocator");
       const remote = queryValue(request, "remote_node");
       const isOld = iallocator !== undefined || remote !== undefined;
@@ -112,7 +112,7 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
       const leaving = moves.flatMap(({ instance, work }) => (work.host === null ? [] : instance.uuid));
       operations.push(...replicaMoves(node.peer, where, leaving));
     }
-    // Muster's dry run ends at the first job, so that job has to hold all moves.
+    // Muster's dry run ends at the first job, so that job has to hold all instance moves.
     if (isDryRun(request)) return submit(jobs, request, { name, params }, ...operations);
     const submitted: (readonly [isSubmitted: true, job: number])[] = [];
     for (const work of queryFlag(request, "dry-run") ? [] : operations)

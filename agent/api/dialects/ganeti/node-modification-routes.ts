@@ -51,7 +51,7 @@ export const nodeChangeRoutes = defineRoutes("Nodes", (route, { queries, command
       const promote = queryFlag(request, "auto-promote") || queryFlag(request, "auto_promote");
       const name = "OP_NODE_SET_PARAMS";
       const common = { node_name: node, force, auto_promote: promote };
-      // Ganeti refuses this role. Here it hands leadership over, with or without `force`.
+      // Ganeti refuses to set the `master` role. Muster transfers leadership, with or without `force`.
       if (desired === "master") {
         const isDry = queryFlag(request, "dry-run");
         const member = findNode(queries, node);

@@ -32,7 +32,7 @@ const NODE = { node_name: Text, node_uuid: Text };
 
 const IPV4 = "\\d{1,3}(?:\\.\\d{1,3}){3}";
 const Address = Type.String({ pattern: `^${IPV4}$` });
-/** The value that clears a setting. */
+/** The Ganeti parameter value that clears a setting. */
 const NONE = "none";
 const NETWORK_DETAILS = {
   network_name: Text,

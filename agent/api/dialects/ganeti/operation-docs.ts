@@ -135,5 +135,5 @@ export const returnsListWithEtag = (full: TSchema): OperationDetails => {
   return { ...details, headers, responses: { ...responses, 304: { means: "Unchanged." } } };
 };
 
-/** The opcode parameters that a node in the path replaces. */
+/** The opcode parameters that name a node, left out of the body when the URL path names it. */
 export const NODE_PARAMS = ["node_name", "node_uuid"];

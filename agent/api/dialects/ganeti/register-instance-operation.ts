@@ -16,7 +16,7 @@ export type InstanceOperation = Partial<InstancePlan> & Pick<OpcodeWork, "result
 
 type Handler = (instance: Instance, params: OpcodeParams, request: FastifyRequest) => InstanceOperation;
 
-/** Like `opcodeRoutes`, for the instance in the path. An unknown instance is reported in the job. */
+/** Declares routes that submit a job on the instance in the path. An unknown instance is reported in the job. */
 export function instanceOpcodeRoutes(route: GanetiRoute, queries: Queries, jobs: Jobs) {
   const opcodeRoute = opcodeRoutes(route, jobs);
   return (endpoint: Endpoint, config: FastifyContextConfig, name: OpcodeName, urlParams?: UrlParams) => {

@@ -18,7 +18,7 @@ import type { OpcodeName } from "./opcodes.ts";
 import { type OpcodeParams, parseOpcodeParams } from "./opcode-param-validation.ts";
 import { type OpcodeWork, submit } from "./submit-job.ts";
 
-/** Returns a value to serialize, or an already serialized buffer. */
+/** A Ganeti route handler. Returns a value to serialize, or an already serialized buffer. */
 type Handler = (request: FastifyRequest) => unknown;
 export type GanetiRoute = (endpoint: Endpoint, config: FastifyContextConfig) => RouteBuilder<Handler>;
 
@@ -27,7 +27,7 @@ export interface GanetiDeps extends Pick<ApiDeps, "commands" | "queries"> {
   readonly responses: ResponseCache;
 }
 
-/** Like `routePlugin`, but responses are serialized the way Python does it. */
+/** Creates a plugin of Ganeti routes, like `routePlugin`, but serializes responses as Python does. */
 export function defineRoutes(chapter: string, declare: (route: GanetiRoute, deps: GanetiDeps) => void) {
   return routePlugin<GanetiDeps>(chapter, (route, deps) => declare(withPythonJson(route), deps));
 }

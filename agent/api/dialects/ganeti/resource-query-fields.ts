@@ -186,7 +186,7 @@ function networkRows(queries: Queries): readonly Row[] {
   }));
 }
 
-/** Returns one row per export, and one per node that has no exports. */
+/** Returns one query row per instance export, and one per node that has no exports. */
 function exportRows(queries: Queries): readonly Row[] {
   return nodesByName(queries).flatMap((node) => {
     const names = exportsOn(queries, node).map(({ name }) => name);
@@ -194,7 +194,7 @@ function exportRows(queries: Queries): readonly Row[] {
   });
 }
 
-/** Includes archived jobs, since a filter may select them by id. */
+/** Returns the rows of a job query, including archived jobs, since a filter may select them by id. */
 function jobRows({ registry }: Queries): readonly Row[] {
   const listed = new Set(listedJobs(registry).map(({ id }) => id));
   return [...registry.jobs.values()]

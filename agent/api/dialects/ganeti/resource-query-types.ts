@@ -13,7 +13,7 @@ export type Row = Readonly<Record<string, unknown>>;
 
 export interface Resource {
   readonly fields: readonly Field[];
-  /** Returns all rows. Fields that were not requested may be omitted. */
+  /** Returns all rows of the queried resource type. Fields that were not requested may be omitted. */
   readonly rows: (queries: Queries, requested: ReadonlySet<string>, showsSecrets: boolean) => readonly Row[];
 }
 

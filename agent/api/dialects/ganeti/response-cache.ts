@@ -3,13 +3,13 @@ import type { Queries } from "#agent/api/ports.ts";
 
 import { toPythonJson } from "./python-json.ts";
 
-/** Enough for the few cached lists at the maximum number of instances. */
+/** Response cache size limit: enough for the few cached lists at the maximum number of instances. */
 const BYTES_MAX = 128 * 1024 * 1024;
 
 /** Creates the cache for responses derived from the whole registry and from host reports. */
 export function createResponseCache(queries: Queries): ResponseCache {
   const { membership, inventory } = queries;
-  /** Null until the cache is first used. */
+  /** Number of membership and inventory updates; null until the response cache is first used. */
   let updateCount: number | null = null;
   const getUpdateCount = (): number => {
     if (updateCount !== null) return updateCount;

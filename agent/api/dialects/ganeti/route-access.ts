@@ -7,20 +7,20 @@ import {
   type ResponseSource,
 } from "#agent/api/http/access-control.ts";
 
-/** For routes that expose no cluster data. */
+/** Access rule for routes that expose no cluster data. */
 export const READ_ALWAYS: FastifyContextConfig = {
   dialect: "ganeti",
   gate: { before: "any", auth: "read", needs: "nothing" },
 };
 export const READ: FastifyContextConfig = { dialect: "ganeti", gate: READS_REGISTRY };
-/** For routes that require Ganeti's `read` or `write` user option. */
+/** Access rule for routes that require Ganeti's `read` or `write` user option. */
 export const READ_PRIVILEGED: FastifyContextConfig = {
   dialect: "ganeti",
   gate: { ...READS_REGISTRY, auth: "ask" },
 };
 export const WRITE: FastifyContextConfig = { dialect: "ganeti", gate: CHANGES_REGISTRY };
 export const OPERATE: FastifyContextConfig = { ...WRITE, gate: { ...CHANGES_REGISTRY, auth: "operate" } };
-/** For writes that may need the leader before they are committed. */
+/** Access rule for writes that may need the leader before they are committed. */
 export const WRITE_CLUSTER: FastifyContextConfig = { dialect: "ganeti", gate: CHANGES_CLUSTER };
 export const OPERATE_CLUSTER: FastifyContextConfig = {
   ...WRITE,
@@ -28,8 +28,8 @@ export const OPERATE_CLUSTER: FastifyContextConfig = {
 };
 
 /**
- * Open to callers who may bootstrap until this host is in a cluster. Afterwards for cluster administrators only, since
- * a join token grants membership.
+ * Adding a node is open to callers who may bootstrap until this host is in a cluster. Afterwards it is for cluster
+ * administrators only, since a join token grants membership.
  */
 export const ADD_NODE: FastifyContextConfig = {
   dialect: "ganeti",
@@ -52,7 +52,7 @@ export const READ_INSTANCES = shows({
   hasLiveData: true,
 });
 export const READ_TAGS = shows({ topics: ["cluster"] });
-// Leadership, liveness and host inventory are not in the registry.
+// These responses have live data: leadership, liveness and host inventory are not in the registry.
 export const READ_INFO = shows({ topics: ["cluster", "members"], hasLiveData: true });
 export const READ_NODES = shows({ topics: ["members", "instances", "groups", "cluster"], hasLiveData: true });
 export const READ_JOBS = shows({ topics: ["jobs"] });

@@ -4,7 +4,7 @@ import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 
 import { HYPERVISORS } from "./hypervisors.ts";
 
-/** The account that can read every instance's output. */
+/** The SSH account that can read every instance's console output. */
 const SSH_USER = "root";
 const TAIL_LINES = "200";
 

@@ -25,7 +25,7 @@ interface TagOwner {
   readonly read: FastifyContextConfig;
   readonly existing: (request: FastifyRequest) => { readonly tags?: readonly string[] } | null;
   readonly nameIn?: (request: FastifyRequest) => string;
-  /** For an unknown object, returns the requested name. */
+  /** Returns the id of the tagged object, or the requested name if the object is unknown. */
   readonly idOf: (request: FastifyRequest) => string;
 }
 

@@ -18,7 +18,7 @@ const TOKEN_CHARS_MAX = 256;
 const CHAINS_SINCE = 3;
 
 const Name = Type.Optional(Type.String({ maxLength: USER_NAME_CHARS_MAX }));
-/** Scope and domain are accepted and ignored: there is only one of each. */
+/** The body of a token request. Scope and domain are accepted and ignored: there is only one of each. */
 const Body = Type.Object({
   auth: Type.Object({
     identity: Type.Object({

@@ -6,7 +6,7 @@ import type { BootstrapBody } from "./bootstrap-schemas.ts";
 
 /** The default REST port of both Muster and Redis Enterprise. */
 const API_PORT = 9443;
-/** Default maximum delay between attempts. */
+/** Default maximum delay between bootstrap attempts. */
 const RETRY_TIME_S = 15;
 
 /**
@@ -80,7 +80,7 @@ function toIdentity(
   };
 }
 
-/** Copies known fields only, so that extra ones never reach the registry. */
+/** Copies only the known fields of a DNS suffix, so that extra ones never reach the registry. */
 export function toDnsSuffix(
   given: NonNullable<BootstrapBody["dns_suffixes"]>[number],
 ): BootstrapRequest["dnsSuffixes"][number] {

@@ -38,7 +38,7 @@ const ProxyPolicy = EnumOrEmpty(["single", "all-master-shards", "all-nodes"]);
 
 const Cluster = PartialObject({
   name: Text,
-  /** Also accepts a single string, as in Redis Enterprise's documentation on certificates. */
+  /** Addresses of nodes to join: a list, or one string as in Redis Enterprise's docs on certificates. */
   nodes: Type.Union([Address, Type.Array(Address, { maxItems: JOIN_NODES_MAX })]),
   wait_command: Flag,
   /** An undocumented location of `rack_aware`; see `isRackAware`. */
@@ -126,11 +126,11 @@ export const BootstrapBody = PartialObject({
   recovery_filename: Text,
   required_version: Type.String({ maxLength: 64 }),
   max_retries: Type.Integer({ minimum: 0, maximum: BOOTSTRAP_RETRIES_MAX }),
-  /** Seconds. */
+  /** Maximum delay between bootstrap attempts, in seconds. */
   retry_time: Type.Integer({ minimum: 0, maximum: 3600 }),
   cnm_https_port: Type.Integer({ minimum: 1, maximum: 65_535 }),
 
-  // Validated but ignored: Muster lacks these features.
+  // The following bootstrap fields are validated but ignored: Muster lacks these features.
   crdb_coordinator_port: ServicePort,
   envoy_admin_port: ServicePort,
   envoy_mgmt_server_port: ServicePort,

@@ -9,7 +9,7 @@ import type {
 } from "#shared/cluster/bootstrap/state-machine.ts";
 import { isoSeconds, type EpochMs } from "#shared/lib/time.ts";
 
-/** From the "Response" table of Redis Enterprise's bootstrap API reference. */
+/** Bootstrap state names, from the "Response" table of Redis Enterprise's bootstrap API reference. */
 export const STATE_NAMES = [
   "idle",
   "initiated",
@@ -60,7 +60,7 @@ const RUNNING_STATE_NAMES = {
   recover_cluster: "recovering_cluster",
 } as const satisfies Record<BootstrapAction, StateName>;
 
-/** Returns the API's state name. A failed recovery shows as `error`, although the host remains a member. */
+/** Returns the API's bootstrap state name. A failed recovery shows as `error`, though the host stays a member. */
 export function stateNameOf(
   state: BootstrapState,
   context: Pick<StatusContext, "now" | "leaderKnown">,

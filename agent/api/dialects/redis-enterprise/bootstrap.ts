@@ -12,7 +12,7 @@ import { BootstrapBody } from "./bootstrap-schemas.ts";
 import { BootstrapStatus, STATE_NAMES, toStatus, stateNameOf } from "./bootstrap-status.ts";
 import { toBootstrapRequest } from "./bootstrap-request.ts";
 
-/** The Redis Enterprise docs use all three, with `/v1/boostrap` in a table and `/bootstrap` in examples. */
+/** Bootstrap paths from the Redis Enterprise docs: `/v1/boostrap` is in a table, `/bootstrap` in examples. */
 export const BOOTSTRAP_PATHS = ["/v1/bootstrap", "/v1/boostrap", "/bootstrap"] as const;
 
 export const BootstrapView = Type.Object({

@@ -15,9 +15,9 @@ export const ActionView = Type.Object({
   action_uid: Type.String(),
   name: Type.Enum(["SMCreateBDB", "SMUpdateBDB", "SMDeleteBDB"]),
   status: Type.Enum(["running", "completed", "failed"]),
-  /** A percentage, as a string. */
+  /** The action's progress as a percentage, in a string. */
   progress: Type.String(),
-  /** `bdb:UID`; omitted once the database's uid is no longer known. */
+  /** The action's database, as `bdb:UID`; omitted once its uid is no longer known. */
   object_name: Type.Optional(Type.String()),
   start_time: Type.String(),
   end_time: Type.Optional(Type.String()),
@@ -39,7 +39,7 @@ export interface Action {
   readonly desired: BdbSettings | null;
 }
 
-/** Returns null if the job is not a database job. */
+/** Converts a job to a Redis Enterprise action; null if it is not a database job. */
 function actionOf(job: Job): Action | null {
   const [op] = job.ops;
   const replicaset = op?.params["replicaset"];

@@ -19,9 +19,9 @@ const MIB = 2 ** 20;
 export interface Bdb {
   /** Replica set UUID. */
   readonly replicaset: string;
-  /** Null if the replica set does not exist, or not yet. */
+  /** The database's replica set; null if it does not exist, or not yet. */
   readonly set: ReplicaSet | null;
-  /** The running action, if any. */
+  /** The action (job) running on the database, if any. */
   readonly action: Action | null;
   readonly settings: BdbSettings;
   readonly status: BdbView["status"];
@@ -45,7 +45,7 @@ export function listBdbs({ registry }: Queries): readonly Bdb[] {
   }
   const names = new Set(found.map(({ settings }) => settings.name));
   const seen = new Set(registry.replicaSets.keys());
-  // For sets that do not exist, the latest action decides. Only the newest failed creation per name is listed.
+  // A database without a replica set is listed by its latest action: per name, only the newest failed creation.
   for (const action of actions.toReversed()) {
     const { desired: settings, replicaset, job, name } = action;
     if (seen.has(replicaset)) continue;
@@ -74,7 +74,7 @@ export function toBdb(queries: Queries, bdb: Bdb): BdbView {
     ...FIXED_BDB_FIELDS,
     status,
     ...(action === null ? {} : { action_uid: String(action.job.id) }),
-    // Never empty: clients take the last endpoint without checking that there is one.
+    // The endpoint list is never empty: clients take the last entry without checking that there is one.
     endpoints: [endpointOf(queries, bdb)],
   };
 }
@@ -109,7 +109,7 @@ function parseBytes(value: unknown): number {
   return Number.isFinite(plain) ? plain : (parseSizeMib(value) ?? 0) * MIB;
 }
 
-/** Lists every healthy host, as each proxies to the primary. A set without a proxy port lists the primary. */
+/** The endpoint lists every healthy host, as each proxies to the primary; without a proxy port, the primary. */
 function endpointOf(queries: Queries, { set, settings }: Bdb): BdbView["endpoints"][number] {
   const { registry, membership } = queries;
   const { uid, port } = settings;

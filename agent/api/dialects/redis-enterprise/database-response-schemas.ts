@@ -7,7 +7,7 @@ export const BdbSettings = Type.Object({
   name: Type.String(),
   /** Total memory limit of the primary and replicas, in bytes; 0 for no limit. */
   memory_size: Type.Integer(),
-  /** 0 until a port is assigned. */
+  /** The database's port; 0 until one is assigned. */
   port: Type.Integer(),
   replication: Type.Boolean(),
   rack_aware: Type.Boolean(),
@@ -20,7 +20,7 @@ export type BdbSettings = Readonly<Static<typeof BdbSettings>>;
 
 const Endpoint = Type.Object({
   uid: Type.String(),
-  /** Holds an address, so that no DNS is needed. */
+  /** The endpoint's DNS name holds an address, so that clients need no DNS. */
   dns_name: Type.String(),
   addr: Type.Array(Type.String()),
   port: Type.Integer(),

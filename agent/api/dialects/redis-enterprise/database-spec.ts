@@ -16,7 +16,7 @@ const REPLICATED_NODE_COUNT = 2;
 export const DEFAULT_USER = "default";
 /** Memory that Redis itself needs before it can accept a write. */
 const NODE_BYTES_MIN = 8 * 2 ** 20;
-/** Redis Enterprise's default. */
+/** Redis Enterprise's default eviction policy. */
 const EVICTION_DEFAULT = "volatile-lru";
 const TEXT_CHARS_MAX = 4096;
 const LIST_MAX = 1024;
@@ -30,7 +30,7 @@ const SUPPORTED_FIELDS = {
   type: Type.Enum(["redis", "memcached"]),
   /** Total memory limit of the primary and replicas, in bytes; 0 for no limit. */
   memory_size: Type.Integer({ minimum: 0 }),
-  /** 0 selects a free port. */
+  /** The database's port; 0 selects a free one. */
   port: Type.Integer({ minimum: 0, maximum: 65_535 }),
   replication: Flag,
   shards_count: Type.Integer({ minimum: 1 }),

@@ -10,13 +10,13 @@ import { BdbPath } from "./databases.ts";
 import { unavailable, NotAcceptable } from "./errors.ts";
 import { READ, defineRoutes } from "./route-access.ts";
 
-/** Rates are per second, averaged since `stime`, unless noted. */
+/** Database metrics. Rates are per second, averaged since the interval's start (`stime`), unless noted. */
 const METRICS = {
   conns: Type.Number(),
   no_of_keys: Type.Number(),
-  /** Bytes. */
+  /** Memory used by the database, in bytes. */
   used_memory: Type.Number(),
-  /** The current rate, not an average. */
+  /** Current operations per second, not an average. */
   instantaneous_ops_per_sec: Type.Number(),
   total_req: Type.Number(),
   read_hits: Type.Number(),

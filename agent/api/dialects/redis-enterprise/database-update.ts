@@ -80,13 +80,13 @@ export const bdbChangeRoutes = defineRoutes("Databases", (route, { commands, que
 });
 
 interface Change {
-  /** Run in sequence. Empty if nothing needs to change. */
+  /** The planner orders that update the database, run in sequence. Empty if nothing needs to change. */
   readonly orders: readonly DatabaseOrder[];
   /** The database settings after the change. */
   readonly settings: BdbSettings;
 }
 
-/** Throws `NotAcceptable`, or the planner's error if the change is not possible now. */
+/** Plans a database update. Throws `NotAcceptable`, or the planner's error if it is not possible now. */
 function planChange(queries: Queries, bdb: Bdb, body: BdbBody): Change {
   rejectUnsupportedFeatures(body);
   const { registry, membership } = queries;

@@ -24,7 +24,7 @@ import { DryRunQuery, hasDryRunFlag, DRY_RUN_NOTE } from "./cluster.ts";
 
 export const BdbPath = Type.Object({ uid: Type.String({ maxLength: 16 }) });
 const Fields = Type.Object({ fields: Type.Optional(Type.String({ maxLength: 4096 })) });
-/** Partial because the `fields` parameter can select a subset. */
+/** A database response with all fields optional, because the `fields` parameter can select a subset. */
 const PartialBdb = Type.Partial(BdbView);
 
 const FIELDS_QUERY: OperationDetails = {
@@ -72,7 +72,7 @@ export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
           type: "replicaset.reserve_uid",
           ...(desired === undefined ? {} : { uid: desired }),
         } as const;
-        // No idempotency key: a repeated request asks for another database.
+        // Reserve the uid without an idempotency key: a repeated request asks for another database.
         const { key: _key, ...rest } = context;
         try {
           return (await commands.submit(command, rest)).result.value.uid;
@@ -193,7 +193,7 @@ export function requireIdle({ action, settings }: Bdb): void {
   });
 }
 
-/** Callers of this API expect the deletion to succeed. If the backup fails, the planner keeps the files instead. */
+/** Callers expect a database deletion to succeed, so if its final backup fails, the planner keeps the files. */
 function lastBackup({ registry }: Queries, { master, nodes }: NonNullable<Bdb["set"]>): readonly StepSpec[] {
   const locations = nodeLocationsOf(registry);
   const node = [master, ...nodes.map(({ uuid }) => uuid)].find((uuid) => locations.has(uuid)) ?? master;

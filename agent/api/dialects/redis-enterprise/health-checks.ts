@@ -11,7 +11,7 @@ import { memberOf, NodePath } from "./nodes.ts";
 
 const Finding = { result: Type.Boolean(), error: Type.Optional(Type.String()) };
 const NodeCheck = Type.Object({ node_uid: Type.Integer(), ...Finding });
-/** Uids are strings here, as in the Redis Enterprise samples. */
+/** The cluster health check response. Node uids are strings here, as in the Redis Enterprise samples. */
 const ClusterCheck = Type.Object({
   cluster_test_result: Type.Boolean(),
   nodes: Type.Array(Type.Object({ node_uid: Type.String(), ...Finding })),
@@ -50,7 +50,7 @@ export const checkRoutes = defineRoutes("Nodes", (route, { queries }, app) => {
     .handle(async () => ({ status: hasKnownLeader(queries) ? ("active" as const) : ("inactive" as const) }));
 });
 
-/** Excludes aborted joins: they are cleaned up automatically and must not block the next host. */
+/** Health checks exclude aborted joins: they are cleaned up automatically and must not block the next host. */
 function affectsHealth({ membership }: Queries, member: Member): boolean {
   return ownsMemberSlot(member) || membership.view(member.peer).liveness !== "dead";
 }

@@ -26,19 +26,19 @@ export const HOST_FIELDS = {
   ephemeral_storage_path: Type.Optional(Type.String()),
   ephemeral_storage_size: Type.Optional(Type.Number()),
   bigredis_storage_path: Type.Optional(Type.String()),
-  /** Always empty. */
+  /** The list of supported database versions is always empty. */
   supported_database_versions: Type.Array(Type.Unknown()),
 };
 
 /** `local_node_info` of the bootstrap status response. */
 export const LocalNodeInfo = Type.Object({
-  /** Absent before this node is in a cluster. */
+  /** This node's uid; absent before it is in a cluster. */
   uid: Type.Optional(Type.Integer()),
   software_version: Type.String(),
   short_hostname: Type.String(),
   ...HOST_FIELDS,
   bridge_interfaces: Type.Array(Type.String()),
-  /** One list under two names, as documented and as Redis Enterprise returns it. Clients read either. */
+  /** Host addresses under two names, as documented and as Redis Enterprise returns them. Clients read either. */
   available_addrs: Type.Array(AvailableAddress),
   available_addresses: Type.Array(AvailableAddress),
 });
@@ -61,7 +61,7 @@ export function toLocalNodeInfo(
   };
 }
 
-/** Returns `HOST_FIELDS`; only `supported_database_versions` if the host has not reported yet. */
+/** Formats a host's inventory for the API; only `supported_database_versions` if it has not reported yet. */
 export function toHostFields(facts: HostFacts | null) {
   const { cpu, os, memory_total } = facts?.static ?? {};
   const uptime = facts?.live.uptime_s;

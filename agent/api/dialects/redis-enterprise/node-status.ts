@@ -22,7 +22,7 @@ export const NodeStatusView = Type.Object({
   total_memory: Type.Optional(Type.Number()),
   free_ram: Type.Optional(Type.Number()),
   rack_id: Type.String(),
-  // Always empty: Muster does not assign shard ids.
+  // The shard lists are always empty: Muster does not assign shard ids.
   master_shards: Type.Array(Type.Integer()),
   slave_shards: Type.Array(Type.Integer()),
   node_overbooking_depth: Type.Integer(),

@@ -35,7 +35,7 @@ export const BOOTSTRAP_START: FastifyContextConfig = {
 
 const shows = (source: ResponseSource): FastifyContextConfig => ({ ...READ, shows: source });
 
-// Liveness, leadership and host inventory are not in the registry.
+// Node responses have live data: liveness, leadership and host inventory are not in the registry.
 export const READ_NODES = shows({ topics: ["members"], hasLiveData: true });
 /** The response includes this agent's ports, which are not in the registry. */
 export const READ_CLUSTER = shows({ topics: ["cluster"], hasLiveData: true });

@@ -49,7 +49,7 @@ const UserChanges = Type.Object({
 });
 const UserBody = Type.Object({ email: Login, password: Password, ...Fields });
 
-/** The old password is not required. `username` defaults to the caller. */
+/** A password change request. The old password is not required. `username` defaults to the caller. */
 const NewPassword = Type.Object({ username: Type.Optional(Login), new_password: Password });
 
 /** If-Match applies to the whole user list, since URLs use uids and records are keyed by name. */

@@ -26,14 +26,14 @@ type State = Readonly<RegistryState>;
 /** A Senlin action: a job, or the job's removal of one node that waits on a lifecycle hook. */
 export interface Action {
   readonly id: string;
-  /** For example `CLUSTER_RESIZE`. */
+  /** The Senlin action name, such as `CLUSTER_RESIZE`. */
   readonly name: string;
-  /** The target's id; `of` is its name at submission. */
+  /** The id of the action's target; `of` is the target's name at submission. */
   readonly target: string;
   readonly of: string;
   readonly cluster: string | null;
   readonly status: Status;
-  /** For a child action, the parent's job. */
+  /** The job behind the action; for a child action, the parent's job. */
   readonly job: Job;
   readonly removal: PendingNodeRemoval | null;
 }
@@ -91,7 +91,7 @@ const STATUSES = {
 
 type Status = (typeof STATUSES)[Job["status"]] | "WAITING" | "WAITING_LIFECYCLE_COMPLETION";
 
-/** Null for jobs of other APIs. */
+/** Converts a job to a Senlin action; null for jobs of other APIs. */
 function actionOf({ elasticClusters }: Pick<State, "elasticClusters">, job: Job): Action | null {
   const [op] = job.ops;
   if (op === undefined || !/^(?:CLUSTER|NODE)_/.test(op.name)) return null;
@@ -193,7 +193,7 @@ export function toAction(
   };
 }
 
-/** The beginning or the end of an action. */
+/** A Senlin event: the beginning or the end of an action. */
 export interface Event {
   readonly id: string;
   readonly at: number;

@@ -27,7 +27,7 @@ export function isMap(value: unknown): value is Values {
   return isType(value, "object");
 }
 
-/** Returns the object under `key` in the body. Updates use a different message if it is missing. */
+/** Returns the object under `key` in the request body. If it is missing, updates get a different error. */
 export function unwrapBody(body: unknown, key: string, isChange = false): Values {
   if (!isMap(body)) throw malformed(STATUS_MESSAGES[400]);
   const part = body[key];
@@ -95,7 +95,7 @@ export function nameField(given: Values): string | undefined {
   return text;
 }
 
-/** Also accepts numeric strings, which CLI clients send. */
+/** Parses an integer field. Also accepts numeric strings, which CLI clients send. */
 function parseInteger(value: unknown, field: string): number {
   const text = str(value).trim();
   if (!/^[+-]?\d{1,15}$/.test(text))

@@ -36,7 +36,7 @@ import {
 } from "./body-validation.ts";
 
 export interface ParsedAction {
-  /** For example `CLUSTER_RESIZE`. */
+  /** The Senlin action name, such as `CLUSTER_RESIZE`. */
   readonly name: string;
   readonly inputs: Values;
   readonly order: OrderBuilder;
@@ -153,7 +153,7 @@ function requireNonZeroCount(count: number | null, event: ScalingPolicy["event"]
 
 function scale(event: ScalingPolicy["event"]): ActionParser {
   return (given, { queries, clock }) => {
-    // Nodes to add or remove; null lets the cluster's policies decide.
+    // Number of nodes to add or remove; null lets the elastic cluster's policies decide.
     const count = countField(given, "count") ?? null;
     return (cluster) => {
       requireNonZeroCount(count, event);
@@ -232,7 +232,7 @@ function parseClusterRecovery(given: Values) {
   return { ...spec, capacity: booleanField(given, "check_capacity") ?? false };
 }
 
-/** Parses lazily, so that an unknown cluster is reported before invalid parameters. */
+/** Parses a recover action lazily, so that an unknown cluster is reported before invalid parameters. */
 function recover(given: Values): OrderBuilder {
   return () => ({ what: "recover", ...parseClusterRecovery(given) });
 }

@@ -26,8 +26,8 @@ export function parseLifecycleToken(request: FastifyRequest): string | null {
 }
 
 /**
- * Releases the token's node for removal and returns the removal action's id. Idempotent, and a no-op for an action that
- * never waited.
+ * Completes a deletion hook: releases the token's node for removal and returns the removal action's id. Idempotent, and
+ * a no-op for an action that never waited.
  */
 export async function completeLifecycle(
   { queries, commands }: Pick<SenlinDeps, "queries" | "commands">,

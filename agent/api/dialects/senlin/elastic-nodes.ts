@@ -67,7 +67,7 @@ import {
   under,
 } from "./operation-docs.ts";
 
-/** Maximum queued node deletions per cluster. */
+/** Maximum queued node deletions per elastic cluster. */
 const DELETIONS_MAX = 256;
 /** The microversion that added `tainted` to nodes. */
 const TAINTED_SINCE = 13;

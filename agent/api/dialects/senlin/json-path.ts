@@ -24,7 +24,7 @@ export function parseJsonPath(path: string): readonly Step[] {
   let rest = path.startsWith("$") ? path.slice(1) : path;
   while (rest !== "") {
     const [segment = "", name, index, single, double, each] = SEGMENT.exec(rest) ?? [];
-    // Consecutive names must be separated by a dot.
+    // Consecutive names in a JSONPath must be separated by a dot.
     const isSeparated = steps.length === 0 || segment.startsWith(".") || segment.startsWith("[");
     if (segment === "" || !isSeparated) {
       const at = path.length - rest.length;

@@ -12,7 +12,7 @@ export interface Listing<T> {
   readonly filters: Readonly<
     Record<string, { readonly of: (item: T) => Key; readonly read?: (text: string, key: string) => Key }>
   >;
-  /** Sort keys; the first is the default. */
+  /** The keys that a list request can sort by; the first is the default. */
   readonly sorts: Readonly<Record<string, (item: T) => Key>>;
   /** Whether errors quote the name of an unknown parameter. */
   readonly quotesParams?: true;

@@ -12,7 +12,7 @@ const STATUSES: Readonly<Partial<Record<InstanceView["status"], string>>> = {
   USER_down: "SHUTOFF",
 };
 
-/** Describes the instance behind a node; empty if it has none. */
+/** Describes the instance behind a Senlin node; empty if it has none. */
 export function toDetails(
   { registry, membership }: Queries,
   { instance, port }: ElasticNode,

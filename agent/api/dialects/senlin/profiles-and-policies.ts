@@ -123,7 +123,7 @@ export const profileRoutes = defineRoutes("Profiles", (route, { queries, command
     });
 });
 
-/** Routes for policies, which control a cluster's behaviour. */
+/** Routes for Senlin policies, which control an elastic cluster's behaviour. */
 export const policyRoutes = defineRoutes("Policies", (route, { queries, commands, clock }) => {
   const requirePolicy = (id: string) => requireResource(queries.registry.policies, "policy", id);
 
@@ -201,14 +201,14 @@ export function userNameOf({ principal }: FastifyRequest): string {
   return principal?.name ?? "";
 }
 
-/** The record fields of a spec that is only validated. */
+/** Placeholder record fields for a profile or policy that is validated but not stored. */
 function unsaved(request: FastifyRequest, name: string, createdAt: Policy["createdAt"]) {
   return { id: "", name, by: userNameOf(request), createdAt, updatedAt: null };
 }
 
 type Given<T> = { readonly [K in keyof T]?: Exclude<T[K], undefined> };
 
-/** Returns only the changed fields. Throws if there are none. */
+/** Returns the fields of an update request that differ from the stored ones. Throws if there are none. */
 export function requireChanges<T extends Values>(known: Values, requested: T): Given<T> {
   const differing = Object.entries(requested).filter(
     ([name, value]) => value !== undefined && JSON.stringify(value) !== JSON.stringify(known[name]),
@@ -235,7 +235,7 @@ function redactProfile(request: FastifyRequest, profile: Profile): Profile {
   return canSeeSecrets(request) ? profile : { ...profile, spec: withoutSecrets(profile.spec) };
 }
 
-/** The URL of a webhook is usually its only credential. */
+/** Redacts a policy for non-administrators: the URL of a webhook is usually its only credential. */
 function redactPolicy(request: FastifyRequest, policy: Policy): Policy {
   return canSeeSecrets(request)
     ? policy

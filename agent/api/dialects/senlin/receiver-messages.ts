@@ -12,7 +12,7 @@ import { BODY_SCHEMAS } from "./body-schemas.ts";
 import { queuedJobSpec } from "./queued-job-spec.ts";
 import { validateFields, isMap, mapField, stringField } from "./body-validation.ts";
 
-/** Maximum queued messages per cluster. */
+/** Maximum queued Senlin receiver messages per elastic cluster. */
 const WAITING_MAX = 32;
 
 /** Queues the cluster action that a receiver message requests. */

@@ -26,7 +26,7 @@ export const DISCOVERY: FastifyContextConfig = {
   dialect,
   gate: { before: "any", auth: "open", needs: "nothing" },
 };
-/** For webhooks, where the receiver id is the only credential. */
+/** Access rule for webhooks, where the receiver id is the only credential. */
 export const TRIGGER: FastifyContextConfig = {
   dialect,
   gate: { before: "member", auth: "open", needs: "quorum" },

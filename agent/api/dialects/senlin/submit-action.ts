@@ -17,7 +17,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import type { SenlinDeps } from "./route-dependencies.ts";
 import { senlinError } from "./errors.ts";
 
-/** Submit attempts when the cluster changes concurrently. One competing request succeeds per round. */
+/** Attempts to submit an action while its elastic cluster changes. One competing request succeeds per round. */
 const SUBMIT_ATTEMPTS_MAX = 50;
 const PLANNING_WAIT_MS = 1000;
 
@@ -103,7 +103,7 @@ export function requireClusterUnlocked(
   throw senlinError("ActionConflict", `The ${name} action for target ${id} ${why}`, RETRY_AFTER_S);
 }
 
-/** Returns the actions that have not started changing the cluster. */
+/** Returns the actions that have not started changing the elastic cluster. */
 function pendingActions(state: Readonly<RegistryState>, { id }: ElasticCluster): readonly Job[] {
   return liveJobs(state).filter(
     (job) => job.ops[0]?.params["cluster"] === id && (job.ops[0].status !== "running" || awaitsPlanning(job)),

@@ -184,7 +184,7 @@ export const webhookRoutes = defineRoutes("Receivers", (route, deps, app) => {
       throw resourceNotFound("receiver", request.params.id);
     return { version, receiver, target, name };
   };
-  // A caller without a valid id is refused before the body is read.
+  // A webhook caller without a valid receiver id is refused before the body is read.
   app.addHook<Path>("onRequest", async (request) => void webhookOf(request));
 
   route("POST /webhooks/:id/trigger", TRIGGER)

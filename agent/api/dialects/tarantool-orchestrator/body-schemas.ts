@@ -7,12 +7,12 @@ import { BUCKETS_MAX, SET_NAME, ZONE_NAME_CHARS_MAX } from "#shared/registry/lim
 
 export const ZoneBody = Type.Object({ name: Type.String({ minLength: 1, maxLength: ZONE_NAME_CHARS_MAX }) });
 
-/** Weights are validated separately, because they have their own error code. */
+/** Zone weights are validated outside the schema, because they have their own error code. */
 export const WeightsBody = Type.Object({ weights: Type.Unknown() });
 
 const Uuid = Type.String({ minLength: 1, maxLength: 128 });
 const Uri = Type.String({ minLength: 1, maxLength: 512 });
-/** `login:password`. */
+/** Database credentials, as `login:password`. */
 const Login = Type.String({ maxLength: 2 * PASSWORD_CHARS_MAX });
 const Cfg = Type.Record(Type.String(), Type.Unknown());
 
@@ -25,7 +25,7 @@ export const RegisterBody = Type.Object({
   cfg: Type.Optional(Cfg),
 });
 
-/** Orchestrator API reference: "Pass only those parameters that need to be updated." */
+/** A node update. Orchestrator API reference: "Pass only those parameters that need to be updated." */
 export const UpdateBody = Type.Object({
   zone_id: Type.Optional(Type.Integer()),
   uri: Type.Optional(Uri),
@@ -53,7 +53,7 @@ export const MemberBody = Type.Object({ ...Instance, ...Role });
 
 export const RouterBody = Type.Object({ uuid: Uuid });
 
-/** The API reference defines no body, so every field has a default. */
+/** The API reference defines no body for the sharding request, so every field has a default. */
 export const ShardingBody = Type.Union([
   Type.Null(),
   Type.Object({

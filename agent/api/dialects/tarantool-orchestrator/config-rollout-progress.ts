@@ -18,7 +18,7 @@ export function hasDeclaredDatabases({ members }: Queries["registry"]): boolean 
   return false;
 }
 
-/** Queries the database nodes' progress. It is not registry state, so its digest is added to the ETag. */
+/** Queries the nodes' configuration rollout. It is not registry state, so its digest is added to the ETag. */
 export async function queryConfigProgress(
   queries: Queries,
   uuids: readonly string[],

@@ -13,9 +13,9 @@ import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 
 export interface HealthReport {
   of(uuid: string): NodeHealth;
-  /** Returns null if backups are disabled or no node responds. */
+  /** Returns a replica set's backup status; null if backups are disabled or no node responds. */
   backups(set: Pick<ReplicaSet, "nodes">): SetBackup | null;
-  /** Returns null if the primary does not respond. `may_lose` is null if no replica does. */
+  /** A replica set's durability; null if the primary does not respond. `may_lose` is null if no replica does. */
   promise(set: Pick<ReplicaSet, "uuid" | "master" | "nodes" | "promise">): DurabilityStatus | null;
   replication(uuid: string, primary: string): Static<typeof ReplicationView> | null;
 }

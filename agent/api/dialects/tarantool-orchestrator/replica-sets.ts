@@ -123,7 +123,7 @@ const STATUS = "status";
 
 type Extensions = Pick<Static<typeof ReplicaSetBody>, "promise" | "name">;
 
-/** Drops undefined fields, so that their stored values stay unchanged. */
+/** Returns a replica set's durability mode and name, omitting undefined ones so that stored values remain. */
 function extensionsOf({ promise, name }: { [K in keyof Extensions]: Extensions[K] | undefined }): Extensions {
   return { ...(promise !== undefined && { promise }), ...(name !== undefined && { name }) };
 }

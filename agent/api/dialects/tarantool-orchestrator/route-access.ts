@@ -21,7 +21,7 @@ export const READ_NODE = shows({ record: { topic: "nodes", param: "node" } });
 export const READ_DETECTED = shows({ topics: ["members", "nodes"] });
 export const READ_ROUTERS = shows({ topics: ["routers"] });
 export const READ_REPLICA_SETS = shows({ topics: ["replicaSets", "nodes"] });
-/** Node health is not in the registry. */
+/** Status responses have live data: database node health is not in the registry. */
 export const READ_STATUS = shows({
   topics: ["replicaSets", "routers", "nodes", "members", "masters"],
   hasLiveData: true,

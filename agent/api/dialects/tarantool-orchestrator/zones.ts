@@ -88,7 +88,7 @@ function parseWeights(given: unknown): Record<string, Record<string, number>> {
   return Object.fromEntries(rows);
 }
 
-/** Requires a name that prints unambiguously on one line. */
+/** Requires a zone name that prints unambiguously on one line. */
 function validateZoneName(name: string): string {
   if (/[\p{Cc}\p{Cs}\p{Bidi_Control}]/u.test(name) || name.trim() === "") {
     const rule = "must be visible text on one line: not blank, without control characters";

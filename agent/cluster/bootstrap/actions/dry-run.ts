@@ -10,7 +10,7 @@ import type { Validation } from "#agent/ports/bootstrap.ts";
 import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.ts";
 import type { BootstrapAction } from "#shared/cluster/bootstrap/state-machine.ts";
 
-/** A dry run is time-limited because an API caller waits for its result. */
+/** Timeout for a bootstrap dry run, needed because an API caller waits for its result. */
 const DRY_RUN_TIMEOUT_MS = 60_000;
 
 const TIMEOUT_ERROR = new AttemptFailed({

@@ -29,7 +29,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 /** Timeout for the first read of the recovered registry, in which this agent is the only voter. */
 const START_TIMEOUT_MS = 15_000;
 
-/** Everything that a recovery decides before it changes anything. */
+/** Everything that a cluster recovery decides before it changes anything. */
 interface PreparedRecovery extends RecoverySource {
   readonly plan: RecoveryPlan;
   readonly recoveredState: RegistryState;
@@ -131,7 +131,7 @@ async function refuseWrongCredentials(
   throw new AppError("access_denied", {}, text);
 }
 
-/** Refuses to take the uid of a responding member, which is not lost and could run the recovery itself. */
+/** Refuses a recovery that takes the uid of a responding member, which is not lost and could run it itself. */
 function refuseToReplaceAlive(
   { responders, state }: RecoverySource,
   after: Readonly<RegistryState>,
@@ -155,13 +155,13 @@ async function backUp(
     log.info({ path }, "backed up the local registry");
   }
   const { source, clusterId, incarnation, lineage } = choice.chosen;
-  if (source !== "agent") return; // The local copy was backed up above, and a recovery file is already a backup.
+  if (source !== "agent") return; // The local registry copy was backed up above, and a recovery file is already a backup.
   const history = lineage === undefined ? {} : { lineage };
   try {
     const { path } = await backups.save(state, { clusterId, incarnation, ...history, uid: 1, contacts: [] });
     log.info({ path }, "backed up the recovery source");
   } catch (error) {
-    // Not fatal: the agent that sent the copy still has it.
+    // A failed backup is not fatal here: the agent that sent the registry copy still has it.
     log.warn({ err: error }, "failed to back up the recovery source locally");
   }
 }
@@ -182,7 +182,7 @@ async function refuseIfResumed(
   throw new AppError("config_error", { field: "action", rule });
 }
 
-/** Whether the recovery keeps every entry that this host holds now. */
+/** Whether the cluster recovery keeps every log entry that this host holds now. */
 function isCovered(
   { term, index }: Readonly<RegistryState>,
   own: LocalRegistryCopy,

@@ -11,7 +11,7 @@ import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 export interface IssuedToken {
   readonly id: string;
   readonly token: string;
-  /** Expiry time, by the clock of the replicated log. */
+  /** The join token's expiry time, by the clock of the replicated log. */
   readonly expiresAt: EpochMs;
 }
 

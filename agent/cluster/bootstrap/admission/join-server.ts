@@ -156,7 +156,7 @@ export class JoinServer {
       try {
         return await check();
       } catch {
-        // Checked again below, after the registry is refreshed.
+        // The joiner's admission is checked again below, after the registry is refreshed.
       }
     }
     await registry.readBarrier({ timeoutMs: deadlineMs - clock.monotonicMs() });
@@ -198,7 +198,7 @@ export class JoinServer {
     return explained ?? AppError.of(refusal);
   }
 
-  /** Members from which the new one can pull the registry, as many as fit into a frame. */
+  /** Returns members from which the joining host can pull the registry, as many as fit into a frame. */
   #contactsFor(joiner: MemberId): JoinResult["contacts"] {
     const { registry, self } = this.#deps;
     const { voters } = registry.status().config;
@@ -219,7 +219,7 @@ function catchWrongProof(error: unknown): WrongProof {
   throw error;
 }
 
-/** Validates the hello. Throws `peer_refused`, `node_config_mismatch` or `access_denied`. */
+/** Validates a joiner's hello. Throws `peer_refused`, `node_config_mismatch` or `access_denied`. */
 function parseHello(channel: NonMemberChannel, opening: unknown): JoinHello {
   if (!Value.Check(JoinHello, opening)) {
     const version = Value.Check(AnyVersion, opening) ? opening.v : JOIN_PROTOCOL_VERSION;

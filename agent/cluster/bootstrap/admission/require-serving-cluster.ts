@@ -9,7 +9,7 @@ export interface ServedClusterDeps {
   readonly isMember: () => boolean;
 }
 
-/** Rejects with `not_in_cluster`, or with `overloaded` while the local registry is quarantined. */
+/** Returns the cluster identity. Rejects with `not_in_cluster`, or `overloaded` if the registry is quarantined. */
 export async function requireServingCluster(deps: ServedClusterDeps): Promise<ClusterIdentity> {
   const { registry, identity, isMember } = deps;
   const cluster = isMember() ? await identity.cluster() : null;

@@ -24,8 +24,9 @@ export interface Authenticated {
 interface ProofChecker {
   readonly challenge: { nonce: string; salt?: string; n?: number; r?: number; p?: number };
   /**
-   * Verifies the proof. Rejects with `WrongProof`, or with `access_denied` if the credentials are valid but may not
-   * authorize a join. Token expiry and reuse are checked later, in shared/registry/reducers/join-admission.ts.
+   * Verifies a joining host's proof. Rejects with `WrongProof`, or with `access_denied` if the credentials are valid
+   * but may not authorize a join. Token expiry and reuse are checked later, in
+   * shared/registry/reducers/join-admission.ts.
    */
   check(proof: string, binding: ScramBinding): Promise<Authenticated>;
 }
@@ -69,7 +70,7 @@ function passwordChecker({ scram, registry }: Deps, username: string, nonce: str
     challenge: server.challenge,
     check: async (proof, binding) => {
       const signature = server.check(proof, binding);
-      // The user may have been changed or deleted since the challenge.
+      // The user may have been changed or deleted since the password challenge was sent.
       const current = findUserByName(registry.state.users, username);
       if (signature === null || current?.verifier.stored_key !== user?.verifier.stored_key)
         throw new WrongProof();

@@ -31,7 +31,7 @@ export type CheckDirectory = (
 
 export interface CopyCompression {
   pack(text: Uint8Array): Promise<Uint8Array>;
-  /** Rejects when the result would be larger than `bytes`. */
+  /** Decompresses a registry copy. Rejects if the result would be larger than `bytes`. */
   unpack(packed: Uint8Array, bytes: number): Promise<Uint8Array>;
 }
 

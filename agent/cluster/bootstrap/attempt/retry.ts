@@ -5,7 +5,7 @@ import type { BootstrapRequest } from "#shared/cluster/bootstrap/request-types.t
 import { isTransientFailure } from "#shared/cluster/bootstrap/error-codes.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 
-/** Delay before the first retry. Doubles each time, up to the request's `retry_time`. */
+/** Delay before the first retry of a bootstrap action. Doubles each time, up to the request's `retry_time`. */
 const FIRST_WAIT_MS = 1000;
 
 /**

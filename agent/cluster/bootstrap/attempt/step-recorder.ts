@@ -8,7 +8,7 @@ export type RunStep = <T>(name: string, work: () => Promise<T>) => Promise<T>;
 export const runUnrecorded: RunStep = (_name, work) => work();
 
 /**
- * Records the steps of one attempt. Steps may overlap. A step that is tried again gets a record of its own, and beyond
+ * Records the steps of one bootstrap attempt. Steps may overlap. A retried step gets a record of its own, and beyond
  * BOOTSTRAP_STEPS_MAX the oldest records are dropped.
  */
 export class StepRecorder {
@@ -16,13 +16,13 @@ export class StepRecorder {
   readonly #onChange: () => void;
   #steps: readonly BootstrapStepRecord[] = [];
 
-  /** `onChange`: called after a step has begun and after it has ended. */
+  /** `onChange` is called after a bootstrap step has begun and after it has ended. */
   constructor(deps: { readonly clock: Clock; readonly onChange: () => void }) {
     this.#clock = deps.clock;
     this.#onChange = deps.onChange;
   }
 
-  /** The recorded steps in start order. Every change creates a new array. */
+  /** The recorded bootstrap steps in start order. Every change creates a new array. */
   get steps(): readonly BootstrapStepRecord[] {
     return this.#steps;
   }
@@ -45,7 +45,10 @@ export class StepRecorder {
     }
   };
 
-  /** Ends the record: steps still running count as failed and get no end time. Does not call `onChange`; the caller reports the end. */
+  /**
+   * Ends the recording of a bootstrap attempt: steps still running count as failed and get no end time. Does not call
+   * `onChange`; the caller reports the end.
+   */
   close(): readonly BootstrapStepRecord[] {
     this.#steps = this.#steps.map((one) => (one.state === "running" ? { ...one, state: "failed" } : one));
     return this.#steps;

@@ -15,7 +15,7 @@ export function withResponseTimeout<T>(
 }
 
 export interface TimeLimit extends AsyncDisposable {
-  /** Aborts with the caller's signal, at the time limit, or when this is disposed of. */
+  /** Signal that aborts with the caller's signal, on timeout, or when the time limit is disposed of. */
   readonly signal: AbortSignal;
 }
 

@@ -32,8 +32,8 @@ interface Deps {
 }
 
 /**
- * Queries every address, expanding host names, in order and up to `CONCURRENCY_MAX` at a time. Yields results as they
- * arrive, so dead addresses cause no delay. Stops when the caller exits the loop.
+ * Looks for an agent at every address, expanding host names, in order and up to `CONCURRENCY_MAX` at a time. Yields
+ * results as they arrive, so dead addresses cause no delay. Stops when the caller exits the loop.
  */
 export async function* discoverPeers(
   deps: Deps,
@@ -87,6 +87,6 @@ async function discover(
       const again = error instanceof NoClusterYet && clock.monotonicMs() < until;
       if (!again) return { address, found: error instanceof Error ? error : new Error(String(error)) };
     }
-    await clock.sleep(RETRY_INTERVAL_MS, signal).catch(() => undefined); // The next request reports the abort.
+    await clock.sleep(RETRY_INTERVAL_MS, signal).catch(() => undefined); // The next peer lookup reports an abort.
   }
 }

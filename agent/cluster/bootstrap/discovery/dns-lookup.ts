@@ -11,9 +11,9 @@ const DNS_TIMEOUT_MS = 5000;
 export type LookUp = (host: string, signal: AbortSignal) => Promise<readonly string[]>;
 
 export interface AgentEndpoint {
-  /** Label shown to users, e.g. `all.example` or `all.example (10.0.0.1)`. */
+  /** The agent's address as shown to users, e.g. `all.example` or `all.example (10.0.0.1)`. */
   readonly where: string;
-  /** The address as given in the request. */
+  /** The agent's address as given in the bootstrap request. */
   readonly address: string;
   /** The resolved IP address to use. Absent if `address` is an IP address or resolves to only one. */
   readonly ip?: string;

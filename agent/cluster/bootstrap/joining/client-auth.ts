@@ -21,7 +21,7 @@ interface Handshake {
   readonly means: JoinAuthMethod;
   readonly nonce: string;
   readonly challenge: typeof JoinChallenge | typeof PasswordChallenge;
-  /** Rejects with access_denied when these credentials are for another cluster. */
+  /** Computes the proof for a join challenge. Rejects with `access_denied` for another cluster's credentials. */
   prove(challenge: JoinChallenge | PasswordChallenge, binding: ScramBinding): Promise<Proof>;
 }
 
@@ -33,7 +33,7 @@ export interface JoinProver {
   begin(): Handshake;
 }
 
-/** Throws config_error when the credentials cannot be used. */
+/** Creates the prover that authenticates a joining host. Throws `config_error` for unusable credentials. */
 export function createJoinProver(
   { scram, proofs }: { readonly scram: Scram; readonly proofs: JoinProofs },
   credentials: JoinCredentials,

@@ -80,7 +80,10 @@ async function* candidates(
   );
 }
 
-/** The next candidate that may be contacted and can be reached. Adds the others to `tried`. Rejects with connect_error at the end. */
+/**
+ * Connects to the next permitted, reachable agent to join through. Adds skipped agents to `tried`. Rejects with
+ * `connect_error` when none is left.
+ */
 async function connectToNext(
   candidates: AsyncGenerator<Discovered, void, undefined>,
   deps: Deps,
@@ -109,7 +112,7 @@ function ownKeyCause({ transport }: Pick<Deps, "transport">, { meshAddrs }: Peer
   return meshAddrs.some((address) => own.includes(address)) ? IS_SELF : CLONED_HOST_CAUSE;
 }
 
-/** Opens a channel to the agent. Resolves with an Error when it cannot be reached. */
+/** Opens a join channel to an agent. Resolves with an Error if the agent cannot be reached. */
 async function openChannel(
   { transport, clock }: Deps,
   target: PeerAddresses,

@@ -37,7 +37,7 @@ export class LeaderMonitor {
     };
   }
 
-  /** Also reads the log once: after a restart it is the only evidence of a leader since the recovery. */
+  /** Checks when a leader was last seen, reading the log once: after a restart it is the only evidence. */
   async checkWithLog(): Promise<LeaderEvidence> {
     this.#newestEntryAt ??= (await this.#deps.participation.copy())?.state.at ?? null;
     return this.check();

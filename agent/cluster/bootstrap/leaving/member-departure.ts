@@ -118,7 +118,7 @@ export class Departure implements DeparturePort, AsyncDisposable {
       membership.leave();
       await clock.sleep(LEAVE_DELAY_MS);
       await this.#removeMember(self, options).catch((error: unknown) => {
-        // The removal succeeded, but the other members disconnected before responding.
+        // This host was removed, but the other members disconnected before responding.
         if (bootstrap.state.name === "idle") return;
         // Withdraw the leave announcement, or this member could never be a voter again. Harmless if the removal commits
         // later.
@@ -143,7 +143,7 @@ export class Departure implements DeparturePort, AsyncDisposable {
       throw new AppError("change_refused", { what: `remove ${name}`, reason });
     }
     if (members.size > 1) {
-      // Check even when the target is this host, so that the response is the same on every agent.
+      // Removing a live member needs force even if it is this host, so that every agent responds alike.
       if ((peer === self || membership.isAlive(peer)) && !force) {
         const reason = "it is alive; let it leave by itself, or force its removal";
         throw new AppError("change_refused", { what: `remove ${name}`, reason });

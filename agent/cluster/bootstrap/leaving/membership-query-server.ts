@@ -56,7 +56,7 @@ export class MembershipServer {
     const recovery = findDivergingRecovery(incarnation, recoveries);
     const recoveredAt = recovery?.at ?? registry.state.cluster?.recoveredAt ?? null;
     const recoveredMsAgo = recoveredAt === null ? null : Math.max(0, clock.now() - recoveredAt);
-    // The index is meaningful only if the recovery started from the client's own incarnation.
+    // The recovery's log index is meaningful only if it started from the querying host's incarnation.
     const index = recovery?.incarnation === incarnation ? recovery.index : null;
     if (recoveredMsAgo !== null && hadLeaderAfterRecovery(ledMsAgo ?? null, recoveredMsAgo)) {
       const partedAt = index === null ? null : index + RECOVERY_INDEX_GAP;

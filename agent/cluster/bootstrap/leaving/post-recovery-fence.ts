@@ -19,9 +19,9 @@ import { RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 
 /** Interval between queries of the recovered cluster while this host has not decided whether to leave. */
 const POLL_INTERVAL_MS = 1000;
-/** Query interval while both sides of the split stay active, or while this host cannot write a backup. */
+/** Poll interval while both sides of a split brain stay active, or while this host cannot write a backup. */
 const SLOW_POLL_INTERVAL_MS = 30_000;
-/** Number of consecutive failed queries after which this host decides from local information alone. */
+/** Consecutive failed queries of the recovered cluster after which this host decides alone whether to leave. */
 const FAILED_QUERIES_MAX = 5;
 
 export interface PostRecoveryFenceDeps extends YieldDeps {
@@ -53,7 +53,7 @@ export class PostRecoveryFence implements AsyncDisposable {
   #polling: Promise<void> | null = null;
   /** Whether the newer cluster incarnation has been seen since the split was last reported. */
   #seenSinceReport = false;
-  /** Latest monotonic time at which the recovery that superseded `own` can have happened. */
+  /** This host's cluster identity, and the latest monotonic time at which a recovery can have superseded it. */
   #recovery: { readonly own: ClusterIdentity; readonly byMs: number } | null = null;
 
   constructor(deps: PostRecoveryFenceDeps) {
@@ -147,7 +147,7 @@ export class PostRecoveryFence implements AsyncDisposable {
     return reply?.cluster_id === clusterId && reply.incarnation > incarnation ? reply : null;
   }
 
-  /** Decides whether to wait, stay or leave. Returns the milliseconds until the next poll, or null when done. */
+  /** Decides whether to wait, stay or leave after a missed recovery. Returns ms to the next poll; null if done. */
   async #decide(
     later: NewerPeer,
     reply: MembershipReply | null,

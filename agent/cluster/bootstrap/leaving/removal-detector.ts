@@ -17,13 +17,13 @@ import type { Member } from "#shared/registry/records/member.ts";
 /** Interval between checks for lost cluster contact, and the initial delay between membership queries. */
 const POLL_INTERVAL_MS = 3000;
 /**
- * Maximum backoff between queries. Every agent of a leaderless cluster queries, and the load must not hinder an
- * election.
+ * Maximum backoff between membership queries. Every agent of a leaderless cluster sends them, and the load must not
+ * hinder an election.
  */
 const PAUSE_MS_MAX = 12_000;
 /** Staleness of the local registry beyond which contact with the cluster counts as lost. */
 const STALE_MS = 5000;
-/** Members queried per iteration. The next iteration continues with others. */
+/** Members queried per check of whether this host was removed. The next check continues with others. */
 const PROBED_MAX = 4;
 /** Members queried for confirmation once one of them reports that this host was removed. */
 const QUERIED_MAX = 16;

@@ -62,7 +62,7 @@ export class ClusterYield implements AsyncDisposable {
     await this.#leaving;
   }
 
-  /** Implements `Departure.yieldIncarnation`, but resolves before this host is `idle`. */
+  /** Shuts down this side of a split brain (`Departure.yieldIncarnation`). Resolves before this host is `idle`. */
   async yield(): Promise<YieldResult> {
     const { registry, split, self } = this.#deps;
     if (split.isYielding) throw refused("it gives way already");
@@ -103,7 +103,7 @@ export class ClusterYield implements AsyncDisposable {
     if (reply?.cluster_id !== own.clusterId || reply.incarnation !== incarnation) {
       throw refused(`${where} does not answer; make sure that it lives, and try again`);
     }
-    // Version 0.1.0 does not send `lives`.
+    // Agents of version 0.1.0 do not report whether their cluster is live, so `lives` may be absent.
     if (reply.lives === false) throw refused(`${where} has no leader, or gives way itself; look there first`);
   }
 

@@ -37,7 +37,7 @@ export const inspectDirectory: CheckDirectory = (path, { mayCreate }) =>
     return checkSpace(directory);
   });
 
-/** Does not create the directory: if its disk is unmounted, that would fill the parent file system. */
+/** Requires an existing directory: creating it while its disk is unmounted would fill the parent file system. */
 async function requireDirectory(path: string): Promise<void> {
   if (!(await stat(path)).isDirectory()) throw new PathProblem("ENOTDIR", `${path} is no folder`);
 }
@@ -66,7 +66,7 @@ async function checkSpace(directory: string): Promise<{ totalBytes: number }> {
   return { totalBytes };
 }
 
-/** A problem found before any system call fails for it, with the error code that the call would give. */
+/** A directory problem found before a system call fails for it, with the error code that the call would give. */
 class PathProblem extends Error {
   readonly code: string;
 

@@ -7,8 +7,8 @@ import type { BootstrapAction } from "#shared/cluster/bootstrap/state-machine.ts
 import { AppError } from "#shared/errors/app-error.ts";
 
 /**
- * Makes every check that needs neither disk nor network, so that a request which cannot succeed never begins an attempt. Throws
- * config_error or invalid_license.
+ * Validates a bootstrap request as far as possible without disk or network, so that one which cannot succeed never
+ * begins an attempt. Throws `config_error` or `invalid_license`.
  */
 export function checkRequest(
   deps: MemberRecordDeps,
@@ -26,7 +26,7 @@ export function checkRequest(
       throw new AppError("config_error", { field: "cluster.nodes", rule });
     }
   }
-  // Called only for validation: both throw if the request does not match this host.
+  // Build the member record and storage paths only to throw if the request does not match this host.
   memberRecordOf(deps, request);
   storagePathsOf(deps, request);
 }

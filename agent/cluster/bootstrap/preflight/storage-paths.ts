@@ -38,7 +38,7 @@ export function storagePathsOf(
   return paths;
 }
 
-/** Public scripts enable bigstore without a path. Redis Enterprise then uses a sibling of the persistent directory. */
+/** Default flash storage path, which public scripts omit: beside the persistent one, as in Redis Enterprise. */
 function defaultBigstore({ bigstore }: BootstrapRequest, persistent: string): string | null {
   return bigstore.enabled === true ? join(dirname(persistent), "flash") : null;
 }

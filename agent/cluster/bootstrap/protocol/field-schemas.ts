@@ -2,7 +2,7 @@ import { Type } from "typebox";
 
 import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
 
-// Schemas of the fields that several messages have.
+// Field schemas shared by the messages of the bootstrap protocols.
 
 /** Returns a schema for base64 data that decodes to at most `bytes` bytes. */
 export const Base64 = (bytes: number) =>

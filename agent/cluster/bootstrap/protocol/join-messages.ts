@@ -51,12 +51,12 @@ export const JoinHello = Type.Object({
   member: NewMember,
   /** Dry run: the admitting member runs all join checks but commits nothing. */
   rehearse: Type.Optional(Type.Literal(true)),
-  /** The uid that this host had before, or that of the failed member it replaces. */
+  /** The member uid that the joiner requests: its former one, or that of the failed member it replaces. */
   want_uid: Type.Optional(Uid),
   override_rack_id: Type.Optional(Type.Boolean()),
-  /** The name that the cluster must have. */
+  /** The cluster name that the joining host requires. */
   cluster_name: Type.Optional(Type.String({ minLength: 1, maxLength: 65 })),
-  /** The lowest software version that any member may run. */
+  /** The minimum software version that the joining host requires of every member. */
   required_version: Type.Optional(Type.String({ minLength: 1, maxLength: 64 })),
 });
 export type JoinHello = Static<typeof JoinHello>;

@@ -51,7 +51,7 @@ export function encodeToken({ id, secret, clusterId, peers }: TokenContent): str
   }
 }
 
-/** Reads a token. Throws config_error, which never contains the text that was given. */
+/** Decodes a join token. Throws `config_error`, which never quotes the token. */
 export function decodeToken(text: string): TokenContent {
   const content = validOrNull(Content, parsePayload(text.trim()));
   if (content === null) {

@@ -17,7 +17,7 @@ const Refused = Type.Object({
   }),
 });
 
-/** The next message of the channel. Rejects with peer_refused when it does not match the schema. */
+/** Receives the next message on a join channel. Rejects with `peer_refused` if it does not match the schema. */
 export async function receive<T extends TSchema>(
   channel: NonMemberChannel,
   schema: T,

@@ -13,20 +13,20 @@ import type { RegistryState } from "#shared/registry/state.ts";
 const compress = promisify(zstdCompress);
 const decompress = promisify(zstdDecompress);
 
-/** Asynchronous, because compressing a large state would block the main thread. */
+/** Compresses registry copies asynchronously, because a large one would block the main thread. */
 export const ZSTD: CopyCompression = {
   pack: (text) => compress(text),
   unpack: (packed, bytes) => decompress(packed, { maxOutputLength: bytes }),
 };
 
 export interface PackedCopy {
-  /** Size and SHA-256 (hex) of the unpacked state. */
+  /** Size and SHA-256 (hex) of the uncompressed registry state. */
   readonly bytes: number;
   readonly sha256: string;
   readonly packed: Uint8Array;
 }
 
-/** Rejects with too_large when the state is larger than any agent accepts. */
+/** Compresses the registry state for transfer. Rejects with `too_large` if no agent would accept its size. */
 export async function packCopy(
   state: Readonly<RegistryState>,
   compression: CopyCompression,

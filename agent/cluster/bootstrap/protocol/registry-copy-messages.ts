@@ -9,7 +9,7 @@ import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
 // chunk. The reply is public; head and chunks require an administrator's password. The server may send a refusal
 // instead of any response.
 
-/** Protocol version; increment it when a message format changes. */
+/** Version of the registry download protocol; increment it when a message format changes. */
 export const COPY_PROTOCOL_VERSION = 1;
 
 /**
@@ -17,7 +17,7 @@ export const COPY_PROTOCOL_VERSION = 1;
  * the last chunk needs padding.
  */
 export const COPY_CHUNK_BYTES = 45 * 1024;
-/** Includes headroom because compression slightly enlarges incompressible data. */
+/** Maximum size of a compressed registry copy, with headroom because incompressible data grows slightly. */
 const PACKED_BYTES_MAX = SNAPSHOT_BYTES_MAX + 1024 * 1024;
 
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
@@ -60,7 +60,7 @@ export const CopyProof = Type.Object({ proof: Base64(64) });
 export const CopyHead = Type.Object({
   server_signature: Base64(64),
   cluster_name: Type.String({ maxLength: 64 }),
-  /** Term, index and log time of the last entry. */
+  /** Term, index and log time of the registry copy's last entry. */
   term: Count,
   index: Count,
   at_ms: Count,
@@ -71,7 +71,7 @@ export type CopyHead = Static<typeof CopyHead>;
 export const CopyPull = Type.Object({ offset: Type.Integer({ minimum: 0, maximum: PACKED_BYTES_MAX }) });
 
 export const CopyChunk = Type.Object({
-  /** Size and SHA-256 (hex) of the uncompressed state, and its compressed size. */
+  /** Size and SHA-256 (hex) of the uncompressed registry state, and its compressed size. */
   bytes: Type.Integer({ minimum: 1, maximum: SNAPSHOT_BYTES_MAX }),
   sha256: Type.String({ minLength: 64, maxLength: 64 }),
   packed_bytes: Type.Integer({ minimum: 1, maximum: PACKED_BYTES_MAX }),

@@ -92,7 +92,7 @@ class ChunkBuffer {
     return this.#first !== null && this.bytes === this.#first.packed_bytes;
   }
 
-  /** Appends a chunk. Throws `peer_refused` if it belongs to a different copy or has the wrong length. */
+  /** Appends a chunk of a registry copy. Throws `peer_refused` if it is of another copy or the wrong length. */
   add(chunk: CopyChunk): void {
     this.#first ??= chunk;
     const { sha256, packed_bytes } = this.#first;

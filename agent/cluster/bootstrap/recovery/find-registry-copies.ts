@@ -58,7 +58,7 @@ class CopyFinder {
   readonly #request: BootstrapRequest;
   readonly #signal: AbortSignal;
   readonly #credentials: Credentials | null;
-  /** The state of each copy, or the agent to download it from. */
+  /** The contents of each registry copy, or the agent to download it from. */
   readonly #copies = new Map<CopyInfo, RegistryState | PeerAddresses>();
   readonly #witnesses: AgentClusterStatus[] = [];
   readonly #responses = new Map<MemberId, AgentResponse>();
@@ -87,7 +87,7 @@ class CopyFinder {
       this.#signal.throwIfAborted();
       const choice = this.#choose();
       const state = await this.#stateOf(choice.chosen);
-      if (state === null) continue; // The download failed; choose another copy.
+      if (state === null) continue; // The download failed; choose another registry copy.
       const more = memberTargets(state).filter(({ peer }) => !this.#queried.has(peer));
       if (more.length === 0 && this.#mayElect(state)) {
         await this.#waitForElection();
@@ -107,7 +107,7 @@ class CopyFinder {
     return chooseCopy({ ...seen, copies: [...this.#copies.keys()] }, { nodes, ...named });
   }
 
-  /** This host's own copy. Null when there is none or it cannot be used; the latter is reported in `unseen`. */
+  /** Reads the local registry copy. Null if it is missing or unusable; the latter is reported in `unseen`. */
   async #readOwn(): Promise<LocalRegistryCopy | null> {
     const { identity, host, log } = this.#deps;
     const cluster = await identity.cluster();
@@ -233,7 +233,10 @@ class CopyFinder {
     this.#witnesses.push({ where, clusterId, incarnation, leader, recovering });
   }
 
-  /** The state of this copy, downloaded if need be. Null when that fails; the copy is then dropped and reported in `unseen`. */
+  /**
+   * Returns the contents of a registry copy, downloading it if needed. Null if that fails; the copy is then dropped and
+   * reported in `unseen`.
+   */
   async #stateOf(info: CopyInfo): Promise<RegistryState | null> {
     const held = this.#copies.get(info);
     if (held === undefined || "members" in held) return held ?? null;

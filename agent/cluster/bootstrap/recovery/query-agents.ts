@@ -63,7 +63,7 @@ interface Options {
   readonly queried: Set<MemberId>;
 }
 
-/** Queries all targets, up to `CONCURRENCY_MAX` at a time. Failures are part of the result; rejects only on abort. */
+/** Queries agents for registry copies, `CONCURRENCY_MAX` at a time. Returns failures; rejects only on abort. */
 export async function queryAgents(
   deps: Deps,
   targets: readonly QueryTarget[],

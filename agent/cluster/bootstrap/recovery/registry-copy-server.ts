@@ -31,7 +31,7 @@ import type { ClusterInfo } from "#shared/registry/records/cluster.ts";
 import type { User } from "#shared/registry/records/user.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Timeout for each client message; the proof requires computing a password hash. */
+/** Timeout for each client message of a registry download; the proof requires computing a password hash. */
 const CLIENT_TIMEOUT_MS = 10_000;
 const USER_CACHE_TTL_MS = 60_000;
 
@@ -139,7 +139,7 @@ export class RegistryCopyServer {
     if (user?.role !== "admin") {
       throw new AppError("access_denied", {}, "only an administrator may have a copy of the registry");
     }
-    // Read from disk, not the cache: a short-lived leader may have written entries since.
+    // Read the registry from disk, not the cache: a short-lived leader may have written entries since.
     const copy = await this.#read();
     this.#requireNoLeader();
     const { term, index, at } = copy.state;
@@ -154,7 +154,7 @@ export class RegistryCopyServer {
     return copy;
   }
 
-  /** Serves chunk requests until the client disconnects. Resolves with the number of bytes sent. */
+  /** Serves chunks of the registry copy until the client disconnects. Resolves with the bytes sent. */
   async #sendChunks(channel: NonMemberChannel, copy: LocalRegistryCopy): Promise<number> {
     const { compression = ZSTD, clock } = this.#deps;
     let packed: PackedCopy | null = null;
@@ -184,7 +184,7 @@ export class RegistryCopyServer {
     return this.#users.users;
   }
 
-  /** Concurrent callers share one disk read. Rejects with `not_in_cluster` if there is no registry. */
+  /** Reads the registry from disk, once for concurrent callers. Rejects with `not_in_cluster` if there is none. */
   #read(): Promise<LocalRegistryCopy> {
     this.#reading ??= this.#readOnce().finally(() => {
       this.#reading = null;
@@ -206,7 +206,7 @@ export class RegistryCopyServer {
   }
 }
 
-/** Throws not_in_cluster when this host joined but had not received the registry yet. */
+/** Returns the cluster record. Throws `not_in_cluster` if this host joined but never received the registry. */
 function requireClusterInfo({ state }: LocalRegistryCopy): ClusterInfo {
   if (state.cluster === null) throw new AppError("not_in_cluster", {});
   return state.cluster;

@@ -53,7 +53,7 @@ export class PullServer {
     });
   }
 
-  /** Earliest monotonic deadline of a pending pull, or Infinity if there is none. */
+  /** Earliest monotonic deadline of a pending log pull, or Infinity if there is none. */
   get nextDeadlineMs(): number {
     let next = Infinity;
     for (const { deadlineMs } of this.#waiting) next = Math.min(next, deadlineMs);

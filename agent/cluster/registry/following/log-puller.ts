@@ -9,7 +9,7 @@ import type { Freshness } from "#agent/cluster/registry/state/staleness-tracker.
 import type { MemberId } from "#shared/lib/ids.ts";
 import { fnv1a64 } from "#shared/registry/fnv-hash.ts";
 
-/** Network time allowed for a pull response, on top of the long-poll wait. */
+/** Network time allowed for the response to a log pull, on top of the long-poll wait. */
 const RESPONSE_MARGIN_MS = 2000;
 /** How long a failed or stale peer is deprioritized as a log source. */
 const AVOIDED_MS = 5000;
@@ -25,7 +25,7 @@ interface Deps {
   readonly freshness: Freshness;
   readonly arrivals: SendTimeEstimator;
   readonly applied: () => number;
-  /** Fetches the peer's newest snapshot and gives it to the core. */
+  /** Fetches the peer's newest registry snapshot and passes it to the Raft core. */
   readonly fetchSnapshot: (from: MemberId) => Promise<void>;
 }
 
@@ -139,7 +139,7 @@ export class LogPuller {
     this.#leadership = { leader, term, atMs: same ? Math.max(atMs, before.atMs) : atMs };
   }
 
-  /** Picks a peer by hash. Only the most preferred group is hashed, as there may be hundreds of peers. */
+  /** Picks the peer to pull the log from, by hash. Hashes only the preferred group, as there may be hundreds. */
   #choose(): MemberId | null {
     const { loop, transport, clock } = this.#deps;
     const { voters } = loop.status.config;

@@ -14,7 +14,7 @@ const RETRY_MS = 2000;
 /** Interval between checksum passes over local records, and the number of passes that covers them all. */
 const SCRUB_INTERVAL_MS = 1000;
 const SCRUB_PASSES = 40;
-/** Records verified before yielding to the event loop; takes 1 to 2 ms. */
+/** Registry records whose checksums are verified before yielding to the event loop; takes 1 to 2 ms. */
 const SCRUB_SLICE = 200;
 /** Log indexes offered per hash comparison. Under load, the peer has rarely applied exactly the newest one. */
 const POINTS_MAX = 8;
@@ -47,17 +47,17 @@ export class ConsistencyChecker {
     readonly state: Readonly<RegistryState>;
     readonly steps: ReturnType<typeof scrubRecords>;
   } | null = null;
-  /** Records left to verify in the current pass. */
+  /** Registry records left to verify in the current checksum pass. */
   #unverified = 0;
   #busy: Promise<void> | null = null;
 
   constructor(deps: Deps) {
     this.#deps = deps;
-    // Jitter, so that agents started together do not compare at the same time.
+    // Jitter, so that agents started together do not compare state hashes at the same time.
     this.#compareAtMs = deps.clock.monotonicMs() + COMPARE_INTERVAL_MS * deps.random();
   }
 
-  /** Starts any checks that are due, in the background. Called frequently. */
+  /** Starts any registry consistency checks that are due, in the background. Called frequently. */
   onTick(): void {
     const now = this.#deps.clock.monotonicMs();
     if (this.#busy !== null || this.#stopped.signal.aborted) return;
@@ -99,7 +99,7 @@ export class ConsistencyChecker {
     await this.#busy;
   }
 
-  /** Verifies one slice of records, then yields so that requests can be served. */
+  /** Verifies the checksums of one slice of registry records, then yields so that requests can be served. */
   #verifySlice(): void {
     const { machine, clock } = this.#deps;
     if (machine.halted !== null || this.#stopped.signal.aborted) return;
@@ -172,7 +172,7 @@ export class ConsistencyChecker {
     await repair.restoreFrom(peer, this.#stopped.signal);
   }
 
-  /** Connected members, voters first, because their state is the newest. */
+  /** Returns connected members to compare state hashes with; voters first, because their state is the newest. */
   #referees(): MemberId[] {
     const connected = new Set(this.#deps.transport.connected());
     const voters = this.#deps.voters().filter((peer) => connected.has(peer));

@@ -133,7 +133,7 @@ export class DiskMonitor implements AsyncDisposable {
 
   #trackApplied(consensus: MonitoredConsensus | null, now: number): void {
     const { commit, applied, halted } = consensus?.status() ?? { commit: 0, applied: 0, halted: null };
-    // A halted state is reported in the status, and a restart would not help: it would halt again.
+    // A halted registry is reported in the status, and a restart would not help: it would halt again.
     if (commit <= applied || halted !== null) this.#behind = null;
     else if (this.#behind?.applied !== applied) this.#behind = { applied, sinceMs: now };
   }

@@ -31,7 +31,7 @@ export class DiskSpace {
   readonly #reserveBytes: number;
   #free = Number.POSITIVE_INFINITY;
   #needed = 0;
-  /** Whether no other voter has disk space either. */
+  /** Whether no other voter has enough disk space to take over leadership. */
   #noTransferTarget = false;
   #transferring = false;
   #measuring = false;
@@ -45,7 +45,7 @@ export class DiskSpace {
     return this.#free >= this.#needed;
   }
 
-  /** Whether this agent, if it leads, refuses new commands. */
+  /** Whether this agent, if it leads, refuses new commands for lack of disk space. */
   get refuses(): boolean {
     return !this.enough && this.#noTransferTarget;
   }
@@ -59,7 +59,7 @@ export class DiskSpace {
   /** Measures free space. Failures are ignored, since a full disk will also show up as a failed write. */
   async measure(): Promise<void> {
     const { disk, log } = this.#deps;
-    if (this.#measuring) return; // The previous measurement is blocked on the file system.
+    if (this.#measuring) return; // The previous free space query is blocked on the file system.
     this.#measuring = true;
     const before = this.enough;
     try {

@@ -31,7 +31,7 @@ export class StateRepair {
     this.#deps = deps;
   }
 
-  /** Resolves when the rebuilt state is installed in memory and on disk. Rejects if the peer cannot supply it. */
+  /** Rebuilds the registry from a peer and installs it in memory and on disk. Rejects if the peer cannot help. */
   async restoreFrom(peer: MemberId, signal: AbortSignal): Promise<void> {
     const { snapshotter, stores, clock, log } = this.#deps;
     const copy = await this.#rebuild(peer, signal);
@@ -75,7 +75,7 @@ export class StateRepair {
     throw new AppError("peer_timeout", { peer });
   }
 
-  /** Installs the rebuilt state. Rejects if it lacks entries that were skipped locally in the meantime. */
+  /** Installs the rebuilt registry state. Rejects if it lacks log entries that were skipped locally meanwhile. */
   async #swap(state: RegistryState): Promise<void> {
     const { loop, machine, freshness } = this.#deps;
     const swapped = Promise.withResolvers<void>();

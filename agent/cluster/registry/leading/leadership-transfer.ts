@@ -6,9 +6,9 @@ import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 const POLL_MS = 20;
-/** Wait for the transfer target to become eligible: voter activity flags reset every election timeout. */
+/** Time for a leadership transfer's target to become eligible: activity flags reset every election timeout. */
 const ELIGIBILITY_WAIT_MS = 1500;
-/** Maximum lag of a transfer target, in entries. More would block writes while it catches up. */
+/** Maximum lag of a leadership transfer's target, in log entries. More would block writes while it catches up. */
 const LAG_MAX = 1000;
 
 interface Deps {
@@ -68,7 +68,7 @@ export class LeadershipTransfer {
     return chooseTransferee(this.#deps.loop.status, among);
   }
 
-  /** Rejects with `change_refused` if the transfer target is still ineligible after `ELIGIBILITY_WAIT_MS`. */
+  /** Picks the next leader. Rejects with `change_refused` if it is still ineligible after `ELIGIBILITY_WAIT_MS`. */
   async #choose(requested: MemberId | null): Promise<MemberId> {
     const { clock } = this.#deps;
     const endMs = clock.monotonicMs() + ELIGIBILITY_WAIT_MS;

@@ -19,7 +19,7 @@ const RESPONSE_MARGIN_MS = 2000;
 /** How long to wait for a leader to be elected, and for a link to it. */
 const LEADER_MS_MAX = 3000;
 const RETRY_MS = 100;
-/** Minimum attempts, even after `LEADER_MS_MAX`, in case leadership changes during a request. */
+/** Minimum attempts to reach the leader, even after `LEADER_MS_MAX`, in case it changes during a request. */
 const ATTEMPTS_MIN = 3;
 
 interface Deps {
@@ -32,7 +32,7 @@ interface Deps {
   readonly controllers: ControllerRunner;
 }
 
-/** Result of a forwarded request; null if the receiving agent is not the leader. */
+/** Result of a forwarded leadership transfer or voter demotion; null if the recipient is not the leader. */
 type Outcome = { readonly leader: MemberId } | null;
 
 /** Forwards an administrator's leadership transfers and voter demotions to the leader, and runs them there. */

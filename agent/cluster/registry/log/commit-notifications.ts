@@ -46,7 +46,10 @@ export class CommitNotices {
     if (held !== undefined && held.message.commit >= index) this.#release(member, held);
   }
 
-  /** Sends the message, or holds it back if it is a notice that can wait. Drops a held notice that this message makes redundant. */
+  /**
+   * Sends a Raft message, or holds it back if it is a commit notification that can wait. Drops a held notification that
+   * this message makes redundant.
+   */
   send(message: Message): void {
     if (message.type === "commit" && !this.#isAwaited(message) && !this.#isLarge(message)) {
       this.#held.set(message.to, { message, sinceMs: this.#deps.clock.monotonicMs() });

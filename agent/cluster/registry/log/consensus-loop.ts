@@ -41,7 +41,7 @@ export interface LoopDeps {
   /** Persists a fetched snapshot and replaces the registry state with it. */
   readonly install: (meta: SnapshotMeta) => Promise<void>;
   readonly onReads: (reads: readonly ReadState[]) => void;
-  /** Called after each loop iteration, when status and state are current. */
+  /** Called after each consensus loop iteration, when the Raft status and registry state are current. */
   readonly onTurn: () => void;
 }
 
@@ -58,7 +58,7 @@ export class ConsensusLoop {
   readonly #ticker: RaftTicker;
   #inbox: Message[] = [];
   #tasks: ((core: Consensus) => void)[] = [];
-  /** Whether the last iteration had no input other than ticks. */
+  /** Whether the last consensus loop iteration had no input other than ticks. */
   #quiet = true;
   #turn: Promise<void> | null = null;
   #scheduled = false;
@@ -135,14 +135,14 @@ export class ConsensusLoop {
     this.#wake();
   }
 
-  /** Queues a task for the next iteration, before the core's output is processed. Dropped if the loop has ended. */
+  /** Queues a task to run before the Raft core's next output is processed. Dropped if the loop has ended. */
   do(task: (core: Consensus) => void): void {
     if (this.#ended) return;
     this.#tasks.push(task);
     this.#wake();
   }
 
-  /** Queues a task like `do`, unless it is already queued. */
+  /** Queues a task for the next consensus loop iteration, unless it is already queued. */
   once(task: (core: Consensus) => void): void {
     if (!this.#tasks.includes(task)) this.do(task);
   }
@@ -151,7 +151,7 @@ export class ConsensusLoop {
     if (!this.#ended) this.#notices.markAwaited(member, index);
   }
 
-  /** Stops the loop after the current iteration. */
+  /** Stops the consensus loop after the current iteration. */
   async stop(): Promise<void> {
     const { silent } = this;
     this.#end();
@@ -185,7 +185,7 @@ export class ConsensusLoop {
     this.#suspension?.release();
   }
 
-  /** Schedules an iteration with `setImmediate`, so that all messages read by then are batched. */
+  /** Schedules a consensus loop iteration with `setImmediate`, to batch all messages read by then. */
   #wake(): void {
     if (this.#scheduled || this.#turn !== null || this.#ended) return;
     this.#ticker.beginTurn();
@@ -200,7 +200,7 @@ export class ConsensusLoop {
             else if (!this.#ended) this.#ticker.endTurn(this.#quiet);
           });
       }
-      // Cleared last, so that a callback at the start of the iteration cannot schedule a second one.
+      // Clear the flag last, so that a callback early in this loop iteration cannot schedule another.
       this.#scheduled = false;
     });
   }
@@ -213,7 +213,7 @@ export class ConsensusLoop {
     const { core } = this.#deps;
     do {
       await this.#waitWhileSuspended();
-      if (this.#ended) return; // The loop was stopped while suspended, and the disk may still be hung.
+      if (this.#ended) return; // Consensus was stopped while suspended, and the disk may still be hung.
       this.#quiet = this.#takeInput();
       if (core.hasReady()) await this.#process(core.ready());
       else if (this.#quiet) await this.#writer.saveCommit();
@@ -292,7 +292,7 @@ export class ConsensusLoop {
   }
 }
 
-/** Queues a task and resolves with its result. Rejects if the loop has already ended. */
+/** Runs a task in the consensus loop and resolves with its result. Rejects if the loop has already ended. */
 export function runInLoop<T>(
   loop: Pick<ConsensusLoop, "do" | "ended">,
   task: (core: Consensus) => T,

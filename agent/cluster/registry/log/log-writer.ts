@@ -21,7 +21,7 @@ export class LogWriter {
     this.#hardState = options.hardState;
   }
 
-  /** When the last synced write ended. Monotonic milliseconds. */
+  /** When the last synced write of the Raft log ended, in monotonic milliseconds. */
   get savedAtMs(): number {
     return this.#savedAtMs;
   }
@@ -40,7 +40,7 @@ export class LogWriter {
     }
   }
 
-  /** Persists a `Ready`. With `commitToo`, the commit index is synced as well. */
+  /** Persists the Raft core's new entries and hard state. `commitToo` also syncs the commit index. */
   async save(
     { truncateFrom, entries, hardState, mustSync }: Ready,
     { commitToo }: { readonly commitToo: boolean },

@@ -6,7 +6,7 @@ import type { Consensus } from "#shared/cluster/consensus/raft-interface.ts";
  * nothing.
  */
 const TICKS_PER_TURN_MAX = 2;
-/** Ticks after which a loop iteration is forced, because some work is triggered only by time. */
+/** Raft ticks after which a consensus loop iteration is forced, because some work is triggered only by time. */
 const QUIET_TICKS_MAX = 8;
 const SLEEP_TICKS_MAX = 10;
 /** Heartbeats align to multiples of this monotonic time, when an idle agent wakes for other timers anyway. */
@@ -30,11 +30,11 @@ export class RaftTicker implements Disposable {
   readonly #deps: Deps;
   #timer: IntervalTimer | null = null;
   #tickMs = 0;
-  /** Monotonic time up to which ticks have been counted; null before the first tick. */
+  /** Monotonic time up to which Raft ticks have been counted; null before the first tick. */
   #countedMs: number | null = null;
-  /** Number of ticks after `#countedMs` to sleep through. */
+  /** Number of Raft ticks to sleep through after the last counted one. */
   #sleepTicks = 0;
-  /** Ticks since the last loop iteration. */
+  /** Raft ticks since the last consensus loop iteration. */
   #quietTicks = 0;
   #queuedTicks = 0;
   #inTurn = false;
@@ -56,7 +56,7 @@ export class RaftTicker implements Disposable {
     return this.#queuedTicks > 0;
   }
 
-  /** Before a loop iteration, delivers the no-op ticks that elapsed while sleeping. */
+  /** Before a consensus loop iteration, delivers the no-op Raft ticks that elapsed while sleeping. */
   beginTurn(): void {
     this.#inTurn = true;
     this.#quietTicks = 0;
@@ -79,8 +79,8 @@ export class RaftTicker implements Disposable {
   }
 
   /**
-   * Reschedules the timer when the loop goes idle; `quiet` means that the only input was ticks. Under load every tick
-   * fires. A sleep that is now too long is shortened; one that is too short simply ends.
+   * Reschedules the Raft tick timer when the loop goes idle; `quiet` means the only input was ticks. Under load every
+   * tick fires. A sleep that is now too long is shortened; one that is too short simply ends.
    */
   endTurn(quiet: boolean): void {
     this.#inTurn = false;
@@ -90,7 +90,7 @@ export class RaftTicker implements Disposable {
 
   #onTimer(lateMs: number): void {
     const dueMs = this.#deps.clock.monotonicMs() - lateMs;
-    // Zero if `beginTurn` has just counted these ticks.
+    // Elapsed Raft ticks; zero if the start of a loop iteration has just counted them.
     const ticks = this.#countedMs === null ? 1 : Math.round((dueMs - this.#countedMs) / this.#tickMs);
     // Drop ticks missed because the timer was late. Also defer the first effective tick until buffered socket messages
     // have been read.
@@ -117,7 +117,7 @@ export class RaftTicker implements Disposable {
     while (!core.hasReady() && core.idleTicks() < SLEEP_TICKS_MAX) core.tick();
   }
 
-  /** Sleeps until the next tick that has an effect, counted from the last tick. */
+  /** Sleeps until the next Raft tick that has an effect, counted from the last tick. */
   #sleep(): void {
     if (this.#countedMs === null) return;
     this.#sleepTicks = Math.min(this.#deps.core.idleTicks(), SLEEP_TICKS_MAX);

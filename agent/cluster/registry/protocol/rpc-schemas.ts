@@ -43,7 +43,7 @@ const PullResponse = Type.Object({
   commit: Index,
   term: Index,
   leader: MaybeMember,
-  /** Staleness of the responder's commit index; see `RegistryStatus`. */
+  /** Time since the responder last knew that it had every committed entry; see `RegistryStatus`. */
   ageMs: Type.Union([Type.Number({ minimum: 0 }), Type.Null()]),
 });
 export type PullResponse = Static<typeof PullResponse>;
@@ -55,7 +55,7 @@ const ReadIndexResponse = Type.Object({ index: Index });
 const SnapshotRequest = Type.Object({ index: Index, offset: Index });
 const SnapshotChunk = Type.Object({
   meta: SnapshotMeta,
-  /** Size and SHA-256 (hex) of the body; size of its zstd-compressed form. */
+  /** Size and SHA-256 (hex) of the snapshot body; size of its zstd-compressed form. */
   bytes: Type.Integer({ minimum: 0, maximum: SNAPSHOT_BYTES_MAX }),
   sha256: Type.String({ minLength: 64, maxLength: 64 }),
   packedBytes: Type.Integer({ minimum: 1, maximum: SNAPSHOT_BYTES_MAX }),
@@ -64,7 +64,7 @@ const SnapshotChunk = Type.Object({
 });
 export type SnapshotChunk = Static<typeof SnapshotChunk>;
 
-/** What the state's hash was at an index; see shared/registry/state-hash.ts. */
+/** The registry state's hash at a log index; see shared/registry/state-hash.ts. */
 const StatePoint = Type.Object({ index: Index, hash: Type.String({ minLength: 16, maxLength: 16 }) });
 export type StatePoint = Static<typeof StatePoint>;
 const StateHashRequest = Type.Object({ points: Type.Array(StatePoint, { maxItems: 16 }) });
@@ -74,7 +74,7 @@ const StateHashResponse = Type.Object({ point: Type.Union([StatePoint, Type.Null
 /** Leadership transfer request. A null `to` selects the best voter. */
 const LeadRequest = Type.Object({ to: MaybeMember });
 const VoteOutRequest = Type.Object({ peer: Type.String({ maxLength: 128 }) });
-/** The leader after the request was carried out, or null if the recipient was not the leader. */
+/** The leader after a leadership transfer or voter demotion, or null if the recipient was not the leader. */
 const VotingResponse = Type.Union([Type.Object({ leader: Type.String({ maxLength: 128 }) }), Type.Null()]);
 
 /** Whether the agent has enough disk space to become leader. */

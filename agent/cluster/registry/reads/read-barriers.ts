@@ -18,8 +18,8 @@ interface Reader {
   readonly reject: (error: unknown) => void;
   readonly release: () => void;
   /**
-   * Whether the request came from another agent. Such requests are not forwarded, because the next leader must see
-   * their origin (`ControllerView.lastBarrierMs`).
+   * Whether the read index request came from another agent. Such requests are not forwarded, because the next leader
+   * must see their origin (`ControllerView.lastBarrierMs`).
    */
   readonly isRemote: boolean;
   done: boolean;
@@ -41,7 +41,7 @@ interface Deps {
 export class ReadBarriers {
   readonly #deps: Deps;
   readonly #readers = new Set<Reader>();
-  /** Readers that no request covers yet. */
+  /** Readers waiting at a read barrier that no read index request covers yet. */
   #waiting: Reader[] = [];
   /** Pending readers, keyed by the context of their read index request to the local Raft core. */
   readonly #inFlight = new Map<string, readonly Reader[]>();
@@ -53,7 +53,7 @@ export class ReadBarriers {
     this.#deps = deps;
   }
 
-  /** An index that covers everything committed anywhere before this call. Rejects with quorum_lost or overloaded. */
+  /** Returns a log index covering all commits before this call. Rejects with `quorum_lost` or `overloaded`. */
   index(options: WaitOptions, { isRemote = false } = {}): Promise<number> {
     const { signal } = options;
     if (signal?.aborted === true) return Promise.reject(signal.reason as Error);

@@ -25,7 +25,7 @@ export class PlaintextPurge {
     this.#purgedUntil = firstEntry - 1;
   }
 
-  /** Returns the log index up to which stored data must now be purged, or null if no purge is due. */
+  /** Returns the log index up to which plaintext logins must now be purged from disk, or null if not due. */
   dueIndex(): number | null {
     const { state } = this.#machine;
     const until = loginKeyOf(state)?.clearUntil ?? 0;

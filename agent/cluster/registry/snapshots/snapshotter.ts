@@ -96,7 +96,7 @@ export class Snapshotter {
     await this.#saving;
   }
 
-  /** Resets the counters after a fetched snapshot has replaced the state. */
+  /** Resets the log growth counters after a fetched snapshot has replaced the registry state. */
   installed(bytes: number): void {
     this.#resetCounters(bytes);
     this.#marks = [];

@@ -25,7 +25,7 @@ export interface SnapshotCompression {
   unpack(packed: Uint8Array, bytes: number): Promise<Uint8Array>;
 }
 
-/** Compresses off the main thread, because a large state would delay heartbeats. */
+/** Compresses snapshots off the main thread, because a large one would delay heartbeats. */
 const ZSTD: SnapshotCompression = {
   pack: (body) => compress(body),
   unpack: (packed, bytes) => decompress(packed, { maxOutputLength: bytes }),
@@ -36,7 +36,7 @@ const CACHE_TTL_MS = 60_000;
 /** Two snapshots are cached, because a download of a newer one may start while another is in progress. */
 const CACHED_MAX = 2;
 const CHUNK_TIMEOUT_MS = 10_000;
-/** Chunk requests pipelined at once, to hide the round trip on high-latency links. */
+/** Snapshot chunk requests pipelined at once, to hide the round trip on high-latency links. */
 const CHUNKS_IN_FLIGHT = 6;
 
 interface Packed {
@@ -128,9 +128,9 @@ export async function fetchSnapshot(
   const requestNext = (): void => {
     if (offset >= first.packedBytes) return;
     const chunk = requestChunk(first.meta.index, offset).then(({ data }) => Buffer.from(data, "base64"));
-    chunk.catch(() => undefined); // The first failure is thrown when the chunks are awaited.
+    chunk.catch(() => undefined); // The first failed chunk request throws when it is awaited.
     inFlight.push(chunk);
-    offset += head.length; // Every chunk except the last has the same length.
+    offset += head.length; // Every snapshot chunk except the last has the same length.
   };
   for (let i = 0; i < CHUNKS_IN_FLIGHT; i += 1) requestNext();
   for (let next = inFlight.shift(); next !== undefined; next = inFlight.shift()) {

@@ -25,7 +25,7 @@ export class IndexWaiters {
     this.#clock = deps.clock;
   }
 
-  /** Waits until the index is applied. Rejects with `index_not_reached`, `overloaded` or the signal's reason. */
+  /** Waits until a log index is applied. Rejects with `index_not_reached`, `overloaded` or the signal's reason. */
   wait(index: number, applied: number, options: WaitOptions): Promise<number> {
     const { signal } = options;
     if (index <= applied) return Promise.resolve(applied);
@@ -62,7 +62,7 @@ export class IndexWaiters {
     for (const target of this.#byIndex.keys()) if (target <= index) this.#resolve(target, index);
   }
 
-  /** Earliest monotonic deadline, or Infinity if there are no waiters. */
+  /** Earliest monotonic deadline of the callers waiting for a log index, or Infinity if there are none. */
   get nextDeadlineMs(): number {
     let next = Infinity;
     for (const waiters of this.#byIndex.values()) {

@@ -16,7 +16,7 @@ export class SessionNumber {
     this.#randomized = Math.floor((starts + random) * PER_START);
   }
 
-  /** The session number in use, or null before the first command. */
+  /** The session number that deduplicates this agent's commands, or null before the first command. */
   get chosen(): number | null {
     return this.#chosen;
   }

@@ -13,7 +13,7 @@ export class SendTimeEstimator {
     this.#awakeMs = nowMs;
   }
 
-  /** Records a timer tick. Called at least once a second. */
+  /** Records a timer tick, to detect process stalls. Called at least once a second. */
   onTimer(nowMs: number, lateMs: number): void {
     this.#detectStall(nowMs);
     if (lateMs < STALL_MS) this.#stalledSinceMs = null;

@@ -52,7 +52,7 @@ export class StateMachine {
     return this.#state.index;
   }
 
-  /** Why entries are no longer applied, or null if healthy. */
+  /** Why log entries are no longer applied to the registry, or null if healthy. */
   get halted(): string | null {
     return this.#halted ?? this.#quarantine;
   }
@@ -62,7 +62,7 @@ export class StateMachine {
     return this.#quarantine !== null;
   }
 
-  /** Hash of the state as it was at this index; null when that is not known any more, or not yet. */
+  /** Hash of the registry state at this log index; null if it is no longer or not yet known. */
   hashAt(index: number): string | null {
     return index === this.#state.index ? stateHash(this.#state) : (this.#hashes.get(index) ?? null);
   }
@@ -118,7 +118,7 @@ export class StateMachine {
     this.#deps.log.error({ index: this.index, reason }, "the registry has halted on this agent");
   }
 
-  /** Sets the state loaded at startup, without notifying listeners. */
+  /** Sets the registry state loaded at startup, without notifying listeners. */
   start(state: RegistryState): void {
     this.#state = state;
   }

@@ -22,7 +22,7 @@ import type { CommandResult, StoredResult } from "#shared/registry/state.ts";
 const FORWARD_TIMEOUT_MS = 2000;
 const RETRY_MS = 50;
 const BATCH_CHARS_MAX = 512 * 1024;
-/** Requests with more than this travel on the bulk stream. */
+/** Forwarded command batches with more characters than this use the bulk stream. */
 const CONTROL_CHARS_MAX = 32 * 1024;
 
 interface Deps {
@@ -205,7 +205,7 @@ export class Submitter {
     }
   }
 
-  /** Handles a rejected proposal, which appended none of the batch. */
+  /** Handles a rejected Raft proposal, which appended none of the batch's commands. */
   #refused(batch: readonly Submission[], reason: string): void {
     for (const submission of batch) {
       if (reason === "overloaded" && !submission.mayBeInLog) {
@@ -216,7 +216,7 @@ export class Submitter {
     }
   }
 
-  /** Fails a declined batch, but retries the commands that an earlier attempt may have appended. */
+  /** Fails a batch of commands that the leader declined, but retries those that may already be in the log. */
   #declined(batch: readonly Submission[], reason: AppError): void {
     for (const submission of batch) {
       if (submission.mayBeInLog) this.#requeue(submission);

@@ -8,7 +8,7 @@ import type { Login } from "#shared/registry/records/user.ts";
 import type { StoredResult } from "#shared/registry/state.ts";
 
 export interface Submission {
-  /** Sequence number. Together with the session, it makes retries idempotent. */
+  /** The command's sequence number. Together with the session, it makes retries idempotent. */
   readonly seq: number;
   readonly command: Command;
   /** Length of the command's JSON text. */

@@ -3,7 +3,7 @@ import type { AclUser } from "./acl-user-definitions.ts";
 /** A capability that a group of Redis commands provides. */
 interface Permission {
   readonly commands: readonly string[];
-  /** The ACL categories that contain all of the commands. */
+  /** The Redis ACL categories that contain all of a permission's commands. */
   readonly categories: readonly string[];
   /** Other commands and categories whose ACL rules concern this permission. */
   readonly related: readonly string[];
@@ -64,7 +64,7 @@ export function withoutPermission(permission: Permission, user: AclUser): AclUse
   return { ...user, rules: [...rules, ...denied.map((part) => `-${part}`)] };
 }
 
-/** Reverses `withoutPermission`, given the earlier result of `explicitRulesFor`. */
+/** Gives a Redis user back a revoked permission, from the ACL rules that `explicitRulesFor` returned earlier. */
 export function withRestoredPermission(
   permission: Permission,
   user: AclUser,

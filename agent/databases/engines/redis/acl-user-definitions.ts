@@ -9,14 +9,14 @@ export const AGENT_USER = "muster-agent";
 
 /** Applications may not change the configuration, replication or fence, but need `ROLE` to find the primary. */
 const APPLICATION_RULES = ["~*", "&*", "+@all", "-@admin", "+role"];
-/** Redis enforces this ACL rule inside scripts and transactions too. */
+/** The ACL rule that denies writes. Redis enforces it inside scripts and transactions too. */
 const NO_WRITES = "-@write";
 const REPLICATION_COMMANDS = ["+ping", "+replconf", "+psync"];
 const REPLICATION_RULES = ["resetchannels", "-@all", ...REPLICATION_COMMANDS];
 
 export interface AclUser {
   readonly name: string;
-  /** Whether the user may log in. */
+  /** Whether the Redis ACL user may log in. */
   readonly on: boolean;
   /** ACL rules in `ACL LIST` order. The password appears only as a hash. */
   readonly rules: readonly string[];
@@ -49,7 +49,7 @@ export function usersOf(
     ...application(...more),
     name: portUser(user.name, role),
   });
-  // The per-port users come first: a proxy that can log in as the application must find them up to date.
+  // The proxy ports' Redis users come first: a proxy that can log in as the application needs them up to date.
   return [
     ...(writesViaPort ? [variant("safe")] : []),
     ...(hasReadPort ? [variant("read", NO_WRITES)] : []),
@@ -65,7 +65,7 @@ export function adaptRulesToVersion(version: string, users: readonly AclUser[]):
   return users.map((user) => ({ ...user, rules: user.rules.filter((rule) => !isLeftOut(rule)) }));
 }
 
-/** In Redis 6.2 `ROLE` is not an admin command, so `ACL LIST` would omit this rule. */
+/** In Redis 6.2 `ROLE` is not an admin command, so `ACL LIST` would omit the rule `+role`. */
 function isImplied(rule: string): boolean {
   return rule === "+role";
 }
@@ -87,7 +87,7 @@ export function userCommand({ name, on, rules }: AclUser): readonly string[] {
   return ["ACL", "SETUSER", name, "reset", on ? "on" : "off", ...rules];
 }
 
-/** Rules that every user has after `reset`, and that only some versions list. */
+/** ACL rules that every Redis user has after `reset`, and that only some Redis versions list. */
 const IMPLICIT_RULES = ["sanitize-payload", "alldbs"];
 
 /** Parses `ACL LIST` lines: `user NAME on RULE RULE …`. */

@@ -50,7 +50,7 @@ async function truncateTrailingZeros(file: FileHandle): Promise<void> {
   await truncateTail(file, end);
 }
 
-/** Truncates only as much as could have been unsynced. Discarding more is the operator's decision. */
+/** Truncates an append-only file by at most what could be unsynced. Discarding more is up to the operator. */
 async function truncateTail(file: FileHandle, end: number): Promise<void> {
   const { size } = await file.stat();
   if (end >= size || size - end >= TORN_BYTES_MAX) return;

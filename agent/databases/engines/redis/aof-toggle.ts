@@ -12,7 +12,7 @@ const RETRY_MS = 300_000;
 /** Space needed for a new append-only file, as a multiple of the data size: it doubles before a rewrite. */
 const SPACE_FACTOR = 2;
 
-/** Outcome of a reconcile step. After `complete` or `off`, the Redis config file must be rewritten. */
+/** Outcome of toggling the append-only file. After `complete` or `off`, Redis's config must be rewritten. */
 type Step = "none" | "on" | "complete" | "off";
 
 /**

@@ -64,7 +64,7 @@ export async function setUsers(
   const before = await redis.users();
   for (const user of desired) {
     const present = before.find(({ name }) => name === user.name);
-    // Users blocked since a restart stay blocked until `admitReplicas` runs.
+    // Redis users blocked from replicating since a restart stay blocked until `admitReplicas` runs.
     const lacking = [
       { right: SYNC_PERMISSION, known: syncBlocked },
       { right: SCRIPT_PERMISSION, known: silenced },
@@ -86,7 +86,7 @@ export async function setUsers(
   return isDeepStrictEqual(await redis.users(), before) ? [] : ["users"];
 }
 
-/** The default user keeps its keys and channels, in case the operator opens the database later. */
+/** Disables Redis's default user. It keeps its key and channel rules, in case the operator opens Redis later. */
 async function disableDefaultUser(redis: RedisContext["redis"], users: readonly AclUser[]): Promise<void> {
   const rules =
     users.find(({ name }) => name === DEFAULT_USER)?.rules.filter((rule) => /^[~&]/.test(rule)) ?? [];
@@ -181,7 +181,7 @@ export async function setDefaultUser(
   }
   if (closed || password === null || (isClosed && user?.rules.includes("nopass") === true)) return [];
   await redis.changeUser(DEFAULT_USER, "on", "nopass");
-  // The agent's own user still needs the password.
+  // The agent's own Redis user still needs the generated password.
   if (!isClosed) await localState.change({ password: null });
   return ["users"];
 }

@@ -8,7 +8,7 @@ import { splitPosition, type Info } from "./parse-info.ts";
 
 /** Commands that a primary sends to its replicas even without client writes. */
 const IDLE_COMMANDS = new Set(["PING", "REPLCONF", "SELECT"]);
-/** Idle replication traffic takes years to reach this size. */
+/** The most Redis backlog to scan for client writes. Idle replication traffic takes years to reach this size. */
 const IDLE_BYTES_MAX = 1_048_576;
 const RESPONSE_MS_MAX = 3000;
 

@@ -9,7 +9,7 @@ import { globFiles, INCLUDE_DEPTH_MAX, parseConfig, type ConfigBase } from "./da
 
 const REPLICAOF = "replicaof";
 const USER = "user";
-/** Directives whose lines accumulate, and which not every Redis version rewrites. */
+/** Redis config directives whose lines accumulate, and which not every version rewrites. */
 const REPEATABLE_DIRECTIVES: readonly string[] = ["rename-command", "loadmodule"];
 
 interface InlineOptions {
@@ -37,7 +37,7 @@ export async function inlineIncludes(path: string, base: ConfigBase, options: In
     const files = await includedBy(line, base.workDir);
     if (files.length === 0 && !(isAlone && directiveOf(line) === REPLICAOF)) merged.push(line);
     for (const file of files) {
-      // The merged file must be no more readable than any of its sources.
+      // The merged Redis config file must be no more readable than any of its sources.
       mode &= await modeOf(file, base);
       merged.push(`# From ${file}:`, ...(await linesOf(file, base)).filter((one) => !isStale(one)));
     }

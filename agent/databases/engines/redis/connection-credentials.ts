@@ -13,9 +13,9 @@ import {
 } from "#shared/lib/redis-credential-files.ts";
 
 export interface Access {
-  /** Null if Redis needs no login, or uses the one that the agent generated. */
+  /** The operator's login for Redis. Null if Redis needs none, or uses the one that the agent generated. */
   readonly login: Login | null;
-  /** PEM contents, or null without TLS. */
+  /** The CA, client certificate and key for connecting to Redis, in PEM. Null without TLS. */
   readonly tls: { readonly ca: string; readonly cert?: string; readonly key?: string } | null;
   /** Maps the standard names of renamed Redis commands to their new names. */
   readonly renamed: ReadonlyMap<string, string>;

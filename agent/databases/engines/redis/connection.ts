@@ -17,7 +17,7 @@ export type Send = (command: readonly string[]) => Promise<unknown>;
 interface ConnectionOptions {
   readonly host: string;
   readonly port: number;
-  /** Loads the credentials. Called for each new connection. */
+  /** Loads the Redis credentials. Called for each new connection. */
   readonly access: () => Promise<Access>;
   readonly ownership: Ownership;
   readonly localState: RedisStateFile;
@@ -99,7 +99,7 @@ export class RedisConnection implements AsyncDisposable {
     }
   }
 
-  /** @param signal Aborted when the caller has stopped waiting. */
+  /** Opens or reuses the Redis connection. `signal` is aborted when the caller has stopped waiting. */
   async #open(signal: AbortSignal): Promise<OpenConnection> {
     if (this.#opened?.client.isReady === true) return this.#opened;
     for (let tries = 0; ; tries += 1) {
@@ -125,7 +125,7 @@ export class RedisConnection implements AsyncDisposable {
     const client = connect(this.#options, access);
     const opened = { client, access };
     this.#opened = opened;
-    client.on("error", () => {}); // Pending commands reject with this error.
+    client.on("error", () => {}); // Pending Redis commands reject with the connection error.
     try {
       await client.connect();
       await this.#authenticate(opened, isProven);
@@ -143,7 +143,7 @@ export class RedisConnection implements AsyncDisposable {
     return (this.#opened?.access.tls ?? null) !== null;
   }
 
-  /** Returns the credentials, falling back to the password that the agent generated. */
+  /** Returns the Redis credentials, falling back to the password that the agent generated. */
   async access(): Promise<Access> {
     const [access, { password, ownUser }] = await Promise.all([
       this.#options.access(),
@@ -174,7 +174,7 @@ export class RedisConnection implements AsyncDisposable {
     if (login !== null) await send(opened, ["AUTH", login.name, login.password]);
     const info = await queryInfo();
     if (!isProven) await ownership.checkInfo(info, knownRunId);
-    // If the disk is full, the next state update saves the run id; taking a lease always requires one.
+    // If the disk is full, the next state update saves Redis's `run_id`; taking a lease always needs an update.
     await localState.change({ ownRunId: info.get("run_id") ?? null }).catch(() => {});
   }
 

@@ -11,7 +11,7 @@ import {
 /** A fenced Redis that previously accepted writes. */
 interface FormerPrimary {
   readonly info: Info;
-  /** The position loaded at startup, if Redis has received no data since. */
+  /** The replication position loaded at startup, if Redis has received no data since. */
   readonly start: StartupPosition | null;
   readonly fencedAt: { readonly position: Position; readonly runId: string } | null;
 }

@@ -79,7 +79,7 @@ const NOT_SAFE_OVER_TLS =
   "it speaks TLS, so its writes cannot be confirmed and are not safe: muster databases change NAME --promise fast";
 
 interface RedisEngineOptions {
-  /** Assigned by the agent, because Redis has no uuid of its own. */
+  /** The database's uuid. Assigned by the agent, because Redis has none of its own. */
   readonly uuid: string;
   readonly host: string;
   readonly port: number;
@@ -149,7 +149,7 @@ export class RedisEngine implements Engine {
         const isConnected = info.get("master_link_status") === "up";
         if (isConnected || (primaryOf(info) === null && !fenced))
           await localState.change({ hasWritten: !isConnected }).catch(() => {});
-        // Failures are ignored here, because `configure` retries and reports them.
+        // Failures to toggle the append-only file are ignored here, because `configure` retries and reports them.
         await this.#reconcileAof(database, info).catch(rethrowIfUnreachable);
         await evictUnauthenticated(database, info).catch(rethrowIfUnreachable);
         const refuses = await writeErrorOf(redis, info);
@@ -220,7 +220,7 @@ export class RedisEngine implements Engine {
       const hasRestarted = promotion !== null && promotion.runId !== (await runIdOf(database));
       const { isDirty } = this.#files;
       await fenceWrites(database);
-      // A set member's config file has the fence before any write is accepted, so a full disk is harmless here.
+      // Saving Redis's config may fail on a full disk: a set member's file has had the fence since before any write.
       if (alone || isDirty) await this.#save(database).catch(rethrowIfUnreachable);
       if (hasRestarted) return null;
       const info = await database.redis.info();
@@ -282,7 +282,7 @@ export class RedisEngine implements Engine {
     return this.#call(({ redis }) => pollDump(redis, this.#dump, this.#options.locate));
   }
 
-  /** Does nothing: Redis writes each dump to a new file, which then replaces the previous one. */
+  /** A dump needs no release: Redis writes each one to a new file, which then replaces the previous one. */
   async releaseDump(): Promise<void> {}
 
   async resetDataState(): Promise<void> {
@@ -401,7 +401,7 @@ export class RedisEngine implements Engine {
     try {
       return await this.#positionTracker.observe(info, await redis.options(NOTED_BY), fenced);
     } catch (error) {
-      rethrowIfUnreachable(error); // Fall back to the position that Redis reports.
+      rethrowIfUnreachable(error); // Fall back to the replication position that Redis reports.
       return null;
     }
   }

@@ -14,14 +14,14 @@
 # OLDER is the directory of a version 0.2.0 watchdog left running by an upgrade, which this process replaces.
 set -u
 host=$1 port=$2 memory=$3 older=${4-}
-export LC_ALL=C # Byte lengths and English error messages.
+export LC_ALL=C # Makes bash count string lengths in bytes and print errors in English.
 umask 077
 trap '' PIPE
 
 expiry=0 fenced=false # Latest lease expiry from the agent; whether Redis is known to reject writes.
-armed="" armed_until=0 # The armed connection, and the expiry that it enforces.
+armed="" armed_until=0 # The Redis connection that stops writes at lease expiry, and that expiry.
 spare="" control=""
-turn=0 pending=false # Sequence number of the last request on `control`; whether its reply is outstanding.
+turn=0 pending=false # Number of the last request on the Redis control connection; whether its reply is due.
 paused_since="" covers="" # Since when writes may be paused; client id of the connection that may unpause them (see `arm`).
 disconnect_in="" sent=0 # Seconds until a fenced Redis's clients are disconnected (empty: never); disconnections so far.
 limit="" more=0 # The `maxclients` value to restore while it is raised; the last increase needed.
@@ -29,8 +29,8 @@ slow=0 # Extra milliseconds that a busy Redis has recently needed to reply.
 declare -A to=() part=() id=() # Per connection: write descriptor, partially read line, Redis client id.
 
 BR=$'\r\n'
-PAUSE_MS=600000 # Longer than it ever takes to unpause or fence.
-HELD_MS=2000    # Writes are rejected after a pause this long, plus TURNS slow replies.
+PAUSE_MS=600000 # Length of Redis's write pause: longer than it ever takes to unpause or fence.
+HELD_MS=2000    # Redis is fenced once writes have been paused this long, plus the time of TURNS slow replies.
 TURNS=12
 SLOW_MS_MAX=1200
 
@@ -78,7 +78,7 @@ read_lease() { # [SECONDS]
 		"" | *[!0-9]*) ;;
 		*) expiry=$((10#$line)) fenced=false ;;
 		esac
-		read -r -t 0 -u 3 || break # Drain the pipe: only the latest expiry matters.
+		read -r -t 0 -u 3 || break # Drain the pipe: only the latest lease expiry matters.
 	done
 }
 
@@ -92,7 +92,7 @@ update_time_left() { # Sets `left` to the remaining lease time in milliseconds.
 	left=$((expiry - now))
 }
 
-# Records the armed expiry, overwriting the file in place because the disk may be full.
+# Records the lease expiry armed in Redis, overwriting the file in place because the disk may be full.
 record_expiry() {
 	printf '%-20s\n' "$armed_until" 1<>armed
 }
@@ -129,7 +129,7 @@ build_fence() {
 	FENCE="$CONFIG SET min-replicas-to-write 2147483647$BR$silence$CLIENT KILL TYPE normal USER $user$BR"
 }
 
-connect() { # Opens `new`. Returns 3 if the connection is refused.
+connect() { # Opens a connection to Redis and stores it in `new`. Returns 3 if it is refused.
 	local options=(-quiet -no_ign_eof -nocommands -verify_return_error -CAfile ca.pem) place=$host from into
 	if ! { exec {new}<>"/dev/tcp/$host/$port"; } 2>/dev/null; then
 		[[ $({ : <>"/dev/tcp/$host/$port"; } 2>&1) != *refused* ]] || return 3
@@ -152,7 +152,7 @@ connect() { # Opens `new`. Returns 3 if the connection is refused.
 	to[$new]=$place
 }
 
-log_in() { # Authenticates `new`. Returns 2 if Redis is at `maxclients`.
+log_in() { # Authenticates the newly opened connection. Returns 2 if Redis is at `maxclients`.
 	local text=""
 	[ -z "$password" ] || text="*3$BR\$${#AUTH}$BR$AUTH$BR\$${#user}$BR$user$BR\$${#password}$BR$password$BR"
 	send "$new" "$text$CLIENT ID$BR"
@@ -167,7 +167,7 @@ log_in() { # Authenticates `new`. Returns 2 if Redis is at `maxclients`.
 	return 1
 }
 
-identify() { # Sets `run` to the `run_id` of the server on `new`.
+identify() { # Sets `run` to the `run_id` of the Redis on the newly opened connection.
 	send "$new" "$INFO server$BR"
 	while await "$new" "$timeout_ms" && [[ $line != -* && -n $line ]]; do
 		case $line in
@@ -178,8 +178,8 @@ identify() { # Sets `run` to the `run_id` of the server on `new`.
 	done
 }
 
-# Opens `control`. Returns 3 if Redis is down or is not the agent's process (which always starts fenced). The password
-# is not sent to a server that reports another `run_id` without a login.
+# Opens the control connection. Returns 3 if Redis is down or is not the agent's process (which always starts fenced).
+# The password is not sent to a server that reports another `run_id` without a login.
 open_control() {
 	local run=""
 	load_credentials
@@ -199,7 +199,7 @@ open_control() {
 	return 1
 }
 
-read_reply() { # Reads the reply to the last request into `reply`.
+read_reply() { # Reads Redis's reply to the last request on the control connection into `reply`.
 	local status
 	reply=""
 	while await "$control" || ! status=$?; do
@@ -216,8 +216,8 @@ read_reply() { # Reads the reply to the last request into `reply`.
 	return 1
 }
 
-# Sends commands on `control`, but only after Redis has replied to the previous ones. Fails like `open_control`. An ECHO marks
-# the end of the replies, because PING is rejected while the disk is full.
+# Sends commands on the control connection, once Redis has replied to the previous ones. Fails like `open_control`. An
+# ECHO marks the end of the replies, because PING is rejected while the disk is full.
 send_request() { # TEXT
 	[ -n "$control" ] || open_control || return
 	if $pending; then read_reply || return; fi
@@ -229,8 +229,8 @@ request() { # [TEXT]: sends commands and waits for their replies.
 	send_request "${1-}" && read_reply
 }
 
-# Opens another connection, `new`. While `control` responds, no other process can own the port, so no identity check is
-# needed.
+# Opens another Redis connection and stores it in `new`. While the control connection responds, no other process can
+# own the port, so no identity check is needed.
 open_extra() { # [TEXT TEXT]: commands to send just before and after connecting.
 	local one
 	load_credentials
@@ -259,7 +259,7 @@ force_open_extra() {
 	return "$how"
 }
 
-read_limit() { # Reads `maxclients` into `limit`.
+read_limit() { # Reads Redis's `maxclients` setting into `limit`.
 	[ -z "$limit" ] || return 0
 	request "$CONFIG GET maxclients$BR" && [[ $reply =~ maxclients$'\n'\$[0-9]+$'\n'([0-9]+) ]] && limit=${BASH_REMATCH[1]}
 }
@@ -271,11 +271,11 @@ restore_limit() {
 let_agent_in() {
 	read_limit || return 0
 	more=$((more + 2))
-	request "$CONFIG SET maxclients $((limit + more))$BR" && read_line "$control" 0.1 # The read is only a delay.
+	request "$CONFIG SET maxclients $((limit + more))$BR" && read_line "$control" 0.1 # The read only waits for the agent to connect.
 	restore_limit
 }
 
-# Closes an armed connection. If it has already fired, it has also killed `control`, and replaces it.
+# Closes a Redis connection that times a lease. If it fired, it killed the control connection and replaces it.
 release() { # CONNECTION [ended]: `ended` if Redis has closed it
 	local status=0
 	read_line "$1" 0.1 || status=$?
@@ -288,7 +288,7 @@ release() { # CONNECTION [ended]: `ended` if Redis has closed it
 	fi
 }
 
-check_armed() { # Detects that the armed connection has fired.
+check_armed() { # Detects that the Redis connection that stops writes at lease expiry has fired.
 	[ -n "$armed" ] && read -r -t 0 -u "$armed" || return 0
 	release "$armed"
 	armed="" armed_until=0

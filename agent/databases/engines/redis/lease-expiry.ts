@@ -18,7 +18,7 @@ export class LeaseExpiry {
     this.#watchdogDirectory = watchdogDirectory;
   }
 
-  /** Sends the expiry, retrying while the lease lasts: a dead watchdog restarts with its previous lease. */
+  /** Sends the watchdog the lease expiry, retrying until then: a dead watchdog restarts with its previous lease. */
   async send({ untilMs }: Lease): Promise<void> {
     if (this.#watchdogDirectory === null) throw new EngineUnreachable("this Redis has no guard");
     while (!notifyWatchdog(this.#watchdogDirectory, untilMs)) {

@@ -95,6 +95,6 @@ function armedUntilMs(directory: string): number {
   try {
     return Number(readFileSync(join(directory, "armed"), "utf8"));
   } catch {
-    return 0; // No watchdog has run in this directory yet.
+    return 0; // No lease watchdog has run for this Redis yet.
   }
 }

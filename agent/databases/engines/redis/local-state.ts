@@ -6,7 +6,7 @@ import { StateFile } from "#agent/databases/engines/state-file.ts";
 type State = Type.Static<typeof State>;
 const State = Type.Object({
   version: Type.Literal(1),
-  /** Whether `configure` has ever succeeded. */
+  /** Whether the agent has ever configured this Redis successfully. */
   configured: Type.Boolean(),
   /** Whether the database is standalone, in no replica set. */
   alone: Type.Boolean(),
@@ -16,17 +16,17 @@ const State = Type.Object({
   barred: Type.Record(Type.String(), Type.Array(Type.String())),
   /** Users blocked from running scripts while Redis is fenced, with their previous ACL rules. */
   silenced: Type.Record(Type.String(), Type.Array(Type.String())),
-  /** The password of `ownUser`, and of the default user if the agent has restricted it. */
+  /** The password of the agent's Redis user, and of the default user if the agent has restricted it. */
   password: Type.Union([Type.String(), Type.Null()]),
-  /** The user that the agent logs in as. Null means the default user. */
+  /** The Redis user that the agent logs in as. Null means the default user. */
   ownUser: Type.Union([Type.String(), Type.Null()]),
-  /** The default user was created with a password, and keeps it unless the operator disables protected mode. */
+  /** Whether Redis's default user was created with a password, kept unless the operator disables protected mode. */
   isClosed: Type.Boolean(),
   /** The `run_id` of the Redis process last verified to be this database. */
   ownRunId: Type.Union([Type.String(), Type.Null()]),
   /** The ACL users that the agent created. */
   users: Type.Array(Type.String()),
-  /** The original values of the options that `cfg` overrides. */
+  /** The original values of the Redis options that the node's `cfg` overrides. */
   former: Type.Record(Type.String(), Type.String()),
   /** The `run_id` of the Redis that last started an append-only file; null once the file is complete. */
   firstAppending: Type.Union([Type.String(), Type.Null()]),
@@ -34,7 +34,7 @@ const State = Type.Object({
   replicasNeeded: Type.String(),
   /** Whether clients may still be connected from when this database was the primary. */
   hasWriters: Type.Boolean(),
-  /** Whether clients of unmanaged users were disconnected since the database became `safe`. */
+  /** Whether clients of unmanaged Redis users were disconnected since `safe` durability mode was enabled. */
   sentToPort: Type.Boolean(),
   /** The database's current or most recent replica set. */
   set: Type.Union([Type.String(), Type.Null()]),

@@ -14,7 +14,7 @@ export const REPLICA_LAG = "min-replicas-max-lag";
 
 export const APPEND_ONLY = "appendonly";
 
-/** Options that `cfg` cannot change, with the reasons. Specifying the current value is allowed. */
+/** Redis options that the operator cannot change, with the reasons. Specifying the current value is allowed. */
 const IMMUTABLE_OPTIONS: Options = {
   port: "a database keeps its address while it runs",
   "tls-port": "a database keeps its address while it runs",
@@ -27,7 +27,7 @@ const IMMUTABLE_OPTIONS: Options = {
   dbfilename: "its files are where its agent looks for them",
 };
 
-/** Path options that older agents accepted in `cfg`. */
+/** Redis file path options that older agents let the operator set. */
 const LEGACY_PATH_OPTIONS: readonly string[] = ["dir", "dbfilename"];
 
 /** Returns the `cfg` options that an older agent accepted and that are now ignored instead of rejected. */
@@ -43,7 +43,7 @@ export interface OptionChange {
 
 export interface OptionPlan {
   readonly changes: readonly OptionChange[];
-  /** The original values of all options that are now overridden. */
+  /** The original values of all Redis options that are now overridden. */
   readonly former: Options;
 }
 
@@ -72,11 +72,11 @@ export function optionsFor({ cfg, user, replicaSet }: DesiredEngineState, defaul
   const isSafe = replicaSet?.promise === "safe";
   return {
     ...defaults,
-    // Without a replica, writes are refused at once instead of waiting for a confirmation.
+    // In `safe` mode, a Redis without a replica refuses writes at once instead of waiting for a confirmation.
     ...(isSafe && replicaSet.peers.length > 0 && { [REPLICAS_NEEDED]: "1", [REPLICA_LAG]: "2" }),
     ...optionsOf(cfg),
     ...(isSafe && DURABLE_REDIS_OPTIONS),
-    // While its default user has no password, Redis otherwise accepts connections from its own host only.
+    // In protected mode, a Redis whose default user has no password accepts connections from its own host only.
     ...(isOpen(user) && { "protected-mode": "no" }),
   };
 }

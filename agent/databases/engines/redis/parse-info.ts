@@ -9,9 +9,9 @@ import { joinAddress } from "./address.ts";
 /** The replication position that Redis loaded at startup, valid until it receives new data. */
 export interface StartupPosition {
   readonly position: Position;
-  /** The time up to which the data is complete, in Unix milliseconds. */
+  /** The time up to which the data that Redis loaded at startup is complete, in Unix milliseconds. */
   readonly at: number;
-  /** Whether the data is known to end exactly at `position`. */
+  /** Whether the data that Redis loaded is known to end exactly at this replication position. */
   readonly isAll: boolean;
   /** Upper bound of the replication position, or null if unknown. */
   readonly atMost: Position | null;
@@ -36,7 +36,7 @@ export function primaryOf(info: Info): string | null {
 
 export function hasNeverConnected(info: Info): boolean {
   const downS = numberOf(info, "master_link_down_since_seconds");
-  // If the link was never up, its downtime is negative or, in older versions, counted from 1970.
+  // If the replication link was never up, its downtime is negative or, in older Redis, counted from 1970.
   const wasNeverUp = downS < 0 || downS > numberOf(info, "uptime_in_seconds") + 60;
   return info.get("master_link_status") !== "up" && wasNeverUp;
 }
@@ -86,7 +86,7 @@ export function reportOf(
     /** Why Redis would reject writes even as an unfenced primary. */
     readonly refuses?: string | null;
     readonly warning?: string | null;
-    /** The position loaded at startup, if Redis cannot report it itself. */
+    /** The replication position loaded at startup, if Redis cannot report it itself. */
     readonly start?: StartupPosition | null;
     readonly peers: readonly Peer[];
   },

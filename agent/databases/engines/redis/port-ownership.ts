@@ -34,7 +34,7 @@ export const UNMANAGED_OWNERSHIP: Ownership = { checkSocket: async () => true, c
 
 /** Tolerance when comparing Redis's uptime, reported in whole seconds, with the age of its command. */
 const SLACK_S = 2;
-/** A command that has run this long started successfully; a port conflict ends it immediately. */
+/** A Redis start command that has run this long has succeeded; a port conflict ends it immediately. */
 const SETTLED_S = 3;
 /** Clock ticks per second; see proc(5). */
 const TICKS_PER_SECOND = 100;
@@ -42,10 +42,10 @@ const PROBE_TIMEOUT_MS = 500;
 
 interface OwnershipOptions {
   readonly workDir: string;
-  /** The address that the agent connects to. */
+  /** The address at which the agent connects to Redis. */
   readonly host: string;
   readonly port: number;
-  /** The address that clients and peers connect to. */
+  /** The address at which clients and peers connect to Redis. */
   readonly address: string;
   /** Whether the agent starts Redis directly, and not through a custom command. */
   readonly isDirect: boolean;
@@ -57,7 +57,7 @@ interface OwnershipOptions {
  */
 export class ManagedOwnership implements Ownership {
   readonly #options: OwnershipOptions;
-  /** The last foreign listener on the port, cached to avoid probing it again. */
+  /** The last foreign listener found on Redis's port, cached to avoid probing it again. */
   #lastConflict: { readonly inode: string; readonly error: EngineUnreachable } | null = null;
 
   constructor(options: OwnershipOptions) {
@@ -125,7 +125,7 @@ async function startedIn(workDir: string): Promise<ProcessIdentity | null> {
   return identity !== null && isAlive(identity) ? identity : null;
 }
 
-/** Whether a process in the tree of `started` owns the socket; null if that cannot be determined. */
+/** Whether the process tree that the agent started owns the socket; null if that cannot be determined. */
 async function processTreeOwns(started: ProcessIdentity, listener: Listener): Promise<boolean | null> {
   const user = ownUserOf(started);
   if (user !== null) return user === listener.uid;

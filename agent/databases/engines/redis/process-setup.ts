@@ -54,7 +54,7 @@ async function hostRedis(
   const base = { workDir, locate };
   const statePath = join(directory, "redis.json");
   const localState = driver.redisStateFile(statePath);
-  // Create the config now, because it may be read before the start. The start reports any failure.
+  // Create redis.conf now, because it may be read before Redis starts. The start reports any failure.
   if (isOwn) await driver.prepareStart(file, workDir, localState).catch(() => {});
   const options = ["--port", String(port), "--bind", ...bind, "--dir", workDir];
   const program = command ?? ([(await redisPrograms()).server, file, ...options] as const);

@@ -34,8 +34,8 @@ export async function fenceWrites({ redis, localState }: RedisContext): Promise<
   if (needed === FENCE_REPLICA_COUNT) return;
   const info = await redis.info();
   const fencedAt = { position: positionOf(info), runId: info.get("run_id") ?? "" };
-  // Not awaited, because clients are waiting for the next primary. If this update is lost, the only cost is an
-  // unnecessary retained copy of the data.
+  // Saving the fenced position is not awaited, because clients are waiting for the next primary. If it is lost, the
+  // only cost is an unnecessary retained copy of the data.
   void localState.change({ sealedAt: fencedAt }).catch(ignore);
 }
 

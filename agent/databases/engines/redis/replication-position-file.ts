@@ -6,20 +6,20 @@ import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 
-/** Stored in the data directory, so that the position file moves with the data. */
+/** The file that records Redis's replication position. It is in the data directory, so it moves with the data. */
 export const POSITION_FILE = "muster-position";
 
 /** A lower bound on the replication position of the data on disk. */
 export type PositionRecord = Type.Static<typeof PositionRecord>;
 const PositionRecord = Type.Object({
-  /** Sequence number; the record with the higher one is newer. */
+  /** Sequence number of a replication position record; the higher one is newer. */
   number: Type.Integer({ minimum: 0 }),
   /** The `run_id` of the Redis process that this record describes. */
   run: Type.String(),
   position: Type.String(),
-  /** The in-memory position while none is known to be durable. With `bytes`, gives an estimate after a restart. */
+  /** Redis's in-memory position while none is known durable. With the AOF size, gives an estimate on restart. */
   seen: Type.Optional(Type.String()),
-  /** When Redis was at this position, in Unix milliseconds. */
+  /** When Redis was at the recorded replication position, in Unix milliseconds. */
   at: Type.Number(),
   /** The append-only file's size at exactly this position, or at startup if `start` is set. Null if unknown. */
   bytes: Type.Union([Type.Number(), Type.Null()]),
@@ -34,7 +34,7 @@ const PositionRecord = Type.Object({
 });
 const recordChecker = lazyValidator(PositionRecord);
 
-/** One sector, which a disk writes atomically. */
+/** Size of a slot in the replication position file: one sector, which a disk writes atomically. */
 const SLOT_BYTES = 512;
 
 /** Returns the newest intact position record, or null. Rejects if the file is unreadable. */
@@ -52,7 +52,7 @@ export async function readPosition(directory: WorkloadPath): Promise<PositionRec
   }
 }
 
-/** Overwrites the older of the file's two slots, which is cheaper than a new file, and syncs it to disk. */
+/** Saves a replication position over the older of two slots, which is cheaper than a new file, and syncs it. */
 export async function writePosition(directory: WorkloadPath, record: PositionRecord): Promise<void> {
   const text = JSON.stringify(record);
   const slot = `${checksumOf(text)} ${text}`.padEnd(SLOT_BYTES - 1);

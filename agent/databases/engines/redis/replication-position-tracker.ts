@@ -44,9 +44,9 @@ interface Sample {
 export class PositionTracker {
   readonly #clock: Clock;
   readonly #locate: Locate;
-  /** Cached, so that a report does not wait for Node's thread pool. */
+  /** Redis's resolved data directory, cached so that a status report does not wait for Node's thread pool. */
   #directory: { readonly dir: string; readonly path: WorkloadPath } | null = null;
-  /** Undefined until the position file has been read. */
+  /** The last recorded replication position. Undefined until the position file has been read. */
   #record: PositionRecord | null | undefined;
   #samples: readonly Sample[] = [];
   /** The `run_id` of the Redis whose append-only file was complete at the last poll. */
@@ -81,7 +81,7 @@ export class PositionTracker {
       await this.#write(directory, { ...record, bytes: null, start: null });
   }
 
-  /** Clears the cached state when the data files are replaced. */
+  /** Clears the cached replication positions when Redis's data files are replaced. */
   reset(): void {
     this.#record = undefined;
     this.#samples = [];
@@ -177,7 +177,7 @@ async function startupRecord(
       return { ...empty, position: `${history}:0`, at: record.at, bytes, start };
     }
     const addedBytes = record.bytes === null ? -1 : bytes - record.bytes;
-    // If the record is from an earlier restart, build on the upper bound computed then.
+    // If the position record is from an earlier Redis restart, build on the upper bound computed then.
     const before = record.start === null ? advance(record.position, UNWRITTEN_BYTES) : record.start.atMost;
     const atMost = addedBytes < 0 || before === undefined ? {} : { atMost: advance(before, addedBytes) };
     const isAll = addedBytes === 0 && record.start?.isAll !== false;
@@ -186,7 +186,7 @@ async function startupRecord(
   const dump = await dumpFile()
     .then(positionInDump)
     .catch(() => null);
-  // If the offset has advanced since, the running process wrote the dump instead of loading it.
+  // If the replication offset is past the RDB dump's, the running Redis wrote the dump instead of loading it.
   const offsets = ["0", dump?.position.split(":")[1]];
   if (dump === null || !offsets.includes(info.get("master_repl_offset"))) return empty;
   return { ...empty, ...dump, start: { own, isAll: true } };

@@ -6,7 +6,7 @@ import type { RedisCommands } from "./typed-command-wrappers.ts";
 import { positionInDump } from "./rdb-header.ts";
 import { positionOf, versionOf, type Info } from "./parse-info.ts";
 
-/** Tracks whether this agent has started a background save. */
+/** Tracks whether this agent has started a Redis background save. */
 export interface DumpState {
   started: boolean;
 }

@@ -48,7 +48,7 @@ export async function prepareStart(
   await recoverAgentPassword(file, text, localState);
   const options = new Map(parseConfig(text));
   const usesAof = options.get("appendonly")?.toLowerCase() === "yes";
-  // If the repair fails, Redis reports why it cannot start.
+  // If repairing the append-only file fails, Redis reports why it cannot start.
   if (usesAof) await repairAppendOnlyFile(workDir, aofLocation(options)).catch(() => {});
   return usesAof && !(await hasAppendOnlyFile(options, workDir)) ? ["--appendonly", "no"] : [];
 }
@@ -86,7 +86,7 @@ export async function prepareCustomStart(
   const { configured: isWritten } = await localState.read();
   if (path === null || !isWritten) return [];
   await inlineIncludes(path, base, { isWritten, isAlone: false }).catch((error: unknown) => {
-    // The first argument may not be a config file, for example with `env`.
+    // A custom Redis command's first argument may not be a config file, for example with `env`.
     if (errorCode(error) !== "ENOENT") throw error;
   });
   return [];
@@ -108,7 +108,7 @@ function aofLocation(options: ReadonlyMap<string, string>): {
 async function hasAppendOnlyFile(options: ReadonlyMap<string, string>, workDir: string): Promise<boolean> {
   const { name, directory } = aofLocation(options);
   const root = new WorkloadPath(workDir);
-  // Redis follows an operator's link to another disk. Starting it without that file would lose the data.
+  // An operator may symlink the append-only directory to another disk. Starting Redis without it loses the data.
   if ((await root.below(directory).stat())?.isSymbolicLink() === true) return true;
   const found = await Promise.all(
     [join(directory, `${name}.manifest`), name].map((path) => root.below(path).stat()),

@@ -60,7 +60,7 @@ export class RedisCommands {
       await this.#change(["CONFIG", "SET", name, value]);
     } catch (error) {
       if (!(error instanceof ErrorReply)) throw error;
-      // Use only the error text after the dash: the rest may quote the value, which may be a secret.
+      // Use only Redis's error text after the dash: the rest may quote the option's value, which may be a secret.
       throw new CfgRefused(name, / - (.*)$/.exec(error.message)?.[1] ?? "Redis refuses the value");
     }
   }
@@ -78,7 +78,7 @@ export class RedisCommands {
     await Promise.all([this.setUser(user), this.disconnect(user.name)]);
   }
 
-  /** Closes a user's connections, except the current one. */
+  /** Closes a Redis user's connections, except the current one. */
   async disconnect(name: string): Promise<void> {
     await this.#send(["CLIENT", "KILL", "TYPE", "normal", "USER", name]);
   }

@@ -8,7 +8,7 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import { ENGINE_RESPONSE_BYTES_MAX } from "#shared/lib/limits.ts";
 
 const GREETING_LINES = 2;
-/** Terminator of each console response, which is a YAML document. */
+/** Terminator of each Tarantool admin console response, which is a YAML document. */
 const DOCUMENT_END = "\n...\n";
 /** Matches a base64 string in YAML, which is unescaped and may be quoted. */
 const RESPONSE = /^- '?([\w+/=]+)'?$/m;
@@ -17,7 +17,7 @@ const RESPONSE = /^- '?([\w+/=]+)'?$/m;
 export class AdminConsole {
   readonly #path: string;
   readonly #locate: Locate | undefined;
-  /** The resolved socket path, cached so that a lease renewal needs no file operation. */
+  /** The resolved path of Tarantool's admin socket, cached so that a lease renewal needs no file operation. */
   #socket: WorkloadPath;
 
   /** @param locate Validates a symlinked path. If absent, no link is followed, as it could lead to another database. */

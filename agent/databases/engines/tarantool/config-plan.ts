@@ -13,19 +13,19 @@ type DesiredSet = NonNullable<DesiredEngineState["replicaSet"]>;
 /** The properties of a Tarantool database that do not depend on its desired configuration. */
 export interface TarantoolInstance {
   readonly uuid: string;
-  /** The listen address, unless an option overrides it. */
+  /** Tarantool's listen address, unless an option overrides it. */
   readonly listen: string;
   readonly hostMemoryBytes: number;
   readonly version: string;
 }
 
-/** The argument of `start` in instance.lua. */
+/** A Tarantool process's first configuration: the argument of `start` in instance.lua. */
 export interface StartRequest {
   readonly uuid: string;
-  /** The listen address. `start` only tests it; the following `change` applies it. */
+  /** Tarantool's listen address. The `start` call only tests it; the following `change` call applies it. */
   readonly listen: string;
   readonly cfg: Readonly<Record<string, unknown>>;
-  /** Names of the options that the operator has set. */
+  /** Names of the Tarantool options that the operator has set. */
   readonly options: readonly string[];
   readonly set: {
     readonly uuid: string;
@@ -39,7 +39,7 @@ export interface StartRequest {
   readonly founds: boolean;
 }
 
-/** The argument of `change` in instance.lua, with fields in execution order. */
+/** A reconfiguration of Tarantool: the argument of `change` in instance.lua, with fields in execution order. */
 export interface ChangeRequest {
   readonly seals: boolean;
   readonly options: readonly Option[];
@@ -51,7 +51,7 @@ export interface ChangeRequest {
   readonly logins: readonly ManagedLogin[] | null;
   /** New replication sources, or null to leave them unchanged. */
   readonly sources: readonly string[] | null;
-  /** Whether the source is the primary, which must have all of this database's writes. */
+  /** Whether the replication source is the primary, which must have all of this database's writes. */
   readonly follows: boolean;
   /** The primary's advertised address. Undefined outside a replica set. */
   readonly master: string | undefined;

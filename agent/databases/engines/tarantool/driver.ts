@@ -67,7 +67,7 @@ interface Options extends Omit<TarantoolInstance, "version"> {
 export class TarantoolEngine implements Engine {
   readonly #options: Options;
   readonly #console: AdminConsole;
-  /** The Lua program sent with every call. The agent plans each change, and this program executes it. */
+  /** The Lua program sent to Tarantool with every call. The agent plans each change; this program executes it. */
   #program: Promise<string> | null = null;
   #queue: Promise<unknown> = Promise.resolve();
   /** Whether the application calls `box.cfg` before muster does, in which case its data cannot be replaced. */
@@ -134,7 +134,7 @@ export class TarantoolEngine implements Engine {
     await this.#execute("complete_upgrade", {}, ENGINE_CHANGE_MS_MAX);
   }
 
-  /** Bypasses the call queue, so that a slow change cannot let the lease expire. */
+  /** Renews the write lease, bypassing the call queue so that a slow change cannot let the lease expire. */
   async renewLease(lease: Lease): Promise<boolean> {
     // If writing the lease file fails, the console call below still renews the lease.
     void writeLeaseFile(dirname(this.#options.adminSocket), lease).catch(() => {});
@@ -158,10 +158,10 @@ export class TarantoolEngine implements Engine {
     await this.#execute("release_dump", {});
   }
 
-  /** Does nothing: this driver keeps no state about the data outside the database. */
+  /** Nothing to reset: the Tarantool driver keeps no state about the data outside the database. */
   async resetDataState(): Promise<void> {}
 
-  /** Waits for pending calls. The database keeps running. */
+  /** Waits for the driver's pending calls to Tarantool. The database keeps running. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#queue;
   }

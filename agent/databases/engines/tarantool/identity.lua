@@ -8,7 +8,7 @@ local function respond(result)
     os.exit(0)
 end
 
--- Whether the snapshot already has both uuids. Reads only its first records, to avoid loading it.
+-- Whether a snapshot has the desired instance and set uuids. Reads only its first records, to avoid a load.
 local function fits(snapshot)
     local knows_instance, sets = false, {}
     for _, row in require('xlog').pairs(snapshot) do

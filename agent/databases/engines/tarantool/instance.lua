@@ -30,17 +30,17 @@ local function fence_writes()
     kept.lease = nil
     box.cfg({read_only = true})
     watch_lease()
-    -- Nothing to drain if the database has accepted no writes since it started.
+    -- The synchronous queue needs no draining if the database has accepted no writes since it started.
     if kept.quorum ~= nil then return end
     settle_queue(QUEUE_S)
-    -- Retry, because the barrier write fails while other writes are being rolled back.
+    -- Retry, because the barrier write that waits for the WAL fails while other writes are being rolled back.
     for _ = 1, 10 do
         if pass_barrier() then break end
         fiber.sleep(QUEUE_CHECK_S)
     end
 end
 
--- Reads a lease renewal that this process was too busy to receive from its file. See lease-file.ts.
+-- Reads the lease file for a renewal that Tarantool was too busy to receive directly. See lease-file.ts.
 local function look_for_later_lease()
     local file = io.open('muster.lease')
     if file == nil then return end
@@ -79,7 +79,7 @@ end
 
 -- Applying `box.cfg` options
 
--- Sets options one at a time, and rolls back the earlier ones if one is rejected.
+-- Sets `box.cfg` options one at a time, and rolls back the earlier ones if one is rejected.
 local function set_options(options)
     local done = {}
     for _, option in ipairs(options) do
@@ -109,7 +109,7 @@ end
 
 -- Joining a replica set
 
--- Registers this instance on the source first. Joining a read-only source unregistered would end this process.
+-- Registers this Tarantool on its replication source: joining a read-only one unregistered ends the process.
 local function register_at(connection, uuid)
     local members = connection.space._cluster
     if members.index.uuid:get(uuid) ~= nil then return end
@@ -150,7 +150,7 @@ local function found(set)
     end
 end
 
--- Calls from the agent
+-- The Tarantool operations that the agent calls over the admin console
 
 local calls = {}
 
@@ -328,7 +328,7 @@ function calls.promote(promotion)
         lease.is_pending = true
         keep_lease()
     end
-    -- Stop replicating: anything further that other nodes have is not part of this set's history.
+    -- A new primary stops replicating: any further writes on other nodes are not part of this set's history.
     follow_all({})
     if kept.quorum == nil then pass_barrier() end
     local ok, err = pcall(open_writes, function()

@@ -17,7 +17,7 @@ end
 local FLAGS = {get = 0x80086601, set = 0x40086602, sync = 8}
 pcall(ffi.cdef, 'int ioctl(int fd, unsigned long request, ...);')
 
--- Sets or clears a file's sync attribute. Returns false if that is not possible.
+-- Sets or clears a file's synchronous-write attribute (`chattr +S`). Returns false if that is not possible.
 local function write_through(path, should_sync)
     local file = fio.open(path, {'O_RDONLY'})
     if file == nil then return false end
@@ -41,7 +41,7 @@ local function newest_journals()
 end
 
 local function settle_journal()
-    -- The sync attribute may still be set from an earlier process.
+    -- The WAL files' sync attribute (`chattr +S`) may still be set from an earlier Tarantool process.
     if kept.is_safe == nil or kept.writes_through == false and not kept.is_safe then return end
     local should_sync = kept.is_safe and is_left_to_kernel()
     local is_so = write_through(box.cfg.wal_dir, should_sync)

@@ -26,14 +26,14 @@ local function own_start()
     return (not box.cfg.read_only or sources ~= nil and #sources > 0) and 'open' or 'sealed'
 end
 
--- State that persists across calls for the lifetime of the process.
+-- State that persists across the agent's calls for the lifetime of the Tarantool process.
 local kept = rawget(_G, '_muster')
 if kept == nil then
     kept = {
         own_start = own_start(),
         -- Mutex for configuration changes.
         turn = fiber.channel(1),
-        -- Names of the options that the operator has set.
+        -- Names of the Tarantool options that the operator has set.
         options = {},
         -- Counts fence and promote calls, so that a waiting promotion cannot undo a newer fence.
         orders = 0,
@@ -64,7 +64,7 @@ local function position()
     return result
 end
 
--- Whether position `own` (default: the current one) has reached `after`.
+-- Whether the vector clock `own` (default: this database's) has reached the vector clock `after`.
 local function reaches(after, own)
     own = own or position()
     for id, lsn in pairs(after) do

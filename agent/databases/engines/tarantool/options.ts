@@ -1,7 +1,7 @@
 import { CfgRefused } from "#agent/databases/engines/engine-interface.ts";
 import { isPriority } from "#shared/databases/ha/replica-set-members.ts";
 
-/** An option with its value; null stands for the engine's default. */
+/** A Tarantool option with its value; null stands for Tarantool's default. */
 export interface Option {
   readonly name: string;
   readonly value: unknown;
@@ -87,7 +87,7 @@ function safeRanges(hostMemoryBytes: number): Readonly<Record<string, Range>> {
   };
 }
 
-/** These options can only grow at runtime. They are applied last, because they cannot be rolled back. */
+/** Tarantool options that can only grow at runtime. They are applied last, as they cannot be rolled back. */
 const GROW_ONLY_OPTIONS: ReadonlySet<string> = new Set(["memtx_memory", "vinyl_memory"]);
 
 /**

@@ -55,7 +55,7 @@ async function hostTarantool(
   { uuid, directory, locate, watcher }: HostingOptions,
 ): Promise<HostedEngine> {
   const { workDir, listen, command, managed } = setting;
-  // If the repair fails, Tarantool reports why it cannot start.
+  // If repairing the WAL fails, Tarantool reports why it cannot start.
   const prepare = async (): Promise<readonly string[]> => {
     await repairWal(workDir).catch(() => {});
     await syncData(await tarantoolFiles(workDir)).catch(() => {});

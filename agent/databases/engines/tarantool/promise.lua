@@ -25,7 +25,7 @@ end
 
 local function change_spaces(is_sync, chosen)
     local spaces = box.space._space:pairs():filter(may_be_sync):filter(chosen):totable()
-    -- Change `_space` last, or every other update would wait for replicas.
+    -- Make the system space `_space` synchronous last, or changing each other space would wait for replicas.
     table.sort(spaces, function(one, other)
         if (one[3] == '_space') ~= (other[3] == '_space') then return other[3] == '_space' end
         return one[1] < other[1]
@@ -51,7 +51,7 @@ local function refuse_while_short()
     kept.watches_quorum = true
     local short_since, barred = nil, {}
     local function refuse(_, new)
-        -- Replicated writes must pass, because another node may be the primary by now.
+        -- Never reject writes that arrive by replication, because another node may be the primary by now.
         if short_since == nil or not kept.is_safe or box.info.ro then return new end
         error('too few nodes of the replica set are there to have each write', 0)
     end

@@ -12,10 +12,10 @@ local NO_S = 0.001
 
 local BARRIER = '_muster_barrier'
 
--- Creates the barrier space in advance, because a primary that is stepping down must not change the schema.
+-- Creates the space used to await WAL writes in advance: a primary stepping down must not change the schema.
 local function make_barrier()
     if box.info.ro or box.space[BARRIER] ~= nil then return end
-    -- In Tarantool 3.0 this fails until the schema is upgraded.
+    -- In Tarantool 3.0, creating the barrier space fails until the schema is upgraded.
     pcall(function() box.schema.space.create(BARRIER, {is_local = true}):create_index('primary') end)
 end
 
@@ -43,7 +43,7 @@ local function settle_quorum()
     if kept.settle_quorum ~= nil then pcall(kept.settle_quorum) end
 end
 
--- Runs a function with temporary options. Calls are serialized, so that none restores another's values.
+-- Runs a function with temporary `box.cfg` options. Calls are serialized, so none restores another's values.
 local function with_options(options, run)
     kept.options_turn = kept.options_turn or fiber.channel(1)
     kept.options_turn:put(true)
@@ -73,7 +73,7 @@ local function settle_queue(patience_s)
         local ends = fiber.clock() + patience_s
         while fiber.clock() < ends and not is_empty() do fiber.sleep(QUEUE_CHECK_S) end
         box.cfg({replication_synchro_timeout = NO_S})
-        -- Before 2.8.1 the queue length is unavailable. Each yield lets waiting writes notice the timeout.
+        -- Tarantool before 2.8.1 has no synchronous queue length. Each yield lets waiting writes notice the timeout.
         for _ = 1, 10 do
             if is_empty() then break end
             fiber.sleep(QUEUE_CHECK_S)
@@ -90,7 +90,7 @@ end
 -- An unreachable quorum: more replicas than a set can have.
 local NEVER = 31
 
--- Sets an unreachable quorum before the data is loaded, on versions with `HAS_STUCK_QUEUES`.
+-- Sets an unreachable write quorum before loading data, as Tarantool before 2.6.2 crashes on leftover writes.
 local function guard_queue(cfg)
     if not HAS_STUCK_QUEUES then return end
     kept.quorum = cfg.replication_synchro_quorum or 1
@@ -139,7 +139,7 @@ local function keep_queue_moving()
     kept.moves_queue = true
     pcall(ffi.cdef, 'extern int replication_synchro_quorum;')
     local asked = 0
-    -- This node's own log position at the last few checks.
+    -- This database's own WAL position at the last few checks of replica progress.
     local went = {0}
     -- When each replica subscribed. A new one counts before it reports a position: its first acknowledgement may cover waiting writes.
     local subscribed = {}
@@ -159,7 +159,7 @@ local function keep_queue_moving()
         end
         return followers
     end
-    -- No trigger reports that a replica is back, and until it is counted, writes are confirmed twice.
+    -- Poll for missing replicas: no trigger reports a return, and until it is counted, writes are confirmed twice.
     local function needs_polling()
         return is_anyone_missing and not box.info.ro and box.cfg.replication_synchro_quorum > 1
     end
@@ -199,7 +199,7 @@ local function claim_queue()
     with_options({replication_synchro_quorum = 1, replication_synchro_timeout = NO_S}, take)
 end
 
--- Enables writes. Claiming the queue may be slow, so `still_counts` then checks that the request is current.
+-- Enables writes. Claiming the synchronous queue may be slow, so it then checks that the request is current.
 local function open_writes(still_counts)
     release_queue()
     claim_queue()

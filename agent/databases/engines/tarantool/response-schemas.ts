@@ -2,7 +2,7 @@ import { Type, type Static } from "typebox";
 
 import { lazyValidator } from "#shared/lib/lazy-validator.ts";
 
-// Schemas of the responses from instance.lua.
+// Schemas of the responses from instance.lua, the code that the agent runs inside Tarantool.
 
 /** Tarantool's vector clock (`box.info.vclock`): the position for each member that has ever written. */
 export const Vclock = Type.Record(Type.String({ pattern: "^\\d+$" }), Type.Integer({ minimum: 0 }), {
@@ -13,11 +13,11 @@ const LinkStatus = { status: Type.String(), message: Type.Optional(Type.String()
 
 const Member = Type.Object({
   uuid: Type.String(),
-  /** Replication from that member to this database. */
+  /** Status of replication from another set member to this database. */
   upstream: Type.Optional(
     Type.Object({ ...LinkStatus, peer: Type.Optional(Type.String()), lag: Type.Optional(Type.Number()) }),
   ),
-  /** Replication from this database to that member. */
+  /** Status of replication from this database to another set member. */
   downstream: Type.Optional(Type.Object(LinkStatus)),
 });
 
@@ -41,7 +41,7 @@ const RunningState = Type.Object({
   uuid: Type.String(),
   set_uuid: Type.String(),
   read_only: Type.Boolean(),
-  /** Whether an application has created any space. */
+  /** Whether an application has created any space (table) in this Tarantool. */
   has_data: Type.Boolean(),
   position: Vclock,
   /** The data's epoch, which increases with each primary whose writes it contains. */
@@ -73,7 +73,7 @@ const RunningState = Type.Object({
   master: Type.Optional(Type.String()),
   /** Describes the writes that this replica has and its primary lacks. Replication is stopped while set. */
   diverged: Type.Optional(Type.String()),
-  /** Names of the options that the operator has set. */
+  /** Names of the Tarantool options that the operator has set. */
   options: Type.Array(Type.String()),
   logins: Type.Array(ManagedLogin),
 });
@@ -93,9 +93,9 @@ const Refusal = Type.Object({ option: Type.Optional(Type.String()), reason: Type
 
 const Outcome = Type.Object({
   refused: Type.Optional(Refusal),
-  /** Why the call cannot be executed now. */
+  /** Why Tarantool cannot execute the agent's call now. */
   unavailable: Type.Optional(Type.String()),
-  /** Why the promotion failed. */
+  /** Why the database's promotion to primary failed. */
   behind: Type.Optional(Type.String()),
   position: Type.Optional(Vclock),
   prolonged: Type.Optional(Type.Boolean()),

@@ -19,7 +19,7 @@ const resultChecker = lazyValidator(ScriptResult);
 interface Identity {
   readonly uuid: string;
   readonly replicaset: string;
-  /** Memory limit in case the data has to be loaded. */
+  /** Tarantool's memory limit, in case it has to load the data to rewrite the uuids. */
   readonly memoryBytes: number;
 }
 

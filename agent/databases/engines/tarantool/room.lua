@@ -1,6 +1,6 @@
 -- Detects whether memory or the WAL disk is too full for writes.
 
--- Probe payloads: one that nearly every tuple reaches, and one larger than most. Neither is committed.
+-- Payloads that test for free space: one that nearly any tuple reaches, one larger than most. Never committed.
 local SMALL = ('x'):rep(100)
 local LARGE = ('x'):rep(60 * 1024)
 

@@ -64,7 +64,7 @@ const GAP = "Missing .xlog file";
 
 /** Returns why this replica cannot apply its primary's changes and needs a resync; null if no conflict is known. */
 export function conflictOf({ replication }: RunningState): string | null {
-  // Check for a WAL gap in any link status, because some versions retry forever.
+  // Check for a WAL gap whatever the replication status, because some Tarantool versions retry forever.
   const gap = replication.find(({ upstream }) => upstream?.message?.startsWith(GAP))?.upstream?.message;
   if (gap !== undefined) return `its master no longer has the changes that it lacks: ${gap}`;
   const messages = replication.flatMap(({ upstream }) =>

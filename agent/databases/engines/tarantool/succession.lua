@@ -4,9 +4,9 @@
 
 local SUCCESSION = 'muster_succession'
 local TURNS_MAX = 32
--- A log position that is never reached.
+-- A WAL position that no database ever reaches.
 local ANY = 2 ^ 53
--- How long an epoch's record may arrive after writes that were in flight when the epoch started.
+-- How long a new primary's epoch record may arrive after writes that were in flight when the epoch started.
 local TURN_LATE_S = 0.1
 
 local function turns_in(schema, options)
@@ -14,7 +14,7 @@ local function turns_in(schema, options)
     return record ~= nil and record[2] or {}
 end
 
--- Returns the number of the latest epoch.
+-- Returns the number of the latest epoch in a replica set's history of primaries.
 local function turn_number(turns)
     local last = turns[#turns]
     return last ~= nil and last[3] or 0
@@ -33,7 +33,7 @@ local function begin_turn(is_late)
     kept.turn_is_due = not pcall(box.space._schema.replace, box.space._schema, {SUCCESSION, turns})
 end
 
--- Describes the local writes beyond an epoch's start position, or returns nil. Ignores member `but`.
+-- Describes local writes past the start of a primary's epoch, or returns nil. `but` is a member id to ignore.
 local function surplus_over(turn, but)
     local surplus = 0
     for id, lsn in pairs(position()) do
@@ -43,7 +43,7 @@ local function surplus_over(turn, but)
         or nil
 end
 
--- Returns the first epoch in `turns` that this database lacks, and whether its own last epoch is among them.
+-- Returns the first of a primary's epochs that this database lacks, and whether they include its own last one.
 local function compare_turns(turns)
     local index, last = {}, 0
     for at, turn in ipairs(turns) do index[turn[1]] = at end
@@ -131,7 +131,7 @@ local function watch_master()
         kept.guards_turns = true
         box.space._schema:on_replace(refuse_foreign_turn)
     end
-    -- The database bootstrapped from this source, so `follow` was never called.
+    -- The database bootstrapped from its replication source, so `follow` never recorded it as the primary.
     local from = box.cfg.replication or {}
     if kept.follows == nil and #from == 1 and kept.master_uuid ~= nil and kept.master_uuid ~= box.info.uuid then
         kept.follows = {uri = from[1], is_settled = true}
@@ -160,7 +160,7 @@ local function follow(master_uri)
     end)
 end
 
--- Replicates from all of `uris`. An empty list stops replication.
+-- Replicates from all of the given Tarantool URIs. An empty list stops replication.
 local function follow_all(uris)
     kept.follows = nil
     if #uris == 0 or not pcall(replicate_from, uris) then box.cfg({replication = uris}) end

@@ -5,11 +5,11 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 /** A Tarantool WAL file (src/box/xlog.c) has a text header, then blocks, each with a header of this size. */
 const BLOCK_HEADER_BYTES = 19;
 const MAGICS: ReadonlySet<number> = new Set([0xd5ba0bab, 0xd5ba0bba]);
-/** Marker after the last block of a cleanly closed file. */
+/** Marker after the last block of a cleanly closed Tarantool WAL file. */
 const EOF_MARKER = 0xd510aded;
 const HEADER_END = "\n\n";
 const HEADER_BYTES_MAX = 4096;
-/** Read buffer size. A larger block is read whole. */
+/** Buffer size for reading a WAL file. A larger block is read whole. */
 const READ_BYTES = 4 * 1024 * 1024;
 /** Generous upper bound on the data written since the WAL was last synced. */
 const TORN_BYTES_MAX = 64 * 1024 * 1024;
@@ -70,7 +70,7 @@ async function isClosed(path: WorkloadPath): Promise<boolean> {
   return size >= 4 && (await read(file, size - 4, 4)).readUInt32BE() === EOF_MARKER;
 }
 
-/** Returns the offsets where the blocks start and the last intact one ends; both 0 without a header. */
+/** Returns the offsets where a WAL file's blocks start and the last intact one ends; both 0 without a header. */
 async function intactRange(
   file: FileHandle,
   size: number,
@@ -101,7 +101,7 @@ async function lastBlockEnd(
   return at;
 }
 
-/** Returns the length of the block at `at`, or how many bytes are needed to check it. */
+/** Returns the length of the WAL block at offset `at`, or how many bytes are needed to check it. */
 function readBlock(chunk: Buffer, at: number): number | "torn" | { readonly needs: number } {
   if (chunk.length - at < BLOCK_HEADER_BYTES) return { needs: BLOCK_HEADER_BYTES };
   if (!MAGICS.has(chunk.readUInt32BE(at))) return "torn";
@@ -140,7 +140,7 @@ async function read(file: FileHandle, from: number, bytes: number): Promise<Buff
   return buffer.subarray(0, bytesRead);
 }
 
-/** Castagnoli's polynomial, reflected. */
+/** The CRC32C (Castagnoli) polynomial, reflected. */
 const POLYNOMIAL = 0x82f63b78;
 const CRC = Uint32Array.from({ length: 256 }, (_, byte) => {
   let value = byte;

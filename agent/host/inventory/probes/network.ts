@@ -7,7 +7,7 @@ import { HOST_ADDRESSES_MAX } from "#shared/lib/limits.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import type { HostAddress } from "#shared/model/host-facts.ts";
 
-/** Interface details are cached because reading the speed queries each driver. */
+/** Network interface details are cached because reading the link speed queries each driver. */
 const LINK_CACHE_TTL_MS = 60_000;
 
 /** Details of one interface from /sys/class/net. */
@@ -100,7 +100,7 @@ async function readLinks(machine: Machine, names: readonly string[]): Promise<Re
     const speed = Number((await machine.text(`${directory}/speed`)) ?? Number.NaN);
     links.set(name, {
       mac: realMac((await machine.text(`${directory}/address`)) ?? ""),
-      speedMbps: speed > 0 ? speed : null, // The driver reports −1 for an unknown speed.
+      speedMbps: speed > 0 ? speed : null, // A network driver reports −1 for an unknown link speed.
       bridge: await machine.exists(`${directory}/bridge`),
     });
   }

@@ -50,7 +50,7 @@ export class StorageProbe {
     return this.#stale;
   }
 
-  /** The latest measurements; fields are null for a directory that was never measured. */
+  /** The latest disk space measurements; fields are null for a storage directory that was never measured. */
   get value(): StoragePath[] {
     return this.#directories().map(({ kind, path }) => {
       const measured = this.#byMount.get(this.#keyOf(path))?.value.get(path);
@@ -67,7 +67,7 @@ export class StorageProbe {
     for (const [key, probe] of this.#byMount) {
       if (!mountPoints.has(key) && !probe.running) this.#byMount.delete(key);
     }
-    // Probe sequentially so that a stall ties up few threads; the probes share the deadline.
+    // Probe the mounts sequentially so that a stall ties up few threads; the probes share the deadline.
     let stale = false;
     for (const key of mountPoints) {
       const probe = this.#probe(key);
@@ -132,7 +132,7 @@ async function nearestExistingRealPath(machine: Machine, path: string): Promise<
     try {
       return await machine.realPath(at);
     } catch {
-      // Missing or inaccessible: try the parent directory.
+      // The storage path is missing or inaccessible: try its parent directory.
     }
   }
   return "/";

@@ -3,7 +3,7 @@ import type { LiveFacts } from "#shared/model/host-facts.ts";
 
 /** Calls to `timedatectl` back off because each one starts a service that writes five journal lines. */
 const INITIAL_BACKOFF_MS = 60_000;
-/** Also the `timedatectl` interval once synchronized, since the kernel retains that state for hours. */
+/** Longest interval between `timedatectl` calls. Also used once in sync: the kernel keeps that state for hours. */
 const BACKOFF_MS_MAX = 3_600_000;
 const QUERY_TIMEOUT_MS = 3000;
 
@@ -57,7 +57,7 @@ export class TimeSync {
 
   async #queryTimedatectl(source: string | null): Promise<boolean | null> {
     const atMs = this.#monotonicMs();
-    const before = this.#cached?.source === source ? this.#cached : null; // A change of time daemon invalidates the cache.
+    const before = this.#cached?.source === source ? this.#cached : null; // A change of time daemon invalidates the cached `timedatectl` result.
     if (before !== null && atMs < before.untilMs) return before.synchronized;
     const output = await this.#machine.run(
       "timedatectl",

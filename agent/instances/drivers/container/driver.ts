@@ -19,7 +19,7 @@ import type { Container, ContainerNic } from "#agent/ports/privileged.ts";
 import { fixedAddressOf, nameServersOf } from "#shared/instances/nics.ts";
 import { prepareFileSystem, unpackImage, waitForLoopRelease } from "./ext4-disks.ts";
 
-/** The limit of sethostname(2). */
+/** Maximum length of a container's hostname, per sethostname(2). */
 const HOSTNAME_CHARS_MAX = 64;
 
 /** State of a running container that must survive an agent restart. */
@@ -127,7 +127,7 @@ export class ContainerDriver implements Driver {
     return this.#deps.runner.setLimits(uuid, limits);
   }
 
-  /** Returns network usage only. The runner reports memory and CPU usage, as for all its programs. */
+  /** Returns containers' network usage only. The runner reports memory and CPU usage, as for all its programs. */
   async usage(): Promise<readonly InstanceUsage[]> {
     const usages = [];
     for (const [uuid, { cards }] of await this.#listStates())

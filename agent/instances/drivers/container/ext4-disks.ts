@@ -13,7 +13,7 @@ import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
 const UNPACK_FILE = fileURLToPath(new URL("./unpack.sh", import.meta.url));
 /** How much of a disk is read to decide whether it is blank. The Btrfs superblock starts at 64 KiB. */
 const HEAD_BYTES = 68 * 1024;
-/** Minimum unused space that triggers a resize. A file system may be unable to use a smaller remainder. */
+/** Minimum unused space on a disk that makes its file system grow. A smaller remainder may be unusable. */
 const UNUSED_BYTES_MIN = 8 * 1024 * 1024;
 const E2FSCK_ERRORS_CORRECTED = 1;
 /** Time limit for the kernel to flush a stopped container's writes. */

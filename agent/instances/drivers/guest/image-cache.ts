@@ -20,7 +20,7 @@ const STALLED_MS_MAX = 60_000;
 const SPACE_CHECK_BYTES = 8 * MIB;
 const DOWNLOAD_RETRY_MS = 10_000;
 
-/** Names that the cache creates: a checksum, or an unfinished download or disk. */
+/** File names that the image cache creates: a checksum, or an unfinished download or disk. */
 const CACHED = /^(?:[\da-f]{64}|[\da-f]{128}|[\da-f-]{36,128}\.coming)$/;
 
 type SpaceUnder = (path: string) => Promise<DiskSpace>;
@@ -31,7 +31,7 @@ export class ImageCache implements Disposable {
   readonly #space: SpaceUnder;
   readonly #directory: string;
   readonly #shutdown = new AbortController();
-  /** Downloads in progress, keyed by checksum. */
+  /** Image downloads in progress, keyed by checksum. */
   readonly #downloads = new Map<string, Promise<string>>();
 
   constructor(
@@ -151,12 +151,12 @@ export class ImageCache implements Disposable {
   }
 }
 
-/** Strips the query string, which may contain a password. */
+/** Strips the query string from an image's URL, since it may contain a password. */
 export function redactImageSource(source: string): string {
   return source.replace(/\?.*/, "");
 }
 
-/** Hashes the chunks with the SHA variant implied by the length of `expected`. */
+/** Hashes an image with the SHA variant implied by the length of its expected checksum. */
 async function computeChecksum(expected: string, chunks: AsyncIterable<Uint8Array>): Promise<string> {
   const hash = createHash(`sha${expected.length * 4}`);
   for await (const chunk of chunks) hash.update(chunk);

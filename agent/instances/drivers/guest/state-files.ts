@@ -27,7 +27,7 @@ export class GuestStateFiles<S extends TSchema> {
     try {
       const text = await readFile(join(this.#directory, uuid, this.#file), "utf8");
       const found = Value.Parse(this.#schema, JSON.parse(text));
-      // A concurrent `put` may have cached a newer value during the read.
+      // A concurrent write may have cached a newer guest state while the file was being read.
       if (!this.#cache.has(uuid)) this.#cache.set(uuid, found);
       return this.#cache.get(uuid) ?? null;
     } catch {

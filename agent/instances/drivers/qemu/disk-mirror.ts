@@ -74,7 +74,7 @@ export function drain(monitor: QmpClient): Promise<void> {
   return monitor.execute("transaction", { actions: [] });
 }
 
-/** Controls the mirroring of a running guest's disks. Each step is safe to repeat after an agent crash. */
+/** Controls replication of a running VM's disks to a second host. Steps can be repeated after an agent crash. */
 export class DiskMirror implements AsyncDisposable {
   readonly #deps: Deps;
 
@@ -90,7 +90,7 @@ export class DiskMirror implements AsyncDisposable {
     return statusOf(this.#deps.monitor);
   }
 
-  /** Subscribes to events. `failed` fires when that epoch's replica fails a write, possibly a second late. */
+  /** Subscribes to QEMU events. `failed` fires when an epoch's disk replica fails a write, maybe a second late. */
   listen(on: { readonly failed: (epoch: number) => void; readonly poweredOff: () => void }): void {
     this.#deps.monitor.onEvent((event, data) => {
       const [, epoch] = REMOTE_NODE_NAME.exec(String(data["node-name"])) ?? [];
@@ -114,7 +114,7 @@ export class DiskMirror implements AsyncDisposable {
       const far = `far${disk.slot}-${to.epoch}-${to.port}`;
       const [both, near] = [`both${disk.slot}`, `near${disk.slot}`];
       const image = { driver: "nbd", server, export: disk.uuid, "tls-creds": KEY };
-      // The replica may be stale, so a failed local read must not fall back to it.
+      // The disk replica may be stale, so a failed local read must not fall back to it.
       const unreadable = { "inject-error": [{ event: "read_aio", iotype: "read", errno: EIO }] };
       const file = { driver: "blkdebug", image, ...unreadable };
       await monitor.execute("blockdev-add", raw(far, file));
@@ -129,12 +129,12 @@ export class DiskMirror implements AsyncDisposable {
     }
   }
 
-  /** Breaks the connection to the replica. Writes then fail instead of waiting, and the first pauses the guest. */
+  /** Disconnects QEMU from the disk replica. Writes then fail instead of waiting, and the first pauses the guest. */
   disconnect(): Promise<void> {
     return this.#deps.monitor.yank();
   }
 
-  /** Stops mirroring. Call only once the registry marks the replica as behind. */
+  /** Stops replicating the VM's disks. Call only once the registry marks the disk replica as behind. */
   async detach(): Promise<void> {
     const { monitor } = this.#deps;
     const names = await this.#nodes();
@@ -144,7 +144,7 @@ export class DiskMirror implements AsyncDisposable {
       if (!names.includes(both)) continue;
       for (const name of [voter, rest])
         await monitor.tryExecute("blockdev-add", { ...nullDeviceFor(disk), "node-name": name });
-      // The quorum node is flushed before removal, which needs two working children.
+      // QEMU flushes a quorum block node before removing it, which needs two working children.
       await monitor.tryExecute("x-blockdev-change", { parent: both, node: voter });
       const options = [diskBackend(disk, { node: fileName(disk) }), raw(near, rest)];
       await monitor.execute("blockdev-reopen", { options });

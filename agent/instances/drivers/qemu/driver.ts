@@ -218,7 +218,7 @@ export class QemuDriver implements Driver {
     await this.#vms.withMonitor(uuid, drain).catch(() => undefined);
   }
 
-  /** Opens the VM's disk mirror. Only one may be open at a time. */
+  /** Opens the handle that controls replication of a VM's disks. Only one may be open at a time. */
   async mirrorOf(uuid: string): Promise<DiskMirror> {
     const home = await this.#vms.homeOf(uuid);
     const monitor = await QmpClient.open(await home.connect(this.#vms.files.mirror));
@@ -239,7 +239,7 @@ export class QemuDriver implements Driver {
     await this.#vms.withMonitor(uuid, async (monitor, home) => {
       const { migration, ...vmState } = await this.#vms.require(uuid);
       if (migration === undefined) return;
-      // The source host's disks are identical at this point, so start tracking changes now.
+      // The migration source's disks are identical at this point, so start tracking dirty blocks now.
       if (migration.side === "destination" && vmState.isMirrored)
         await trackDirtyBlocks(monitor, vmState.machine.disks);
       await (migration.side === "source" ? resumeOnSource(monitor) : resumeOnTarget(monitor));
@@ -265,7 +265,7 @@ export class QemuDriver implements Driver {
     const vmState = await this.#vms.get(uuid);
     if (vmState === null) return;
     for (const nic of vmState.machine.cards) await this.#deps.taps.remove(nic);
-    // The working directory may have been removed along with the disks.
+    // QEMU's working directory may have been removed along with the VM's disks.
     const home = new QemuWorkDir(vmState.home);
     for (const name of Object.values(this.#vms.files)) await home.remove(name).catch(() => {});
   }
@@ -306,7 +306,7 @@ export class QemuDriver implements Driver {
     const status = await statusOf(monitor);
     if (status === "internal-error" || status === "guest-panicked") await this.#deps.runner.kill(uuid);
     if (status !== "io-error") return;
-    // Resuming retries the failed write, so the guest only sees a delay.
+    // Resuming the VM retries the failed disk write, so the guest only sees a delay.
     await monitor.execute("cont");
     throw new Error("its guest waits, as its host's disk is full or fails");
   }

@@ -65,7 +65,7 @@ export async function changeDevices(
     await unplug(monitor, "disk", disk);
     await saveState({ disks: machine.disks.filter(({ slot }) => slot !== disk.slot) });
   }
-  // Must come after unplugging, because it deletes the files of removed disks.
+  // Update the disk files only after unplugging, because the files of removed disks are deleted.
   const paths = await host.ensureDisks();
   for (const disk of changes.grown) {
     await resize(monitor, disk);

@@ -11,7 +11,7 @@ const MIB = 1024 * 1024;
 /** QEMU object ID of the migration's TLS key. `KEY_USER` is the user name in the key file. */
 const KEY = "migration-key";
 export const KEY_USER = "qemu";
-/** Interval between progress polls. State changes arrive immediately as events. */
+/** Interval between polls of a VM migration's progress. State changes arrive immediately as QEMU events. */
 const POLL_INTERVAL_MS = 200;
 /** A migration fails if it transfers nothing for this long. */
 const STALLED_MS_MAX = 10_000;
@@ -59,7 +59,7 @@ export interface MigrationOptions {
   /** Whether the guest keeps running during the migration. */
   readonly isLive: boolean;
   readonly downtimeMs: number;
-  /** Bandwidth limit in MiB/s, or 0 for none. */
+  /** The migration's bandwidth limit in MiB/s, or 0 for none. */
   readonly bandwidth: number;
   /** Called repeatedly with the progress (`done`, from 0 to 1). Throws to cancel the migration. */
   readonly onProgress: (what: "disks" | "memory", done: number) => void;
@@ -126,7 +126,7 @@ export async function migrateOut(
     for (const disk of channel.disks)
       await mirror(monitor, disk, channel.at, bytesPerS / channel.disks.length);
     await waitForBlockJobs(monitor, "ready", options.onProgress);
-    // Lift the speed limit: from now on the mirrors carry only the guest's own writes.
+    // Lift the speed limit: from now on the migration's disk mirror jobs carry only the guest's own writes.
     for (const disk of channel.disks)
       await monitor.execute("block-job-set-speed", { device: mirrorOf(disk), speed: 0 });
     if (!options.isLive) await monitor.execute("stop");
@@ -139,7 +139,7 @@ export async function migrateOut(
     await monitor.execute("migrate-continue", { state: "pre-switchover" });
     return (await waitForMigrationStatus(monitor, "completed", options.onProgress)).downtime ?? 0;
   } catch (error) {
-    await cancelMigration(monitor).catch(() => undefined); // `resumeOnSource` retries the cancellation.
+    await cancelMigration(monitor).catch(() => undefined); // If canceling the migration fails, `resumeOnSource` retries it.
     throw error;
   }
 }
@@ -181,7 +181,7 @@ async function useKey(monitor: QmpClient, dir: string, role: TlsRole, features: 
   await monitor.execute("migrate-set-capabilities", { capabilities });
 }
 
-/** Mirrors a disk synchronously: a guest write is acknowledged once both hosts have it. */
+/** Mirrors a disk to the migration target: a guest write is acknowledged only once both hosts have it. */
 async function mirror(
   monitor: QmpClient,
   disk: VmDisk,

@@ -66,7 +66,7 @@ export class QmpClient implements Disposable {
     await this.#send("execute", command, args);
   }
 
-  /** Runs a command and ignores an error response, for changes that may already be in effect. */
+  /** Runs a QMP command and ignores an error response, for changes that may already be in effect. */
   async tryExecute(command: string, args: Arguments = {}): Promise<void> {
     await this.execute(command, args).catch((error: unknown) => {
       if (!(error instanceof QmpCommandError)) throw error;
@@ -83,7 +83,7 @@ export class QmpClient implements Disposable {
   async yank(): Promise<void> {
     const all = await this.#send("exec-oob", "query-yank", {});
     const instances = (all as readonly { readonly type: string }[]).filter(({ type }) => type !== "chardev");
-    // A connection may have closed since it was listed.
+    // One of QEMU's network connections may have closed since it was listed.
     for (const one of instances)
       await this.#send("exec-oob", "yank", { instances: [one] }).catch(() => undefined);
   }

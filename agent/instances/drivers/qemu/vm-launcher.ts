@@ -83,7 +83,7 @@ export class VmLauncher {
     const environment = { name, files: this.#vms.files, fileOf: (disk: VmDisk) => diskPathOf(launch, disk) };
     const command = () => [QEMU, ...replicaQemuArguments(machine.disks, environment)] as const;
     const program = { command, user: this.systemOf(launch.system).user };
-    // `run` is 0 because a replica process does not satisfy any start request.
+    // The run number is 0 because a QEMU that only serves a disk replica does not satisfy any start request.
     await this.#deps.runner.start({ ...launch, ...processLimitsOf(machine), run: 0, params: {}, program });
     await this.#waitForMonitor(uuid);
   }

@@ -28,7 +28,7 @@ export class QemuWorkDir {
     return this.#path.below(name).openSocket();
   }
 
-  /** @param name may include one subdirectory, which is replaced */
+  /** Writes a file in QEMU's working directory. Its name may include one subdirectory, which is replaced. */
   async write(name: string, content: string | Uint8Array): Promise<void> {
     const isNested = name.includes("/");
     await this.remove(isNested ? dirname(name) : name);

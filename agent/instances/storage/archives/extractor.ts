@@ -12,7 +12,7 @@ import { INSTANCE_FILES_MAX, IMPORT_RESERVE_BYTES, IMPORT_RESERVE_RATIO } from "
 import { TarReader, type TarEntry } from "./tar-reader.ts";
 
 const MIB = 1024 * 1024;
-/** Free space is checked each time this many bytes have been written. */
+/** Free disk space is checked each time this many bytes have been extracted. */
 const SPACE_CHECK_BYTES = 32 * MIB;
 /** Files allowed outside the instance's home directory: disks and their metadata. */
 const TOP_LEVEL_FILES = /^(?:disk-[\w-]{1,128}|installed|instance\.json)$/;
@@ -53,18 +53,18 @@ export class ArchiveExtractor implements AsyncDisposable {
       if (error instanceof AppError) throw error;
       throw new Error("the disks that came from elsewhere cannot be written", { cause: error });
     });
-    this.#completion.catch(() => undefined); // Errors surface through `write` and `finish`.
+    this.#completion.catch(() => undefined); // Extraction errors surface through `write` and `finish`.
     this.#input.on("error", () => undefined);
   }
 
-  /** Starts extracting into a directory, which is emptied first. */
+  /** Starts extracting an instance's archive into a directory, which is emptied first. */
   static async into(directory: string, options: Options): Promise<ArchiveExtractor> {
     await rm(directory, { recursive: true, force: true });
     await mkdir(directory, { recursive: true, mode: 0o711 });
     return new ArchiveExtractor(directory, options);
   }
 
-  /** Rejects with `change_refused` if the archive is invalid or this host lacks the space. */
+  /** Extracts a chunk of the archive. Rejects with `change_refused` if it is invalid or this host lacks space. */
   async write(chunk: Uint8Array): Promise<void> {
     if (this.#input.destroyed) return this.#completion;
     if (!this.#input.write(chunk)) await Promise.race([once(this.#input, "drain"), this.#completion]);
@@ -74,7 +74,7 @@ export class ArchiveExtractor implements AsyncDisposable {
   async finish(): Promise<readonly string[]> {
     this.#input.end();
     await this.#completion;
-    // Sync now, because the sender may delete its copy afterwards.
+    // Sync the extracted files to disk now, because the sender may delete its copy afterwards.
     const filesAndDirectories = ["(", "-type", "f", "-o", "-type", "d", ")"];
     await runTool(["find", this.#directory, ...filesAndDirectories, "-exec", "sync", "{}", "+"]);
     return this.#skippedLinks;
@@ -165,7 +165,7 @@ export class ArchiveExtractor implements AsyncDisposable {
   }
 }
 
-/** Returns the normalized path, or null if it is not part of an instance. Throws on path traversal. */
+/** Normalizes an archive entry's path. Null if it is not part of an instance. Throws on path traversal. */
 function normalizeEntryPath(text: string): string | null {
   const names = text.split("/").filter((name) => name !== "" && name !== ".");
   if (text.startsWith("/") || names.includes("..")) throw refused(`a file in it is called ${text}`);

@@ -13,7 +13,7 @@ const EXTENT_BYTES = 24;
 const NUMBER_BYTES = 12;
 
 export interface TarEntry {
-  /** `link` is a symlink, `twin` a hard link, and `other` a special file such as a device. */
+  /** The tar entry's type. `link` is a symlink, `twin` a hard link, and `other` a special file such as a device. */
   readonly kind: "file" | "folder" | "link" | "twin" | "other";
   readonly path: string;
   /** The target of a symlink or hard link. */
@@ -42,17 +42,17 @@ const KINDS: Readonly<Record<string, TarEntry["kind"]>> = {
 export class TarReader {
   readonly #source: AsyncIterator<Uint8Array>;
   #rest: Buffer = Buffer.alloc(0);
-  /** Unread bytes of the current entry, and the padding that follows them. */
+  /** Unread bytes of the current tar entry, and the padding that follows them. */
   #remaining = 0;
   #padding = 0;
-  /** The current entry's extents, as alternating offsets and lengths. */
+  /** The current tar entry's data extents, as alternating offsets and lengths. */
   #extents: readonly number[] = [];
 
   constructor(source: AsyncIterable<Uint8Array>) {
     this.#source = source[Symbol.asyncIterator]();
   }
 
-  /** Skips to the next entry, or returns null at the end. Rejects with `change_refused` if malformed. */
+  /** Skips to the next tar entry, or returns null at the end. Rejects with `change_refused` if malformed. */
   async next(): Promise<TarEntry | null> {
     await this.#skip();
     const long = { path: "", target: "" };
@@ -84,7 +84,7 @@ export class TarReader {
     }
   }
 
-  /** Yields the current entry's data with its file offsets. */
+  /** Yields the current tar entry's data with its file offsets. */
   async *content(): AsyncGenerator<{ readonly at: number; readonly bytes: Buffer }> {
     for (let i = 0; i < this.#extents.length; i += 2) {
       let [at = 0, left = 0] = this.#extents.slice(i, i + 2);
@@ -160,11 +160,11 @@ export class TarReader {
   }
 }
 
-/** Parses a numeric field: octal digits, or binary if the first bit is set. */
+/** Parses a numeric field of a tar header: octal digits, or binary if the first bit is set. */
 function readNumber(block: Buffer, at: number, length: number): number {
   const field = block.subarray(at, at + length);
   const [first = 0] = field;
-  // Negative values become 0. They occur only for times before 1970.
+  // Negative numbers in a tar header become 0. They occur only for times before 1970.
   if (first === 0xff) return 0;
   const value =
     first >= 0x80
@@ -179,7 +179,7 @@ function readText(block: Buffer, at: number, length: number): string {
   return text;
 }
 
-/** The checksum field itself is summed as spaces. */
+/** Computes a tar header's checksum, counting the checksum field itself as spaces. */
 function headerChecksum(header: Buffer): number {
   return header.reduce((sum, byte, at) => sum + (at >= 148 && at < 156 ? 0x20 : byte), 0);
 }

@@ -8,7 +8,7 @@ export const ARRIVAL_MARKER = "arrived";
 
 export interface ArchiveStream {
   readonly content: Readable;
-  /** Resolves to true once the whole directory has been read. */
+  /** Resolves to true once the whole directory has been read into the archive. */
   readonly isComplete: Promise<boolean>;
   readonly stop: () => void;
 }

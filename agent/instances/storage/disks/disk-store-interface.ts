@@ -3,7 +3,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 /** Prefix of agent-owned temporary directories of an instance. The guest's user cannot plant files there. */
 export const SCRATCH_PREFIX = "scratch-";
 
-/** Size in MiB. */
+/** An instance disk's UUID and its size in MiB. */
 export type Disk = Pick<Instance["disks"][number], "uuid" | "size">;
 
 /** The instance that the disks belong to. */
@@ -24,7 +24,7 @@ export interface DiskStore {
   list(owner: DiskOwner): Promise<ReadonlyMap<string, number>>;
   /** Creates a missing disk or grows an existing one. New space reads as zeros. */
   ensure(owner: DiskOwner, disk: Disk, options: EnsureDiskOptions): Promise<void>;
-  /** Succeeds even if the disk does not exist. */
+  /** Deletes a disk. Succeeds even if it does not exist. */
   remove(owner: DiskOwner, disk: string): Promise<void>;
   /** Returns the space that a disk occupies on the file system of the instance's directory. */
   allocatedBytes(owner: DiskOwner, disk: string): Promise<number>;
@@ -38,7 +38,7 @@ export interface DiskStore {
 }
 
 export interface EnsureDiskOptions {
-  /** If false, the disk must exist. One that has just been deleted is not replaced by an empty disk. */
+  /** Whether the disk may be created. If false it must exist, so one just deleted is not recreated empty. */
   readonly isNew: boolean;
   /** Whether a VM has the disk open. The VM is notified of the new size afterwards. */
   readonly isInUse: boolean;

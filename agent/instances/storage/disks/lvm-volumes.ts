@@ -46,7 +46,7 @@ export class LvmVolumes implements DiskStore {
     return typeof this.#capacity === "number" ? { volumes: this.#capacity } : {};
   }
 
-  /** Measures the group's capacity when due and returns whether it changed. Never rejects. */
+  /** Measures the LVM volume group's capacity when due and returns whether it changed. Never rejects. */
   async measure(): Promise<boolean> {
     const { sendRequest, clock, log } = this.#deps;
     if (clock.monotonicMs() < this.#dueMs) return false;

@@ -8,12 +8,12 @@ import { listDiskFiles, rawFileOf, allocatedBytesOf } from "./raw-files.ts";
 import { SCRATCH_PREFIX, type DiskStore, type DiskOwner } from "./disk-store-interface.ts";
 
 const MIB = 1024 * 1024;
-/** An imported archive cannot contain a file with this extension; see `ArchiveExtractor`. */
+/** Extension of qcow2 disk files, which an imported archive cannot contain; see `ArchiveExtractor`. */
 const EXTENSION = ".qcow2";
 /** Length and field offsets of the qcow2 header, from QEMU's docs/interop/qcow2.txt. */
 const HEADER = { bytes: 104, version: 4, backingFile: 8, size: 24, incompatible: 72 };
 const MAGIC = 0x51_46_49_fb;
-/** The "external data file" bit in the header's incompatible features. */
+/** The "external data file" bit in the qcow2 header's incompatible features. */
 const DATA_FILE = 0b100n;
 
 const pathOf = ({ directory }: DiskOwner, disk: string): string =>

@@ -10,7 +10,7 @@ import { isRetiredKept } from "#shared/instances/disk-space-reserve.ts";
 /** The directory, beside those of the instances, for files that a reinstall or a replacement has superseded. */
 export const RETIRED_DIRECTORY = "muster-retired";
 
-/** `UUID.INSTALLATION`. Entries with other names are never removed. */
+/** Superseded instance files are kept under `UUID.INSTALLATION`. Entries with other names are never removed. */
 const ENTRY = /^[\w-]+\.\d+$/;
 
 /** Moves the files of one installation aside. After a failed attempt the files of the first attempt stay, and the half-made ones are deleted. */
@@ -35,7 +35,7 @@ export async function retiredEntries(root: string): Promise<readonly string[]> {
   return names.filter((name) => ENTRY.test(name)).map((name) => join(root, RETIRED_DIRECTORY, name));
 }
 
-/** Deletes expired entries, and further ones, oldest first, while the file system is short of space. */
+/** Deletes superseded instance files that have expired, and more, oldest first, while disk space is short. */
 export async function pruneRetired(root: string, neededBytes = 0): Promise<void> {
   const entries = [];
   for (const path of await retiredEntries(root)) {
