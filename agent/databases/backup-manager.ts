@@ -113,6 +113,6 @@ export class BackupManager implements Disposable {
 
 /** Imports the S3 client lazily, so that only hosts with a bucket load it. */
 async function openBucket(deps: { readonly clock: Clock }, bucket: BucketSetting): Promise<BackupStore> {
-  const { BucketStore } = await import("./backups/s3-store.ts");
-  return new BucketStore(deps, bucket);
+  const { S3Store } = await import("./backups/s3-store.ts");
+  return new S3Store(deps, bucket);
 }

@@ -48,7 +48,7 @@ const PROGRAM_PROPERTIES = [
   "RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK",
   "RestrictNamespaces=yes",
   "RestrictSUIDSGID=yes",
-  // The agent must read the program's files. Their directories are closed to all other users.
+  // Umask 0 lets the agent read the program's files. This is safe: no other user can enter their directories.
   "UMask=0000",
 ];
 

@@ -25,7 +25,7 @@ export type Decoded =
 const envelopeValidator = lazyValidator(Envelope);
 /** Command validators, compiled lazily: most are never needed, and all would take a fifth of startup time. */
 const commandValidators = new Map<string, LazyValidator>();
-/** Fields added at a later rules level, for the command types that have any. */
+/** Per command type, the fields that require a minimum cluster feature version (rules level). */
 const LATER_FIELDS = new Map(
   Object.entries(RULES)
     .map(([type, { body }]) => [type, levelGatedFields(body)] as const)

@@ -16,7 +16,7 @@ interface LaneEvents {
 }
 
 /** One bidirectional stream (control or bulk) of a peer link, carrying message envelopes. */
-export class Lane {
+export class LinkStream {
   readonly #stream: Stream;
   readonly #events: LaneEvents;
   readonly #decoder: FrameDecoder;

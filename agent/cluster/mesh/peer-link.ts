@@ -8,7 +8,7 @@ import { type ByeReason, type Envelope, type WireHello, toHello } from "./wire-p
 import { AppError } from "#shared/errors/app-error.ts";
 import { MESH_FRAME_BYTES_MAX, MESH_REQUESTS_MAX } from "#shared/lib/limits.ts";
 import { PendingRequests } from "./pending-requests.ts";
-import { Lane } from "./link-stream.ts";
+import { LinkStream } from "./link-stream.ts";
 import { HANDSHAKE_MS_MAX } from "./libp2p-node.ts";
 
 /** Time allowed for the peer to close the connection after a `bye`. */
@@ -65,7 +65,7 @@ export class Link {
   readonly #serving = new Map<number, AbortController>();
   readonly #probes = new Map<number, (alive: boolean) => void>();
   readonly #deadline: NodeJS.Timeout;
-  #lanes: { control: Lane | null; bulk: Lane | null } = { control: null, bulk: null };
+  #lanes: { control: LinkStream | null; bulk: LinkStream | null } = { control: null, bulk: null };
   #state: "handshake" | "accepted" | "up" | "ended" = "handshake";
   #goReceived = false;
   /** Envelopes received after the peer finished the handshake but before this side did. */
@@ -129,7 +129,7 @@ export class Link {
       stream.abort(new Error("this link has that stream already"));
       return;
     }
-    const lane = new Lane(stream, {
+    const lane = new LinkStream(stream, {
       onEnvelope: (envelope) => this.#receive(kind, lane, envelope),
       onData: () => {
         this.#missedHeartbeats = 0;
@@ -244,7 +244,7 @@ export class Link {
     if (activeLanes.length === 0) control?.sendHeartbeat();
   }
 
-  #receive(kind: StreamClass, lane: Lane, envelope: Envelope): void {
+  #receive(kind: StreamClass, lane: LinkStream, envelope: Envelope): void {
     if (this.#state === "ended") return;
     if (this.#state === "up") {
       if (isTraffic(envelope)) this.#usedMs = this.#clock.monotonicMs();
@@ -265,7 +265,7 @@ export class Link {
     return this.#state !== "up" && this.#hello !== null && (this.dialed || this.#goReceived);
   }
 
-  #handshake(lane: Lane, envelope: Envelope): void {
+  #handshake(lane: LinkStream, envelope: Envelope): void {
     if ("hello" in envelope && this.#hello === null) {
       const receivedAt = this.#clock.now();
       this.#hello = { wire: envelope.hello, hello: toHello(envelope.hello, receivedAt) };
@@ -290,7 +290,7 @@ export class Link {
     }
   }
 
-  async #serve(lane: Lane, request: Extract<Envelope, { q: number }>): Promise<void> {
+  async #serve(lane: LinkStream, request: Extract<Envelope, { q: number }>): Promise<void> {
     const { handlers, log } = this.#deps;
     const { q: id, m: method, b: body } = request;
     if (this.#serving.size >= MESH_REQUESTS_MAX || this.#serving.has(id)) {

@@ -1,6 +1,6 @@
 import type { Wire } from "#agent/ports/mesh-transport.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { Lane } from "./link-stream.ts";
+import type { LinkStream } from "./link-stream.ts";
 import type { QueuedFrame } from "./send-queue.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { MESH_REQUESTS_MAX } from "#shared/lib/limits.ts";
@@ -9,7 +9,7 @@ import { type Envelope, readRefusal } from "./wire-protocol.ts";
 interface PendingRequest {
   readonly resolve: (body: Wire) => void;
   readonly reject: (reason: unknown) => void;
-  readonly lane: Lane;
+  readonly lane: LinkStream;
   readonly ticket: QueuedFrame;
 }
 
@@ -32,7 +32,7 @@ export class PendingRequests {
   }
 
   async start(
-    lane: Lane,
+    lane: LinkStream,
     method: string,
     body: Wire,
     options: { readonly timeoutMs: number; readonly signal?: AbortSignal },

@@ -37,7 +37,7 @@ interface Upload {
 }
 
 /** Stores backups in an S3-compatible bucket, each under its id. */
-export class BucketStore implements BackupStore {
+export class S3Store implements BackupStore {
   readonly location: string;
   readonly #clock: Clock;
   readonly #client: BucketClient;

@@ -15,7 +15,7 @@ interface Options {
   readonly directory: string;
   /** Directories that the systemd unit may write besides its working directory. */
   readonly shared?: readonly SharedDirectory[];
-  /** Where to probe whether a custom command works in isolation. See `IsolationTrial`. */
+  /** Socket address that is probed to check that a custom database command works in isolation. See `IsolationTrial`. */
   readonly endpoint: NetConnectOpts;
   readonly obstacle?: () => Promise<string | null>;
 }

@@ -112,7 +112,7 @@ export class PostRecoveryFence implements AsyncDisposable {
     return nowMs - byMs;
   }
 
-  /** Polls the newer cluster incarnation until this host has left or the conflict is gone. Never rejects. */
+  /** Polls the cluster that was recovered without this host, until this host leaves or the split ends. Never rejects. */
   async #pollUntilDecided(first: NewerPeer): Promise<void> {
     const { clock, log } = this.#deps;
     const { signal } = this.#stop;
