@@ -111,7 +111,7 @@ const FORBIDDEN_IMPORTS: readonly (readonly [file: string, imported: string])[] 
   // Only main.ts may import the composition root, and no import may use `..`.
   ["agent/cluster/registry/c.ts", "#agent/wiring/agent.ts"],
   ["agent/cluster/store/c.ts", "../mesh/wire.ts"],
-  ["agent/wiring/explain-failure.ts", "../shared/lib/ids.ts"],
+  ["agent/wiring/explain-failure.ts", "../config/schema.ts"],
 ];
 
 const ALLOWED_IMPORTS: readonly (readonly [file: string, imported: string])[] = [
