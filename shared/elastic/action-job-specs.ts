@@ -35,6 +35,7 @@ import { attachPlan } from "./plans/attach-policy.ts";
 import { policyInCooldown, resizePlan, scalePlan } from "./plans/resize-actions.ts";
 import { ADJUSTMENTS } from "./resize-calculation.ts";
 import { RECOVERY_ACTIONS } from "./spec-types/policy-types.ts";
+import { Nullable } from "#shared/model/nullable.ts";
 
 // Orders for elastic clusters and their nodes. Each Senlin action is a job with one operation. The leader plans its
 // steps when it is due, because they depend on the cluster's state at that time.
@@ -71,7 +72,6 @@ const clusterKind = <S extends TObject>(kind: ClusterKind<S>): ClusterKind<S> =>
 const nodeKind = <S extends TObject>(kind: NodeKind<S>): NodeKind<S> => kind;
 const standaloneKind = <S extends TObject>(kind: StandaloneKind<S>): StandaloneKind<S> => kind;
 
-const OrNull = <S extends Type.TSchema>(schema: S) => Type.Union([schema, Type.Null()]);
 const Integer = Type.Integer();
 const Uuids = Type.Array(Uuid);
 const Recovery = Type.Enum([...RECOVERY_ACTIONS]);
@@ -105,7 +105,7 @@ const KINDS = {
     body: Type.Object({
       event: Type.Enum(["CLUSTER_SCALE_OUT", "CLUSTER_SCALE_IN"]),
       /** Number of nodes to add or remove. Null defers to the scaling policies. */
-      count: OrNull(Integer),
+      count: Nullable(Integer),
     }),
     name: ({ event }) => event,
     planForCluster: (context, cluster, order, at) => {
@@ -116,11 +116,11 @@ const KINDS = {
   resize: clusterKind({
     body: Type.Object({
       wish: Type.Object({
-        adjustment: OrNull(
+        adjustment: Nullable(
           Type.Object({ type: Type.Enum([...ADJUSTMENTS]), number: Type.Number(), minStep: Integer }),
         ),
-        minSize: OrNull(Integer),
-        maxSize: OrNull(Integer),
+        minSize: Nullable(Integer),
+        maxSize: Nullable(Integer),
         strict: Type.Boolean(),
       }),
     }),
@@ -198,7 +198,7 @@ const KINDS = {
       node: Uuid,
       changes: Type.Object({ name, role, metadata, tainted }),
       /** A new profile recreates the node's instance. */
-      profile: OrNull(Uuid),
+      profile: Nullable(Uuid),
     }),
     name: () => "NODE_UPDATE",
     isConcurrent: true,

@@ -5,8 +5,9 @@ import { serverOf } from "#agent/api/dialect-servers.ts";
 import { isDryRun } from "#agent/api/http/dry-run.ts";
 import { documentOf, templateOf, type Document } from "#agent/api/openapi/document-builder.ts";
 import { DESCRIPTIONS } from "#agent/api/openapi/render-api-docs.ts";
-import { isJson, type Json } from "#agent/api/openapi/schema-converter.ts";
+import { type Json } from "#agent/api/openapi/schema-converter.ts";
 import type { Route } from "#agent/api/http/route-table.ts";
+import { isRecord } from "#shared/lib/json.ts";
 
 /** An HTTP request and its response. */
 interface Exchange {
@@ -71,10 +72,10 @@ class OpenApiValidator {
 
   #at(steps: readonly string[]): Json | undefined {
     const found = steps.reduce<unknown>(
-      (part, step) => (isJson(part) ? part[step] : undefined),
+      (part, step) => (isRecord(part) ? part[step] : undefined),
       this.#document,
     );
-    return isJson(found) ? found : undefined;
+    return isRecord(found) ? found : undefined;
   }
 }
 
@@ -127,7 +128,7 @@ export class ResponseRecorder {
 /** Removes null fields, because the OpenAPI documents state only in prose that null means omitted. */
 function withoutNulls(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(withoutNulls);
-  if (!isJson(value)) return value;
+  if (!isRecord(value)) return value;
   const given = Object.entries(value).filter(([, part]) => part !== null);
   return Object.fromEntries(given.map(([key, part]) => [key, withoutNulls(part)]));
 }

@@ -16,7 +16,8 @@ import {
 } from "./shared-components.ts";
 import type { ApiDescription } from "./api-description-types.ts";
 import type { Operation, OperationDetails, ResponseDoc } from "./operation.ts";
-import { isJson, mapValues, SchemaConverter, type Json } from "./schema-converter.ts";
+import { mapValues, SchemaConverter, type Json } from "./schema-converter.ts";
+import { isRecord } from "#shared/lib/json.ts";
 
 const JSON_MEDIA = "application/json";
 /** The OpenAPI tag for routes without a description or a known chapter. */
@@ -115,7 +116,7 @@ class OperationWriter {
       description: [details.about ?? [], accessOf(route.config.gate)].flat().join("\n\n"),
       security,
       parameters: this.#parameters(route, path, details),
-      ...(isJson(body) && { requestBody: this.#body(body) }),
+      ...(isRecord(body) && { requestBody: this.#body(body) }),
       responses: { ...this.#errorResponses(route), ...this.#responses(route, details) },
     };
   }
@@ -160,7 +161,7 @@ class OperationWriter {
 
   #responses(route: Route, details: OperationDetails): Json {
     const declared = mapValues(partOf(route.schema, "response"), (body): ResponseDoc => {
-      return isJson(body) && !isNullSchema(body) ? { body } : {};
+      return isRecord(body) && !isNullSchema(body) ? { body } : {};
     });
     const known = { ...declared, ...details.responses };
     const responses = Object.keys(known).length > 0 ? known : { "2XX": { media: "*/*", body: {} } };
@@ -195,9 +196,9 @@ class OperationWriter {
 }
 
 function partOf(holder: unknown, key: string): Json {
-  return ((isJson(holder) ? holder[key] : undefined) ?? {}) as Json;
+  return ((isRecord(holder) ? holder[key] : undefined) ?? {}) as Json;
 }
 
 function isNullSchema(schema: unknown): boolean {
-  return isJson(schema) && schema["type"] === "null";
+  return isRecord(schema) && schema["type"] === "null";
 }

@@ -1,7 +1,8 @@
 import { hash } from "node:crypto";
 
 import type { Document } from "./document-builder.ts";
-import { isJson, type Json } from "./schema-converter.ts";
+import { type Json } from "./schema-converter.ts";
+import { isRecord } from "#shared/lib/json.ts";
 
 // Renders OpenAPI documents as self-contained HTML without scripts.
 
@@ -79,7 +80,7 @@ function renderOperation(document: Document, method: string, path: string, opera
   return [
     `<details id="${escapeHtml(operation["operationId"])}"><summary><b>${method.toUpperCase()}</b>`,
     `<code>${escapeHtml(path)}</code> ${inline(operation["summary"])}</summary>${renderMarkdown(operation["description"])}`,
-    isJson(body)
+    isRecord(body)
       ? `<h4>Body${body["required"] === true ? "" : " (optional)"}</h4><div>${renderContent(body["content"])}</div>`
       : "",
     parameters.length > 0 ? `<h4>Parameters</h4>${fields(parameters)}` : "",
@@ -94,7 +95,7 @@ function renderContent(content: unknown): string {
 }
 
 function renderSchema(schema: unknown): string {
-  if (!isJson(schema)) return "";
+  if (!isRecord(schema)) return "";
   const below: string[] = [];
   const type = renderType(schema, below);
   const bounds = BOUNDS.filter((key) => key in schema).map((key) => `${key} ${JSON.stringify(schema[key])}`);
@@ -104,7 +105,7 @@ function renderSchema(schema: unknown): string {
 
 /** Renders a type on one line and appends the field lists of nested objects to `below`. */
 function renderType(schema: unknown, below: string[]): string {
-  if (!isJson(schema)) return "anything";
+  if (!isRecord(schema)) return "anything";
   const { $ref, type, items, prefixItems, properties, additionalProperties: values, required } = schema;
   const all = (list: unknown, between: string): string =>
     listOf(list)
@@ -119,8 +120,8 @@ function renderType(schema: unknown, below: string[]): string {
   if ("allOf" in schema) return all(schema["allOf"], " and ");
   if (prefixItems !== undefined) return `[${all(prefixItems, ", ")}]`;
   if (type === "array")
-    return `list of ${isJson(items) && "anyOf" in items ? `(${renderType(items, below)})` : renderType(items, below)}`;
-  if (isJson(values) && properties === undefined) return `map to ${renderType(values, below)}`;
+    return `list of ${isRecord(items) && "anyOf" in items ? `(${renderType(items, below)})` : renderType(items, below)}`;
+  if (isRecord(values) && properties === undefined) return `map to ${renderType(values, below)}`;
   const own = entriesOf(properties).map(([name, field]) => {
     const mark = listOf(required).includes(name) ? "" : " <small>optional</small>";
     return `<li><code>${escapeHtml(name)}</code>${mark} ${renderSchema(field)}</li>`;
@@ -130,7 +131,7 @@ function renderType(schema: unknown, below: string[]): string {
 }
 
 function resolveRef({ components }: Document, given: unknown): Json {
-  if (!isJson(given)) return {};
+  if (!isRecord(given)) return {};
   if (typeof given["$ref"] !== "string") return given;
   const [, , kind = "", name = ""] = given["$ref"].split("/");
   return components[kind]?.[name] ?? {};

@@ -1,8 +1,6 @@
-export type Json = Readonly<Record<string, unknown>>;
+import { isRecord } from "#shared/lib/json.ts";
 
-export function isJson(value: unknown): value is Json {
-  return typeof value === "object" && value !== null && !Array.isArray(value);
-}
+export type Json = Readonly<Record<string, unknown>>;
 
 export function mapValues<T, U>(
   all: Readonly<Record<string, T>>,
@@ -22,7 +20,7 @@ export class SchemaConverter {
 
   constructor(named: Json) {
     for (const [name, schema] of Object.entries(named)) {
-      const isComposite = isJson(schema) && (schema["type"] === "object" || "anyOf" in schema);
+      const isComposite = isRecord(schema) && (schema["type"] === "object" || "anyOf" in schema);
       if (isComposite && !this.#names.has(keyOf(schema))) this.#names.set(keyOf(schema), name);
     }
   }
@@ -33,7 +31,7 @@ export class SchemaConverter {
   }
 
   of(given: unknown): Json {
-    if (!isJson(given)) return {};
+    if (!isRecord(given)) return {};
     const name = this.#names.get(keyOf(given));
     if (name === undefined) return this.#convert(given);
     const { description, ...schema } = given;
@@ -47,11 +45,11 @@ export class SchemaConverter {
     const all = (list: readonly unknown[]) => list.map((one) => this.of(one));
     for (const key of ["anyOf", "oneOf", "allOf"])
       if (Array.isArray(rest[key])) converted[key] = all(rest[key]);
-    if (isJson(rest["additionalProperties"]))
+    if (isRecord(rest["additionalProperties"]))
       converted["additionalProperties"] = this.of(rest["additionalProperties"]);
     if (Array.isArray(required) && required.length > 0) converted["required"] = required;
-    if (isJson(properties)) converted["properties"] = mapValues(properties, (one) => this.of(one));
-    if (isJson(patternProperties)) {
+    if (isRecord(properties)) converted["properties"] = mapValues(properties, (one) => this.of(one));
+    if (isRecord(patternProperties)) {
       // Client generators recognize maps only by `additionalProperties`.
       const [[pattern, values] = [ANY_KEY, {}]] = Object.entries(patternProperties);
       converted["additionalProperties"] = this.of(values);

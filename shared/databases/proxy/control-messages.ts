@@ -1,8 +1,8 @@
 import { Type, type Static } from "typebox";
 
+import { Nullable } from "#shared/model/nullable.ts";
+
 const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
-const Nullable = <T extends Parameters<typeof Type.Union>[0][number]>(schema: T) =>
-  Type.Union([schema, Type.Null()]);
 
 const Login = Type.Object({ name: Type.String(), password: Type.String() });
 
