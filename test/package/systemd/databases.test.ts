@@ -118,16 +118,16 @@ describe.skipIf(deb === "")("a database under systemd", () => {
       inTarantool(
         "ls /var/lib/muster",
         "ls /run/muster /etc/muster; curl --silent --unix-socket /run/muster/muster.sock http://muster/muster/v1/members; echo $?",
-        "ps ax | wc -l",
+        "ps -e -o uid= | sort -u | wc -l",
         "echo 1 > muster.pid; mv muster.pid mine; ln -s /etc/passwd muster.pid; echo $?",
         "touch /var/lib/muster/tarantool/own; echo $?",
         "kill 1",
       ),
     );
-    const [directories, sockets, processes, pidFile, own, root] = output.trim().split("\n\n");
+    const [directories, sockets, visibleUsers, pidFile, own, root] = output.trim().split("\n\n");
     expect(directories).toBe("tarantool");
     expect(sockets).toMatch(/No such file[^]*denied[^]*7$/);
-    expect(Number(processes)).toBeLessThan(8);
+    expect(visibleUsers).toBe("1");
     expect(pidFile).toMatch(/1$/);
     expect(own).toBe("0");
     expect(root).toContain("not permitted");

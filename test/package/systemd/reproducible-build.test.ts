@@ -1,5 +1,5 @@
 import { execFileSync } from "node:child_process";
-import { mkdtempDisposable, readFile, symlink } from "node:fs/promises";
+import { mkdtempDisposable, readFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 
@@ -20,7 +20,9 @@ test.skipIf(deb === "")(
     // The copied sources have newer timestamps and private permissions. Neither may affect the package.
     shell(`umask 077; git ls-files -z --cached --others --exclude-standard |
     tar --create --null --files-from=- | tar --extract --touch --directory=${dir.path}`);
-    await symlink(join(ROOT, "node_modules"), join(dir.path, "node_modules"));
+    // The bundler orders modules by real path, so a symlink to the dependencies would change the output.
+    const copy = `cp --archive --no-target-directory node_modules ${dir.path}/node_modules`;
+    shell(`${copy} --link 2>/dev/null || ${copy} --remove-destination`);
     shell(
       `export SOURCE_DATE_EPOCH=$(git log -1 --format=%ct); cd ${dir.path}; umask 077; ${mentioned("npm run package")}`,
     );
