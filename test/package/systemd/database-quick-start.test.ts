@@ -6,11 +6,11 @@ import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
-import { builtPackage } from "./package-setup.ts";
+import { uncompressedPackage } from "./package-setup.ts";
 
 // Follows the quick start on three hosts (install, up, join, create), then checks that writes survive a host failure.
 
-const deb = builtPackage();
+const deb = uncompressedPackage();
 
 /** Shell functions that write a number through the local proxy port and retry on failure, as an application would. */
 const WRITE = `

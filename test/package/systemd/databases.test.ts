@@ -4,11 +4,11 @@ import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 
 import { SystemdHosts } from "./hosts.ts";
 import { untilAlive } from "./wait-for-members.ts";
-import { builtPackage, reinstallAgentScript } from "./package-setup.ts";
+import { uncompressedPackage, reinstallAgentScript } from "./package-setup.ts";
 
 // Tests databases under the installed package, each in its own systemd unit with its own user.
 
-const deb = builtPackage();
+const deb = uncompressedPackage();
 const HOSTS = ["h1", "h2"] as const;
 const ENGINES = { tarantool: 3301, redis: 6379 };
 const UNITS = "muster-database-tarantool muster-database-redis";

@@ -5,12 +5,12 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
 import { SystemdHosts } from "./hosts.ts";
-import { builtPackage, reinstallAgentScript } from "./package-setup.ts";
+import { uncompressedPackage, reinstallAgentScript } from "./package-setup.ts";
 
 // Tests instances under the installed package, each in its own systemd unit with its own user.
 // Every test leaves `polite` running as the only instance.
 
-const deb = builtPackage();
+const deb = uncompressedPackage();
 const SETTINGS = JSON.stringify({
   systems: [
     { name: "polite", command: ["/bin/sh", "-c", 'trap "exit 0" TERM; while :; do sleep 0.1; done'] },

@@ -7,11 +7,11 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest"
 import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
 import { SystemdHosts } from "./hosts.ts";
-import { builtPackage } from "./package-setup.ts";
+import { uncompressedPackage } from "./package-setup.ts";
 
 // Tests real LVM volumes on two loop devices with the packaged agent, which may not run LVM tools itself.
 
-const deb = builtPackage();
+const deb = uncompressedPackage();
 const VOLUME_BYTES = 64 * 1024 * 1024;
 const ALLOW_MAINTENANCE = "echo guests >>/etc/muster/allow-lvm-maintenance";
 

@@ -6,12 +6,12 @@ import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { NAMES, untilAlive } from "./wait-for-members.ts";
-import { builtPackage } from "./package-setup.ts";
+import { uncompressedPackage } from "./package-setup.ts";
 
 // Tests the Debian package from installation to removal on hosts with real systemd. Every test leaves h1 to h3
 // as a working cluster. Only the removal test uses h4.
 
-const deb = builtPackage();
+const deb = uncompressedPackage();
 
 /** Shell script that waits until systemd has restarted the agent and it is ready. */
 const WAIT_FOR_RESTART = `

@@ -1,5 +1,7 @@
 import { execFile } from "node:child_process";
-import { basename, join } from "node:path";
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { basename, join, resolve } from "node:path";
 import { promisify } from "node:util";
 
 import { baseSystem, hostsSkipReason } from "./hosts.ts";
@@ -7,15 +9,26 @@ import { baseSystem, hostsSkipReason } from "./hosts.ts";
 export const ROOT = new URL("../../..", import.meta.url).pathname;
 
 /** Builds the package once for all tests unless MUSTER_TEST_DEB names one. Skips the tests if hosts cannot boot. */
-export default async function makePackage(): Promise<void> {
+export default async function makePackage(): Promise<(() => Promise<void>) | undefined> {
   const reason = hostsSkipReason();
   if (reason !== null) {
     process.stderr.write(`tests of the package are skipped: ${reason}\n`);
     delete process.env["MUSTER_TEST_DEB"];
-    return;
+    return undefined;
   }
   // Build the hosts' base system here: the first build takes minutes and would exceed a test timeout.
-  [process.env["MUSTER_TEST_DEB"]] = await Promise.all([builtPackage() || build(), baseSystem()]);
+  const [deb] = await Promise.all([builtPackage() || build(), baseSystem()]);
+  const directory = await mkdtemp(join(tmpdir(), "muster-package-"));
+  process.env["MUSTER_TEST_DEB"] = deb;
+  process.env["MUSTER_TEST_UNCOMPRESSED_DEB"] = await decompress(deb, directory);
+  return () => rm(directory, { recursive: true });
+}
+
+/** Writes a package with the same archives, decompressed, into `directory` and returns its path. */
+async function decompress(deb: string, directory: string): Promise<string> {
+  const script = 'ar x "$1"; unxz ./*.xz; ar rc "$2" debian-binary control.tar data.tar';
+  await promisify(execFile)("sh", ["-ec", script, "sh", resolve(deb), basename(deb)], { cwd: directory });
+  return join(directory, basename(deb));
 }
 
 async function build(): Promise<string> {
@@ -26,6 +39,11 @@ async function build(): Promise<string> {
 /** Returns the built package's path, or an empty string if test hosts cannot boot on this machine. */
 export function builtPackage(): string {
   return process.env["MUSTER_TEST_DEB"] ?? "";
+}
+
+/** Like `builtPackage`, but uncompressed, which saves two seconds of CPU time per installation. */
+export function uncompressedPackage(): string {
+  return process.env["MUSTER_TEST_UNCOMPRESSED_DEB"] ?? "";
 }
 
 /** Returns a script that kills and restarts the agent, then reinstalls it from the package in /srv. */

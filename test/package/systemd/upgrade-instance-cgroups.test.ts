@@ -6,13 +6,13 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { SystemdHosts } from "./hosts.ts";
 import { packReleased } from "./old-package.ts";
-import { builtPackage } from "./package-setup.ts";
+import { uncompressedPackage } from "./package-setup.ts";
 
 // When resource limits are available, 0.2.0 runs instances in cgroups below its service's cgroup. systemd cannot start
 // the agent there while an instance runs, so the upgrade must move them. The test hosts lack resource controllers, so
 // the test creates the cgroup itself.
 
-const deb = builtPackage();
+const deb = uncompressedPackage();
 const SETTINGS = JSON.stringify({ systems: [{ name: "clock", command: ["/bin/sleep", "1000000"] }] });
 const CREATE = JSON.stringify({
   __version__: 1,

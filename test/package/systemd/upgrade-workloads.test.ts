@@ -9,11 +9,11 @@ import { makeGuest, VM_SKIP_REASON } from "#test/support/instances/vm-guest.ts";
 
 import { SystemdHosts } from "./hosts.ts";
 import { packReleased } from "./old-package.ts";
-import { builtPackage } from "./package-setup.ts";
+import { uncompressedPackage } from "./package-setup.ts";
 
 // Upgrades a 0.3.0 host with every kind of workload by only installing the current package.
 
-const deb = builtPackage();
+const deb = uncompressedPackage();
 const DATA = "/var/lib/muster";
 const ENGINES = [
   { name: "plain", engine: "redis" },

@@ -14,11 +14,11 @@ import { commandsOf, mentioned, printed, documentedSetting } from "#test/support
 
 import { SystemdHosts } from "./hosts.ts";
 import { untilAlive } from "./wait-for-members.ts";
-import { builtPackage } from "./package-setup.ts";
+import { uncompressedPackage } from "./package-setup.ts";
 
 // Tests VMs and containers under the installed package, as systemd units that root attaches to a bridge.
 
-const deb = builtPackage();
+const deb = uncompressedPackage();
 const HOSTS = ["h1", "h2"] as const;
 
 let commandCount = 0;
