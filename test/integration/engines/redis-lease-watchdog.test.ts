@@ -1,6 +1,6 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { open, writeFile } from "node:fs/promises";
+import { access, open, rm, writeFile } from "node:fs/promises";
 import { connect, type Socket } from "node:net";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
@@ -169,8 +169,16 @@ test("writes succeed between back-to-back slow read-only commands", async () => 
 test("writes queued behind a slow command are rejected if the lease expires meanwhile", async () => {
   await promote();
   await redis.write("a", "1");
-  const slow = redis.send(["DEBUG", "SLEEP", "4"]);
-  await pause(500); // Part of the injected fault: a blocked Redis cannot report that the command has begun.
+  // A blocked Redis cannot reply, so a snapshot in the same pipeline shows that the command has arrived.
+  const snapshot = join(redis.directory, "dump.rdb");
+  await rm(snapshot, { force: true });
+  await using tester = await redis.connect(TESTER);
+  const slow = tester.client
+    .multi()
+    .addCommand(["SAVE"])
+    .addCommand(["DEBUG", "SLEEP", "4"])
+    .execAsPipeline();
+  await vi.waitFor(() => access(snapshot), LONG);
   await expect(redis.write("a", "2")).rejects.toThrow("NOREPLICAS");
   await slow;
   expect(await redis.read("a")).toBe("1");
