@@ -29,67 +29,71 @@ interface Attempt {
   readonly outcome: "acknowledged" | "refused" | "unknown";
 }
 
-test("kill -9 of the leader under load neither loses nor duplicates acknowledged writes", async () => {
-  const agents = await fleet.startCluster(3);
-  const attempts: Attempt[] = [];
-  const stop = new AbortController();
-  let killed: AgentProcess | null = null;
+// By default, test/unit/agent/cluster/registry/registry-node.test.ts and test/sim/cluster/cluster.test.ts cover this.
+test.runIf(IS_EXTENDED)(
+  "kill -9 of the leader under load neither loses nor duplicates acknowledged writes",
+  async () => {
+    const agents = await fleet.startCluster(3);
+    const attempts: Attempt[] = [];
+    const stop = new AbortController();
+    let killed: AgentProcess | null = null;
 
-  const client = async (number: number): Promise<void> => {
-    for (let i = 0; !stop.signal.aborted; i += 1) {
-      const agent = agents[(number + i) % agents.length] as AgentProcess;
-      if (agent === killed) continue;
-      const name = `load ${number}-${i}`;
-      const outcome = await agent.post("/api/v1/zone", { name }).then(
-        ({ status }): Attempt["outcome"] =>
-          status === 200 ? "acknowledged" : status === 503 ? "refused" : "unknown",
-        (): Attempt["outcome"] => "unknown",
-      );
-      attempts.push({ name, outcome });
+    const client = async (number: number): Promise<void> => {
+      for (let i = 0; !stop.signal.aborted; i += 1) {
+        const agent = agents[(number + i) % agents.length] as AgentProcess;
+        if (agent === killed) continue;
+        const name = `load ${number}-${i}`;
+        const outcome = await agent.post("/api/v1/zone", { name }).then(
+          ({ status }): Attempt["outcome"] =>
+            status === 200 ? "acknowledged" : status === 503 ? "refused" : "unknown",
+          (): Attempt["outcome"] => "unknown",
+        );
+        attempts.push({ name, outcome });
+      }
+    };
+    const acknowledged = (): number => attempts.filter(({ outcome }) => outcome === "acknowledged").length;
+    const clients = Array.from({ length: 8 }, (_, number) => client(number));
+
+    const [observer] = agents as [AgentProcess];
+    await observer.until("200 writes are acknowledged", () => Promise.resolve(acknowledged() >= 200));
+    killed = await leaderOf(agents);
+    await killed.stop("SIGKILL");
+    const atKill = acknowledged();
+    const survivor = agents.find((agent) => agent !== killed) as AgentProcess;
+    await survivor.until("200 more are acknowledged without it", () =>
+      Promise.resolve(acknowledged() >= atKill + 200),
+    );
+    stop.abort();
+    await Promise.all(clients);
+
+    await killed.start();
+    const seen = await Promise.all(
+      agents.map(async (agent) => {
+        let names: string[] = [];
+        await agent.until("reads linearizably", async () => {
+          const response = await agent.get("/api/v1/zone?consistency=linearizable");
+          if (response.status !== 200) return false;
+          names = (response.json.data as { name: string }[]).map(({ name }) => name);
+          return true;
+        });
+        return names;
+      }),
+    );
+    for (const names of seen) {
+      const stored = new Set(names);
+      const lost = attempts.filter(({ name, outcome }) => outcome === "acknowledged" && !stored.has(name));
+      expect(lost).toEqual([]);
+      expect(stored.size).toBe(names.length);
     }
-  };
-  const acknowledged = (): number => attempts.filter(({ outcome }) => outcome === "acknowledged").length;
-  const clients = Array.from({ length: 8 }, (_, number) => client(number));
+    expect(seen[1]).toEqual(seen[0]);
+    expect(seen[2]).toEqual(seen[0]);
+    // A write rejected with 503 must never have been applied.
+    const all = new Set(seen[0]);
+    expect(attempts.filter(({ name, outcome }) => outcome === "refused" && all.has(name))).toEqual([]);
+  },
+);
 
-  const [observer] = agents as [AgentProcess];
-  await observer.until("200 writes are acknowledged", () => Promise.resolve(acknowledged() >= 200));
-  killed = await leaderOf(agents);
-  await killed.stop("SIGKILL");
-  const atKill = acknowledged();
-  const survivor = agents.find((agent) => agent !== killed) as AgentProcess;
-  await survivor.until("200 more are acknowledged without it", () =>
-    Promise.resolve(acknowledged() >= atKill + 200),
-  );
-  stop.abort();
-  await Promise.all(clients);
-
-  await killed.start();
-  const seen = await Promise.all(
-    agents.map(async (agent) => {
-      let names: string[] = [];
-      await agent.until("reads linearizably", async () => {
-        const response = await agent.get("/api/v1/zone?consistency=linearizable");
-        if (response.status !== 200) return false;
-        names = (response.json.data as { name: string }[]).map(({ name }) => name);
-        return true;
-      });
-      return names;
-    }),
-  );
-  for (const names of seen) {
-    const stored = new Set(names);
-    const lost = attempts.filter(({ name, outcome }) => outcome === "acknowledged" && !stored.has(name));
-    expect(lost).toEqual([]);
-    expect(stored.size).toBe(names.length);
-  }
-  expect(seen[1]).toEqual(seen[0]);
-  expect(seen[2]).toEqual(seen[0]);
-  // A write rejected with 503 must never have been applied.
-  const all = new Set(seen[0]);
-  expect(attempts.filter(({ name, outcome }) => outcome === "refused" && all.has(name))).toEqual([]);
-});
-
-// By default, the three-agent test of linearizability.test.ts covers this with `isolateLeaderAndCrash`.
+// By default, test/unit/agent/cluster/registry/registry-node.test.ts covers this.
 test.runIf(IS_EXTENDED)(
   "a leader without followers acknowledges nothing, and its uncommitted entries are discarded",
   async () => {
@@ -117,40 +121,45 @@ test.runIf(IS_EXTENDED)(
   },
 );
 
-test("an agent killed while joining can retry, and does not block other joins", async () => {
-  const [first] = (await fleet.startCluster(1)) as [AgentProcess];
-  const joiner = await fleet.add();
-  const other = await fleet.add();
-  await Promise.all([joiner.start(), other.start()]);
+// By default, test/unit/agent/cluster/bootstrap/actions/join-cluster.test.ts covers this.
+test.runIf(IS_EXTENDED)(
+  "an agent killed while joining can retry, and does not block other joins",
+  async () => {
+    const [first] = (await fleet.startCluster(1)) as [AgentProcess];
+    const joiner = await fleet.add();
+    const other = await fleet.add();
+    await Promise.all([joiner.start(), other.start()]);
 
-  // Kill the joining agent progressively later. After each restart it reloads its state and can retry.
-  for (const afterMs of [0, 5, 15, 30, 60, 120]) {
-    if ((await joiner.bootstrapState()) === "completed") break;
-    await joiner.join([first]);
-    await new Promise((resolve) => setTimeout(resolve, afterMs));
-    await joiner.stop("SIGKILL");
-    await joiner.start();
-    const state = await joiner.bootstrapState();
-    expect(["idle", "error", "completed"]).toContain(state);
-    if (state === "error") {
-      const { json } = await joiner.get("/v1/bootstrap");
-      expect(json.bootstrap_status.error_code).toBe("internal_error");
-      expect(json.bootstrap_status.error_details.message).toMatch(/restart/i);
+    // Kill the joining agent progressively later. After each restart it reloads its state and can retry.
+    for (const afterMs of [0, 5, 15, 30, 60, 120]) {
+      if ((await joiner.bootstrapState()) === "completed") break;
+      await joiner.join([first]);
+      await new Promise((resolve) => setTimeout(resolve, afterMs));
+      await joiner.stop("SIGKILL");
+      await joiner.start();
+      const state = await joiner.bootstrapState();
+      expect(["idle", "error", "completed"]).toContain(state);
+      if (state === "error") {
+        const { json } = await joiner.get("/v1/bootstrap");
+        expect(json.bootstrap_status.error_code).toBe("internal_error");
+        expect(json.bootstrap_status.error_details.message).toMatch(/restart/i);
+      }
     }
-  }
-  expect((await other.join([first])).status).toBe(200);
-  await other.untilState("completed");
-  if ((await joiner.bootstrapState()) !== "completed") {
-    expect((await joiner.join([first])).status).toBe(200);
-    await joiner.untilState("completed");
-  }
-  const agents = [first, joiner, other];
-  await untilVoters(agents, 3);
-  const members = (await first.get("/muster/v1/members")).json.members as { uid: number }[];
-  expect(members.map(({ uid }) => uid).toSorted((a, b) => a - b)).toEqual([1, 2, 3]);
-});
+    expect((await other.join([first])).status).toBe(200);
+    await other.untilState("completed");
+    if ((await joiner.bootstrapState()) !== "completed") {
+      expect((await joiner.join([first])).status).toBe(200);
+      await joiner.untilState("completed");
+    }
+    const agents = [first, joiner, other];
+    await untilVoters(agents, 3);
+    const members = (await first.get("/muster/v1/members")).json.members as { uid: number }[];
+    expect(members.map(({ uid }) => uid).toSorted((a, b) => a - b)).toEqual([1, 2, 3]);
+  },
+);
 
-test("three hosts join concurrently during writes", async () => {
+// By default, test/unit/agent/cluster/bootstrap/actions/join-cluster.test.ts covers this.
+test.runIf(IS_EXTENDED)("three hosts join concurrently during writes", async () => {
   const [first] = (await fleet.startCluster(1)) as [AgentProcess];
   const others = await Promise.all([fleet.add(), fleet.add(), fleet.add()]);
   await Promise.all(others.map((agent) => agent.start()));

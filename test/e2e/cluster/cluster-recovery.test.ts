@@ -109,51 +109,56 @@ async function expectDataPreserved(agents: readonly AgentProcess[], zones: numbe
   }
 }
 
-test("the survivor of three hosts recovers all data, and the others rejoin as replacements", async () => {
-  const agents = await clusterWith(10);
-  const [survivor, second, third] = agents;
-  const uids = await Promise.all([second, third].map(uidOf));
+// By default, test/unit/agent/cluster/bootstrap/actions/recover-cluster.test.ts and the partitioned-host test below
+// cover this.
+test.runIf(IS_EXTENDED)(
+  "the survivor of three hosts recovers all data, and the others rejoin as replacements",
+  async () => {
+    const agents = await clusterWith(10);
+    const [survivor, second, third] = agents;
+    const uids = await Promise.all([second, third].map(uidOf));
 
-  // Recovery is rejected while the cluster has a quorum.
-  const early = await survivor.post("/v1/bootstrap/recover_cluster", { action: "recover_cluster" });
-  expect([early.status, early.json.error_code]).toEqual([409, "already_in_cluster"]);
+    // Recovery is rejected while the cluster has a quorum.
+    const early = await survivor.post("/v1/bootstrap/recover_cluster", { action: "recover_cluster" });
+    expect([early.status, early.json.error_code]).toEqual([409, "already_in_cluster"]);
 
-  // An agent is guaranteed to hold the writes it acknowledged, so write through the survivor.
-  for (let i = 11; i <= 20; i += 1) await write(survivor, `zone ${i}`);
-  await Promise.all([second, third].map(destroyHost));
-  await untilQuorumLost(survivor);
-  const plan = await survivor.post("/v1/bootstrap/validate/recover_cluster", { action: "recover_cluster" });
-  expect([plan.status, plan.json]).toEqual([
-    200,
-    expect.objectContaining({
-      incarnation: 2,
-      candidates: [expect.objectContaining({ source: "store", incarnation: 1 })],
-      rejoin: expect.arrayContaining([expect.objectContaining({ name: second.name, uid: uids[0] })]),
-    }),
-  ]);
-  expect(plan.json.losses.join()).toMatch(/lost/i);
-  expect(await incarnationAt(survivor)).toBe(1);
+    // An agent is guaranteed to hold the writes it acknowledged, so write through the survivor.
+    for (let i = 11; i <= 20; i += 1) await write(survivor, `zone ${i}`);
+    await Promise.all([second, third].map(destroyHost));
+    await untilQuorumLost(survivor);
+    const plan = await survivor.post("/v1/bootstrap/validate/recover_cluster", { action: "recover_cluster" });
+    expect([plan.status, plan.json]).toEqual([
+      200,
+      expect.objectContaining({
+        incarnation: 2,
+        candidates: [expect.objectContaining({ source: "store", incarnation: 1 })],
+        rejoin: expect.arrayContaining([expect.objectContaining({ name: second.name, uid: uids[0] })]),
+      }),
+    ]);
+    expect(plan.json.losses.join()).toMatch(/lost/i);
+    expect(await incarnationAt(survivor)).toBe(1);
 
-  expect(await recover(survivor)).toMatchObject({ state: "completed" });
-  expect(await incarnationAt(survivor)).toBe(2);
-  await expectDataPreserved([survivor], 20);
-  expect((await stepsOf(survivor)).steps).toEqual(["preflight", "survey", "backup", "write", "start"]);
-  expect((await readdir(join(survivor.dir, "persist", "backups"))).length).toBeGreaterThan(0);
+    expect(await recover(survivor)).toMatchObject({ state: "completed" });
+    expect(await incarnationAt(survivor)).toBe(2);
+    await expectDataPreserved([survivor], 20);
+    expect((await stepsOf(survivor)).steps).toEqual(["preflight", "survey", "backup", "write", "start"]);
+    expect((await readdir(join(survivor.dir, "persist", "backups"))).length).toBeGreaterThan(0);
 
-  // An accidental second recovery is rejected.
-  const again = await survivor.post("/v1/bootstrap/recover_cluster", { action: "recover_cluster" });
-  expect([again.status, again.json.error_code]).toEqual([409, "already_in_cluster"]);
+    // An accidental second recovery is rejected.
+    const again = await survivor.post("/v1/bootstrap/recover_cluster", { action: "recover_cluster" });
+    expect([again.status, again.json.error_code]).toEqual([409, "already_in_cluster"]);
 
-  await Promise.all([second, third].map((agent) => agent.start()));
-  const plain = await runBootstrap(second, "join_cluster", { cluster: nodesOf(survivor) });
-  expect(plain).toMatchObject({ state: "error", error_code: "repair_required" });
-  await rejoin(second, Number(plain.error_details?.["replace_candidate"]), survivor);
-  const left = uids.find((uid) => uid !== Number(plain.error_details?.["replace_candidate"]));
-  await rejoin(third, Number(left), second);
-  await untilClusterHealthy(survivor, 3);
-  const names = (await zonesAt(third)).map(({ name }) => name);
-  expect(names).toContain("zone 20");
-});
+    await Promise.all([second, third].map((agent) => agent.start()));
+    const plain = await runBootstrap(second, "join_cluster", { cluster: nodesOf(survivor) });
+    expect(plain).toMatchObject({ state: "error", error_code: "repair_required" });
+    await rejoin(second, Number(plain.error_details?.["replace_candidate"]), survivor);
+    const left = uids.find((uid) => uid !== Number(plain.error_details?.["replace_candidate"]));
+    await rejoin(third, Number(left), second);
+    await untilClusterHealthy(survivor, 3);
+    const names = (await zonesAt(third)).map(({ name }) => name);
+    expect(names).toContain("zone 20");
+  },
+);
 
 test("an empty host recovers from a backup file, and the others rejoin with their uids", async () => {
   const agents = await clusterWith(5);
@@ -182,7 +187,8 @@ test("an empty host recovers from a backup file, and the others rejoin with thei
   await expectDataPreserved(agents, 5);
 });
 
-// By default, "fetches the newest log" in recover-cluster.test.ts and the old-disk test below cover this.
+// By default, test/unit/agent/cluster/bootstrap/actions/recover-cluster.test.ts and
+// test/unit/agent/wiring/participation/split-brain.test.ts cover this.
 test.runIf(IS_EXTENDED)(
   "recovery uses another survivor's newer registry, and that survivor must rejoin",
   async () => {
@@ -215,23 +221,27 @@ test.runIf(IS_EXTENDED)(
   },
 );
 
-test("a host that returns with its old disk after a recovery is fenced and can rejoin", async () => {
-  const agents = await clusterWith(3);
-  const [survivor, straggler, destroyed] = agents;
-  const uid = await uidOf(straggler);
-  const peer = await peerOf(straggler);
-  await straggler.stop("SIGKILL");
-  await destroyHost(destroyed);
-  expect(await recover(survivor)).toMatchObject({ state: "completed" });
-  await write(survivor, "in the new one");
+// By default, test/unit/agent/wiring/participation/split-brain.test.ts covers this.
+test.runIf(IS_EXTENDED)(
+  "a host that returns with its old disk after a recovery is fenced and can rejoin",
+  async () => {
+    const agents = await clusterWith(3);
+    const [survivor, straggler, destroyed] = agents;
+    const uid = await uidOf(straggler);
+    const peer = await peerOf(straggler);
+    await straggler.stop("SIGKILL");
+    await destroyHost(destroyed);
+    expect(await recover(survivor)).toMatchObject({ state: "completed" });
+    await write(survivor, "in the new one");
 
-  await straggler.start();
-  expect(await untilRemoved(straggler, peer)).toContain("recovered without this host");
-  expect((await straggler.call("/muster/v1/members")).status).toBe(503);
-  await rejoin(straggler, uid, survivor);
-  await expectDataPreserved([survivor, straggler], 3);
-  expect((await zonesAt(straggler)).map(({ name }) => name)).toContain("in the new one");
-});
+    await straggler.start();
+    expect(await untilRemoved(straggler, peer)).toContain("recovered without this host");
+    expect((await straggler.call("/muster/v1/members")).status).toBe(503);
+    await rejoin(straggler, uid, survivor);
+    await expectDataPreserved([survivor, straggler], 3);
+    expect((await zonesAt(straggler)).map(({ name }) => name)).toContain("in the new one");
+  },
+);
 
 test("after a partitioned host is recovered by mistake, both sides keep their data until one yields", async () => {
   const agents = await clusterWith(2);

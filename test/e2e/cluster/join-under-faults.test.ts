@@ -70,7 +70,7 @@ async function uidsOf(agent: AgentProcess): Promise<number[]> {
   return (await membersOf(agent)).map(({ uid }) => uid).toSorted((a, b) => a - b);
 }
 
-// By default, "three hosts join concurrently" in agent-crash-and-pause.test.ts and join-cluster.test.ts cover this.
+// By default, test/unit/agent/cluster/bootstrap/actions/join-cluster.test.ts covers this.
 test.runIf(IS_EXTENDED)("ten hosts join concurrently and get distinct uids", async () => {
   const cluster = await clusterOf(1);
   const joiners = await startIdleAgents(10);
@@ -100,7 +100,7 @@ describe("a cluster of three", () => {
     expect(await uidsOf(leader)).toEqual([1, 2, 3, 4, 5]);
   });
 
-  // By default, "an agent killed while joining can retry" in agent-crash-and-pause.test.ts covers this.
+  // By default, test/unit/agent/cluster/bootstrap/actions/join-cluster.test.ts covers this.
   test.runIf(IS_EXTENDED)("admits a joiner that is killed at any step, and later joiners", async () => {
     const cluster = await clusterOf(3);
     const joiners = await startIdleAgents(STEPS.length);
@@ -127,9 +127,10 @@ describe("a cluster of three", () => {
     expect(new Set(uids).size).toBe(uids.length);
   });
 
-  test("admits a joiner through another member when its sponsor is killed", async () => {
+  // By default, test/unit/agent/cluster/bootstrap/actions/join-cluster.test.ts covers this.
+  test.runIf(IS_EXTENDED)("admits a joiner through another member when its sponsor is killed", async () => {
     const cluster = await clusterOf(3);
-    const steps = IS_EXTENDED ? STEPS.slice(1) : ["admit"];
+    const steps = STEPS.slice(1);
     const joiners = await startIdleAgents(steps.length);
     for (const [i, step] of steps.entries()) {
       const joiner = at(joiners, i);
