@@ -45,11 +45,14 @@ test("a new user can log in on every agent immediately", async () => {
   }
 });
 
-test.each([
+const USER_CHANGES = [
   ["deleted", "DELETE", undefined, 401],
   ["made a viewer", "PUT", { role: "db_viewer" }, 403],
   ["given another password", "PUT", { password: "Another-one-2" }, 401],
-] as const)(
+] as const;
+
+// By default, test/unit/agent/api/auth/password-verifier.test.ts covers the password change.
+test.each(USER_CHANGES.filter(([what]) => IS_EXTENDED || what !== "given another password"))(
   "an administrator who was %s immediately loses write access on every agent",
   async (what, method, body, status) => {
     const [first, ...others] = agents as [AgentProcess, ...AgentProcess[]];

@@ -7,9 +7,10 @@ import { scenario } from "./scenario.ts";
 // Tests one-way, partial and intermittent network faults. In plain Raft they cause repeated elections or a deadlock
 // (openraft#1796), which pre-vote and check-quorum must prevent.
 
+// By default, test/unit/shared/cluster/consensus/edge-cases-election.test.ts covers this.
 scenario(
   "leadership is stable when a follower cannot receive or the leader cannot send",
-  "short",
+  "extended",
   async (harness) => {
     const agents = await harness.startCluster(3);
     const load = await harness.startLoad();
