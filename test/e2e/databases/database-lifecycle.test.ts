@@ -80,10 +80,15 @@ async function memoryAt({ user, password }: DatabaseAccess, address: string): Pr
   return stdout;
 }
 
-test.each([
-  ["redis", 15_000],
-  ["tarantool", 15_010],
-] as const)("%s: `databases change` takes effect on all hosts", async (engine, port) => {
+// By default, test/e2e/databases/database-adoption.test.ts runs this command on Redis.
+test.each<[string, number]>(
+  IS_EXTENDED
+    ? [
+        ["redis", 15_000],
+        ["tarantool", 15_010],
+      ]
+    : [["tarantool", 15_010]],
+)("%s: `databases change` takes effect on all hosts", async (engine, port) => {
   const name = `shop-${engine}`;
   const before = await databases("create", name, "--engine", engine, "--memory", "64M");
   const [writer] = before.nodes;
@@ -139,9 +144,10 @@ test.each([
   await must("databases", "delete", name, "--no-backup", "--force");
 });
 
-// By default, database-adoption.test.ts runs this command on Tarantool, and declared-replica-sets.test.ts switches
-// Tarantool under writes.
-test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["redis"])(
+// By default, test/e2e/databases/database-adoption.test.ts runs this command,
+// test/integration/engines/replica-set-failover.test.ts switches under writes, and
+// test/unit/shared/databases/plans/switchover.test.ts covers the rejections.
+test.runIf(IS_EXTENDED).each(["redis", "tarantool"])(
   "%s: `databases switch` promotes a replica without losing acknowledged writes",
   async (engine) => {
     const name = `moved-${engine}`;
@@ -252,7 +258,8 @@ test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["tarantool"])(
   },
 );
 
-test.each(["redis", "tarantool"])(
+// By default, the test of `databases change` runs `databases upgrade --restart` on Tarantool.
+test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["redis"])(
   "%s: `databases upgrade` restarts nodes one by one on the installed version",
   async (engine) => {
     const name = `newer-${engine}`;

@@ -16,6 +16,7 @@ import {
   type Database,
   type Kind,
 } from "#test/support/database-hosts.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 
 import { primaryRecordOf } from "./primary-record.ts";
 
@@ -81,7 +82,9 @@ async function expectJobSuccess({ job }: { readonly job: number }): Promise<void
   expect(ended, JSON.stringify(ended)).toMatchObject({ status: "success" });
 }
 
-describe.each(KINDS)("a set with %s", (kind) => {
+// By default, test/integration/engines/database-restore.test.ts and test/e2e/databases/database-lifecycle.test.ts
+// restore Tarantool.
+describe.each(KINDS.filter((kind) => IS_EXTENDED || kind === "redis"))("a set with %s", (kind) => {
   const databases = sets[kind];
   let uuids: readonly string[];
   const untilAllRead = (key: string, value: string | null) =>

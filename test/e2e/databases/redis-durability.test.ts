@@ -17,8 +17,8 @@ import { IS_EXTENDED } from "#test/support/extended.ts";
 // Redis acknowledges writes before replicating them. In `safe` durability mode, no write acknowledged through the proxy
 // port may be lost, even if the primary's host crashes.
 
-/** The second round includes a replica that has returned from a crash as primary. */
-const ROUNDS = Number(process.env["FAILOVERS"] ?? (IS_EXTENDED ? 3 : 2));
+/** Rounds after the first include a replica that has returned from a crash as primary. */
+const ROUNDS = Number(process.env["FAILOVERS"] ?? (IS_EXTENDED ? 3 : 1));
 const WRITERS = 8;
 /** Concurrent writes per client. */
 const WRITES_IN_FLIGHT = 10;

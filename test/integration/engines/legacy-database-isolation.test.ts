@@ -3,15 +3,19 @@ import { expect, test, vi } from "vitest";
 import { readPidFile } from "#agent/host/supervision/pid-file.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { FakeSystemdUnits } from "#test/support/fake-systemd-units.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 import { RedisClient, TarantoolClient } from "./database-clients.ts";
 import { TestHosts, type TestHost } from "./database-hosts-fixture.ts";
 
 const LONG = { timeout: 90_000, interval: 100 };
-
-test.each([
+const ENGINES = [
   ["tarantool", () => TarantoolClient.start(APPLICATION)],
   ["redis", async () => new RedisClient(APPLICATION)],
-] as const)(
+] as const;
+
+// By default, the Tarantool variant and test/unit/shared/databases/plans/legacy-process-isolation.test.ts cover
+// this.
+test.each(ENGINES.filter(([engine]) => IS_EXTENDED || engine === "tarantool"))(
   "%s databases running as the agent's user are isolated one at a time without losing writes",
   async (engine, makeClient) => {
     using units = new FakeSystemdUnits();
