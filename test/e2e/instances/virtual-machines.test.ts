@@ -184,16 +184,22 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       await guest.untilHostsReady();
     });
 
-    test("restarts on its host when the source QEMU is killed during migration", async () => {
-      const { from, to } = await pickHosts();
-      await (await guest.shell()).run("touch /count");
-      const id = await guest.beginMigration(to, "its memory");
-      for (const pid of await guest.qemuPids(from)) process.kill(pid, "SIGKILL");
-      await expectStaysOn(from, id);
-      expect(await (await guest.shell()).run("ls /count")).toContain("No such file");
-    });
+    // By default, the tests above cover failed migrations, and test/integration/engines/virtual-machines.test.ts
+    // covers the restart after a crash.
+    test.runIf(IS_EXTENDED)(
+      "restarts on its host when the source QEMU is killed during migration",
+      async () => {
+        const { from, to } = await pickHosts();
+        await (await guest.shell()).run("touch /count");
+        const id = await guest.beginMigration(to, "its memory");
+        for (const pid of await guest.qemuPids(from)) process.kill(pid, "SIGKILL");
+        await expectStaysOn(from, id);
+        expect(await (await guest.shell()).run("ls /count")).toContain("No such file");
+      },
+    );
 
-    test("keeps its disk contents through a failover", async () => {
+    // By default, the qcow2 test below covers a failover with local disks.
+    test.runIf(IS_EXTENDED)("keeps its disk contents through a failover", async () => {
       const { to } = await pickHosts();
       const begin = async () => (await guest.shell()).run("head -c 1048576 /dev/vda | md5sum");
       await (await guest.shell()).run("dd if=/dev/urandom of=/dev/vda bs=4096 count=16 conv=fsync");

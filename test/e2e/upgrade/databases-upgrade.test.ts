@@ -197,7 +197,7 @@ const UPGRADE_ORDERS = [
   { before: "redis", after: "tarantool", first: { tarantool: 2, redis: 0 } },
 ];
 
-// By default, the switchover test below covers an upgrade that starts with the Redis primary's host.
+// By default, one order runs, which upgrades the hosts of both primaries.
 test.each(IS_EXTENDED ? UPGRADE_ORDERS : UPGRADE_ORDERS.slice(0, 1))(
   "a rolling upgrade loses no writes with the $before primary's host first and the $after primary's last",
   async ({ first }) => {
@@ -228,7 +228,8 @@ test.each(IS_EXTENDED ? UPGRADE_ORDERS : UPGRADE_ORDERS.slice(0, 1))(
   },
 );
 
-test("upgrading agents during a switchover loses no writes", async () => {
+// By default, the rolling upgrade above covers replacing agents under writes, and changing primaries afterwards.
+test.runIf(IS_EXTENDED)("upgrading agents during a switchover loses no writes", async () => {
   await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 0 });
   const { agents, sets } = cluster;
   for (const [at, agent] of agents.entries()) {
@@ -242,7 +243,8 @@ test("upgrading agents during a switchover loses no writes", async () => {
   await expectAgreement(agents);
 });
 
-test("hosts upgraded while shut down keep their data", async () => {
+// By default, test/package/systemd/upgrade-workloads.test.ts covers starting databases on an older release's files.
+test.runIf(IS_EXTENDED)("hosts upgraded while shut down keep their data", async () => {
   await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 1 });
   const { agents, sets, databases } = cluster;
   for (const { ledger } of sets) {

@@ -2,6 +2,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
 import { checkConsistency } from "#test/faults/netns/consistency-check.ts";
 import { Load } from "#test/faults/netns/load-generator.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 import { leaderOf, MAIN, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 
@@ -77,7 +78,8 @@ async function expectNoLostWrites(load: Load, agents: readonly AgentProcess[]): 
   await expectAgreement(agents);
 }
 
-describe("upgrading the leader last", () => {
+// By default, the other order runs, and test/unit/shared/registry/rules-levels.test.ts covers rejecting old agents.
+describe.runIf(IS_EXTENDED)("upgrading the leader last", () => {
   let fleet: TestFleet;
   let agents: AgentProcess[];
   let load: Load;

@@ -2,6 +2,7 @@ import { basename } from "node:path";
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 
+import { IS_EXTENDED } from "#test/support/extended.ts";
 import { mentioned, printed } from "#test/support/manual/doc-commands.ts";
 
 import { SystemdHosts } from "./hosts.ts";
@@ -87,7 +88,8 @@ describe.skipIf(deb === "")("Debian package", () => {
     await untilAlive(hosts, 3);
   });
 
-  test("keeps the cluster intact through a reboot of each host", async () => {
+  // By default, test/package/systemd/database-quick-start.test.ts covers the reboot of a cluster member.
+  test.runIf(IS_EXTENDED)("keeps the cluster intact through a reboot of each host", async () => {
     for (const name of NAMES) {
       await hosts.reboot(name);
       await untilAlive(hosts, 3);
