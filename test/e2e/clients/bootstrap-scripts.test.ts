@@ -133,7 +133,8 @@ describe("Terraform install script that retries joins", () => {
   });
 });
 
-describe("Terraform modules for two clouds", () => {
+// By default, the Ansible test and test/contract/redis/bootstrap-scripts.test.ts cover this.
+describe.runIf(IS_EXTENDED)("Terraform modules for two clouds", () => {
   test("waits for idle without credentials, creates with all options, then polls with credentials", async () => {
     const agents = [addAgent(), addAgent()] as [AgentProcess, AgentProcess];
     const [first, second] = agents;
@@ -192,7 +193,8 @@ describe("Terraform modules for two clouds", () => {
   });
 });
 
-describe("VM image startup script", () => {
+// By default, the Ansible test and test/contract/redis/bootstrap-scripts.test.ts cover this.
+describe.runIf(IS_EXTENDED)("VM image startup script", () => {
   test("always sends credentials, checks .error_code, and joins only a healthy cluster", async () => {
     const [first, second] = (await startAgents(2)) as [AgentProcess, AgentProcess];
     const own = Object.values(networkInterfaces())
@@ -318,7 +320,8 @@ describe("Ansible roles", () => {
   });
 });
 
-describe("test and demo setups", () => {
+// By default, the Ansible test and test/contract/redis/bootstrap-scripts.test.ts cover this.
+describe.runIf(IS_EXTENDED)("test and demo setups", () => {
   test("plugin setup script: waits for 200, posts with curl -f, then polls with credentials", async () => {
     const node = addAgent();
     const up = poll("200 on /v1/bootstrap", async () =>
@@ -406,7 +409,8 @@ describe("test and demo setups", () => {
   });
 });
 
-describe("rerunnable container lab", () => {
+// By default, the Ansible test and test/contract/redis/bootstrap-scripts.test.ts cover this.
+describe.runIf(IS_EXTENDED)("rerunnable container lab", () => {
   const IGNORED_ERRORS = /already|member|join.*progress/i;
 
   async function lab(agents: readonly AgentProcess[]): Promise<void> {

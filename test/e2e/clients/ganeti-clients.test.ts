@@ -16,6 +16,7 @@ import {
   untilVoters,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
+import { IS_EXTENDED } from "#test/support/extended.ts";
 import { GanetiClient } from "#test/support/clients/ganeti-client.ts";
 import { GANETI } from "#test/support/clients/ganeti-tools.ts";
 import { commandsOf, mentioned, printed } from "#test/support/manual/doc-commands.ts";
@@ -150,7 +151,8 @@ test("a tag added while a node was down is present when that node becomes the ma
   expect(await client.job("DeleteClusterTags", [["kept"]])).toMatchObject({ status: "success" });
 });
 
-test("a change is visible on every agent once its job has ended", async () => {
+// By default, test/contract/ganeti/recorded.test.ts and test/e2e/cluster/cluster.test.ts cover this.
+test.runIf(IS_EXTENDED)("a change is visible on every agent once its job has ended", async () => {
   const host = apiAgent.name;
   onTestFinished(async () => {
     await done("DeleteClusterTags", [["prod"]]);
@@ -338,7 +340,8 @@ test("Ganeti's move-instance moves an instance to another cluster", async () => 
   await destinationAgent.stop();
 });
 
-test("a host joins with a token and is removed through /2/nodes", async () => {
+// By default, test/contract/ganeti/hosts.test.ts covers this.
+test.runIf(IS_EXTENDED)("a host joins with a token and is removed through /2/nodes", async () => {
   const { token } = (await apiAgent.post("/2/nodes", { note: "for a new host" })).json as { token: string };
   const joiner = await fleet.add();
   await joiner.start();
@@ -396,7 +399,9 @@ test("a drained node does not vote, and a candidate takes over from the master",
   await makeLeader(leader);
 });
 
-test("after a cold start, the first node keeps waiting for a quorum", async () => {
+// By default, test/unit/agent/cluster/registry/registry-node.test.ts covers the cold start, and
+// test/contract/server/access-control.test.ts the responses without a quorum.
+test.runIf(IS_EXTENDED)("after a cold start, the first node keeps waiting for a quorum", async () => {
   // Use a separate cluster, because advancing a clock cannot be undone.
   await using coldFleet = await TestFleet.create();
   const members = await startCluster(coldFleet);

@@ -80,9 +80,9 @@ describe("a service cluster on two hosts", () => {
     await untilKnown("2");
   });
 
-  test("is listed and shown alike by both clients", async () => {
-    // By default, query only the host without a service. The test that disables the cluster uses all three.
-    for (const agent of IS_EXTENDED ? agents : agents.slice(2)) {
+  // By default, the tests that disable the cluster and run the documented commands cover this.
+  test.runIf(IS_EXTENDED)("is listed and shown alike by both clients", async () => {
+    for (const agent of agents) {
       const list = await cinder(agent, "cluster-list", "--name", "mycluster", "--num-hosts", "2");
       expect([list.code, list.out]).toEqual([
         0,
@@ -93,7 +93,8 @@ describe("a service cluster on two hosts", () => {
     }
   });
 
-  test("has its services listed with their hosts by both clients", async () => {
+  // By default, test/contract/cinder/clusters.test.ts covers this.
+  test.runIf(IS_EXTENDED)("has its services listed with their hosts by both clients", async () => {
     const [agent] = agents as [AgentProcess];
     const backend = row("cinder-volume", "[^|]+@lvm", "default", "enabled", "up");
     const list = await cinder(agent, "service-list", "--binary", "cinder-volume");
@@ -137,7 +138,8 @@ describe("a service cluster on two hosts", () => {
   });
 });
 
-test("clients with the wrong auth type get a hint to use http_basic", async () => {
+// By default, test/contract/cinder/clusters.test.ts covers this.
+test.runIf(IS_EXTENDED)("clients with the wrong auth type get a hint to use http_basic", async () => {
   const [agent] = agents as [AgentProcess];
   const at = ["--os-endpoint", `${agent.url}/v3`, "--insecure", "--os-volume-api-version", "3.7"];
   const noauth = ["--os-auth-type", "noauth", "--os-user-id", "admin", "--os-project-id", "any"];
