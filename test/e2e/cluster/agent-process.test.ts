@@ -1,8 +1,9 @@
 import { spawn } from "node:child_process";
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
+import { statSync } from "node:fs";
 import { existsSync, readFileSync } from "node:fs";
-import { mkdtempDisposable, readdir, stat, writeFile } from "node:fs/promises";
+import { mkdtempDisposable, readdir, writeFile } from "node:fs/promises";
 import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -77,11 +78,14 @@ test("reports the cause of a startup failure to systemd", async () => {
   other.close();
   const wrong = await fleet.add({ NOTIFY_SOCKET: receiver.socket, MUSTER_LOG_LEVEL: "loud" });
   await expect(wrong.start()).rejects.toThrow("ended at start");
-  const statuses = receiver.messages.flatMap(([first = ""]) => (first.startsWith("STATUS=") ? [first] : []));
-  expect(statuses).toEqual([
-    expect.stringMatching(/^STATUS=.* is in use by another process; give this agent other addresses/),
-    expect.stringMatching(/^STATUS=MUSTER_LOG_LEVEL: "loud" is none of/),
-  ]);
+  const statuses = () =>
+    receiver.messages.flatMap(([first = ""]) => (first.startsWith("STATUS=") ? [first] : []));
+  await expect
+    .poll(statuses, { timeout: 30_000 })
+    .toEqual([
+      expect.stringMatching(/^STATUS=.* is in use by another process; give this agent other addresses/),
+      expect.stringMatching(/^STATUS=MUSTER_LOG_LEVEL: "loud" is none of/),
+    ]);
 });
 
 test("the agents of `muster dev` exit when it is killed", async () => {
@@ -190,7 +194,8 @@ test("a startup failure prints a one-sentence error and exits with 1", async () 
 test("files are owner-only, except that the group can access the socket and database directories", async () => {
   const open: string[] = [];
   for (const name of await readdir(remaining.dir, { recursive: true })) {
-    const { mode } = await stat(join(remaining.dir, name));
+    // The running agent may have removed a temporary file since the listing.
+    const mode = statSync(join(remaining.dir, name), { throwIfNoEntry: false })?.mode ?? 0;
     if ((mode & 0o077) !== 0) open.push(`${name} ${(mode & 0o777).toString(8)}`);
   }
   // `muster.json` is written by the test, not by the agent.

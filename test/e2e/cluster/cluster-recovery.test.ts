@@ -54,6 +54,15 @@ async function write(agent: AgentProcess, name: string): Promise<void> {
   if (status !== 200) throw new Error(`${agent.name}: ${status} ${text}`);
 }
 
+/** Retries a write until a leader acknowledges it. The idempotency key covers attempts with an unknown outcome. */
+async function writeAfterElection(agent: AgentProcess, name: string): Promise<void> {
+  const headers = { "idempotency-key": crypto.randomUUID() };
+  await agent.until(
+    "accepts a write",
+    async () => (await agent.post("/api/v1/zone", { name }, headers)).status === 200,
+  );
+}
+
 async function zonesAt(agent: AgentProcess): Promise<{ id: number; name: string }[]> {
   return (await agent.get("/api/v1/zone")).json?.data ?? [];
 }
@@ -250,9 +259,7 @@ test("after a partitioned host is recovered by mistake, both sides keep their da
   const uids = await Promise.all(living.map(uidOf));
   const peers = await Promise.all(living.map(peerOf));
   await mistaken.stop("SIGKILL");
-  await first.until("has a leader again", async () => {
-    return (await first.post("/api/v1/zone", { name: "kept" })).status === 200;
-  });
+  await writeAfterElection(first, "kept");
   // Simulate a partition by pausing the majority, which appears lost but keeps all its data.
   for (const agent of living) agent.signal("SIGSTOP");
   await mistaken.start();
@@ -270,7 +277,7 @@ test("after a partitioned host is recovered by mistake, both sides keep their da
     (await agent.get("/muster/v1/status")).json.cluster.split as { incarnation: number; host: string };
   expect(await splitAt(first)).toEqual({ incarnation: 2, host: mistaken.name });
   expect(await splitAt(mistaken)).toMatchObject({ incarnation: 1 });
-  await write(second, "goes on");
+  await writeAfterElection(second, "goes on");
   expect((await zonesAt(first)).map(({ name }) => name)).toContain("kept");
 
   // Yield to the recovered side: the other hosts list the records that only they had, then rejoin.

@@ -77,12 +77,12 @@ test("creation rolls back on all hosts if one fails, and a retry succeeds", asyn
   for (const directory of directories) await rm(join(directory, "once"));
   await untilJobSucceeds(second, await second.post("/muster/v1/databases", spec));
   // The database must not be assigned a port that another program uses.
-  const { port, nodes } = await accessTo(first, "once");
+  const { port, nodes } = await accessTo(second, "once");
   const ports = [port, ...nodes.map(({ address }) => Number(address.split(":")[1]))];
   expect(ports.filter((one) => one === 10_000 || one === 20_000)).toEqual([]);
   const path = "/muster/v1/databases/sets/once?backup=false";
   await untilJobSucceeds(third, await third.call(path, { method: "DELETE", auth: AUTH }));
-  expect(await listed()).toEqual([]);
+  await second.until("the database is deleted", async () => (await listed()).length === 0);
 });
 
 // By default, database-proxy-ports.test.ts fails Tarantool over, and database-lifecycle.test.ts restores a deleted one.

@@ -158,7 +158,7 @@ test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["tarantool"])(
     await done(
       await second.call(`/muster/v1/databases/sets/${name}?backup=false`, { method: "DELETE", auth: AUTH }),
     );
-    await expect(client.write(at(second), "over", "x")).rejects.toThrow();
+    await vi.waitFor(() => expect(client.write(at(second), "over", "x")).rejects.toThrow(), LONG);
   },
 );
 
@@ -173,7 +173,7 @@ test("a host reports a port conflict, and binds the port once it is free", async
   await vi.waitFor(async () => expect(await closed()).toEqual([{ host: second.name, reason }]), LONG);
   const access = await accessTo(first, "taken");
   await using client = await clientFor("redis", access);
-  await client.write(`${first.address}:${port}`, "a", "x");
+  await vi.waitFor(() => client.write(`${first.address}:${port}`, "a", "x"), LONG);
   other.close();
   await vi.waitFor(async () => expect(await closed()).toEqual([]), LONG);
   expect(await client.missing(`${second.address}:${port}`, ["a"])).toEqual([]);

@@ -158,7 +158,9 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
         async () => expect((await readdir(from.dir, { recursive: true })).join()).not.toContain(uuid),
         SLOW,
       );
-      expect((await readdir(to.dir, { recursive: true })).join(), "nor its key").not.toContain("keys.psk");
+      // Retry the listing, which fails if the agent removes a directory meanwhile.
+      const files = await vi.waitFor(() => readdir(to.dir, { recursive: true }), SLOW);
+      expect(files.join(), "the migration key is removed").not.toContain("keys.psk");
     });
 
     test("stays on its host when the migration is canceled or the target QEMU is killed", async () => {

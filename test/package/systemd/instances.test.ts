@@ -32,7 +32,7 @@ const SETTINGS = JSON.stringify({
       command: [
         "/bin/sh",
         "-c",
-        "word=${OSP_WORD}; (id -u; echo ${word}; ls /var/lib/muster /run/muster; kill 1) >seen 2>&1; exec sleep 1000",
+        "word=${OSP_WORD}; (id -u; echo ${word}; ls /var/lib/muster /run/muster; kill 1) >partial 2>&1; mv partial seen; exec sleep 1000",
       ],
     },
   ],

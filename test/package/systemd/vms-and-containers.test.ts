@@ -320,7 +320,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     const page = (host: string): Promise<string> =>
       hosts.run(host, "curl -s --retry 30 --retry-all-errors --retry-delay 1 --fail 192.0.2.3/told");
     const expectOwnIds = async (host: string): Promise<void> => {
-      const root = Number(await hosts.run(host, "ps -o uid= -C httpd"));
+      const root = Number(await hosts.run(host, "ps -o uid= -C httpd | sort -u"));
       expect(root).toBeGreaterThanOrEqual(0x60_00_00_00);
       expect(root).toBeLessThan(0x6f_ff_00_00);
     };
