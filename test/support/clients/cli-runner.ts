@@ -25,7 +25,7 @@ export class CliRunner implements AsyncDisposable {
 
   /** @param add Registers the commands under test. */
   static async start(api: FakeApi, add: (program: Command) => void): Promise<CliRunner> {
-    await api.app.ready();
+    await api.app.ready(["native"]);
     const server = createServer((request, response) => api.app.routing(request, response));
     await once(server.listen(0, "127.0.0.1"), "listening");
     return new CliRunner(server, add);
