@@ -125,7 +125,7 @@ test("a byte flipped at runtime halts consensus with recovery advice, while read
   expect((await agent.post("/api/v1/zone", { name: "refused" })).status).toBe(503);
 });
 
-// By default, the two flipped-byte tests above covers this.
+// By default, the two flipped-byte tests above cover this.
 test.runIf(IS_EXTENDED)("a member starts with its data once the intact directory is restored", async () => {
   await restore();
   await agent.start();

@@ -228,8 +228,7 @@ test.each(IS_EXTENDED ? UPGRADE_ORDERS : UPGRADE_ORDERS.slice(0, 1))(
   },
 );
 
-// By default, the rolling upgrade above covers replacing agents under writes, and changing primaries afterwards.
-test.runIf(IS_EXTENDED)("upgrading agents during a switchover loses no writes", async () => {
+test("upgrading agents during a switchover loses no writes", async () => {
   await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 0 });
   const { agents, sets } = cluster;
   for (const [at, agent] of agents.entries()) {
