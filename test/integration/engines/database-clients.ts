@@ -44,7 +44,7 @@ export class TarantoolClient implements TestClient {
 
   /** @param launcher Command prefix that runs the client on another host; empty for this machine. */
   static async start(login: Login, launcher: readonly string[] = []): Promise<TarantoolClient> {
-    return new TarantoolClient(await TarantoolProcess.start(launcher), login);
+    return new TarantoolClient(await TarantoolProcess.startClient(launcher), login);
   }
 
   async write(address: string, key: string, value: string): Promise<void> {

@@ -55,7 +55,7 @@ test("Tarantool serves reads and refuses writes", async () => {
     protocol: "iproto",
     login: APPLICATION,
   });
-  const client = stack.use(await TarantoolProcess.start());
+  const client = stack.use(await TarantoolProcess.startClient());
   const send = (request: string) =>
     client.evalAsAdmin(`return select(2, pcall(function() return ${request} end))`);
   const refusal = (request: string) =>

@@ -41,6 +41,19 @@ const CLIENT = `
   return require('digest').base64_encode(json.encode({result = result == nil and json.NULL or result}), {nowrap = true})
 `;
 
+/**
+ * In Tarantool 2.6, `net.box` attaches the finalizer of a server's error to a temporary pointer. A garbage collection
+ * then frees the error while it is in use, which can crash the client. This Lua leaks such errors instead.
+ */
+const KEEP_REMOTE_ERRORS = `
+  local ffi = require('ffi')
+  local gc, pointer = ffi.gc, tostring(ffi.typeof('struct error *'))
+  ffi.gc = function(object, finalizer)
+    return tostring(ffi.typeof(object)) == pointer and object or gc(object, finalizer)
+  end
+  return true
+`;
+
 const WRITE = `
   if box.space.kept == nil then
     box.schema.space.create('kept'):create_index('primary', {parts = {1, 'string'}})
@@ -124,6 +137,11 @@ export class TarantoolProcess {
     const process = new TarantoolProcess(directory, launcher, initLua);
     await process.run();
     return process;
+  }
+
+  /** Starts a process that only acts as a network client of databases. */
+  static startClient(launcher: readonly string[] = []): Promise<TarantoolProcess> {
+    return TarantoolProcess.start(launcher, KEEP_REMOTE_ERRORS);
   }
 
   get adminSocket(): string {
@@ -324,7 +342,7 @@ export class TarantoolHarness implements EngineHarness {
 
   /** @param initLua Lua that each database runs at startup, before any other request. */
   static async make(initLua: string | null = null): Promise<TarantoolHarness> {
-    return new TarantoolHarness(await TarantoolProcess.start(), initLua);
+    return new TarantoolHarness(await TarantoolProcess.startClient(), initLua);
   }
 
   async start(): Promise<TestTarantool> {

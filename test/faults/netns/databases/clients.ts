@@ -45,7 +45,7 @@ export interface ClientFactory extends AsyncDisposable {
 export async function createClientFactory(kind: Kind): Promise<ClientFactory> {
   return kind === "redis"
     ? new RedisClientFactory()
-    : new TarantoolClientFactory(await TarantoolProcess.start());
+    : new TarantoolClientFactory(await TarantoolProcess.startClient());
 }
 
 class RedisClientFactory implements ClientFactory {
@@ -171,27 +171,27 @@ class RedisClient implements DatabaseClient {
 /** Lua code for a client-only Tarantool process, which caches the database connections. */
 const CALL = `
   local id, place, login, timeout, code, values = ...
-  local doors = rawget(_G, 'doors') or {}
-  rawset(_G, 'doors', doors)
-  local door = doors[id]
-  if door == nil or door.state ~= 'active' then
-    if door ~= nil then door:close() end
-    door = require('net.box').connect(place, {
+  local connections = rawget(_G, 'connections') or {}
+  rawset(_G, 'connections', connections)
+  local connection = connections[id]
+  if connection == nil or connection.state ~= 'active' then
+    if connection ~= nil then connection:close() end
+    connection = require('net.box').connect(place, {
       user = login.name, password = login.password, connect_timeout = timeout, wait_connected = timeout,
     })
-    doors[id] = door
-    if door.state ~= 'active' then
-      local said = tostring(door.error or 'no answer')
-      door:close()
-      return {'away', said}
+    connections[id] = connection
+    if connection.state ~= 'active' then
+      local message = tostring(connection.error or 'no answer')
+      connection:close()
+      return {'away', message}
     end
   end
-  local ok, result = pcall(door.eval, door, code, values, {timeout = timeout})
+  local ok, result = pcall(connection.eval, connection, code, values, {timeout = timeout})
   if ok then return {'done', result} end
   local errors = box.error
   local is_refusal = type(result) == 'cdata' and result.type ~= 'TimedOut'
     and result.code ~= errors.TIMEOUT and result.code ~= errors.NO_CONNECTION and result.code ~= errors.SYSTEM
-  if not is_refusal then door:close() end
+  if not is_refusal then connection:close() end
   return {is_refusal and 'refused' or 'unknown', tostring(result)}
 `;
 const HAS = `
