@@ -25,7 +25,7 @@ export interface RegistryStatus {
   /** Whether writes can currently succeed, in this agent's view. If not, `missing` lists the absent voters. */
   readonly quorum: boolean;
   readonly missing: readonly MemberId[];
-  /** True if no leader is known but enough voters appear reachable to elect one. */
+  /** True if no leader has a confirmed quorum, but enough voters appear reachable to elect one. */
   readonly electing: boolean;
   /** Cause and remedy if registry log entries are no longer being applied. Stale reads are still served. */
   readonly halted: string | null;

@@ -97,7 +97,7 @@ export class StatusTracker {
       ageMs: this.ageMs(),
       quorum,
       missing,
-      electing: leader === null && machine.halted === null && canElect(config, linking ? [] : missing),
+      electing: !quorum && machine.halted === null && canElect(config, linking ? [] : missing),
       halted: machine.halted,
       quarantined: machine.quarantined,
     };

@@ -105,3 +105,20 @@ test.each([
   loop.status = { ...status, leader: "b" };
   expect(tracker.status()).toMatchObject({ quorum: true, electing: false });
 });
+
+test.each([
+  { connected: ["b"], electing: true },
+  { connected: [], electing: false },
+])(
+  "a stalled leader reports electing only if it has links to a quorum: $connected",
+  async ({ connected, electing }) => {
+    const { clock, tracker } = track(leaderStatus(["a", "b", "c"]), connected);
+    tracker.recordMessage(
+      "b",
+      { type: "heartbeat_answer", from: "b", to: "a", term: 1, round: 1 },
+      clock.monotonicMs(),
+    );
+    await clock.advance(3000);
+    expect(tracker.status()).toMatchObject({ quorum: false, electing });
+  },
+);
