@@ -29,15 +29,13 @@ const run = promisify(execFile);
 
 /** A Redis administrator for tests, not managed by the agent. */
 export const TESTER: Login = { name: "tester", password: "kept-by-the-tester" };
-/** Timeout for driver calls, which bounds the wait on a frozen database. */
-const CALL_TIMEOUT_MS = 3000;
 
 /** Shortens the driver's timeouts while Redis is frozen, when no call can succeed anyway. */
 class DriverClock extends SystemClock {
   isRedisFrozen = false;
 
   override sleep(ms: number, signal?: AbortSignal): Promise<void> {
-    return super.sleep(this.isRedisFrozen ? ms / 10 : ms, signal);
+    return super.sleep(this.isRedisFrozen ? ms / 30 : ms, signal);
   }
 }
 
@@ -273,7 +271,6 @@ export class RedisServer implements TestInstance, AsyncDisposable {
         localState: redisStateFile(this.localStatePath),
         watchdogDirectory: this.directory,
         defaults: this.#defaults,
-        callMs: CALL_TIMEOUT_MS,
       },
     );
   }

@@ -93,7 +93,6 @@ interface RedisEngineOptions {
   /** Whether the agent prepares the Redis config file before each start. */
   readonly managesConfigFile?: boolean;
   readonly locate: Locate;
-  readonly callMs?: number;
 }
 
 /**
@@ -105,7 +104,6 @@ export class RedisEngine implements Engine {
   readonly promotesWithoutConfigure = true;
   readonly #clock: Clock;
   readonly #uuid: string;
-  readonly #callMs: number;
   readonly #localState: RedisStateFile;
   readonly #connection: RedisConnection;
   /** A separate connection, so that slow operations do not delay lease renewal. */
@@ -125,7 +123,6 @@ export class RedisEngine implements Engine {
   constructor(deps: { readonly clock: Clock }, options: RedisEngineOptions) {
     this.#clock = deps.clock;
     this.#uuid = options.uuid;
-    this.#callMs = options.callMs ?? ENGINE_CALL_MS;
     this.#watchdogDirectory = options.watchdogDirectory ?? null;
     this.#leaseExpiry = new LeaseExpiry(deps, this.#watchdogDirectory);
     this.#options = options;
@@ -140,30 +137,27 @@ export class RedisEngine implements Engine {
   }
 
   report(): Promise<EngineReport> {
-    return this.#call(
-      async (database) => {
-        const { redis, localState } = database;
-        const { configured } = await localState.read();
-        const [info, fenced] = await Promise.all([redis.info(), isFenced(redis)]);
-        const start = await this.#startupPosition(redis, info, fenced);
-        const isConnected = info.get("master_link_status") === "up";
-        if (isConnected || (primaryOf(info) === null && !fenced))
-          await localState.change({ hasWritten: !isConnected }).catch(() => {});
-        // Failures to toggle the append-only file are ignored here, because `configure` retries and reports them.
-        await this.#reconcileAof(database, info).catch(rethrowIfUnreachable);
-        await evictUnauthenticated(database, info).catch(rethrowIfUnreachable);
-        const refuses = await writeErrorOf(redis, info);
-        const warnings = [this.#appendOnlyFile.problem, ...this.#warnings].filter((text) => text !== null);
-        const warning = warnings.length === 0 ? null : warnings.join("; ");
-        const known = { uuid: this.#uuid, configured, fenced, refuses, warning, start, peers: this.#peers };
-        return {
-          ...reportOf(info, known),
-          ...(this.#connection.isSecure ? { tls: true } : {}),
-          ...(this.#otherWriters.length > 0 && { otherWriters: this.#otherWriters }),
-        };
-      },
-      Math.min(this.#callMs, ENGINE_RESPONSE_MS_MAX),
-    );
+    return this.#call(async (database) => {
+      const { redis, localState } = database;
+      const { configured } = await localState.read();
+      const [info, fenced] = await Promise.all([redis.info(), isFenced(redis)]);
+      const start = await this.#startupPosition(redis, info, fenced);
+      const isConnected = info.get("master_link_status") === "up";
+      if (isConnected || (primaryOf(info) === null && !fenced))
+        await localState.change({ hasWritten: !isConnected }).catch(() => {});
+      // Failures to toggle the append-only file are ignored here, because `configure` retries and reports them.
+      await this.#reconcileAof(database, info).catch(rethrowIfUnreachable);
+      await evictUnauthenticated(database, info).catch(rethrowIfUnreachable);
+      const refuses = await writeErrorOf(redis, info);
+      const warnings = [this.#appendOnlyFile.problem, ...this.#warnings].filter((text) => text !== null);
+      const warning = warnings.length === 0 ? null : warnings.join("; ");
+      const known = { uuid: this.#uuid, configured, fenced, refuses, warning, start, peers: this.#peers };
+      return {
+        ...reportOf(info, known),
+        ...(this.#connection.isSecure ? { tls: true } : {}),
+        ...(this.#otherWriters.length > 0 && { otherWriters: this.#otherWriters }),
+      };
+    }, ENGINE_RESPONSE_MS_MAX);
   }
 
   validateOptions(cfg: DesiredEngineState["cfg"]): Promise<void> {
@@ -244,7 +238,7 @@ export class RedisEngine implements Engine {
       await this.#save(database);
       if (lease !== undefined) await this.#takeLease(database, lease);
       await this.#enableWrites(database);
-    }, this.#callMs + options.timeoutMs);
+    }, ENGINE_CALL_MS + options.timeoutMs);
   }
 
   async renewLease(lease: Lease): Promise<boolean> {
@@ -298,7 +292,7 @@ export class RedisEngine implements Engine {
 
   #call<T>(
     work: (database: RedisContext) => Promise<T>,
-    timeoutMs = this.#callMs,
+    timeoutMs = ENGINE_CALL_MS,
     connection = this.#connection,
   ): Promise<T> {
     return connection.run(timeoutMs, (send) =>
