@@ -80,69 +80,70 @@ async function memoryAt({ user, password }: DatabaseAccess, address: string): Pr
   return stdout;
 }
 
+const CHANGED_PORTS = [
+  ["redis", 15_000],
+  ["tarantool", 15_010],
+] as const;
+
 // By default, test/e2e/databases/database-adoption.test.ts runs this command on Redis.
-test.each<[string, number]>(
-  IS_EXTENDED
-    ? [
-        ["redis", 15_000],
-        ["tarantool", 15_010],
-      ]
-    : [["tarantool", 15_010]],
-)("%s: `databases change` takes effect on all hosts", async (engine, port) => {
-  const name = `shop-${engine}`;
-  const before = await databases("create", name, "--engine", engine, "--memory", "64M");
-  const [writer] = before.nodes;
-  {
-    await using client = await clientOf(before);
-    await client.write(writer?.address ?? "", "a", "x");
-  }
-  const options = engine === "redis" ? ["maxmemory-policy=allkeys-lru"] : ["readahead=32640"];
-  const changeArgs = ["--memory", "96M", "--new-password", "--port", String(port), "--option", ...options];
-  const after = await databases("change", name, ...changeArgs);
-  expect(after).toMatchObject({
-    name,
-    port,
-    user: name,
-    nodes: [{ host: writer?.host, takes_writes: true }, {}, {}],
-  });
-  expect(after.password).not.toBe(before.password);
-  await using client = await clientOf(after);
-  await client.write(writer?.address ?? "", "b", "y");
-  for (const { address } of after.nodes) {
-    await vi.waitFor(async () => expect(await client.missing(address, ["a", "b"])).toEqual([]), LONG);
-    if (engine !== "redis") continue;
-    const reported = await memoryAt(after, address);
-    expect(reported).toContain(`maxmemory:${96 * 2 ** 20}\r`);
-    expect(reported).toContain("maxmemory_policy:allkeys-lru\r");
-  }
-  await using former = await clientOf(before);
-  await expect(former.write(writer?.address ?? "", "c", "z")).rejects.toThrow();
+test.each(CHANGED_PORTS.filter(([engine]) => IS_EXTENDED || engine === "tarantool"))(
+  "%s: `databases change` takes effect on all hosts",
+  async (engine, port) => {
+    const name = `shop-${engine}`;
+    const before = await databases("create", name, "--engine", engine, "--memory", "64M");
+    const [writer] = before.nodes;
+    {
+      await using client = await clientOf(before);
+      await client.write(writer?.address ?? "", "a", "x");
+    }
+    const options = engine === "redis" ? ["maxmemory-policy=allkeys-lru"] : ["readahead=32640"];
+    const changeArgs = ["--memory", "96M", "--new-password", "--port", String(port), "--option", ...options];
+    const after = await databases("change", name, ...changeArgs);
+    expect(after).toMatchObject({
+      name,
+      port,
+      user: name,
+      nodes: [{ host: writer?.host, takes_writes: true }, {}, {}],
+    });
+    expect(after.password).not.toBe(before.password);
+    await using client = await clientOf(after);
+    await client.write(writer?.address ?? "", "b", "y");
+    for (const { address } of after.nodes) {
+      await vi.waitFor(async () => expect(await client.missing(address, ["a", "b"])).toEqual([]), LONG);
+      if (engine !== "redis") continue;
+      const reported = await memoryAt(after, address);
+      expect(reported).toContain(`maxmemory:${96 * 2 ** 20}\r`);
+      expect(reported).toContain("maxmemory_policy:allkeys-lru\r");
+    }
+    await using former = await clientOf(before);
+    await expect(former.write(writer?.address ?? "", "c", "z")).rejects.toThrow();
 
-  if (engine === "tarantool") {
-    // Tarantool applies a lower memory limit only at startup.
-    const less = await muster("databases", "change", name, "--memory", "64M", "--copies", "2");
-    expect(less.err).toContain(`muster databases upgrade ${name} --restart`);
-    const restarted = await databases("upgrade", name, "--restart");
-    expect(restarted.nodes.map(({ error }) => error)).toEqual([null, null, null]);
-  }
-  expect((await databases("change", name, "--promise", "safe", "--copies", "2")).nodes).toHaveLength(2);
+    if (engine === "tarantool") {
+      // Tarantool applies a lower memory limit only at startup.
+      const less = await muster("databases", "change", name, "--memory", "64M", "--copies", "2");
+      expect(less.err).toContain(`muster databases upgrade ${name} --restart`);
+      const restarted = await databases("upgrade", name, "--restart");
+      expect(restarted.nodes.map(({ error }) => error)).toEqual([null, null, null]);
+    }
+    expect((await databases("change", name, "--promise", "safe", "--copies", "2")).nodes).toHaveLength(2);
 
-  // An invalid option rejects the whole change on all nodes, including the new port.
-  const wrong = await muster(
-    "databases",
-    "change",
-    name,
-    "--option",
-    "no-such=1",
-    "--port",
-    String(port + 1),
-  );
-  expect(wrong).toMatchObject({ code: 1, err: expect.stringContaining("no-such") });
-  expect((await databases("show", name)).port).toBe(port);
-  const jobs = JSON.stringify(await must("jobs"));
-  for (const { password } of [before, after]) expect(jobs).not.toContain(password);
-  await must("databases", "delete", name, "--no-backup", "--force");
-});
+    // An invalid option rejects the whole change on all nodes, including the new port.
+    const wrong = await muster(
+      "databases",
+      "change",
+      name,
+      "--option",
+      "no-such=1",
+      "--port",
+      String(port + 1),
+    );
+    expect(wrong).toMatchObject({ code: 1, err: expect.stringContaining("no-such") });
+    expect((await databases("show", name)).port).toBe(port);
+    const jobs = JSON.stringify(await must("jobs"));
+    for (const { password } of [before, after]) expect(jobs).not.toContain(password);
+    await must("databases", "delete", name, "--no-backup", "--force");
+  },
+);
 
 // By default, test/e2e/databases/database-adoption.test.ts runs this command,
 // test/integration/engines/replica-set-failover.test.ts switches under writes, and
