@@ -1,4 +1,5 @@
 import type { ErrorFacts, ErrorKind, Refusal } from "./kinds.ts";
+import { displayPhrase } from "./registry-phrases.ts";
 
 /**
  * An expected failure, reported in the error format of the caller's API dialect. Any other exception is a bug and
@@ -42,7 +43,7 @@ const MESSAGES: MessageFormatters = {
   method_not_allowed: ({ allowed }) => `this method is not allowed here; allowed: ${allowed.join(", ")}`,
   too_large: ({ what, limit_bytes }) => `${what} is larger than ${limit_bytes} bytes`,
   unauthenticated: () => "valid credentials are required",
-  forbidden: ({ needs }) => `this needs the right to ${needs}`,
+  forbidden: ({ needs }) => `you do not have permission to ${needs}`,
   too_many_attempts: ({ retry_after_s }) => `too many failed logins; try again in ${retry_after_s} s`,
   precondition_failed: ({ what }) => `${what} has changed since it was read`,
   idempotency_key_reused: ({ key }) => `the idempotency key ${key} was used before for a different request`,
@@ -51,26 +52,26 @@ const MESSAGES: MessageFormatters = {
   quorum_lost: ({ missing }) =>
     missing.length === 0
       ? "no leader is known at the moment; try again"
-      : `no majority of the voters can be reached; missing: ${missing.join(", ")}`,
+      : `the cluster has no quorum; unreachable voters: ${missing.join(", ")}`,
   outcome_unknown: ({ key }) =>
     key === null
-      ? "the write was sent but its outcome is unknown; look whether it took effect before you repeat it, for it had no Idempotency-Key"
-      : `the write was sent but its outcome is unknown; repeat it with Idempotency-Key ${key}`,
+      ? "the write was sent but its outcome is unknown; it had no Idempotency-Key, so check whether it took effect before you retry"
+      : `the write was sent but its outcome is unknown; retry it with Idempotency-Key ${key}`,
   index_not_reached: ({ index, wanted: desired }) =>
     `this agent has applied index ${index}, not yet ${desired}`,
   disk_full: ({ host, path, free_bytes, needed_bytes }) =>
-    `the disk under ${path} on ${host} is full (${free_bytes} bytes free, ${needed_bytes} wanted); make room there`,
-  request_expired: () => "this request was answered or given up before",
+    `the disk under ${path} on ${host} is full (${free_bytes} bytes free, ${needed_bytes} required); free up space on it`,
+  request_expired: () => "this request has already been completed or abandoned",
   unknown_command: ({ type }) => `this version does not know the command ${type}`,
   upgrade_required: ({ needs, members }) =>
     members.length === 0
-      ? `not all members go by the rules of ${needs} yet; try again in a moment`
+      ? `the cluster has not enabled ${needs} on all members yet; try again in a moment`
       : `${needs} needs a newer version of muster on all members; upgrade ${members.join(", ")}`,
   peer_unreachable: ({ peer }) => `${peer} cannot be reached`,
-  peer_timeout: ({ peer }) => `${peer} did not answer in time`,
+  peer_timeout: ({ peer }) => `${peer} did not respond in time`,
   peer_refused: ({ peer, reason }) => `${peer} refused: ${reason}`,
   bootstrap_in_progress: () => "a bootstrap is already in progress",
-  already_in_cluster: () => "this node is already part of a cluster",
+  already_in_cluster: () => "this host is already part of a cluster",
   config_error: ({ field, rule }) => `${field}: ${rule}`,
   connect_error: ({ tried }) => {
     const causes = tried.map(({ address, cause }) => `${address}: ${cause}`).join("; ");
@@ -79,44 +80,44 @@ const MESSAGES: MessageFormatters = {
       ? `no address of the cluster is known; ${where}`
       : `could not connect to the cluster: ${causes}; ${where}`;
   },
-  access_denied: () => "the cluster refused the credentials; give those of one of its administrators",
+  access_denied: () => "the cluster refused the credentials; use those of a cluster administrator",
   invalid_license: ({ violation }) =>
-    `the license is not valid: ${violation}; give it as it was handed out, with the lines where it starts and ends, or none`,
+    `the license is not valid: ${violation}; pass it unmodified, including its start and end lines, or omit it`,
   repair_required: ({ replace_candidate }) =>
-    `the cluster is degraded and takes only replacements; join with node.identity.uid ${replace_candidate}, or remove the failed nodes`,
+    `the cluster is degraded and accepts only replacements for failed hosts; join with node.identity.uid ${replace_candidate}, or remove the failed hosts`,
   insufficient_node_memory: ({ required_memory }) =>
-    `this node needs at least ${required_memory} bytes of memory to take the failed one's place; use a larger host`,
+    `this host needs at least ${required_memory} bytes of memory to replace the failed host; use a larger host`,
   insufficient_node_flash: ({ required_flash }) =>
-    `this node needs at least ${required_flash} bytes of flash to take the failed one's place; use a larger disk under node.paths.bigstore_path`,
+    `this host needs at least ${required_flash} bytes of flash to replace the failed host; use a larger disk under node.paths.bigstore_path`,
   time_not_sync: ({ offset_ms, limit_ms }) =>
-    `this clock is ${offset_ms} ms off the cluster's; at most ${limit_ms} ms are allowed; synchronise it (chrony, ntp)`,
+    `this host's clock differs from the cluster's by ${offset_ms} ms, and the limit is ${limit_ms} ms; synchronize it with chrony or NTP`,
   rack_id_required: ({ current_rack_ids }) =>
-    `the cluster is rack-aware; give node.identity.rack_id (in use: ${current_rack_ids.join(", ")})`,
+    `the cluster is rack-aware; set node.identity.rack_id (in use: ${current_rack_ids.join(", ")})`,
   socket_directory_mismatch: ({ expected, actual }) =>
-    `the cluster's socket directory is ${expected}, this node's is ${actual}; set api_listen to a unix socket in ${expected}`,
+    `the cluster's socket directory is ${expected}, this host's is ${actual}; set api_listen to a unix socket in ${expected}`,
   node_config_mismatch: ({ setting, expected, actual }) =>
-    `the cluster has ${setting} = ${expected}, this node has ${actual}; give this node what the cluster has`,
+    `the cluster has ${setting} = ${expected}, this host has ${actual}; use the cluster's value on this host`,
   path_error: ({ path, cause }) => `${path}: ${cause}`,
   internal_error: ({ incident }) => `internal error; look for incident ${incident} in the agent's log`,
   member_exists: ({ peer }) => `${peer} is already a member`,
-  member_removed: ({ peer }) => `${peer} was removed from this cluster for good`,
+  member_removed: ({ peer }) => `${peer} was permanently removed from this cluster`,
   member_not_found: ({ peer }) => `${peer} is not a member`,
   member_name_exists: ({ name }) => `another member is already called ${name}`,
   change_refused: ({ what, reason }) => `cannot ${what}: ${reason}`,
   member_has_rack: ({ name, rack_id }) =>
-    `${name} is in the rack ${rack_id} already; a rack cannot be changed`,
-  cluster_exists: () => "this cluster has been created already",
+    `${name} is already in rack ${rack_id}; a host's rack cannot be changed`,
+  cluster_exists: () => "this cluster has already been created",
   user_exists: ({ name }) => `the user ${name} already exists`,
   user_not_found: ({ name }) => `the user ${name} does not exist`,
-  token_not_found: ({ token }) => `there is no join token ${token}`,
+  token_not_found: ({ token }) => `the join token ${token} does not exist`,
   zone_exists: ({ name }) => `the zone ${name} already exists`,
   zone_not_found: ({ zone }) => `the zone ${zone} does not exist`,
-  zone_in_use: ({ zone, nodes }) => `the zone ${zone} still stores ${nodes.join(", ")}`,
+  zone_in_use: ({ zone, nodes }) => `the zone ${zone} still contains the nodes ${nodes.join(", ")}`,
   zones_weights_error: ({ reason }) => reason,
   node_already_registered: ({ node }) => `the node ${node} is already registered`,
   node_not_discovered: ({ node }) => `the node ${node} has not been detected`,
   node_not_registered: ({ node }) => `the node ${node} is not registered`,
-  logins_unavailable: ({ reason }) => `the logins of nodes are not available: ${reason}`,
+  logins_unavailable: ({ reason }) => `the database credentials are not available: ${reason}`,
   node_in_use: ({ node, replicaset }) => `the node ${node} is in use by the replica set ${replicaset}`,
   replicaset_exists: ({ replicaset }) => `the replica set ${replicaset} already exists`,
   replicaset_not_found: ({ replicaset }) => `the replica set ${replicaset} does not exist`,
@@ -124,37 +125,46 @@ const MESSAGES: MessageFormatters = {
   node_not_in_replicaset: ({ node, replicaset }) =>
     `the node ${node} is not in the replica set ${replicaset}; add it first`,
   cfg_error: ({ where, reason }) => `${where}: ${reason}`,
-  group_exists: ({ name }) => `the node group ${name} already exists`,
-  group_not_found: ({ group }) => `the node group ${group} does not exist`,
-  group_in_use: ({ group, members }) => `the node group ${group} still has the members ${members.join(", ")}`,
+  group_exists: ({ name }) => `the host group ${name} already exists`,
+  group_not_found: ({ group }) => `the host group ${group} does not exist`,
+  group_in_use: ({ group, members }) =>
+    `the host group ${group} still contains ${members.join(", ")}; remove these hosts from the group first`,
   instance_exists: ({ instance }) => `the instance ${instance} already exists`,
   instance_not_found: ({ instance }) => `the instance ${instance} does not exist`,
   instance_marked: ({ instance, wanted: desired, what }) =>
-    `the instance ${instance} is marked to be ${desired}, so nobody can ${what} it`,
+    `cannot ${what} the instance ${instance} while its desired state is ${desired}`,
   no_host_fits: ({ instance, reasons }) =>
-    `no host can take the instance ${instance}${reasons.length === 0 ? "" : `: ${reasons.join("; ")}`}`,
+    `no host can run the instance ${instance}${reasons.length === 0 ? "" : `: ${reasons.map(displayPhrase).join("; ")}`}`,
   network_exists: ({ name }) => `the network ${name} already exists`,
   network_not_found: ({ network }) => `the network ${network} does not exist`,
   network_in_use: ({ network, by }) => `the network ${network} is still in use by ${by.join(", ")}`,
-  network_refused: ({ reason }) => `the network cannot be meant: ${reason}`,
-  service_cluster_not_found: ({ cluster }) => `the cluster of services ${cluster} does not exist`,
-  elastic_in_use: ({ what, by }) => `${what} is still needed by ${by}`,
-  elastic_cluster_locked: ({ cluster, action }) => `${action} is at work on the cluster ${cluster}`,
+  network_refused: ({ reason }) => `invalid network: ${reason}`,
+  service_cluster_not_found: ({ cluster }) => `the service group ${cluster} does not exist`,
+  elastic_in_use: ({ what, by }) => `${what} is still used by ${by}`,
+  elastic_cluster_locked: ({ cluster, action }) =>
+    `the scaling group ${cluster} is locked by action ${action}; wait for it to finish`,
   elastic_refused: ({ reason }) => reason,
   tag_refused: ({ tag, rule, limit }) =>
     ({
-      characters: `the tag ${tag} has other characters than letters, digits and _.+*/:@-`,
+      characters: `the tag ${tag} may contain only letters, digits and _.+*/:@-`,
       length: `the tag ${tag}… has more than ${limit} characters`,
-      number: `there may be at most ${limit} tags`,
+      number: `the limit is ${limit} tags; remove some first`,
     })[rule],
-  tags_not_found: ({ tags }) => `there are no such tags: ${tags.join(", ")}`,
-  member_leads: ({ name }) => `${name} leads the cluster; hand leadership over first`,
+  tags_not_found: ({ tags }) => `these tags do not exist: ${tags.join(", ")}`,
+  member_leads: ({ name }) => `${name} is the leader; transfer leadership first with \`muster leader\``,
   too_few_candidates: ({ left, needed }) =>
-    `only ${left} of at least ${needed} master candidates would be left; pass auto-promote to let another host become one`,
-  policy_refused: ({ reason }) => `the instance policy cannot be meant: ${reason}`,
-  limit_reached: ({ what, limit }) => `there may be at most ${limit} ${what}`,
+    `at least ${needed} hosts must be eligible to vote, but only ${left} would remain; pass auto-promote to make another host eligible`,
+  policy_refused: ({ reason }) => `invalid instance policy: ${reason}`,
+  limit_reached: ({ what, limit }) => `the limit is ${limit} ${what}; remove some first`,
 };
 
+/** The facts that hold prose rather than names. */
+const PHRASE_FACTS: ReadonlySet<string> = new Set(["what", "reason", "rule"]);
+
 function describe<K extends ErrorKind>(kind: K, facts: ErrorFacts[K]): string {
-  return MESSAGES[kind](facts);
+  const displayed = Object.entries<unknown>(facts).map(([name, value]) => [
+    name,
+    PHRASE_FACTS.has(name) && typeof value === "string" ? displayPhrase(value) : value,
+  ]);
+  return MESSAGES[kind](Object.fromEntries(displayed) as ErrorFacts[K]);
 }

@@ -52,7 +52,10 @@ export interface Recovery {
 export function recoverState(copy: Readonly<RegistryState>, recovery: Recovery): RegistryState {
   const { cluster } = copy;
   if (cluster === null) {
-    throw new AppError("config_error", { field: "action", rule: "the copy holds no cluster" });
+    throw new AppError("config_error", {
+      field: "action",
+      rule: "the registry copy does not contain a cluster",
+    });
   }
   const state = cloneState(copy);
   advance(state, recovery.at);
@@ -116,7 +119,7 @@ function ownRecord(
   const duplicate = findDuplicateMember(state, member, slot);
   if (duplicate !== undefined) {
     throw invalidUidError(
-      `this host has the name or the uuid of the node ${duplicate.uid} (${duplicate.name})`,
+      `this host has the same name or UUID as member ${duplicate.uid} (${duplicate.name})`,
     );
   }
   const settings = sharedSettings(state, member);
@@ -148,12 +151,12 @@ function findSlot(
   const itself = state.members.get(peer);
   if (itself !== undefined) {
     if (uid === null || uid === itself.uid) return itself;
-    throw invalidUidError(`this host is the node ${itself.uid} of the cluster already`);
+    throw invalidUidError(`this host is already a member, with uid ${itself.uid}`);
   }
   const alike = members.find((one) => one.uuid === uuid) ?? members.find((one) => one.name === name);
   const targetUid = uid ?? alike?.uid ?? FIRST_UID;
   const slot = members.find((one) => one.uid === targetUid);
-  if (slot === undefined) throw invalidUidError(`the copy has no node ${targetUid}`);
+  if (slot === undefined) throw invalidUidError(`the registry copy has no member with uid ${targetUid}`);
   return slot;
 }
 

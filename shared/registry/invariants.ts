@@ -33,7 +33,7 @@ export function* invariantViolationsInSteps(state: Readonly<RegistryState>): Ste
     if (createdAt >= expiresAt || !inTime) out.push(`the token ${id} was used out of its time`);
   }
   for (const { ack, results } of sessions.values()) {
-    for (const seq of results.keys()) if (seq < ack) out.push(`the answer ${seq} should be forgotten`);
+    for (const seq of results.keys()) if (seq < ack) out.push(`the response ${seq} should have been evicted`);
     yield;
   }
   return out;
@@ -80,7 +80,7 @@ function checkMembers(
     if (group !== undefined && !groups.has(group)) out.push(`${peer} is in the missing group ${group}`);
   }
   const racks = rackIds({ members }).map((rackId) => rackId.toLowerCase());
-  if (new Set(racks).size !== racks.length) out.push("two racks but for their spelling are equal");
+  if (new Set(racks).size !== racks.length) out.push("two racks differ only in spelling");
 }
 
 function checkZones({ zones, weights, nodes }: Readonly<RegistryState>, out: string[]): void {
@@ -97,7 +97,7 @@ function checkZones({ zones, weights, nodes }: Readonly<RegistryState>, out: str
 function checkReplicaSets({ replicaSets, routers, nodes }: Readonly<RegistryState>, out: string[]): void {
   const taken = new Set<string>();
   for (const { uuid: set, master, nodes: own } of replicaSets.values()) {
-    if (!own.some(({ uuid, off }) => uuid === master && !off)) out.push(`${set} has no master`);
+    if (!own.some(({ uuid, off }) => uuid === master && !off)) out.push(`${set} has no primary`);
     for (const { uuid } of own) {
       if (!nodes.has(uuid)) out.push(`${uuid} of the replica set ${set} is not registered`);
       if (taken.has(uuid)) out.push(`the node ${uuid} is in two replica sets`);
@@ -115,12 +115,12 @@ function checkElasticClusters(state: Readonly<RegistryState>, out: string[]): vo
     const { id, profile, minSize, maxSize, desired } = cluster;
     const departing = open.filter(({ action }) => action === cluster.action).length;
     if (departing !== cluster.waiting)
-      out.push(`the elastic cluster ${id} waits for ${cluster.waiting} nodes to go, not for ${departing}`);
-    if (!profiles.has(profile)) out.push(`the elastic cluster ${id} has the missing profile ${profile}`);
+      out.push(`the scaling group ${id} waits for ${cluster.waiting} nodes to go, not for ${departing}`);
+    if (!profiles.has(profile)) out.push(`the scaling group ${id} has the missing profile ${profile}`);
     if (desired < minSize || (maxSize >= 0 && desired > maxSize))
-      out.push(`the elastic cluster ${id} is to have ${desired} nodes, from ${minSize} to ${maxSize}`);
+      out.push(`the scaling group ${id} is to have ${desired} nodes, from ${minSize} to ${maxSize}`);
     for (const { policy } of cluster.policies)
-      if (!policies.has(policy)) out.push(`the elastic cluster ${id} has the missing policy ${policy}`);
+      if (!policies.has(policy)) out.push(`the scaling group ${id} has the missing policy ${policy}`);
   }
   for (const { id, cluster, index, profile } of elasticNodes.values()) {
     if (!profiles.has(profile)) out.push(`the elastic node ${id} has the missing profile ${profile}`);
@@ -140,16 +140,18 @@ function checkElasticClusters(state: Readonly<RegistryState>, out: string[]): vo
 function checkPrimaries({ masters, index }: Readonly<RegistryState>, out: string[]): void {
   for (const { replicaset, term, node, next, released } of masters.values()) {
     if (node !== null && (next !== null || released))
-      out.push(`${replicaset} has a master and looks for one`);
-    if (next !== null && released) out.push(`the next master of ${replicaset} waits for nobody`);
-    if (term > index) out.push(`the master of ${replicaset} has the term ${term} of a later entry`);
+      out.push(`${replicaset} has a primary and looks for one`);
+    if (next !== null && released)
+      out.push(`the next primary of ${replicaset} has no former primary to wait for`);
+    if (term > index) out.push(`the primary of ${replicaset} has the term ${term} of a later entry`);
   }
 }
 
 function checkInstances({ instances, index }: Readonly<RegistryState>, out: string[]): void {
   for (const { name, host, next, former, released, source, term } of instances.values()) {
     if (host !== null && (next !== null || released)) out.push(`${name} has a host and looks for one`);
-    if (host === null && !released && former === null) out.push(`${name} waits for nobody's word`);
+    if (host === null && !released && former === null)
+      out.push(`${name} waits for a release but has no former host`);
     if (source !== null && source === host)
       out.push(`the disks of ${name} are on their way to where they are`);
     if (term > index) out.push(`the host of ${name} has the term ${term} of a later entry`);

@@ -239,7 +239,7 @@ export function* decodeInSteps(text: string): Steps<RegistryState> {
   const [violation] = yield* invariantViolationsInSteps(state);
   if (violation !== undefined) throw damaged(violation);
   if (head["hash"] !== "" && head["hash"] !== stateHash(state))
-    throw damaged("what it holds does not give its hash");
+    throw damaged("its content does not match its hash");
   return state;
 }
 
@@ -310,7 +310,7 @@ function* readVersions(state: RegistryState, versions: unknown): Steps<undefined
     Array.isArray(one) && typeof one[0] === "string" && Number.isSafeInteger(one[1]);
   if (!Array.isArray(versions)) throw damaged("/versions must be array");
   for (const [i, pair] of versions.entries()) {
-    if (!isPair(pair)) throw damaged(`/versions/${i} is no version`);
+    if (!isPair(pair)) throw damaged(`/versions/${i} is not a valid version`);
     state.versions.set(pair[0], pair[1]);
     if (i % LINES_PER_STEP === 0) yield;
   }
@@ -323,7 +323,7 @@ function* parseJson(text: string): Steps<unknown> {
   try {
     return text.startsWith('{\n"format":') ? yield* parseByLine(text) : (JSON.parse(text) as unknown);
   } catch {
-    throw damaged("it is no JSON");
+    throw damaged("it is not valid JSON");
   }
 }
 
@@ -346,13 +346,13 @@ function* parseByLine(text: string): Steps<unknown> {
       items = [];
       value[JSON.parse(line.slice(0, -2)) as string] = items;
     } else if (line === "}") {
-      if (from < text.length) throw new Error("something follows the end");
+      if (from < text.length) throw new Error("it has trailing data");
       return value;
     } else {
       Object.assign(value, JSON.parse(`{${line}}`));
     }
   }
-  throw new Error("it has no end");
+  throw new Error("it is truncated");
 }
 
 const COMMA = ",".charCodeAt(0);

@@ -1,6 +1,6 @@
 import { Type, type Static } from "typebox";
 
-import { AppError } from "#shared/errors/app-error.ts";
+import type { Refusal } from "#shared/errors/kinds.ts";
 import type { EpochMs } from "#shared/lib/time.ts";
 import { deterministicId, idleClusterStatus } from "#shared/registry/queries/elastic-clusters.ts";
 import { instanceNamed } from "#shared/registry/queries/instances.ts";
@@ -90,7 +90,18 @@ export function createNodeInstance(
   );
   return outcome.ok
     ? [...outcome.touched, putNode(state, node)]
-    : putFailed(state, node, AppError.of(outcome.refusal).message);
+    : putFailed(state, node, storedReasonOf(outcome.refusal));
+}
+
+/** Describes a refused `instance.create`. The node's record stores the text, so it must be equal in all versions. */
+export function storedReasonOf({ kind, facts }: Refusal): string {
+  if (kind === "bad_request") return `${facts.field}: ${facts.rule}`;
+  if (kind === "instance_exists") return `the instance ${facts.instance} already exists`;
+  if (kind === "limit_reached") return `there may be at most ${facts.limit} ${facts.what}`;
+  if (kind === "member_not_found") return `${facts.peer} is not a member`;
+  if (kind === "no_host_fits")
+    return `no host can take the instance ${facts.instance}: ${facts.reasons.join("; ")}`;
+  return kind;
 }
 
 /** Derives a valid, unique instance name from the node's name. */
