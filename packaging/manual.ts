@@ -1,92 +1,112 @@
-import type { Command } from "commander";
+import type { Command, Option } from "commander";
 
+import { allCommands, commandPath, subcommand } from "#agent/cli/command-tree.ts";
 import { EXIT_CODES_HELP } from "#agent/cli/exit-codes.ts";
+import { examplesOf } from "#agent/cli/help-examples.ts";
+import { COMMAND_GROUPS } from "#agent/cli/help.ts";
+import { describeSetting } from "#agent/config/help-text.ts";
+import { flagOf, nameOf, SETTING_KEYS, variableOf } from "#agent/config/schema.ts";
 
-// Generates the man page from the command definitions, so that it cannot go stale.
+// Generates the man pages from the command and setting definitions, so that they cannot go stale.
 
-/** Returns the `muster(1)` man page as roff source. */
-export function manualPage(muster: Command, version: string): string {
-  const commands = leavesOf(muster).flatMap(({ path, command }) => [
-    ".TP",
-    `.B muster ${roff([...path, usageOf(command)].join(" ").trim())}`,
-    roff(sentence(command.description())),
-    ...command.options
-      .filter(({ long }) => !COMMON.has(long ?? ""))
-      .flatMap((option) => [".br", `\\fB${roff(option.flags)}\\fR: ${roff(option.description)}`]),
+/** Returns the roff source of each man page, by its path below `/usr/share/man`. */
+export function manualPages(muster: Command, version: string): ReadonlyMap<string, string> {
+  const page = (name: string, section: number, summary: string, body: readonly string[]) => {
+    const title = `.TH ${roff(name.toUpperCase())} ${section} "" "muster ${version}" "Muster Manual"`;
+    // `.nh` and `.ad l` turn off hyphenation and justification, which would split flags and paths.
+    const lines = [title, ".nh", ".ad l", ".SH NAME", roff(`${name} - ${summary}`), ...body];
+    return [`man${section}/${name}.${section}`, `${lines.join("\n")}\n`] as const;
+  };
+  return new Map([
+    page("muster", 1, "turn a set of Linux hosts into one cluster", overview(muster)),
+    ...muster.commands.map((command) =>
+      page(`muster-${command.name()}`, 1, command.description(), commandReference(command)),
+    ),
+    page("muster.json", 5, "settings of the muster agent", settingsReference()),
   ]);
-  const common = [...COMMON].flatMap(([flag, about]) => [".TP", `.B ${roff(flag)}`, roff(about)]);
-  return `${[
-    `.TH MUSTER 1 "" "muster ${version}" "User Commands"`,
-    ".SH NAME",
-    "muster \\- make one cluster of Linux hosts",
+}
+
+function overview(muster: Command): readonly string[] {
+  return [
     ".SH SYNOPSIS",
-    ".B muster",
-    "\\fICOMMAND\\fR [\\fIOPTION\\fR...]",
+    "\\fBmuster\\fR \\fICOMMAND\\fR [\\fIOPTION\\fR...]",
     ".SH DESCRIPTION",
-    "An agent runs on every host, as a service. This command asks the one on this host through its unix socket, or any other by its URL.",
+    "An agent runs on every host as a systemd service. This client connects to the local agent through its Unix socket, or to any agent by URL.",
     ".SH COMMANDS",
-    ...commands,
-    ".SH OPTIONS OF ALL COMMANDS THAT ASK AN AGENT",
-    ...common,
+    ...Object.entries(COMMAND_GROUPS).flatMap(([title, names]) => [
+      `.SS ${roff(title)}`,
+      ...names.flatMap((name) => item(`muster-${name}(1)`, subcommand(muster, name).description())),
+    ]),
+    ".SH COMMON OPTIONS",
+    ...muster.options.flatMap(({ flags, description }) => item(flags, description)),
     ".SH EXIT STATUS AND ENVIRONMENT",
-    ".nf",
-    ...EXIT_CODES_HELP.trim().split("\n").map(roff),
-    ".fi",
+    ...verbatim(EXIT_CODES_HELP.split("\n")),
     ".SH FILES",
-    ".TP",
-    ".B /etc/muster/muster.json",
-    "Settings of the agent; \\fBmuster agent \\-\\-help\\fR lists them.",
-    ".TP",
-    ".B /var/lib/muster",
-    "All that the agent keeps.",
-    ".TP",
-    ".B /run/muster/muster.sock",
-    "Where root and the group muster ask the agent without a password.",
+    ...item("/etc/muster/muster.json", "The agent's settings."),
+    ...item("/var/lib/muster", "The agent's data directory."),
+    ...item(
+      "/run/muster/muster.sock",
+      "The API socket. Root and the group muster use it without a password.",
+    ),
     ".SH SEE ALSO",
-    ".BR systemctl (1),",
-    "the pages in /usr/share/doc/muster",
-  ].join("\n")}\n`;
+    "\\fBmuster.json\\fR(5), and the manual in /usr/share/doc/muster",
+  ];
 }
 
-const COMMON: ReadonlyMap<string, string> = new Map([
-  ["--url", "the agent to ask: https://…, http://… or unix:PATH"],
-  ["--user", "user name"],
-  ["--password-file", "file with the user's password; - reads it from the input"],
-  ["--login-token-file", "file with a login token, in place of a user"],
-  ["--ca", "file with what muster authority prints, or with the agent's own certificate"],
-  ["--timeout", "give up after so long, such as 30s or 5m; what was ordered goes on"],
-  ["--insecure", "accept a self-signed certificate"],
-  ["--json", "print JSON"],
-]);
-
-interface Leaf {
-  readonly path: readonly string[];
-  readonly command: Command;
+function commandReference(parent: Command): readonly string[] {
+  const help = parent.createHelp();
+  const optionItem = (option: Option) =>
+    option.hidden ? [] : item(option.flags, help.optionDescription(option));
+  return [
+    ".SH DESCRIPTION",
+    ...allCommands(parent)
+      .filter(({ commands }) => commands.length === 0)
+      .flatMap((command) => [
+        `.SS ${roff(`${commandPath(command)} ${command.usage()}`)}`,
+        roff(sentence(command.description())),
+        ...command.registeredArguments.flatMap((argument) =>
+          item(argument.name(), help.argumentDescription(argument)),
+        ),
+        ...command.options.flatMap(optionItem),
+        ...examplesOf(command).flatMap((example) => item("Example:", example)),
+      ]),
+    ".SH SEE ALSO",
+    "\\fBmuster\\fR(1) for the common options, \\fBmuster.json\\fR(5) for the agent's settings and flags",
+  ];
 }
 
-function leavesOf(command: Command, path: readonly string[] = []): readonly Leaf[] {
-  if (command.commands.length === 0) return [{ path, command }];
-  return command.commands.flatMap((child) => leavesOf(child, [...path, child.name()]));
+function settingsReference(): readonly string[] {
+  return [
+    ".SH DESCRIPTION",
+    "The agent reads /etc/muster/muster.json at startup. The file is JSON and may contain comments.",
+    "Environment variables override the file, and flags of \\fBmuster agent\\fR override both.",
+    ".SH SETTINGS",
+    ...SETTING_KEYS.flatMap((key) =>
+      item(`${nameOf(key)}, ${variableOf(nameOf(key))}, ${flagOf(nameOf(key))}`, describeSetting(key)),
+    ),
+    ".SH SEE ALSO",
+    "\\fBmuster\\fR(1), \\fBmuster\\-config\\fR(1)",
+  ];
 }
 
-function usageOf(command: Command): string {
-  return command.registeredArguments
-    .map((argument) => {
-      const name = `${argument.name()}${argument.variadic ? "..." : ""}`;
-      return argument.required ? name.toUpperCase() : `[${name.toUpperCase()}]`;
-    })
-    .join(" ");
+function item(term: string, text: string): readonly string[] {
+  return text === "" ? [] : [".TP", `\\fB${roff(term)}\\fR`, roff(text)];
+}
+
+function verbatim(lines: readonly string[]): readonly string[] {
+  return [".nf", ...lines.map(roff), ".fi"];
 }
 
 function sentence(text: string): string {
   return `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
 }
 
-/** Escapes text for roff. */
+/** Escapes text for roff, and sets commands in backticks in bold. */
 function roff(text: string): string {
   return text
     .replaceAll("\\", "\\e")
     .replaceAll("-", "\\-")
     .replaceAll("…", "...")
+    .replaceAll(/`([^`]+)`/g, "\\fB$1\\fR")
     .replace(/^([.'])/, "\\&$1");
 }

@@ -24,7 +24,7 @@ import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { bundle } from "./bundle.ts";
 import { nodePackage } from "./bundled-packages.ts";
 import { ARCHITECTURES, billOfMaterials, control, copyright, debianChangelog } from "./debian-control.ts";
-import { manualPage } from "./manual.ts";
+import { manualPages } from "./manual.ts";
 import { measureStartupMs } from "./start-time.ts";
 
 // `npm run package [-- --arch arm64]` builds dist/muster_VERSION_ARCH.deb and its bill of materials. The build is
@@ -153,7 +153,7 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
     tree.copy(`systemd/${unit}`, `lib/systemd/system/${unit}`);
   tree.copy("systemd/muster.sysusers", "usr/lib/sysusers.d/muster.conf");
   const muster = musterCommand();
-  tree.zip("usr/share/man/man1/muster.1", manualPage(muster, SOFTWARE_VERSION));
+  for (const [path, page] of manualPages(muster, SOFTWARE_VERSION)) tree.zip(`usr/share/man/${path}`, page);
   tree.write("usr/share/bash-completion/completions/muster", bashCompletion(muster));
   tree.write("usr/share/zsh/vendor-completions/_muster", zshCompletion(muster));
   const doc = "usr/share/doc/muster";

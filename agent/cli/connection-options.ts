@@ -39,13 +39,16 @@ export interface ConnectionOptions {
 }
 
 const flags = (): readonly Option[] => [
-  new Option("--url <url>", "the agent to ask: https://…, http://… or unix:PATH"),
-  new Option("--user <name>", "user name; a terminal asks for the password"),
-  new Option("--password-file <file>", "file with the user's password; - reads it from the input"),
-  new Option("--login-token-file <file>", "file with a login token, in place of a user"),
-  new Option("--ca <file>", "what muster authority prints, or the agent's own certificate"),
-  new Option("--timeout <time>", "give up after so long, such as 30s or 5m").argParser(parseTimeout),
-  new Option("--insecure", "accept a self-signed certificate"),
+  new Option(
+    "--url <url>",
+    `agent to connect to: https://…, http://… or unix:PATH (default: ${DEFAULT_SOCKET})`,
+  ),
+  new Option("--user <name>", "user name; prompts for the password on a terminal"),
+  new Option("--password-file <file>", "read the password from this file (- for stdin)"),
+  new Option("--login-token-file <file>", "log in with the token in this file"),
+  new Option("--ca <file>", "certificate to trust: the output of `muster ca`, or the agent's own"),
+  new Option("--timeout <time>", "stop waiting after this time, such as 30s or 5m").argParser(parseTimeout),
+  new Option("--insecure", "do not verify the agent's TLS certificate"),
   new Option("--json", "print JSON"),
 ];
 
@@ -54,6 +57,7 @@ export function withConnection(command: Command): Command {
     const variable = FLAG_ENV_VARS[flag.attributeName()];
     // Treat an empty environment variable as unset.
     if (variable !== undefined && process.env[variable] !== "") flag.env(variable);
+    flag.hideHelp(); // Only `muster --help` lists the common flags.
     command.addOption(flag.attributeName() === "url" ? flag.default(DEFAULT_SOCKET) : flag);
   }
   return command;
@@ -70,13 +74,13 @@ export function defaultCommand(parent: Command, name: string, description: strin
 }
 
 export function addWaitFlags(command: Command): void {
-  command.option("--wait", "until it is done, as without this flag");
-  command.option("--no-wait", "end as soon as it is ordered");
+  command.option("--wait", "wait for the job to finish (default)");
+  command.option("--no-wait", "return as soon as the job is submitted");
 }
 
 function parseTimeout(text: string): number {
   const ms = durationMs(/^\d+$/.test(text) ? `${text}s` : text) ?? 0;
-  if (ms === 0) throw new InvalidArgumentError("a time such as 30s, 5m or 1h.");
+  if (ms === 0) throw new InvalidArgumentError("Expected a duration such as 30s, 5m or 1h.");
   return ms;
 }
 
@@ -85,7 +89,7 @@ function parseTimeout(text: string): number {
  * flags rejects them.
  */
 export function allowLeadingConnectionFlags(program: Command): void {
-  for (const flag of flags()) program.addOption(flag.hideHelp());
+  for (const flag of flags()) program.addOption(flag);
   program.hook("preAction", (_program, command) => {
     for (const { long, name } of flags().map((flag) => ({ long: flag.long, name: flag.attributeName() }))) {
       const value: unknown = program.getOptionValue(name);
@@ -102,7 +106,7 @@ export async function targetOf(options: ConnectionOptions): Promise<Target> {
   const host = /^https?:\/\/([^/:?#]+)/i.exec(url)?.[1] ?? "";
   // URL parsing reads an octet such as 010 as octal 8, which would address a different host.
   if (isMistypedAddress(host))
-    throw new CliError(`${host} is no IP address; write its four numbers without zeros in front`);
+    throw new CliError(`${host} is not a valid IP address; write four octets without leading zeros`);
   const credentials = await readCredentials(user, passwordFile, "--user and --password-file");
   return {
     url,
@@ -118,13 +122,14 @@ export async function targetOf(options: ConnectionOptions): Promise<Target> {
 
 async function readLoginToken(file: string): Promise<string> {
   const token = (await readSecret(file)).trim();
-  if (!/^[!-~]+$/.test(token)) throw new CliError(`${file} has no login token`);
+  if (!/^[!-~]+$/.test(token)) throw new CliError(`${file} does not contain a login token`);
   return token;
 }
 
 async function readCaCertificates(file: string): Promise<string> {
   const text = await readText(file, CA_BYTES_MAX);
-  if (!text.includes("-----BEGIN CERTIFICATE-----")) throw new CliError(`${file} has no certificate in PEM`);
+  if (!text.includes("-----BEGIN CERTIFICATE-----"))
+    throw new CliError(`${file} does not contain a PEM certificate`);
   return text;
 }
 
@@ -140,7 +145,7 @@ export async function readCredentials(
 ): Promise<Target["credentials"]> {
   if (username === undefined && file === undefined) return null;
   if (username === undefined || (file === undefined && !process.stdin.isTTY))
-    throw new CliError(`${flagNames} go together`);
+    throw new CliError(`${flagNames} must be used together`);
   return { username, password: await (file === undefined ? promptPassword(username) : readSecret(file)) };
 }
 
@@ -151,7 +156,7 @@ export async function readCredentials(
 export async function readSecret(file: string): Promise<string> {
   // Strip trailing blank lines but keep spaces, which may be part of a password.
   const secret = (await readText(file, SECRET_BYTES_MAX)).replace(/\n\s*$/, "");
-  if (secret === "") throw new CliError(`${file === "-" ? "the input" : file} is empty`);
+  if (secret === "") throw new CliError(`${file === "-" ? "standard input" : file} is empty`);
   return secret;
 }
 
@@ -177,7 +182,7 @@ export function listOption(flags: string, description: string): Option {
     ...before,
     ...splitList(text),
   ];
-  return new Option(flags, `${description}; several with commas`).argParser(read);
+  return new Option(flags, `${description} (comma-separated)`).argParser(read);
 }
 
 export function splitList(text: string): readonly string[] {
@@ -188,6 +193,6 @@ export function wholeNumber(low: number, high: number): (text: string) => number
   return (given) => {
     const value = Number(given);
     if (Number.isInteger(value) && value >= low && value <= high) return value;
-    throw new InvalidArgumentError(`a whole number from ${low} to ${high}.`);
+    throw new InvalidArgumentError(`Expected a whole number from ${low} to ${high}.`);
   };
 }

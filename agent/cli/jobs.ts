@@ -15,21 +15,22 @@ import {
   defaultCommand,
 } from "./connection-options.ts";
 import { table, formatTime, keyValueTable } from "./format-table.ts";
+import { withProgress } from "./progress-line.ts";
 
 const STEPS_HELP = `
-Its steps:
-  AFTER   when the step began
-  WAITED  for a lock, a job or a condition; beside RAN: for a host that was
-          busy or away, or for a leader
-  RAN     how long HOST was at work; of several, the last one or the one that
-          failed. At (now), HOST names those that have not answered
-Of the nodes of an elastic cluster, the failed and the slowest are shown: eight
-for each step.`;
+Columns of the step table:
+  AFTER   start of the step, relative to the job's submission
+  WAITED  time spent waiting for a lock, another job, a condition, a busy or
+          unreachable host, or a leader
+  RAN     time that HOST spent on the step
+  HOST    the host that finished last or failed; for the current step, marked
+          (now), the hosts that have not responded yet
+For a scaling group, each step lists up to eight failed or slow instances.`;
 
 const PATH = "/muster/v1/jobs";
 /** Long-poll duration for job updates. Must be shorter than the request timeout. */
 const LONG_POLL_WAIT = "20s";
-const ID_HELP = "its number, as the list shows it";
+const ID_HELP = "job ID, as shown by `muster jobs`";
 const jobId = wholeNumber(1, Number.MAX_SAFE_INTEGER);
 
 /** Thrown to end a `--no-wait` command successfully once its job is submitted. */
@@ -44,18 +45,16 @@ export class NoWaitExit extends Error {
 }
 
 export function jobCommands(program: Command): void {
-  const jobs = program
-    .command("jobs")
-    .description("list, follow and cancel work that was answered with a number");
+  const jobs = program.command("jobs").description("list, inspect and cancel background jobs");
 
-  defaultCommand(jobs, "list", "list the jobs under way and the newest that have ended").action(
+  defaultCommand(jobs, "list", "list active and recently finished jobs").action(
     async (options: ConnectionOptions) => {
       const found = (await callAndParse(await targetOf(options), "GET", PATH, parserOf(JobList))).jobs;
       print(options, found, () => jobsTable(found));
     },
   );
 
-  clientCommand(jobs, "show", "show a job, with what became of it and its log")
+  clientCommand(jobs, "show", "show a job's result, steps and log")
     .addHelpText("after", STEPS_HELP)
     .argument("<id>", ID_HELP, jobId)
     .action(async (id: number, options: ConnectionOptions) => {
@@ -63,7 +62,7 @@ export function jobCommands(program: Command): void {
       print(options, job, () => jobTable(job));
     });
 
-  clientCommand(jobs, "wait", "wait until a job has ended; the exit code says whether it succeeded")
+  clientCommand(jobs, "wait", "wait for a job to finish; exit with 1 unless it succeeds")
     .argument("<id>", ID_HELP, jobId)
     .action(async (id: number, options: ConnectionOptions) => {
       const job = await waitForJobEnd(await targetOf(options), id);
@@ -71,7 +70,7 @@ export function jobCommands(program: Command): void {
       if (job.status !== "success") process.exitCode = 1;
     });
 
-  clientCommand(jobs, "cancel", "cancel a job; hosts that are at work on it are told to stop")
+  clientCommand(jobs, "cancel", "cancel a job and stop its running tasks")
     .argument("<id>", ID_HELP, jobId)
     .action(async (id: number, options: ConnectionOptions) => {
       const job = await callAndParse(await targetOf(options), "DELETE", `${PATH}/${id}`, parserOf(Job));
@@ -81,11 +80,13 @@ export function jobCommands(program: Command): void {
 
 export async function waitForJobSuccess(target: Target, id: number): Promise<Job> {
   if (target.waitsForJobs === false)
-    throw new NoWaitExit({ job: id }, `job ${id} is ordered; muster jobs wait ${id} waits for it`);
+    throw new NoWaitExit({ job: id }, `job ${id} submitted; run \`muster jobs wait ${id}\` to wait for it`);
   const job = await waitForJobEnd(target, id);
   if (job.status === "success") return job;
   const reasons = job.operations.flatMap(({ error }) => error?.message ?? []);
-  throw new CliError(`${reasons.join("; ") || `it was ${job.status}`} (muster jobs show ${id})`);
+  throw new CliError(
+    `${reasons.join("; ") || `the job ended with status ${job.status}`} (muster jobs show ${id})`,
+  );
 }
 
 export async function runJob(
@@ -98,11 +99,28 @@ export async function runJob(
   return waitForJobSuccess(target, id);
 }
 
-async function waitForJobEnd(target: Target, id: number): Promise<Job> {
-  let job = await readJob(target, id);
-  while (job.ended_at_ms === null)
-    job = await readJob(target, id, `?index=${job.index}&wait=${LONG_POLL_WAIT}`);
-  return job;
+function waitForJobEnd(target: Target, id: number): Promise<Job> {
+  return withProgress(async (report) => {
+    let job = await readJob(target, id);
+    while (job.ended_at_ms === null) {
+      report(progressOf(job));
+      job = await readJob(target, id, `?index=${job.index}&wait=${LONG_POLL_WAIT}`);
+    }
+    return job;
+  });
+}
+
+/** Describes a job's current step. A line that the step has logged, such as a percentage, is more specific. */
+export function progressOf({
+  id,
+  status,
+  times = [],
+  log,
+}: Pick<Job, "id" | "status" | "times" | "log">): string {
+  const step = times.find(({ ended_at_ms }) => ended_at_ms === null);
+  const logged = log.findLast(({ at_ms }) => at_ms > (step?.began_at_ms ?? 0));
+  const host = step?.host ?? null;
+  return `job ${id}: ${logged?.text ?? step?.text ?? status}${host === null ? "" : ` (${host})`}`;
 }
 
 function readJob(target: Target, id: number, query = ""): Promise<Job> {
@@ -129,7 +147,7 @@ function jobTable(job: Job): string {
   const { operations, times = [], log } = job;
   const rows = [
     ["job", String(id)],
-    ["status", dry_run ? `${status} (only checked)` : status],
+    ["status", dry_run ? `${status} (dry run)` : status],
     ["by", by],
     ["received", formatTime(received_at_ms)],
     ["started", formatTime(started_at_ms)],

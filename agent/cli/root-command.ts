@@ -1,6 +1,5 @@
 import { Command, Option } from "commander";
 
-import { assert } from "#shared/lib/assert.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 import { auditCommand } from "./audit.ts";
@@ -34,7 +33,9 @@ import { debugCommands } from "./debug-bundle.ts";
 import { runDev } from "./dev/run-cluster.ts";
 import { doctorCommand } from "./doctor.ts";
 import { elasticCommands } from "./elastic-clusters.ts";
-import { EXIT_CODES_HELP } from "./exit-codes.ts";
+import { subcommand } from "./command-tree.ts";
+import { configureHelp } from "./help.ts";
+import { addLegacyAliases } from "./legacy-aliases.ts";
 import { eventAndLogCommands } from "./events-and-logs.ts";
 import { hostCommands } from "./hosts.ts";
 import { instanceMaintenanceCommands } from "./instance-restart-grow-export.ts";
@@ -62,32 +63,31 @@ interface Settings {
   readonly failedAfterMs?: number;
   readonly repairPolicy?: "replace" | "open";
   readonly automaticFailover?: "on" | "off";
-  readonly copyAfterMs?: number;
+  readonly rebuildAfterMs?: number;
 }
 
 /** Commands that run a single, possibly long job, and so accept `--no-wait`. */
 const JOB_COMMANDS = {
   instances: ["create", "start", "stop", "restart", "move", "migrate", "grow", "export", "delete"],
-  databases: ["create", "scale", "switch", "upgrade", "change", "backup", "restore", "renew", "delete"],
-  elastic: ["create", "resize", "recover", "delete"],
+  databases: ["create", "scale", "switchover", "upgrade", "change", "backup", "restore", "resync", "delete"],
+  "scaling-groups": ["create", "resize", "recover", "delete"],
 };
 
 export function musterCommand(): Command {
   const program = new Command("muster")
     .description("Turns a set of Linux hosts into one cluster.")
-    .version(SOFTWARE_VERSION)
-    .addHelpText("after", EXIT_CODES_HELP);
+    .version(SOFTWARE_VERSION);
   allowLeadingConnectionFlags(program);
 
   // `muster agent` is registered only for the help text: muster.js starts the agent without loading this file.
-  program.command("agent").description("run the agent of this host (muster agent --help)");
+  program.command("agent").description("run this host's agent in the foreground");
 
   program
     .command("dev")
-    .description("run a cluster of several agents on this machine, for trying things out")
-    .option("--dir <dir>", "folder for data, logs and credentials", ".muster-dev")
-    .option("--agents <n>", "how many agents", wholeNumber(1, 50), 3)
-    .option("--base-port <port>", "API port; the mesh uses the next one", wholeNumber(1024, 65_534), 9443)
+    .description("run a trial cluster on this machine")
+    .option("--dir <dir>", "directory for data, logs and credentials", ".muster-dev")
+    .option("--agents <n>", "number of agents", wholeNumber(1, 50), 3)
+    .option("--base-port <port>", "API port; the mesh uses the next port", wholeNumber(1024, 65_534), 9443)
     .action(async (options: { dir: string; agents: number; basePort: number }) => {
       process.exitCode = await runDev(options);
     });
@@ -105,9 +105,9 @@ export function musterCommand(): Command {
     fetchAndPrint(listMembers, membersTable),
   );
 
-  clientCommand(program, "remove", "take a host that is gone out of the cluster for good")
-    .argument("<host>", "its name, peer id, uuid or uid")
-    .option("--force", "also a host that is alive, or alone has disks of instances")
+  clientCommand(program, "remove", "permanently remove a lost host from the cluster")
+    .argument("<host>", "host name, peer ID, UUID or uid")
+    .option("--force", "remove the host even if it is alive or holds the only copy of an instance's disks")
     .action(async (host: string, options: ConnectionOptions & { force?: true }) => {
       const target = await targetOf(options);
       await reviewLosses(target, options, {
@@ -115,13 +115,13 @@ export function musterCommand(): Command {
         path: `/muster/v1/members/${encodeURIComponent(host)}`,
       });
       await removeMember(target, host, options.force === true);
-      print(options, { removed: host }, () => `${host} is out of the cluster`);
+      print(options, { removed: host }, () => `removed ${host} from the cluster`);
     });
 
-  clientCommand(program, "leave", "take this host out of its cluster")
+  clientCommand(program, "leave", "remove this host from its cluster")
     .option(
       "--force",
-      "also when it alone has disks of instances, or is the last member, which ends the cluster; a backup stays",
+      "leave even if this host holds the only copy of an instance's disks, or is the last member (which dissolves the cluster and keeps a registry backup)",
     )
     .action(async (options: ConnectionOptions & { force?: true }) => {
       const target = await targetOf(options);
@@ -130,47 +130,51 @@ export function musterCommand(): Command {
       print(options, left, () => `this host has left ${left.cluster}`);
     });
 
-  clientCommand(program, "leader", "hand leadership over to another host")
-    .option("--to <host>", "who is to lead; the best suited when left out")
+  clientCommand(program, "leader", "transfer leadership to another host")
+    .option("--to <host>", "the new leader (default: the best candidate)")
     .action(async (options: ConnectionOptions & { to?: string }) => {
       const leader = await transferLeadership(await targetOf(options), options.to);
-      print(options, leader, () => `${leader.leader} leads now`);
+      print(options, leader, () => `${leader.leader} is now the leader`);
     });
 
-  const cluster = program.command("cluster").description("show or change what holds for the whole cluster");
+  const cluster = program.command("cluster").description("show or change cluster-wide settings");
 
   clientCommand(cluster, "get", "show the cluster and its settings").action(
     fetchAndPrint(readCluster, clusterTable),
   );
 
-  clientCommand(cluster, "set", "change settings of the cluster")
-    .option("--candidate-pool-size <n>", "how many members vote or stand by at most", wholeNumber(1, 1024))
-    .option("--failed-after-ms <ms>", "how long a dead member is waited for", wholeNumber(1000, 86_400_000))
+  clientCommand(cluster, "set", "change cluster-wide settings")
+    .option("--candidate-pool-size <n>", "maximum number of voters and standbys", wholeNumber(1, 1024))
+    .option(
+      "--failed-after-ms <ms>",
+      "time until a dead member is marked as failed",
+      wholeNumber(1000, 86_400_000),
+    )
     .addOption(
       new Option(
         "--repair-policy <policy>",
-        "who may join while a member has failed: only hosts that take its place, or any",
+        "which hosts may join while a member is marked as failed: only its replacement, or any",
       ).choices(["replace", "open"]),
     )
     .addOption(
       new Option(
         "--automatic-failover <state>",
-        "whether a replica takes the place of a lost master by itself",
+        "promote a replica automatically when a primary is lost",
       ).choices(["on", "off"]),
     )
     .option(
-      "--copy-after-ms <ms>",
-      "how long a host must have failed before its copies of databases are made anew elsewhere",
+      "--rebuild-after-ms <ms>",
+      "time until a failed host's database replicas are rebuilt on other hosts",
       wholeNumber(1000, 30 * 86_400_000),
     )
     .action(async (options: ConnectionOptions & Settings) => {
-      const { candidatePoolSize, failedAfterMs, repairPolicy, automaticFailover, copyAfterMs } = options;
+      const { candidatePoolSize, failedAfterMs, repairPolicy, automaticFailover, rebuildAfterMs } = options;
       const changed = await changeCluster(await targetOf(options), {
         ...(candidatePoolSize === undefined ? {} : { candidate_pool_size: candidatePoolSize }),
         ...(failedAfterMs === undefined ? {} : { failed_after_ms: failedAfterMs }),
         ...(repairPolicy === undefined ? {} : { repair_policy: repairPolicy }),
         ...(automaticFailover === undefined ? {} : { automatic_failover: automaticFailover === "on" }),
-        ...(copyAfterMs === undefined ? {} : { copy_after_ms: copyAfterMs }),
+        ...(rebuildAfterMs === undefined ? {} : { copy_after_ms: rebuildAfterMs }),
       });
       print(options, changed, () => clusterTable(changed));
     });
@@ -178,7 +182,7 @@ export function musterCommand(): Command {
   clientCommand(
     cluster,
     "yield",
-    "end a split: all hosts on this side give way to the other incarnation of the cluster",
+    "resolve a split brain: the hosts on this side discard their registry and join the other side",
   ).action(async (options: ConnectionOptions) => {
     const target = await targetOf(options);
     await reviewLosses(target, options, { method: "POST", path: "/muster/v1/cluster/yield" });
@@ -214,12 +218,8 @@ export function musterCommand(): Command {
     path
       .reduce(subcommand, program)
       .option("--dry-run", "show what would be lost, and change nothing")
-      .option("-y, --yes", "do not ask at a terminal");
+      .option("-y, --yes", "do not prompt for confirmation");
+  addLegacyAliases(program);
+  configureHelp(program);
   return program;
-}
-
-function subcommand(command: Command, name: string): Command {
-  const found = command.commands.find((child) => child.name() === name);
-  assert(found !== undefined, `there is no command ${name}`);
-  return found;
 }

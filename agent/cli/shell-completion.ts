@@ -7,7 +7,8 @@ import { Argument, type Command } from "commander";
 export function completionCommand(program: Command): void {
   program
     .command("completion")
-    .description("print what lets a shell complete these commands: source <(muster completion bash)")
+    .description("print a shell completion script")
+    .addHelpText("after", "\nTo enable completion in this shell: source <(muster completion bash)")
     .addArgument(new Argument("<shell>").choices(["bash", "zsh"]))
     .action((shell: string) => {
       const zsh = (): string => zshCompletion(program).replace(/^_muster "\$@"$/m, "compdef _muster muster");
@@ -56,7 +57,8 @@ function wordsOf(muster: Command): string {
       ...command.options.flatMap(({ long }) => (long === undefined ? [] : [long])),
     ];
     lines.push(`\t["${path.join(" ")}"]="${words.join(" ")}"`);
-    for (const child of command.commands) visit(child, [...path, child.name()]);
+    for (const child of command.commands)
+      for (const name of [child.name(), ...child.aliases()]) visit(child, [...path, name]);
   };
   visit(muster, ["muster"]);
   return lines.join("\n");

@@ -1,7 +1,6 @@
-import type { Command } from "commander";
 import { expect, test } from "vitest";
 
-import { musterCommand } from "#agent/cli/root-command.ts";
+import { commandsIn, validateQuotedCommand } from "#test/support/manual/parse-command.ts";
 import { UNTESTED_COMMANDS } from "#test/support/manual/untested-doc-commands.ts";
 import {
   blocksIn,
@@ -15,64 +14,31 @@ import { read, repositoryFiles } from "#test/tidy/repository-files.ts";
 
 const documents = repositoryFiles().filter((path) => path.endsWith(".md"));
 
-/** Returns the `muster` commands in a page's scripts and prose, each split into words. */
-function commandsIn(page: string): readonly (readonly string[])[] {
-  const scripts = [...page.matchAll(/```sh\n([^`]*)```/g)].flatMap(([, script = ""]) => script.split("\n"));
-  const inText = [...page.replaceAll(/```[^`]*```/g, "").matchAll(/`((?:sudo )?muster [^`]+)`/g)];
-  const lines = [...scripts, ...inText.map(([, text = ""]) => text)];
-  return lines
-    .flatMap((line) => line.replace(/ #.*$/, "").split(/[;|()>]/))
-    .map((part) =>
-      part
-        .replaceAll(/'[^']*'/g, "TEXT")
-        .trim()
-        .split(/\s+/),
-    )
-    .map((words) => (words[0] === "sudo" ? words.slice(1) : words))
-    .filter(([first, second]) => first === "muster" && second !== undefined)
-    .map((words) => words.slice(1));
-}
-
-/** Returns an error message, or null if the CLI has the command and all its flags. */
-function validateCommand(words: readonly string[]): string | null {
-  let command: Command = musterCommand();
-  let rest = [...words];
-  for (;;) {
-    const next = command.commands.find((child) => child.name() === rest[0]);
-    if (next === undefined) break;
-    command = next;
-    rest = rest.slice(1);
-  }
-  // The default subcommand: for example, `muster zones` runs `muster zones list`.
-  const byDefault = command.commands.find(
-    (child) => child.name() === Reflect.get(command, "_defaultCommandName"),
-  );
-  const isGroup = command.commands.length > 0;
-  if (isGroup && (byDefault === undefined || !(rest[0] ?? "--").startsWith("--"))) return "no such command";
-  const known = (byDefault ?? command).options.flatMap(({ long }) => long ?? []);
-  const flags = rest.filter((word) => word.startsWith("--")).map((word) => word.split("=", 1)[0] ?? "");
-  const unknown = flags.filter((flag) => !known.includes(flag) && !["--help", "--version"].includes(flag));
-  return unknown.length === 0 ? null : `no flag ${unknown.join(", ")}`;
-}
-
-test("the CLI has every documented command and flag", () => {
-  // Skip `muster agent`, which parses its own flags.
-  const named = documents.flatMap((document) =>
-    commandsIn(read(document))
-      .filter(([first]) => first !== "agent")
-      .map((words) => ({ document, words })),
-  );
-  expect(named.length).toBeGreaterThan(80);
-  const wrong = named.flatMap(({ document, words }) => {
-    const found = validateCommand(words);
-    return found === null ? [] : [`${document}: muster ${words.join(" ")}: ${found}`];
+function parseErrors(commands: readonly (readonly string[])[]): readonly string[] {
+  return commands.flatMap((words) => {
+    const error = validateQuotedCommand(words);
+    return error === null ? [] : [`muster ${words.join(" ")}: ${error}`];
   });
-  expect(wrong).toEqual([]);
+}
+
+test("every documented command parses", () => {
+  const commands = documents.flatMap((document) => commandsIn(read(document)));
+  expect(commands.length).toBeGreaterThan(80);
+  expect(parseErrors(commands)).toEqual([]);
 });
 
-test.each(["zoness", "zones make x", "members --jsno"])("detects the invalid command: muster %s", (line) => {
-  expect(validateCommand(line.split(" "))).not.toBeNull();
+test("every command in the manuals of the released versions still parses", () => {
+  const lines = read("test/package/released/manual-commands.txt").match(/(?<=^muster ).*/gm) ?? [];
+  expect(lines.length).toBeGreaterThan(80);
+  expect(parseErrors(lines.map((line) => line.split(" ")))).toEqual([]);
 });
+
+test.each(["zoness", "zones make x", "members --jsno", "agent --log-levle info"])(
+  "detects the invalid command: muster %s",
+  (line) => {
+    expect(validateQuotedCommand(line.split(" "))).not.toBeNull();
+  },
+);
 
 const tests = repositoryFiles()
   .filter((path) => path.endsWith(".test.ts"))

@@ -3,8 +3,10 @@ import { expect, test } from "vitest";
 
 import { read, repositoryFiles } from "./repository-files.ts";
 
+type WordList = readonly (readonly [pattern: string, instead: string])[];
+
 /** Retired words, as regular expressions, and the terms to use instead. */
-const RETIRED: readonly (readonly [pattern: string, instead: string])[] = [
+const RETIRED: WordList = [
   ["anew", "again, restart, reinitialize"],
   ["(un)?answer(s|ed|ing)?", "response, return, acknowledge"],
   ["apart", "isolated"],
@@ -35,6 +37,36 @@ const RETIRED: readonly (readonly [pattern: string, instead: string])[] = [
   ["troubles?", "host issue"],
   ["(un)?wanted", "desired"],
   ["wish(es|ed)?", "spec, request"],
+];
+
+/** Retired only in what users read. Code keeps some of them, as released field names or in another meaning. */
+const RETIRED_IN_PROSE: WordList = [
+  ["again and again", "crash-looping, repeatedly"],
+  ["(?<!certificate )authority", "CA"],
+  ["cards?", "NIC"],
+  ["curves", "graphs"],
+  ["elastic clusters?", "scaling group"],
+  ["for good", "permanently"],
+  ["leads to", "proxies to"],
+  ["left out", "omitted, default"],
+  ["majority", "quorum"],
+  ["masters?", "primary"],
+  ["processors?", "CPU, vCPU"],
+  ["promises?", "durability"],
+  ["room", "free space, capacity"],
+  ["takes? (the )?writes", "primary"],
+];
+
+/** Files whose strings are fixed by a protocol or a stored format, and the retired words that they may contain. */
+const FIXED_WORDING: readonly (readonly [path: RegExp, words: RegExp])[] = [
+  // Reducers store their phrases in the registry; registry-phrases.ts translates them for display.
+  [/^shared\/(registry\/reducers\/|errors\/registry-phrases)/, /./],
+  // Metrics are a released interface, including their help text.
+  [/^agent\/telemetry\/metrics\//, /./],
+  // The terms of Ganeti, Redis and Sentinel.
+  [/ganeti|\/discovery\//, /master|trouble/i],
+  // A changed header would reload every load balancer on upgrade.
+  [/haproxy-config/, /anew/],
 ];
 
 /**
@@ -120,4 +152,53 @@ test.each([
   ["a.ts", "const theirs = { wanted: instance.wanted }; // Copies `wanted`.", 0],
 ])("%s containing %j has %i violations", (path, source, count) => {
   expect(violationsIn(path, source)).toHaveLength(count);
+});
+
+const PROSE_RULES = [...RETIRED, ...RETIRED_IN_PROSE].map(([pattern, instead]) => ({
+  pattern: new RegExp(`(?<![\\w./-])(${pattern})(?![\\w/-])`, "i"),
+  instead,
+}));
+
+/** Returns the strings and JSX text of a module that have more than one word, and so may be shown to users. */
+function messagesOfModule(path: string, source: string): string[] {
+  const texts: string[] = [];
+  new Visitor({
+    Literal: ({ value }) => void (typeof value === "string" && texts.push(value)),
+    TemplateLiteral: ({ quasis }) => void texts.push(quasis.map(({ value }) => value.cooked).join("X")),
+    JSXText: ({ value }) => void texts.push(` ${value}`),
+  }).visit(parseSync(path, source).program);
+  return texts.filter((text) => text.includes(" "));
+}
+
+function proseViolationsIn(path: string, source: string): string[] {
+  const texts = path.endsWith(".md") ? source.split("\n") : messagesOfModule(path, source);
+  const isFixed = (word: string) =>
+    FIXED_WORDING.some(([paths, words]) => paths.test(path) && words.test(word));
+  return texts.flatMap((text) => {
+    const prose = text.replaceAll(/`[^`]*`|"\w+"/g, "X");
+    return PROSE_RULES.flatMap(({ pattern, instead }) => {
+      const word = pattern.exec(prose)?.[0];
+      return word === undefined || isFixed(word)
+        ? []
+        : [`${path}: "${word}" in "${text.trim()}": use ${instead}`];
+    });
+  });
+}
+
+test("no manual page or message uses a retired word", () => {
+  const paths = repositoryFiles().filter((path) =>
+    /^(agent|shared|web|packaging)\/.*\.(tsx?|js)$|^(?!test).*\.md$/.test(path),
+  );
+  expect(paths).toEqual(expect.arrayContaining(["README.md", "web/app.tsx"]));
+  expect(paths.flatMap((path) => proseViolationsIn(path, read(path)))).toEqual([]);
+});
+
+test.each([
+  ["a.md", "Nobody takes the writes.", 2],
+  ["a.md", "The field `master` names the primary; a certificate authority signs it.", 0],
+  ["a.ts", 'throw new Error("no room in the folder");', 2],
+  ["a.ts", "const text = `the master of ${name}`, role = 'master';", 1],
+  ["a.tsx", "const label = <b>Promise</b>;", 1],
+])("the prose of %s containing %j has %i violations", (path, source, count) => {
+  expect(proseViolationsIn(path, source)).toHaveLength(count);
 });

@@ -4,7 +4,7 @@ import type { AddressInfo } from "node:net";
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
-import { jobCommands } from "#agent/cli/jobs.ts";
+import { jobCommands, progressOf } from "#agent/cli/jobs.ts";
 
 const HEAD = {
   id: 7,
@@ -122,4 +122,17 @@ test("`jobs wait` long-polls until the job ends and exits with 1 on failure", as
 test("`jobs cancel` cancels the job", async () => {
   expect(await muster("cancel", "7")).toEqual(["job 7: running"]);
   expect(requests).toEqual(["DELETE /muster/v1/jobs/7"]);
+});
+
+test("progress names the current step and its host, or the line that the step logged last", () => {
+  const common = { kind: "hosts", operation: 0, waited_ms: 0, ran_ms: 0, error: null };
+  const steps = [
+    { ...common, text: "choose hosts", began_at_ms: 0, ended_at_ms: 10, host: null },
+    { ...common, text: "copy disks", began_at_ms: 10, ended_at_ms: null, host: "h2" },
+  ];
+  const line = { serial: 1, operation: 0, at_ms: 5, text: "40 % copied" };
+  const job = { id: 7, status: "running" } as const;
+  expect(progressOf({ ...job, log: [] })).toBe("job 7: running");
+  expect(progressOf({ ...job, times: steps, log: [line] })).toBe("job 7: copy disks (h2)");
+  expect(progressOf({ ...job, times: steps, log: [{ ...line, at_ms: 15 }] })).toBe("job 7: 40 % copied (h2)");
 });
