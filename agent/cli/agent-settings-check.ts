@@ -81,9 +81,9 @@ export function configCommands(program: Command): void {
   config
     .command("check")
     .description(
-      "tell whether the agent can use its settings, and what its service has to be allowed for them",
+      "validate the agent's settings and check that its systemd service has the permissions they need",
     )
-    .option("--config <file>", "the file to check; /etc/muster/muster.json when left out")
+    .option("--config <file>", "settings file to check (default: /etc/muster/muster.json)")
     .action(async (options: { config?: string }) => {
       const { settings, advice, dropIn } = await checkSettings(options.config);
       if (dropIn.length > 0) printLine(["[Service]", ...dropIn].join("\n"));
@@ -91,9 +91,9 @@ export function configCommands(program: Command): void {
       const unisolated = unisolatedEngines(settings);
       if (unisolated.length > 0)
         printLine(
-          `${unisolated.join(", ")} can do all that the agent can, as they run as its user (docs/SECURITY.md, "Databases run apart")`,
+          `these databases are not isolated and run with all permissions of the agent's user: ${unisolated.join(", ")} (see docs/SECURITY.md)`,
         );
-      printLine("the settings can be used");
+      printLine("the settings are valid");
     });
 }
 
@@ -153,13 +153,13 @@ function adviceFor(requirements: UnitRequirements, permissions: UnitPermissions)
   const advice: string[] = [];
   if (missingDropInLines(requirements, permissions).length > 0) {
     advice.push(
-      `the service is not allowed what these settings need: add the lines above to ${DROP_IN}, then run systemctl daemon-reload`,
+      `the systemd service lacks permissions that these settings need; add the lines above to ${DROP_IN}, then run \`systemctl daemon-reload\``,
     );
   }
   const absent = externalDirectories(requirements, permissions).filter(isAbsent);
   if (absent.length > 0) {
     advice.push(
-      `a folder is missing: mount its disk, or run install -d -o muster -g muster -m 0700 ${absent.join(" ")}`,
+      `a configured directory is missing; mount its disk, or run \`install -d -o muster -g muster -m 0700 ${absent.join(" ")}\``,
     );
   }
   return advice;

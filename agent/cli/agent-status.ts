@@ -30,8 +30,8 @@ type Row = readonly [string, string];
 
 /** Formats the agent and quorum summary at the top of `muster status`. */
 export function agentTable(status: AgentStatus, hosts: readonly HostRow[]): string {
-  const majority: Row[] = status.cluster === null ? [] : [["majority", quorumText(status.registry, hosts)]];
-  return keyValueTable([...agentRows(status), ...majority]);
+  const quorum: Row[] = status.cluster === null ? [] : [["quorum", quorumText(status.registry, hosts)]];
+  return keyValueTable([...agentRows(status), ...quorum]);
 }
 
 function quorumText({ voters, quorum, missing }: AgentStatus["registry"], hosts: readonly HostRow[]): string {
@@ -44,11 +44,12 @@ function quorumText({ voters, quorum, missing }: AgentStatus["registry"], hosts:
   const needed = Math.floor(voters.length / 2) + 1;
   const summary =
     voters.length === 1 && reachable === 1
-      ? "the only voter answers"
-      : `${reachable} of ${voters.length} voters answer`;
-  if (reachable < needed) return `NO: ${summary}, and it takes ${needed}`;
-  if (!quorum) return `${summary}, but none is known to lead`;
-  return `yes: ${summary}; ${reachable === needed ? "no voter" : reachable - needed} may fail`;
+      ? "the only voter is reachable"
+      : `${reachable} of ${voters.length} voters reachable`;
+  if (reachable < needed) return `NO: ${summary}, ${needed} required`;
+  if (!quorum) return `${summary}, but no leader is known`;
+  const spare = reachable - needed;
+  return `yes: ${summary}; can tolerate ${spare} voter ${spare === 1 ? "failure" : "failures"}`;
 }
 
 function agentRows({ agent, bootstrap, cluster, registry }: AgentStatus): Row[] {
@@ -64,9 +65,9 @@ function agentRows({ agent, bootstrap, cluster, registry }: AgentStatus): Row[] 
       ["role", agent.role ?? registry.role],
       ["leader", registry.leader ?? "none known"],
       ["voters", registry.voters.join(" ")],
-      ["standing by", registry.standbys.length === 0 ? "nobody" : registry.standbys.join(" ")],
+      ["standbys", registry.standbys.length === 0 ? "none" : registry.standbys.join(" ")],
       ["failed", cluster.failed.length === 0 ? "none" : cluster.failed.join(" ")],
-      ["level", levelOf(cluster)],
+      ["rules level", levelOf(cluster)],
       ["applied", `${registry.applied} of ${registry.commit}, ${age(registry.age_ms)}`],
       ["writes", writesOf(registry)],
     );
@@ -80,13 +81,13 @@ export function statusTable(status: AgentStatus, late: readonly OverdueBackupSet
   const rows = agentRows(status);
   const other = cluster?.split ?? null;
   if (other !== null) {
-    const text = `the cluster lives a second time, as incarnation ${other.incarnation} with ${other.host}; run muster cluster yield on the side that is to give way`;
+    const text = `the cluster is split: ${other.host} runs a separate incarnation (${other.incarnation}); run \`muster cluster yield\` on the side whose changes you want to discard`;
     rows.push(["SPLIT", text]);
   }
   const logins = cluster?.logins ?? null;
   if (logins !== null && logins.reason !== null) {
     const nodes = logins.unreadable.length === 0 ? "" : ` (${logins.unreadable.join(" ")})`;
-    rows.push(["LOGINS", `cannot be read here: ${logins.reason}${nodes}`]);
+    rows.push(["LOGINS", `database credentials cannot be read on this host: ${logins.reason}${nodes}`]);
   }
   const clocks = (cluster?.clocks ?? []).map(
     ({ host, offset_ms }) => `${host} is ${formatDuration(offset_ms)} ${offset_ms > 0 ? "ahead" : "behind"}`,
@@ -97,7 +98,7 @@ export function statusTable(status: AgentStatus, late: readonly OverdueBackupSet
   if (backupFailure !== null) rows.push(["BACKUPS", backupFailure]);
   const [first] = late;
   if (first !== undefined) {
-    const others = late.length === 1 ? "" : ` (${late.length - 1} more: muster databases backups)`;
+    const others = late.length === 1 ? "" : ` (${late.length - 1} more: run \`muster databases backups\`)`;
     rows.push(["DATABASES", formatOverdueBackup(first) + others]);
   }
   if (registry.halted !== null) rows.push(["HALTED", registry.halted]);
@@ -112,12 +113,13 @@ function reasonOf({ state, error_code, reason }: AgentStatus["bootstrap"]): stri
 
 function writesOf({ quorum, missing, disk_full: full = null }: AgentStatus["registry"]): string {
   if (full !== null) return `refused: ${full}`;
-  return quorum ? "yes" : `no majority; missing: ${missing.join(" ")}`;
+  return quorum ? "yes" : `no quorum; unreachable voters: ${missing.join(" ")}`;
 }
 
 function levelOf({ level = 1, next_level: next = null }: NonNullable<AgentStatus["cluster"]>): string {
   if (next === null) return String(level);
-  return `${level}; for ${next.level} upgrade: ${next.held_back_by.join(" ") || "nobody, it is on its way"}`;
+  if (next.held_back_by.length === 0) return `${level}; moving to level ${next.level}`;
+  return `${level}; to reach level ${next.level}, upgrade: ${next.held_back_by.join(" ")}`;
 }
 
 function nameOf({ name, members, incarnation }: NonNullable<AgentStatus["cluster"]>): string {

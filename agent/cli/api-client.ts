@@ -121,7 +121,9 @@ function request(
   const payload = body === undefined ? null : Buffer.from(JSON.stringify(body));
   const unixPath = url.startsWith("unix:") ? url.slice("unix:".length) : null;
   if (unixPath === null && !isWebAddress(url)) {
-    throw new CliError(`${url} is none of https://HOST:PORT, http://HOST:PORT and unix:PATH`);
+    throw new CliError(
+      `${url} is not a valid agent URL; use https://HOST:PORT, http://HOST:PORT or unix:PATH`,
+    );
   }
   const options: RequestOptions = {
     method,
@@ -162,7 +164,7 @@ export async function callAndParse<T>(
   body?: unknown,
 ): Promise<T> {
   const found = read(await callOrThrow(target, method, path, body));
-  if (found === null) throw new CliError(`${target.url}${path} answered in an unknown form`);
+  if (found === null) throw new CliError(`${target.url}${path} returned a response in an unexpected format`);
   return found;
 }
 
@@ -187,15 +189,17 @@ export function responseError(
   if (status === 401) {
     return new CliError(
       credentials === null
-        ? `${url} wants credentials: give --user and --password-file`
+        ? `${url} requires credentials; specify --user and --password-file`
         : `${url} does not accept these credentials`,
     );
   }
   const message =
     validOrNull(NativeError, json)?.error.message ?? validOrNull(BootstrapErrorBody, json)?.description;
   if (status === 404 && message === `${path.split("?", 1)[0]} does not exist`)
-    return new CliError(`${message}; the agent at ${url} may be too old for that`);
-  return new CliError(message ?? `${url} answered ${status} to ${method} ${path}: ${text.slice(0, 500)}`);
+    return new CliError(`${message}; the agent at ${url} may be too old for this command`);
+  return new CliError(
+    message ?? `${url} returned HTTP ${status} for ${method} ${path}: ${text.slice(0, 500)}`,
+  );
 }
 
 function isWebAddress(url: string): boolean {
@@ -207,7 +211,8 @@ async function read(response: IncomingMessage): Promise<ApiResponse> {
   let size = 0;
   for await (const chunk of response as AsyncIterable<Buffer>) {
     size += chunk.length;
-    if (size > HTTP_RESPONSE_BYTES_MAX) throw new Error("the answer is too large");
+    if (size > HTTP_RESPONSE_BYTES_MAX)
+      throw new Error(`the response exceeds the limit of ${HTTP_RESPONSE_BYTES_MAX} bytes`);
     chunks.push(chunk);
   }
   const text = Buffer.concat(chunks).toString("utf8");
@@ -231,10 +236,10 @@ function connectionError(
   timeoutMs: number,
 ): CliError {
   if (Date.now() >= deadlineMs)
-    return new CommandTimeoutError("--timeout has run out; whatever was ordered goes on (muster jobs)");
+    return new CommandTimeoutError("--timeout expired, but submitted jobs keep running; see `muster jobs`");
   if (error instanceof CliError) return error;
   return new CliError(
-    `${url} gives no answer: ${describeFailure(error, timeoutMs)}${connectionHint(url, error)}`,
+    `cannot reach ${url}: ${describeFailure(error, timeoutMs)}${connectionHint(url, error)}`,
   );
 }
 
@@ -243,9 +248,9 @@ function connectionHint(url: string, error: unknown): string {
   switch (errorCode(error) ?? "") {
     case "ECONNREFUSED":
     case "ENOENT":
-      return "; start the agent (systemctl start muster), or name another one with --url";
+      return "; start the agent with `systemctl start muster`, or specify another agent with --url";
     case "EACCES":
-      return "; ask as root, or as a member of the agent's group (muster)";
+      return "; run the command as root or as a member of the agent's group (muster)";
     default:
       return "";
   }
@@ -256,19 +261,19 @@ function describeFailure(error: unknown, timeoutMs: number): string {
   switch (errorCode(error) ?? "") {
     case "ECONNREFUSED":
     case "ENOENT":
-      return "nobody listens there";
+      return "nothing is listening at that address";
     case "EACCES":
       return "permission denied";
     case "DEPTH_ZERO_SELF_SIGNED_CERT":
     case "SELF_SIGNED_CERT_IN_CHAIN":
-      return "its certificate is self-signed (--ca FILE trusts it, --insecure any)";
+      return "the server certificate is self-signed; trust it with --ca FILE, or skip verification with --insecure";
     case "UNABLE_TO_GET_ISSUER_CERT":
     case "UNABLE_TO_GET_ISSUER_CERT_LOCALLY":
     case "UNABLE_TO_VERIFY_LEAF_SIGNATURE":
-      return "its certificate is of an authority that is not trusted here (--ca FILE trusts it, --insecure any)";
+      return "the server certificate was issued by an untrusted CA; trust the CA with --ca FILE, or skip verification with --insecure";
     default:
       return error.name === "TimeoutError" || error.name === "AbortError"
-        ? `not within ${timeoutMs} ms`
+        ? `timed out after ${timeoutMs} ms`
         : error.message;
   }
 }

@@ -16,9 +16,13 @@ interface Options extends ConnectionOptions {
 export function auditCommand(program: Command): void {
   clientCommand(program, "audit", "show who changed what, through which agent and API")
     .argument("[text]", "only changes with this text in their request, action or objects")
-    .option("--by <user>", "only those of this user")
-    .option("--since <time>", "only those since a day, or so long ago: 2026-12-20, 36h", parsePastTime)
-    .option("--limit <count>", "the newest so many (default: 100)", parseCount)
+    .option("--by <user>", "only changes by this user")
+    .option(
+      "--since <time>",
+      "only changes since this date or within this period, such as 2026-12-20 or 36h",
+      parsePastTime,
+    )
+    .option("--limit <count>", "number of most recent entries to show (default: 100)", parseCount)
     .action(async (about: string | undefined, options: Options) => {
       const filters = { about, user: options.by, since_ms: options.since, limit: options.limit };
       const params = Object.entries(filters).flatMap(([key, value]): [string, string][] =>
@@ -47,5 +51,5 @@ function auditTable(entries: readonly AuditEntry[]): string {
 
 function parseCount(text: string): number {
   if (/^[1-9]\d{0,8}$/.test(text)) return Number(text);
-  throw new InvalidArgumentError("a whole number, 1 or more.");
+  throw new InvalidArgumentError("Expected a whole number of 1 or more.");
 }

@@ -68,7 +68,7 @@ export async function readBootstrap(target: Target, knownState?: string): Promis
   if (response.status === 401) return null;
   if (!isSuccess(response)) throw toError(response);
   const found = validOrNull(BootstrapResponse, response.json);
-  if (found === null) throw new CliError(`${target.url}${PATH} answered in an unknown form`);
+  if (found === null) throw new CliError(`${target.url}${PATH} returned a response in an unexpected format`);
   return found;
 }
 
@@ -79,7 +79,7 @@ export async function previewRecovery(target: Target, body: object): Promise<Rec
   });
   if (!isSuccess(response)) throw toError(response);
   const found = validOrNull(RecoveryOutline, response.json);
-  if (found === null) throw new CliError(`${target.url} answered in an unknown form`);
+  if (found === null) throw new CliError(`${target.url} returned a response in an unexpected format`);
   return found;
 }
 
@@ -88,23 +88,23 @@ export function failureOf(progress: BootstrapProgress): string | null {
   if (progress === null || progress.bootstrap_status.state !== "error") return null;
   const { error_code = "internal_error", error_details } = progress.bootstrap_status;
   const { message = "no reason was given", replace_candidate } = error_details ?? {};
-  const flag = replace_candidate === undefined ? "" : ` (here: --uid ${replace_candidate})`;
+  const flag = replace_candidate === undefined ? "" : ` (use --uid ${replace_candidate})`;
   return escapeControls(`${error_code}: ${message}${flag}`);
 }
 
 /** Formats the outcome of a bootstrap that did not fail. */
 export function outcomeText(progress: BootstrapProgress): string {
-  if (progress === null) return "this host is in a cluster: it asks for credentials now";
+  if (progress === null) return "this host is in a cluster and now requires credentials";
   const { bootstrap_status: status, local_node_info: node } = progress;
   if (status.state !== "completed") return stateText(progress);
   const uid = node?.uid ?? null;
-  const where = uid === null ? "this host is in the cluster" : `this host is in the cluster as node ${uid}`;
+  const where = uid === null ? "this host is in the cluster" : `this host is in the cluster with uid ${uid}`;
   return status.reason === undefined ? where : escapeControls(`${where}; ${status.reason}`);
 }
 
 export function formatBootstrapProgress(progress: BootstrapProgress): string {
   if (progress === null)
-    return "this host is in a cluster and tells more to its users: give --user and --password-file";
+    return "this host is in a cluster; specify --user and --password-file to see details";
   const { steps = [] } = progress.bootstrap_status;
   if (steps.length === 0) return stateText(progress);
   const rows = steps.map(({ name, state, start_time, end_time }) => [
@@ -113,7 +113,7 @@ export function formatBootstrapProgress(progress: BootstrapProgress): string {
     start_time ?? "-",
     end_time ?? "-",
   ]);
-  return `${stateText(progress)}\n\n${table(["STEP", "STATE", "BEGAN", "ENDED"], rows)}`;
+  return `${stateText(progress)}\n\n${table(["STEP", "STATE", "STARTED", "ENDED"], rows)}`;
 }
 
 function stateText(progress: BootstrapResponse): string {
@@ -131,17 +131,17 @@ export function formatRecoveryPreview(outline: RecoveryOutline): string {
   const rows = candidates.map((copy) =>
     copyRow(copy, copy.where === chosen.where && copy.source === chosen.source),
   );
-  const head = ["", "COPY", "WHERE", "INCARNATION", "TERM", "INDEX", "LAST CHANGE", "AGE"];
+  const head = ["", "SOURCE", "LOCATION", "INCARNATION", "TERM", "INDEX", "LAST CHANGE", "AGE"];
   const lines = [
     table(head, rows),
     "",
-    `This host would restart ${chosen.cluster_name} as node ${uid}, incarnation ${incarnation}. Nothing has been changed.`,
+    `This host (uid ${uid}) would recover cluster ${chosen.cluster_name} as incarnation ${incarnation}. Nothing has been changed.`,
   ];
   if (rejoin.length > 0) {
     const names = rejoin.map((member) => `${member.name} (--uid ${member.uid})`).join(", ");
-    lines.push(`These would have to join again, each in its own place: ${names}`);
+    lines.push(`These hosts would have to rejoin, each with its previous uid: ${names}`);
   }
-  for (const { address, cause } of unreachable) lines.push(`Not asked: ${address}: ${cause}`);
+  for (const { address, cause } of unreachable) lines.push(`Could not query ${address}: ${cause}`);
   for (const loss of losses) lines.push(`May be lost: ${loss}`);
   return lines.join("\n");
 }
@@ -158,7 +158,7 @@ function isSuccess({ status }: ApiResponse): boolean {
 
 function toError({ status, json, text }: ApiResponse): CliError {
   const body = validOrNull(BootstrapErrorBody, json);
-  if (body === null) return new CliError(`the agent answered ${status}: ${text.slice(0, 500)}`);
+  if (body === null) return new CliError(`the agent returned HTTP ${status}: ${text.slice(0, 500)}`);
   return new CliError(
     `${body.error_code}: ${body.error_details?.message ?? body.description ?? `status ${status}`}`,
   );

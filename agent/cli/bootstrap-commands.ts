@@ -44,50 +44,51 @@ interface BootstrapOptions extends ConnectionOptions, AdminOptions {
 const UID_MAX = 2 ** 31 - 1;
 
 export function bootstrapCommands(program: Command): void {
-  withAdminOptions(clientCommand(program, "create", "make a new cluster of this host"))
+  withAdminOptions(clientCommand(program, "create", "create a new cluster on this host"))
     .argument("<name>", "the cluster's name, such as my.cluster")
     .option("--rack-id <rack>", "the rack or zone that this host is in")
-    .option("--rack-aware", "every host of the cluster has to name its rack")
+    .option("--rack-aware", "require every host in the cluster to specify its rack")
     .action(async (name: string, options: BootstrapOptions & { rackAware?: true }) => {
       const credentials = await credentialsOf(options);
       if (credentials === null) {
-        throw new CliError("a cluster needs an administrator: give --admin and --admin-password-file");
+        throw new CliError("a cluster needs an administrator; specify --admin and --admin-password-file");
       }
       const policy = options.rackAware === true ? { policy: { rack_aware: true } } : {};
       const body = { cluster: { name }, node: nodeOf(options), ...policy };
       await run(options, "create_cluster", credentials, body);
     });
 
-  withAdminOptions(clientCommand(program, "join", "bring this host into a cluster"))
-    .argument("[token or node...]", "a join token, or members to ask: HOST or HOST:PORT")
-    .option("--token-file <file>", "file with a join token; - reads it from the input")
-    .option("--uid <n>", "take the place of the failed host with this uid", wholeNumber(1, UID_MAX))
+  withAdminOptions(clientCommand(program, "join", "join this host to a cluster"))
+    .argument("[token or host...]", "a join token, or cluster members to contact as HOST or HOST:PORT")
+    .option("--token-file <file>", "file with a join token; - reads from stdin")
+    .option("--uid <n>", "replace the failed host that has this uid", wholeNumber(1, UID_MAX))
     .option("--rack-id <rack>", "the rack or zone that this host is in")
-    .option("--override-rack-id", "take the place of a host in another rack")
+    .option("--override-rack-id", "allow replacing a host that was in another rack")
     .action(async (args: readonly string[], options: BootstrapOptions & { tokenFile?: string }) => {
       const nodes = args.filter((text) => !text.startsWith(JOIN_TOKEN_PREFIX)).flatMap(splitList);
       const token = await tokenOf(args, options.tokenFile);
       const login = await credentialsOf(options);
       if ((token === null) === (login === null)) {
         throw new CliError(
-          "give either a join token (muster token create on a member), or --admin and --admin-password-file",
+          "specify either a join token (run `muster token create` on a member), or --admin and --admin-password-file",
         );
       }
-      if (token === null && nodes.length === 0) throw new CliError("name a member of the cluster to ask");
+      if (token === null && nodes.length === 0)
+        throw new CliError("specify the address of a cluster member to join through");
       const auth = token === null ? login : { token };
       await run(options, "join_cluster", auth, { cluster: { nodes }, node: nodeOf(options) });
     });
 
-  withAdminOptions(clientCommand(program, "recover", "restart a lost cluster from a copy of its registry"))
-    .argument("[node...]", "agents that may hold a newer copy: HOST or HOST:PORT")
+  withAdminOptions(clientCommand(program, "recover", "recover a lost cluster from a copy of its registry"))
+    .argument("[host...]", "hosts that may have a newer copy of the registry, as HOST or HOST:PORT")
     .option(
       "--file <file>",
-      "a backup on the agent's host: an absolute path, or one below its persistent path",
+      "registry backup on the agent's host: an absolute path, or one relative to `persistent_path`",
     )
-    .option("--uid <n>", "which node of the cluster this host is", wholeNumber(1, UID_MAX))
+    .option("--uid <n>", "uid of the former member that this host replaces", wholeNumber(1, UID_MAX))
     .option("--rack-id <rack>", "the rack or zone that this host is in")
-    .option("--override-rack-id", "this host is in another rack than that node was")
-    .option("--dry-run", "change nothing; tell which copies there are and what may be lost")
+    .option("--override-rack-id", "allow this host to be in a different rack than the former member")
+    .option("--dry-run", "show the available copies of the registry and what may be lost, and change nothing")
     .action(
       async (nodes: readonly string[], options: BootstrapOptions & { file?: string; dryRun?: true }) => {
         const credentials = await credentialsOf(options);
@@ -99,7 +100,7 @@ export function bootstrapCommands(program: Command): void {
       },
     );
 
-  clientCommand(program, "bootstrap", "tell how far this host's bootstrap is").action(
+  clientCommand(program, "bootstrap", "show the progress of create, join or recover on this host").action(
     fetchAndPrint(readBootstrap, formatBootstrapProgress),
   );
 }
@@ -108,17 +109,14 @@ async function tokenOf(args: readonly string[], file: string | undefined): Promi
   const tokens = args.filter((text) => text.startsWith(JOIN_TOKEN_PREFIX));
   // Strip whitespace: a mail client may have wrapped the token.
   if (file !== undefined) tokens.push((await readSecret(file)).replaceAll(/\s+/g, ""));
-  if (tokens.length > 1) throw new CliError("give one join token");
+  if (tokens.length > 1) throw new CliError("specify only one join token");
   return tokens[0] ?? null;
 }
 
 export function withAdminOptions(command: Command): Command {
   return command
     .option("--admin <name>", "an administrator of the cluster")
-    .option(
-      "--admin-password-file <file>",
-      "file with the administrator's password; - reads it from the input",
-    );
+    .option("--admin-password-file <file>", "file with the administrator's password; - reads from stdin");
 }
 
 export async function credentialsOf({ admin, adminPasswordFile }: AdminOptions): Promise<Credentials | null> {

@@ -19,10 +19,10 @@ export async function readPublicKeys(file: string, warn: Warn): Promise<string> 
   const text = (await readText(file, FILE_BYTES_MAX)).replaceAll("\uFEFF", "");
   if (hasPrivateKey(text))
     throw new CliError(
-      `${file} is a private key; the public one ends in .pub, and puttygen -L prints that of a .ppk file`,
+      `${file} is a private key; specify the public key (the .pub file, or the output of \`puttygen -L\` for a .ppk file)`,
     );
   if (text.includes("BEGIN SSH2 PUBLIC KEY"))
-    throw new CliError(`${file} has a key in the format of RFC 4716; convert it with ssh-keygen -i -f`);
+    throw new CliError(`${file} has a key in the format of RFC 4716; convert it with \`ssh-keygen -i -f\``);
   const lines = text.split("\n").map((line) => (line.trim().startsWith("#") ? "" : line.trim()));
   if (!lines.some((line) => PUBLIC_KEY.test(line)))
     throw new CliError(`${file} has no public key; expected lines such as "ssh-ed25519 AAAA… ann"`);

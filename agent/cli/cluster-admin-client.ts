@@ -35,13 +35,13 @@ export function yieldResultTable({ cluster, incarnation, hosts, not_reached }: Y
   const more = most === undefined || most.more === 0 ? "" : ` and ${most.more} more`;
   const only =
     most === undefined
-      ? "What only they had is not known."
-      : `Only they had ${most.entries} log entries, which changed: ${most.records.join(", ") || "nothing"}${more}`;
-  const missed = `Not reached: ${not_reached.join(", ")}; run this command there when they are back`;
+      ? "The changes that existed only on these hosts could not be determined."
+      : `${most.entries} log entries existed only on these hosts. The entries changed: ${most.records.join(", ") || "nothing"}${more}`;
+  const missed = `Unreachable hosts: ${not_reached.join(", ")}; run this command on each of them when it is back`;
   return [
     table(["HOST", "BACKUP"], backups),
     escapeControls(only),
-    `${escapeControls(cluster)} lives on as incarnation ${incarnation}; let these hosts join it again, each with its uid`,
+    `cluster ${escapeControls(cluster)} continues as incarnation ${incarnation}; run \`muster join\` on each of these hosts, with its previous uid as --uid`,
     ...(not_reached.length === 0 ? [] : [escapeControls(missed)]),
   ].join("\n");
 }
@@ -60,7 +60,7 @@ export function clusterTable(cluster: Cluster): string {
     ["automatic failover", settings.automatic_failover === false ? "off" : "on"],
     ...(settings.copy_after_ms === undefined
       ? []
-      : [["copies made anew after", `${settings.copy_after_ms} ms`] as const]),
+      : [["rebuild replicas after", `${settings.copy_after_ms} ms`] as const]),
   ];
   return keyValueTable(rows);
 }

@@ -23,15 +23,9 @@ const HOSTS_MAX = 20;
 
 /** Registers `muster up`, which creates a cluster on this host and prints join commands for other hosts. */
 export function upCommand(program: Command): void {
-  withAdminOptions(
-    clientCommand(
-      program,
-      "up",
-      "make a cluster of this host, and tell how others join; in a cluster: tell how others join",
-    ),
-  )
-    .argument("[name]", "the cluster's name, such as my.cluster; the host's name when left out")
-    .option("--hosts <n>", "how many hosts there are to be, this one included", wholeNumber(1, HOSTS_MAX), 3)
+  withAdminOptions(clientCommand(program, "up", "create a cluster if needed, and print join commands"))
+    .argument("[name]", "the cluster's name, such as my.cluster (default: the hostname)")
+    .option("--hosts <n>", "planned number of hosts, including this one", wholeNumber(1, HOSTS_MAX), 3)
     .action(
       async (name: string | undefined, options: ConnectionOptions & AdminOptions & { hosts: number }) => {
         const target = await targetOf(options);
@@ -63,18 +57,19 @@ export function upCommand(program: Command): void {
 async function requireClusterName(target: Target, name: string): Promise<void> {
   const { cluster } = await readStatus(target);
   if (cluster === null || areEquivalentNames(cluster.name, name)) return;
-  const hint = "muster up without a name tells how others join it, muster leave takes this host out";
-  throw new CliError(`this host is in the cluster ${cluster.name} already; ${hint}`);
+  const hint =
+    "run `muster up` without a name to print join commands, or `muster leave` to leave the cluster";
+  throw new CliError(`this host is already in cluster ${cluster.name}; ${hint}`);
 }
 
 function upText(generated: Credentials | null, tokens: readonly string[]): string {
   const lines =
     generated === null
       ? []
-      : [`user ${generated.username}, password ${generated.password} (shown this once)`, ""];
+      : [`user ${generated.username}, password ${generated.password} (shown only once)`, ""];
   if (tokens.length > 0) {
     lines.push(
-      `On ${tokens.length === 1 ? "the other host" : "each other host one of these"}, within a day:`,
+      `Run ${tokens.length === 1 ? "this command on the other host" : "one of these commands on each of the other hosts"} within 24 hours:`,
       "",
     );
   }

@@ -14,10 +14,10 @@ export const RISKY_COMMANDS: readonly (readonly string[])[] = [
   ["leave"],
   ["cluster", "yield"],
   ...Object.entries({
-    databases: ["scale", "switch", "upgrade", "change", "restore", "renew", "delete"],
-    instances: ["stop", "restart", "move", "migrate", "remake", "replica", "export", "delete"],
-    elastic: ["resize", "recover", "delete"],
-    version: ["apply", "rollback"],
+    databases: ["scale", "switchover", "upgrade", "change", "restore", "resync", "delete"],
+    instances: ["stop", "restart", "move", "migrate", "rebuild", "replica", "export", "delete"],
+    "scaling-groups": ["resize", "recover", "delete"],
+    topology: ["apply", "rollback"],
   }).flatMap(([group, names]) => names.map((name) => [group, name])),
 ];
 
@@ -87,5 +87,5 @@ function errorMessageOf({ status, json, text }: ApiResponse, { url }: Target): s
     error?: { details?: string; message?: string };
     message?: string;
   };
-  return error?.details ?? error?.message ?? message ?? `${url} answered ${status}`;
+  return error?.details ?? error?.message ?? message ?? `${url} returned HTTP ${status}`;
 }

@@ -47,7 +47,7 @@ export async function checkBackupEncryption(
   if (path === undefined) return [];
   return [
     ...(dirname(path) === credentialsDir ? [] : await checkFile(path, parseBackupKeys)),
-    ...((await hasProgram("age")) ? [] : ["needs the program age: apt install age"]),
+    ...((await hasProgram("age")) ? [] : ["requires the `age` binary; run `apt install age`"]),
   ].map((text) => `database.backup_encryption_key_file: ${text}`);
 }
 

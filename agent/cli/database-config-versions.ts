@@ -33,13 +33,13 @@ interface Scope {
   readonly force?: true;
 }
 
-/** Registers `muster version`, which manages versions of the database configuration, not of the software. */
+/** Registers `muster topology`, which manages versions of the database configuration. */
 export function versionCommands(program: Command): void {
   const version = program
-    .command("version")
-    .description("compare, show, apply and roll back the configuration of the database nodes");
+    .command("topology")
+    .description("review, apply and roll back database topology changes");
 
-  defaultCommand(version, "diff", "show which version is applied, and what the next one would change").action(
+  defaultCommand(version, "diff", "show the applied topology version and the staged changes").action(
     async (options: ConnectionOptions) => {
       const target = await targetOf(options);
       const diff = await readDiff(target);
@@ -48,36 +48,42 @@ export function versionCommands(program: Command): void {
     },
   );
 
-  clientCommand(version, "show", "show a whole version; the newest 16 are kept")
-    .argument("[version]", "its number; the applied one when left out", wholeNumber(1, VERSIONS_MAX))
+  clientCommand(version, "show", "show a topology version in full; the latest 16 are kept")
+    .argument(
+      "[version]",
+      "topology version number (default: the applied version)",
+      wholeNumber(1, VERSIONS_MAX),
+    )
     .action(async (number: number | undefined, options: ConnectionOptions) => {
       const target = await targetOf(options);
       const selected =
         number ?? (await callOrchestrator(target, "GET", "version", parserOf(VersionNumber))).version;
       if (selected === 0)
-        throw new CliError("no version is applied yet; muster version apply makes the first");
+        throw new CliError(
+          "no topology version is applied yet; run `muster topology apply` to create the first",
+        );
       const found = await readVersion(target, selected);
       print(options, found, () => configVersionTable(found));
     });
 
-  clientCommand(version, "apply", "make the staged changes the next version")
-    .option("--force", "also when that removes a managed database, or evicts data")
+  clientCommand(version, "apply", "apply the staged changes as a new topology version")
+    .option("--force", "apply even if that removes a managed database or evicts data")
     .action(async (options: ConnectionOptions & Scope) => {
       const created = await post(await targetOf(options), options, "version");
-      print(options, created, () => `version ${created.version} is applied`);
+      print(options, created, () => `topology version ${created.version} is applied`);
     });
 
-  clientCommand(version, "rollback", "bring an older version back, as a new one")
-    .argument("<version>", "its number", wholeNumber(1, VERSIONS_MAX))
+  clientCommand(version, "rollback", "restore an earlier topology version as a new version")
+    .argument("<version>", "topology version number", wholeNumber(1, VERSIONS_MAX))
     .addOption(databaseOption())
-    .option("--force", "also when staged changes or data are lost")
+    .option("--force", "roll back even if staged changes or data would be lost")
     .action(async (number: number, options: ConnectionOptions & Scope) => {
       const target = await targetOf(options);
       const staged = options.force === true ? 0 : (await readDiff(target)).changes.length;
       if (staged > 0) {
         await readVersion(target, number); // Report a nonexistent version before warning about staged changes.
         throw new CliError(
-          `${staged === 1 ? "a staged change" : `${staged} staged changes`} would be lost; muster version diff shows them, --force rolls back all the same`,
+          `${staged === 1 ? "a staged change" : `${staged} staged changes`} would be lost; review with \`muster topology diff\`, or use --force to roll back anyway`,
         );
       }
       const created = await post(target, options, `version/${number}/rollback${queryOf(options)}`);
@@ -85,23 +91,23 @@ export function versionCommands(program: Command): void {
         options,
         created,
         () =>
-          `version ${created.version} is applied, which is version ${number} again${unchangedDatabasesText(created)}`,
+          `topology version ${created.version} is applied (a rollback to version ${number})${unchangedDatabasesText(created)}`,
       );
     });
 
-  clientCommand(version, "clean", "stage a configuration without replica sets, routers and sharding")
-    .option("--nodes", "without the registered nodes, too")
+  clientCommand(version, "clean", "stage the removal of replica sets, routers and sharding from the topology")
+    .option("--nodes", "also unregister the database nodes")
     .addOption(databaseOption())
     .action(async (options: ConnectionOptions & Scope & { nodes?: true }) => {
       const target = await targetOf(options);
       const path = `${options.nodes === true ? "clean/all" : "clean/cfg"}${queryOf(options)}`;
       const unchanged = await callOrchestrator(target, "POST", path, parserOf(UnchangedDatabases));
       const { version: applied } = await readDiff(target);
-      const back = applied === 0 ? "" : `; muster version rollback ${applied} --force brings it back`;
+      const back = applied === 0 ? "" : `; to undo, run \`muster topology rollback ${applied} --force\``;
       print(
         options,
         { version: applied, ...unchanged },
-        () => `the staged configuration is clean; ${APPLY_HINT}${back}${unchangedDatabasesText(unchanged)}`,
+        () => `cleared the staged topology; ${APPLY_HINT}${back}${unchangedDatabasesText(unchanged)}`,
       );
     });
 }
@@ -109,7 +115,7 @@ export function versionCommands(program: Command): void {
 function databaseOption(): Option {
   return listOption(
     "--database <name>",
-    "also this database of muster databases create, which otherwise stays as it is",
+    "include this managed database (one created by `muster databases create`); others stay unchanged",
   );
 }
 
@@ -120,7 +126,7 @@ function queryOf({ database = [] }: Scope): string {
 function unchangedDatabasesText({ unchanged_databases: names }: UnchangedDatabases): string {
   return names === undefined
     ? ""
-    : `\nManaged databases are unchanged: ${escapeControls(names.join(", "))}. --database NAME includes one.`;
+    : `\nManaged databases are unchanged: ${escapeControls(names.join(", "))}. Use --database NAME to include one.`;
 }
 
 function readDiff(target: Target): Promise<VersionDiff> {
@@ -167,7 +173,8 @@ function diffTable(diff: VersionDiff, names: ReadonlyMap<string, string>): strin
 }
 
 function changesTable({ version, changes }: VersionDiff, names: ReadonlyMap<string, string>): string {
-  const applied = version === 0 ? "no version is applied yet" : `version ${version} is applied`;
+  const applied =
+    version === 0 ? "no topology version is applied yet" : `topology version ${version} is applied`;
   if (changes.length === 0) return `${applied}; nothing is staged`;
   const rows = changes.map(({ what, id, op, fields }) => [
     op,
@@ -175,5 +182,5 @@ function changesTable({ version, changes }: VersionDiff, names: ReadonlyMap<stri
     names.get(`${what} ${id}`) ?? (id === "" ? "-" : id),
     fields.join(" ") || "-",
   ]);
-  return `${applied}; muster version apply would change:\n${table(["CHANGE", "WHAT", "NAME", "FIELDS"], rows)}`;
+  return `${applied}; \`muster topology apply\` would change:\n${table(["CHANGE", "TYPE", "NAME", "FIELDS"], rows)}`;
 }

@@ -16,14 +16,14 @@ import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
 const PATH = "/muster/v1/databases";
 const SETTLE_POLLS_MAX = 20;
 const POLL_INTERVAL_MS = 300;
-const DATABASE_HELP = "what applications call it, or the uuid of its replica set";
+const DATABASE_HELP = "database name or replica set UUID";
 const pathOf = (database: string): string => `${PATH}/sets/${encodeURIComponent(database)}`;
 
 interface CreateOptions {
   readonly engine?: string;
-  readonly copies?: string;
+  readonly replicas?: string;
   readonly memory?: string;
-  readonly promise?: string;
+  readonly durability?: string;
   readonly port?: string;
   readonly from?: string;
 }
@@ -48,51 +48,58 @@ interface DeleteOptions {
 
 /** Registers the `muster databases` subcommands that act on a whole replica set, addressed by database name. */
 export function databaseLifecycleCommands(databases: Command): void {
-  clientCommand(databases, "create", "make a replicated database, and tell how to connect to it")
-    .argument("<name>", "what applications call it")
-    .option("--engine <engine>", "redis, which it is when left out, valkey or tarantool")
-    .option("--copies <number>", "on as many hosts; 3, or as many as there are")
-    .option("--memory <size>", "what its data may use, such as 512M or 2G")
-    .option("--promise <promise>", "fast, or safe: a write is answered once others have it")
-    .option("--port <number>", "on which every host leads to it; one that is free when left out")
+  clientCommand(databases, "create", "create a replicated database and show how to connect to it")
+    .argument("<name>", "database name that applications use")
+    .option("--engine <engine>", "redis, valkey or tarantool (default: redis)")
+    .option(
+      "--replicas <number>",
+      "number of replicas including the primary, one per host (default: 3, or fewer if there are fewer hosts)",
+    )
+    .option("--memory <size>", "memory limit for the data, such as 512M or 2G")
+    .option(
+      "--durability <mode>",
+      "`fast` acknowledges writes immediately, `safe` only after they are replicated",
+    )
+    .option("--port <number>", "port on every host that proxies to the primary (default: a free port)")
     .option(
       "--from <backup>",
-      "with the data and settings of this backup, or of the newest one of that database",
+      "copy data and settings from this backup; a database name selects that database's latest backup",
     )
     .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
       const target = await targetOf(options);
-      const { engine, copies, memory, promise, port, from } = options;
+      const { engine, replicas, memory, durability, port, from } = options;
       const body = {
         name,
         engine,
         from,
-        ...(copies === undefined ? {} : { copies: Number(copies) }),
+        ...(replicas === undefined ? {} : { copies: Number(replicas) }),
         ...(memory === undefined ? {} : { memory_mb: mebibytes(memory) }),
-        promise,
+        promise: durability,
         ...(port === undefined ? {} : { port: Number(port) }),
       };
       const { log } = await runJob(target, "POST", PATH, body);
-      const notes = from === undefined ? [] : [...log.map(({ text }) => text), "The password is new."];
+      const notes =
+        from === undefined ? [] : [...log.map(({ text }) => text), "The database has a new password."];
       const access = await waitUntilSettled(target, name);
       print(options, { ...access, ...(notes.length > 0 && { notes }) }, () => withNotes(notes, access));
     });
 
-  clientCommand(databases, "show", "tell who takes the writes of a database, and how to connect")
+  clientCommand(databases, "show", "show a database's primary, replicas and connection details")
     .argument("<name>", DATABASE_HELP)
     .action(async (name: string, options: ConnectionOptions) => {
       const access = await fetchDatabaseAccess(await targetOf(options), name);
       print(options, access, () => formatDatabase(access, Date.now()));
     });
 
-  clientCommand(databases, "scale", "give a replicated database more copies, or fewer")
+  clientCommand(databases, "scale", "change the number of replicas of a database")
     .argument("<name>", DATABASE_HELP)
-    .argument("<copies>", "on as many hosts")
-    .option("--force", "also when a staged memory limit evicts data")
+    .argument("<replicas>", "number of replicas including the primary, one per host")
+    .option("--force", "scale even if a staged memory limit would evict data")
     .action(
-      async (name: string, copies: string, options: ConnectionOptions & Pick<ChangeOptions, "force">) => {
+      async (name: string, replicas: string, options: ConnectionOptions & Pick<ChangeOptions, "force">) => {
         const target = await targetOf(options);
         const path = `${pathOf(name)}/scale`;
-        const body = { copies: Number(copies) };
+        const body = { copies: Number(replicas) };
         const { force } = options;
         const isAccepted = await reviewLosses(target, options, { method: "POST", path, body, force });
         await runJob(target, "POST", forcedIf(isAccepted, path), body);
@@ -101,10 +108,13 @@ export function databaseLifecycleCommands(databases: Command): void {
       },
     );
 
-  clientCommand(databases, "switch", "let another copy of a database take the writes, without losing any")
+  clientCommand(databases, "switchover", "promote another replica to primary without losing writes")
     .argument("<name>", DATABASE_HELP)
-    .option("--to <host>", "the host that has that copy; whichever is best when left out")
-    .option("--force", "where nobody takes the writes: go on with what that copy has, and lose what it lacks")
+    .option("--to <host>", "host of the replica to promote (default: the best candidate)")
+    .option(
+      "--force",
+      "if there is no primary, promote the replica anyway and lose the writes that it has not received",
+    )
     .action(async (name: string, { to, force, ...options }: ConnectionOptions & SwitchoverOptions) => {
       const target = await targetOf(options);
       const path = `${pathOf(name)}/switch`;
@@ -118,10 +128,10 @@ export function databaseLifecycleCommands(databases: Command): void {
   clientCommand(
     databases,
     "upgrade",
-    "restart the copies of a database one by one with the program that is installed now",
+    "restart a database's replicas one at a time with the installed engine version",
   )
     .argument("<name>", DATABASE_HELP)
-    .option("--restart", "also those that run the newest one already")
+    .option("--restart", "also restart replicas that already run the latest installed version")
     .action(
       async (name: string, { restart, ...options }: ConnectionOptions & { readonly restart?: true }) => {
         const target = await targetOf(options);
@@ -131,37 +141,38 @@ export function databaseLifecycleCommands(databases: Command): void {
         const { log } = await runJob(target, "POST", path, body);
         const done =
           log.length === 0
-            ? ["all copies run the newest version already"]
+            ? ["all replicas already run the latest installed version"]
             : [...new Set(log.map(({ text }) => text))];
         const access = await waitUntilSettled(target, name);
         print(options, access, () => withNotes(done, access));
       },
     );
 
-  clientCommand(
-    databases,
-    "change",
-    "change a database on all its hosts while it serves, or give one its name",
-  )
+  clientCommand(databases, "change", "change a database's settings or name while it stays online")
     .argument("<name>", DATABASE_HELP)
-    .argument("[settings...]", "more of what --option takes")
-    .option("--name <name>", "what applications call it from now on")
-    .option("--memory <size>", "what its data may use, such as 512M or 2G; none: as much as its engine takes")
-    .option("--promise <promise>", "fast, or safe: a write is answered once others have it")
-    .option("--copies <number>", "on as many hosts")
-    .option("--port <number>", "on which every host leads to it")
-    .option("--read-port <number>", "on which every host leads to a copy that only reads; none: nowhere")
+    .argument("[settings...]", "additional engine options as NAME=VALUE, the same as --option")
+    .option("--name <name>", "new database name")
     .option(
-      "--option <name=value>",
-      "an option of its engine; NAME= gives it its default again",
-      collectOption,
+      "--memory <size>",
+      "memory limit for the data, such as 512M or 2G; `none` uses the engine's default",
     )
-    .option("--new-password", "draw another password for its applications, and tell it")
-    .option("--force", "also when the data does not fit in the new memory limit")
+    .option(
+      "--durability <mode>",
+      "`fast` acknowledges writes immediately, `safe` only after they are replicated",
+    )
+    .option("--replicas <number>", "number of replicas including the primary, one per host")
+    .option("--port <number>", "port on every host that proxies to the primary")
+    .option(
+      "--read-port <number>",
+      "port on every host that proxies to a read-only replica; `none` disables it",
+    )
+    .option("--option <name=value>", "set an engine option; NAME= resets it to its default", collectOption)
+    .option("--new-password", "generate and print a new password for applications")
+    .option("--force", "apply the new memory limit even if the data does not fit")
     .action(async (name: string, more: readonly string[], options: ConnectionOptions & ChangeOptions) => {
       const body = buildChangeRequest({ ...options, option: [...(options.option ?? []), ...more] });
       if (Object.keys(body).length === 0)
-        throw new CliError("nothing is to change; muster databases change --help lists what can be");
+        throw new CliError("no changes were specified; see `muster databases change --help`");
       const target = await targetOf(options);
       const { replicaset } = await fetchDatabaseAccess(target, name);
       const path = pathOf(replicaset);
@@ -173,14 +184,10 @@ export function databaseLifecycleCommands(databases: Command): void {
       print(options, access, () => withNotes(notes, access));
     });
 
-  clientCommand(
-    databases,
-    "delete",
-    "back up the data of a database for the last time, and end it on all its hosts",
-  )
+  clientCommand(databases, "delete", "take a final backup of a database, then delete it from all hosts")
     .argument("<name>", DATABASE_HELP)
-    .option("--no-backup", "its data goes for good")
-    .option("--force", "do it: without this, it is only told what would be done")
+    .option("--no-backup", "skip the final backup; the data is lost permanently")
+    .option("--force", "confirm the operation without a prompt")
     .action(async (name: string, options: ConnectionOptions & DeleteOptions) => {
       const target = await targetOf(options);
       const { nodes, replicaset, copies } = await fetchDatabaseAccess(target, name);
@@ -189,24 +196,24 @@ export function databaseLifecycleCommands(databases: Command): void {
       const force = options.force ?? options.yes;
       if (!(await reviewLosses(target, options, { method: "DELETE", path, force })))
         throw new CliError(
-          `${name} would end on ${hosts}, and its data would go there${options.backup ? "; a last backup stays" : ""}${copies === null ? "; copies that the settings of their hosts declare go on by themselves, each alone" : ""}; --force does it`,
+          `this would stop ${name} and delete its data on ${hosts}${options.backup ? "; a final backup would be kept" : ""}${copies === null ? "; replicas declared in their hosts' settings would keep running standalone" : ""}; use --force to confirm`,
         );
       const job = await runJob(target, "DELETE", path);
-      print(options, job, () => escapeControls(`${name} is deleted on ${hosts}`));
+      print(options, job, () => escapeControls(`deleted database ${name} on ${hosts}`));
     });
 }
 
 function buildChangeRequest(options: ChangeOptions): object {
-  const { name, memory, promise, copies, port, readPort, option = [], newPassword } = options;
+  const { name, memory, durability, replicas, port, readPort, option = [], newPassword } = options;
   const settings = option.map((text) => {
-    const [key, value] = readSetting(text, "NAME= gives an option its default again");
+    const [key, value] = readSetting(text, "use NAME= to reset an option to its default");
     return [key, value === "" ? null : value] as const;
   });
   return {
     ...(name !== undefined && { name }),
     ...(memory !== undefined && { memory_mb: memory === "none" ? null : mebibytes(memory) }),
-    ...(promise !== undefined && { promise }),
-    ...(copies !== undefined && { copies: Number(copies) }),
+    ...(durability !== undefined && { promise: durability }),
+    ...(replicas !== undefined && { copies: Number(replicas) }),
     ...(port !== undefined && { port: Number(port) }),
     ...(readPort !== undefined && { read_port: readPort === "none" ? null : Number(readPort) }),
     ...(settings.length > 0 && { options: Object.fromEntries(settings) }),
@@ -239,6 +246,6 @@ export function fetchDatabaseAccess(target: Target, name: string): Promise<Datab
 
 function mebibytes(text: string): number {
   const size = parseSizeMib(text) ?? 0;
-  if (size < 1) throw new CliError(`'${text}' is no size such as 512M or 2G`);
+  if (size < 1) throw new CliError(`'${text}' is not a valid size; use a value such as 512M or 2G`);
   return size;
 }

@@ -20,22 +20,20 @@ import { bytes, table, formatTime } from "./format-table.ts";
 import { findRegistered, listNodes, NODE_HELP } from "./database-nodes.ts";
 
 const PATH = "/muster/v1/databases";
-const DATABASE_OR_NODE_HELP = `what applications call it, or for one of its copies ${NODE_HELP}`;
+const DATABASE_OR_NODE_HELP = `database name, or one replica (${NODE_HELP})`;
 
 export function databaseCommands(program: Command): void {
-  const databases = program
-    .command("databases")
-    .description("list the databases of all hosts, and care for their data");
+  const databases = program.command("databases").description("create and manage replicated databases");
 
-  defaultCommand(databases, "list", "list the databases, and what their operator should know").action(
+  defaultCommand(databases, "list", "list the databases with their errors and warnings").action(
     fetchAndPrint(listDatabases, databasesTable),
   );
 
-  clientCommand(databases, "backups", "list the backups of the data, and where there is none in time").action(
+  clientCommand(databases, "backups", "list database backups and report overdue ones").action(
     fetchAndPrint(listBackups, backupsTable),
   );
 
-  clientCommand(databases, "backup", "back up the data of a database, at a replica if there is one")
+  clientCommand(databases, "backup", "back up a database, from a non-primary replica if there is one")
     .argument("<name>", DATABASE_OR_NODE_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -43,24 +41,20 @@ export function databaseCommands(program: Command): void {
       const path = `${PATH}/${encodeURIComponent(uuid)}/backup`;
       const job = await runJob(target, "POST", path);
       const [{ id: backup = "" } = {}] = (job.operations[0]?.result ?? []) as readonly { id?: string }[];
-      print(
-        options,
-        job,
-        () => `the data of ${escapeControls(name)} is backed up as ${escapeControls(backup)}`,
-      );
+      print(options, job, () => `backed up ${escapeControls(name)} as ${escapeControls(backup)}`);
     });
 
   clientCommand(
     databases,
     "restore",
-    "give the data of a backup to a database and its whole set, each of which keeps what it has",
+    "restore a backup to all replicas of a database; each retains its previous data on disk",
   )
     .argument(
       "<name>",
-      `${DATABASE_OR_NODE_HELP}: that takes the writes then, and the others get the data from it`,
+      `${DATABASE_OR_NODE_HELP}; a replica named here becomes the primary, and the others resync from it`,
     )
-    .argument("[backup]", "as muster databases backups lists it; the newest of its set when left out")
-    .option("--force", "do it: without this, it is only told what would be done")
+    .argument("[backup]", "backup ID from `muster databases backups` (default: the database's latest backup)")
+    .option("--force", "confirm the operation without a prompt")
     .action(
       async (
         text: string,
@@ -73,13 +67,13 @@ export function databaseCommands(program: Command): void {
         const database = known.find((one) => (isSet ? one.replicaset : one.uuid) === uuid);
         if (database === undefined || database.replicaset === null)
           throw new CliError(
-            `${name} is in no applied replica set; muster replicasets create ${name} and muster version apply make one`,
+            `${name} is not in an applied replica set; run \`muster replicasets create ${name}\`, then \`muster topology apply\``,
           );
         const set = known.filter((one) => one.replicaset === database.replicaset);
         const listed = await listBackups(target);
         const backup = selectBackup(listed, id, database);
         const warnings = id === undefined ? unreachableHostWarnings(listed) : [];
-        const from = `the backup ${backup.id}, of ${formatTime(backup.at_ms)}`;
+        const from = `backup ${backup.id} (taken ${formatTime(backup.at_ms)})`;
         const path = `${PATH}/${encodeURIComponent(uuid)}/restore`;
         const body = { backup: backup.id };
         const force = options.force ?? options.yes;
@@ -87,12 +81,12 @@ export function databaseCommands(program: Command): void {
           throw new CliError(
             [
               ...warnings,
-              `${isSet ? name : set.map((one) => one.name).join(", ")} would get the data of ${from}, and lose all later writes but for a copy that each keeps; --force does it`,
+              `this would restore ${isSet ? name : set.map((one) => one.name).join(", ")} from ${from} and roll back all later writes; each replica would retain its previous data on disk; use --force to confirm`,
             ].join("; "),
           );
         const job = await runJob(target, "POST", path, body);
         const lines = [
-          `${name} takes writes with the data of ${from}`,
+          `${name} was restored from ${from} and accepts writes`,
           ...warnings,
           ...job.log.map((line) => line.text),
         ];
@@ -100,13 +94,9 @@ export function databaseCommands(program: Command): void {
       },
     );
 
-  clientCommand(
-    databases,
-    "renew",
-    "make a database anew with the data of its master, and keep a copy of what it has",
-  )
+  clientCommand(databases, "resync", "resync a replica from its primary, retaining its previous data on disk")
     .argument("<node>", NODE_HELP)
-    .option("--discard", "keep no copy")
+    .option("--discard", "do not retain the replica's previous data")
     .action(async (text: string, options: ConnectionOptions & { readonly discard?: true }) => {
       const target = await targetOf(options);
       const { uuid, name } = findRegistered(await listNodes(target), text);
@@ -114,7 +104,7 @@ export function databaseCommands(program: Command): void {
       const body = { keep_copy: options.discard !== true };
       await reviewLosses(target, options, { method: "POST", path, body });
       const job = await runJob(target, "POST", path, body);
-      const lines = [`${name} has the data of its master`, ...job.log.map((line) => line.text)];
+      const lines = [`resynced ${name} from its primary`, ...job.log.map((line) => line.text)];
       print(options, job, () => lines.map(escapeControls).join("\n"));
     });
 
@@ -146,19 +136,19 @@ function listBackups(target: Target): Promise<BackupList> {
 export function formatOverdueBackup(set: OverdueBackupSet): string {
   const { replicaset, name, nodes = [], newest_ms: newest, error } = set;
   const [node = replicaset] = name === undefined ? nodes : [name];
-  const last = newest === null ? "has no backup" : `was backed up on ${formatTime(newest)} last`;
+  const last = newest === null ? "has no backup" : `was last backed up at ${formatTime(newest)}`;
   const reason = error === null ? "" : `: ${error}`;
   return escapeControls(
-    `the data of ${name ?? (nodes.join(", ") || replicaset)} ${last}${reason}; muster databases backup ${node} tries again`,
+    `database ${name ?? (nodes.join(", ") || replicaset)} ${last}${reason}; run \`muster databases backup ${node}\` to retry`,
   );
 }
 
 function databasesTable({ databases, late }: DatabaseList): string {
-  if (databases.length === 0) return "there is no database; muster databases create NAME makes one";
+  if (databases.length === 0) return "no databases; create one with `muster databases create NAME`";
   const roleOf = ({ replicaset, takes_writes: writes }: DatabaseList["databases"][number]): string => {
     if (writes === null) return "unreachable";
-    if (replicaset === null) return "in no set";
-    return writes ? "master" : "replica";
+    if (replicaset === null) return "standalone";
+    return writes ? "primary" : "replica";
   };
   const rows = databases.map((one) => [
     one.name,
@@ -187,12 +177,12 @@ function selectBackup(
       ? backups.find((one) => one.replicaset === replicaset)
       : backups.find((one) => one.id === id);
   if (found !== undefined) return found;
-  const what = id === undefined ? `the replica set of ${name} has no backup` : `there is no backup ${id}`;
+  const what = id === undefined ? `the replica set of ${name} has no backup` : `backup ${id} was not found`;
   throw new CliError(
     [
       what,
       ...unreachableHostWarnings(listed),
-      "muster databases backups lists what the hosts can reach",
+      "run `muster databases backups` to list the available backups",
     ].join("; "),
   );
 }
@@ -200,7 +190,7 @@ function selectBackup(
 function unreachableHostWarnings({ not_reached: hosts = [] }: BackupList): string[] {
   return hosts.length === 0
     ? []
-    : [`no answer from ${formatNameList(hosts)}: backups that lie only there are left out`];
+    : [`no response from ${formatNameList(hosts)}: backups stored only there are not included`];
 }
 
 function backupsTable(listed: BackupList): string {
@@ -215,9 +205,10 @@ function backupsTable(listed: BackupList): string {
     one.found_at,
   ]);
   const missing = late.map((set) => `LATE  ${formatOverdueBackup(set)}`);
-  const head = ["BACKUP", "REPLICASET", "ENGINE", "TIME", "SIZE", "CHECKED", "ON"];
+  const head = ["BACKUP", "REPLICASET", "ENGINE", "TIME", "SIZE", "CHECKED", "HOST"];
   const warnings = unreachableHostWarnings(listed).map(escapeControls);
-  const none = warnings.length === 0 ? "there is no backup yet" : "the hosts that answer have no backup";
-  const known = rows.length === 0 ? `${none}; muster databases backup NAME makes one` : table(head, rows);
+  const none = warnings.length === 0 ? "no backups" : "no backups on the reachable hosts";
+  const known =
+    rows.length === 0 ? `${none}; create one with \`muster databases backup NAME\`` : table(head, rows);
   return [known, ...missing, ...warnings].join("\n");
 }

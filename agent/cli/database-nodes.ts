@@ -40,21 +40,21 @@ interface Registration {
   readonly replLoginFile?: string;
 }
 
-export const NODE_HELP = "its name, HOSTNAME:NAME or uuid";
+export const NODE_HELP = "database node name, HOSTNAME:NAME or UUID";
 
 export function nodeCommands(program: Command): void {
   const nodes = program.command("nodes").description("list, register and change the database nodes");
 
-  defaultCommand(nodes, "list", "list the detected and the registered nodes").action(
+  defaultCommand(nodes, "list", "list detected and registered database nodes").action(
     fetchAndPrint(listNodes, nodesTable),
   );
 
-  clientCommand(nodes, "register", "register a detected node, so that it can be used")
+  clientCommand(nodes, "register", "register a detected database node for use as a replica or router")
     .argument("<node>", NODE_HELP)
-    .requiredOption("--zone <zone>", "the zone that it is in, by id or name")
-    .requiredOption("--uri <host:port>", "where its database engine listens")
-    .option("--login-file <file>", "file with LOGIN:PASSWORD of its clients; - reads it from the input")
-    .option("--repl-login-file <file>", "the same of those who replicate from it")
+    .requiredOption("--zone <zone>", "ID or name of the node's zone")
+    .requiredOption("--uri <host:port>", "address that the node's database engine listens on")
+    .option("--login-file <file>", "file with client credentials as USER:PASSWORD; - reads from stdin")
+    .option("--repl-login-file <file>", "file with replication credentials as USER:PASSWORD")
     .action(async (text: string, options: ConnectionOptions & Registration) => {
       const target = await targetOf(options);
       const { uuid, name } = findNode(await listNodes(target), text);
@@ -63,27 +63,27 @@ export function nodeCommands(program: Command): void {
       print(
         options,
         { registered: uuid },
-        () => `${escapeControls(name)} is registered in the zone ${escapeControls(zone ?? "")}`,
+        () => `registered ${escapeControls(name)} in zone ${escapeControls(zone ?? "")}`,
       );
     });
 
-  clientCommand(nodes, "change", "change what a node was registered with")
+  clientCommand(nodes, "change", "change a database node's zone, address or credentials")
     .argument("<node>", NODE_HELP)
-    .option("--zone <zone>", "the zone that it is in, by id or name")
-    .option("--uri <host:port>", "where its database engine listens")
-    .option("--login-file <file>", "file with LOGIN:PASSWORD of its clients; - reads it from the input")
-    .option("--repl-login-file <file>", "the same of those who replicate from it")
+    .option("--zone <zone>", "ID or name of the node's zone")
+    .option("--uri <host:port>", "address that the node's database engine listens on")
+    .option("--login-file <file>", "file with client credentials as USER:PASSWORD; - reads from stdin")
+    .option("--repl-login-file <file>", "file with replication credentials as USER:PASSWORD")
     .action(async (text: string, options: ConnectionOptions & Registration) => {
       const target = await targetOf(options);
       const { uuid, name } = findRegistered(await listNodes(target), text);
       const { zone: _zone, ...fields } = await registrationFields(target, options);
       if (Object.keys(fields).length === 0)
-        throw new CliError("nothing is to change; muster nodes change --help lists what can be");
+        throw new CliError("no changes were specified; see `muster nodes change --help`");
       await writeOrchestrator(target, "PUT", `registry/node/${encodeURIComponent(uuid)}`, fields);
-      print(options, { changed: uuid }, () => `${escapeControls(name)} is changed; ${APPLY_HINT}`);
+      print(options, { changed: uuid }, () => `updated ${escapeControls(name)}; ${APPLY_HINT}`);
     });
 
-  clientCommand(nodes, "unregister", "forget a node that is in no replica set")
+  clientCommand(nodes, "unregister", "unregister a database node that is not in a replica set")
     .argument("<node>", NODE_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -106,7 +106,7 @@ export function nodeCommands(program: Command): void {
       const rows = cfgRows(cfg);
       const output =
         rows.length === 0
-          ? `${escapeControls(name)} has no options of its own`
+          ? `${escapeControls(name)} has no engine options set`
           : table(["OPTION", "VALUE"], rows);
       return change === null ? output : `${output}\n${APPLY_HINT}`;
     });
@@ -182,11 +182,11 @@ export function findNode(nodes: readonly Node[], text: string): Node {
     const [found, ...more] = nodes.filter(matches);
     if (more.length > 0)
       throw new CliError(
-        `several nodes are called ${text}; write HOSTNAME:NAME, or a uuid that muster nodes shows`,
+        `several database nodes match ${text}; use HOSTNAME:NAME, or a UUID from \`muster nodes\``,
       );
     if (found !== undefined) return found;
   }
-  throw new CliError(`no node is called ${text}; muster nodes lists them`);
+  throw new CliError(`database node ${text} does not exist; run \`muster nodes\` to list nodes`);
 }
 
 export function findRegistered(nodes: readonly Node[], text: string): Node {
@@ -194,7 +194,7 @@ export function findRegistered(nodes: readonly Node[], text: string): Node {
   if (node.state === "registered") return node;
   const { name } = node;
   throw new CliError(
-    `${name} is not registered yet; muster nodes register ${name} --zone ZONE --uri HOST:PORT does that`,
+    `${name} is not registered yet; run \`muster nodes register ${name} --zone ZONE --uri HOST:PORT\``,
   );
 }
 
@@ -202,7 +202,7 @@ async function readLogin(file: string | undefined): Promise<string | undefined> 
   if (file === undefined) return undefined;
   const login = await readSecret(file);
   if (/^[^:\s]+:./.test(login)) return login;
-  throw new CliError(`${file === "-" ? "the input" : file} does not hold LOGIN:PASSWORD`);
+  throw new CliError(`${file === "-" ? "stdin" : file} must contain credentials as USER:PASSWORD`);
 }
 
 function nodesTable(nodes: readonly Node[]): string {

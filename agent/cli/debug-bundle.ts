@@ -34,17 +34,17 @@ const ENDPOINTS = [
  * Settings that may contain operator-written commands, headers and URLs. The debug bundle keeps only the names of their
  * entries.
  */
-const FREE_FORM_SETTINGS = new Set(["services", "systems", "engines"]);
+const FREE_FORM_SETTINGS = new Set(["services", "images", "systems", "engines"]);
 /** Response and log fields that may contain the output of a program or health check. */
 const PROGRAM_OUTPUT_FIELDS = new Set(["output", "said", "stdout", "stderr"]);
 const JOURNAL_MS_MAX = 20_000;
 
 /** Registers `muster debug bundle`, which writes diagnostics into one file for support. */
 export function debugCommands(program: Command): void {
-  const debug = program.command("debug").description("collect what somebody needs who is to help");
-  clientCommand(debug, "bundle", "write how the cluster and this host are into one file, without secrets")
-    .argument("[file]", "muster-debug-TIME.json when left out")
-    .option("--config <file>", "the agent's settings; /etc/muster/muster.json when left out")
+  const debug = program.command("debug").description("collect diagnostics for support");
+  clientCommand(debug, "bundle", "write cluster and host diagnostics to one file, without secrets")
+    .argument("[file]", "output file (default: muster-debug-TIME.json)")
+    .option("--config <file>", "agent settings file (default: /etc/muster/muster.json)")
     .action(async (given: string | undefined, options: ConnectionOptions & { readonly config?: string }) => {
       const target = await targetOf(options);
       const at = formatTime(Date.now());
@@ -68,7 +68,9 @@ export function debugCommands(program: Command): void {
               if (!(error instanceof CliError) || error instanceof CommandTimeoutError) throw error;
               // Omit the text of settings errors, because it quotes the settings' values.
               missing[name] =
-                name === "settings" ? "they cannot be read; muster config check says why" : error.message;
+                name === "settings"
+                  ? "the settings cannot be read; run `muster config check` for details"
+                  : error.message;
             },
           ),
         ),
@@ -78,12 +80,10 @@ export function debugCommands(program: Command): void {
       const text = JSON.stringify({ at, version: SOFTWARE_VERSION, missing, ...parts }, withoutSecrets, 1);
       await writeFile(file, `${text}\n`, { mode: 0o600, flag: "wx" }).catch((error: unknown) => {
         const code = errorCode(error);
-        throw new CliError(
-          `${file} ${code === "EEXIST" ? "is there already" : `cannot be written (${code})`}`,
-        );
+        throw new CliError(`${file} ${code === "EEXIST" ? "already exists" : `cannot be written (${code})`}`);
       });
-      const omissions = Object.entries(missing).map(([name, why]) => `without ${name}: ${why}`);
-      const last = `${file} is written. It has names and addresses; read it before you pass it on`;
+      const omissions = Object.entries(missing).map(([name, why]) => `skipped ${name}: ${why}`);
+      const last = `wrote ${file}; it contains names and addresses, so review it before sharing`;
       print(options, { file, missing }, () => [...omissions, last].map(escapeControls).join("\n"));
     });
 }

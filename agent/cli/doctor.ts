@@ -12,12 +12,8 @@ const INDENT = 20;
 
 /** Registers `muster doctor`, which actively tests the host for problems that `muster status` cannot detect. */
 export function doctorCommand(program: Command): void {
-  clientCommand(
-    program,
-    "doctor",
-    "examine this host: ports both ways, names, mesh, disk, clock, certificate, settings",
-  )
-    .option("--config <file>", "the agent's settings; /etc/muster/muster.json when left out")
+  clientCommand(program, "doctor", "check this host's network, disk, clock, TLS and settings")
+    .option("--config <file>", "agent settings file (default: /etc/muster/muster.json)")
     .action(async (options: ConnectionOptions & { readonly config?: string }) => {
       const target = await targetOf(options);
       const isLocal = target.url.startsWith("unix:");
@@ -38,14 +34,14 @@ export function doctorCommand(program: Command): void {
 async function agentFindings(target: Target, isLocal: boolean): Promise<readonly Finding[]> {
   try {
     const { host, findings } = await callAndParse(target, "GET", "/muster/v1/doctor", parserOf(Findings));
-    return [{ check: "agent", text: `that of ${host} answers`, remedy: null }, ...findings];
+    return [{ check: "agent", text: `the agent on ${host} is responding`, remedy: null }, ...findings];
   } catch (error) {
     if (!isLocal || !(error instanceof CliError) || error instanceof CommandTimeoutError) throw error;
     return [
       {
         check: "agent",
         text: error.message,
-        remedy: "its log may say why: journalctl -u muster -n 30 --no-pager",
+        remedy: "check the agent's log with `journalctl -u muster -n 30 --no-pager`",
       },
     ];
   }
@@ -56,16 +52,22 @@ async function settingsFindings(file: string | undefined): Promise<readonly Find
   try {
     const { advice, dropIn } = await checkSettings(file);
     if (advice.length === 0)
-      return [{ check, text: "they can be used, and the service is allowed what they need", remedy: null }];
-    const remedy = `${dropIn.length === 0 ? "mend that; then" : "for the lines to add"}: muster config check`;
+      return [
+        {
+          check,
+          text: "the settings are valid, and the systemd service has the permissions they need",
+          remedy: null,
+        },
+      ];
+    const remedy = `${dropIn.length === 0 ? "fix the problem, then" : "to print the lines to add,"} run \`muster config check\``;
     return advice.map((text) => ({ check, text: text.replace("the lines above", dropIn.join(" ")), remedy }));
   } catch (error) {
     if (!(error instanceof CliError)) throw error;
-    return [{ check, text: error.message, remedy: "mend that, then: systemctl restart muster" }];
+    return [{ check, text: error.message, remedy: "fix the settings, then run `systemctl restart muster`" }];
   }
 }
 
 function findingText({ check, text, remedy }: Finding): string {
-  const line = escapeControls((remedy === null ? "ok" : "WRONG").padEnd(7) + check.padEnd(INDENT - 7) + text);
+  const line = escapeControls((remedy === null ? "ok" : "FAIL").padEnd(7) + check.padEnd(INDENT - 7) + text);
   return remedy === null ? line : `${line}\n${" ".repeat(INDENT)}${escapeControls(remedy)}`;
 }

@@ -31,12 +31,12 @@ import { keyValueTable, table } from "./format-table.ts";
 const HEADERS = { "openstack-api-version": "clustering 1.14" };
 const PATH = "/clustering/v1";
 const POLL_INTERVAL_MS = 300;
-const CLUSTER_HELP = "its name or id";
+const CLUSTER_HELP = "scaling group name or ID";
 const size = wholeNumber(0, 1000);
 const pathOf = (cluster: string): string => `/clusters/${encodeURIComponent(cluster)}`;
 
 interface CreateOptions {
-  readonly system: string;
+  readonly image: string;
   readonly size: number;
   readonly memory?: string;
   readonly vcpus?: number;
@@ -44,11 +44,11 @@ interface CreateOptions {
   readonly max?: number;
 }
 
-/** Registers `muster elastic` and its subcommands. Policies and receivers are managed with the OpenStack CLI. */
+/** Registers `muster scaling-groups` and its subcommands. Policies and receivers are managed with the OpenStack CLI. */
 export function elasticCommands(program: Command): void {
-  const elastic = program.command("elastic").description("run as many equal instances as are wanted");
+  const elastic = program.command("scaling-groups").description("manage groups of identical instances");
 
-  defaultCommand(elastic, "list", "list the elastic clusters").action(async (options: ConnectionOptions) => {
+  defaultCommand(elastic, "list", "list the scaling groups").action(async (options: ConnectionOptions) => {
     const { clusters } = await read(await targetOf(options), "/clusters", parserOf(Senlin.ElasticClusters));
     const rows = clusters.map((one) => [
       one.name,
@@ -59,46 +59,46 @@ export function elasticCommands(program: Command): void {
     ]);
     print(options, clusters, () =>
       rows.length === 0
-        ? "there is no elastic cluster yet; muster elastic create NAME makes one"
-        : table(["CLUSTER", "STATUS", "NODES", "WANTED", "WHY"], rows),
+        ? "no scaling groups; create one with `muster scaling-groups create NAME --image IMAGE`"
+        : table(["GROUP", "STATUS", "INSTANCES", "DESIRED", "REASON"], rows),
     );
   });
 
-  clientCommand(elastic, "show", "show an elastic cluster with its nodes")
-    .argument("<cluster>", CLUSTER_HELP)
+  clientCommand(elastic, "show", "show a scaling group and its instances")
+    .argument("<group>", CLUSTER_HELP)
     .action(async (cluster: string, options: ConnectionOptions) =>
       show(await targetOf(options), cluster, options),
     );
 
-  clientCommand(elastic, "create", "make an elastic cluster, and a profile of the same name for its nodes")
+  clientCommand(elastic, "create", "create a scaling group and an instance profile of the same name")
     .argument("<name>")
-    .requiredOption("--system <name>", "what its nodes run: a name out of the hosts' setting `systems`")
-    .option("--size <n>", "how many nodes", size, 1)
-    .option("--memory <size>", "what each may use, such as 512M")
-    .option("--vcpus <n>", "processors that each may use", wholeNumber(1, 4096))
-    .option("--min <n>", "it never has fewer", size)
-    .option("--max <n>", "it never has more", size)
+    .requiredOption("--image <name>", "image that the instances run, from the hosts' `images` setting")
+    .option("--size <n>", "number of instances", size, 1)
+    .option("--memory <size>", "memory per instance, such as 512M")
+    .option("--vcpus <n>", "vCPUs per instance", wholeNumber(1, 4096))
+    .option("--min <n>", "minimum number of instances", size)
+    .option("--max <n>", "maximum number of instances", size)
     .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
       const target = await targetOf(options);
       await show(target, await create(target, name, options), options);
     });
 
-  clientCommand(elastic, "resize", "give an elastic cluster more nodes, or fewer")
-    .argument("<cluster>", CLUSTER_HELP)
-    .argument("<size>", "how many it is to have", size)
+  clientCommand(elastic, "resize", "change the number of instances in a scaling group")
+    .argument("<group>", CLUSTER_HELP)
+    .argument("<size>", "desired number of instances", size)
     .action((cluster: string, number: number, options: ConnectionOptions) =>
       runAction(cluster, { resize: { adjustment_type: "EXACT_CAPACITY", number } }, options),
     );
 
-  clientCommand(elastic, "recover", "replace the nodes that have failed, and make those that are missing")
-    .argument("<cluster>", CLUSTER_HELP)
+  clientCommand(elastic, "recover", "replace failed instances and create missing ones")
+    .argument("<group>", CLUSTER_HELP)
     .action((cluster: string, options: ConnectionOptions) =>
       runAction(cluster, { recover: { check_capacity: true } }, options),
     );
 
-  clientCommand(elastic, "delete", "delete an elastic cluster with all its nodes and their disks")
-    .argument("<cluster>", CLUSTER_HELP)
-    .option("--force", "do it: without this, it is only told what would be done")
+  clientCommand(elastic, "delete", "delete a scaling group with all its instances and their disks")
+    .argument("<group>", CLUSTER_HELP)
+    .option("--force", "confirm the operation without a prompt")
     .action(async (text: string, options: ConnectionOptions & { readonly force?: true }) => {
       const target = await targetOf(options);
       const { id, name, nodes } = await fetchCluster(target, text);
@@ -110,25 +110,25 @@ export function elasticCommands(program: Command): void {
       } as const;
       if (!(await reviewLosses(target, options, review)))
         throw new CliError(
-          `${name} would go with its ${nodes.length} nodes and their disks; --force does it`,
+          `this would delete scaling group ${name} with its ${nodes.length} instances and their disks; use --force to confirm`,
         );
       await waitForAction(target, await callSenlin(target, "DELETE", pathOf(id)));
-      print(options, { deleted: name }, () => `the elastic cluster ${escapeControls(name)} is deleted`);
+      print(options, { deleted: name }, () => `deleted scaling group ${escapeControls(name)}`);
     });
 }
 
 /** Creates a profile and an elastic cluster, and returns the cluster's id. */
 async function create(target: Target, name: string, options: CreateOptions): Promise<string> {
   const memory = options.memory === undefined ? undefined : parseSizeMib(options.memory);
-  if (memory === null) throw new CliError(`'${options.memory}' is no size such as 512M or 2G`);
+  if (memory === null)
+    throw new CliError(`'${options.memory}' is not a valid size; use a value such as 512M or 2G`);
   // The Senlin API accepts duplicate cluster names, after which neither cluster can be addressed by name.
   const { clusters } = await read(target, "/clusters", parserOf(Senlin.ElasticClusters));
-  if (clusters.some((one) => one.name === name))
-    throw new CliError(`the elastic cluster ${name} already exists`);
+  if (clusters.some((one) => one.name === name)) throw new CliError(`scaling group ${name} already exists`);
   const spec = {
     type: "muster.instance",
     version: "1.0",
-    properties: { system: options.system, memory, vcpus: options.vcpus },
+    properties: { system: options.image, memory, vcpus: options.vcpus },
   };
   const created = await callSenlin(target, "POST", "/profiles", { profile: { name, spec } });
   const profile = validOrNull(Senlin.CreatedProfile, created.json)?.profile.id ?? "";
@@ -167,13 +167,16 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
   const { nodes } = await read(target, `/nodes?cluster_id=${cluster.id}`, parserOf(Senlin.ElasticNodes));
   const { name, status, status_reason, desired_capacity, min_size: min, max_size: max } = cluster;
   const head = keyValueTable([
-    ["cluster", name],
+    ["scaling group", name],
     ["status", `${status}: ${status_reason}`],
-    ["nodes", `${nodes.length} of ${desired_capacity}; at least ${min}${max < 0 ? "" : `, at most ${max}`}`],
+    [
+      "instances",
+      `${nodes.length} of ${desired_capacity}; at least ${min}${max < 0 ? "" : `, at most ${max}`}`,
+    ],
   ]);
   const rows = nodes.map((node) => [node.name, node.status, node.physical_id ?? "-", node.status_reason]);
   print(options, { ...cluster, nodes }, () =>
-    rows.length === 0 ? head : `${head}\n\n${table(["NODE", "STATUS", "INSTANCE", "WHY"], rows)}`,
+    rows.length === 0 ? head : `${head}\n\n${table(["NAME", "STATUS", "INSTANCE", "REASON"], rows)}`,
   );
 }
 
@@ -184,7 +187,10 @@ async function fetchCluster(target: Target, text: string) {
 async function waitForAction(target: Target, { location }: ApiResponse): Promise<void> {
   const id = location?.split("/").at(-1) ?? "";
   if (target.waitsForJobs === false)
-    throw new NoWaitExit({ action: id }, "it is ordered; muster elastic tells how far it is");
+    throw new NoWaitExit(
+      { action: id },
+      "request submitted; run `muster scaling-groups` to check its progress",
+    );
   for (; ; await sleep(POLL_INTERVAL_MS)) {
     const { action } = await read(target, `/actions/${id}`, parserOf(Senlin.ActionResponse));
     if (action.status === "SUCCEEDED") return;
@@ -194,7 +200,8 @@ async function waitForAction(target: Target, { location }: ApiResponse): Promise
 
 async function read<T>(target: Target, path: string, as: (body: unknown) => T | null): Promise<T> {
   const found = as((await callSenlin(target, "GET", path)).json);
-  if (found === null) throw new CliError(`${target.url}${PATH}${path} answered in an unknown form`);
+  if (found === null)
+    throw new CliError(`${target.url}${PATH}${path} returned a response in an unexpected format`);
   return found;
 }
 

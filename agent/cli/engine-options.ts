@@ -18,9 +18,9 @@ export interface CfgFlags {
 
 export function withCfgOptions(command: Command): Command {
   return command
-    .argument("[options...]", "NAME=VALUE each; they are only shown when nothing is to change")
-    .addOption(listOption("--unset <names>", "give options their defaults again"))
-    .option("--file <file>", "a JSON object that takes the place of all options; - reads it from the input");
+    .argument("[options...]", "engine options to set, as NAME=VALUE; omit to show the current options")
+    .addOption(listOption("--unset <names>", "reset these options to their defaults"))
+    .option("--file <file>", "file with a JSON object that replaces all options; - reads from stdin");
 }
 
 /** Returns a function that applies the requested changes to engine options, or null if there are none. */
@@ -29,7 +29,7 @@ export async function parseCfgChange(
   { unset = [], file }: CfgFlags,
 ): Promise<((now: Cfg) => Cfg) | null> {
   if (texts.length === 0 && unset.length === 0 && file === undefined) return null;
-  const set = Object.fromEntries(texts.map((text) => readSetting(text, "--unset removes an option")));
+  const set = Object.fromEntries(texts.map((text) => readSetting(text, "use --unset to remove an option")));
   const replacement = file === undefined ? null : await readCfg(file);
   return (now) => {
     const kept = Object.entries(replacement ?? now).filter(([name]) => !unset.includes(name));
@@ -57,9 +57,9 @@ function parseValue(text: string): unknown {
 }
 
 async function readCfg(file: string): Promise<Cfg> {
-  const source = file === "-" ? "the input" : file;
+  const source = file === "-" ? "stdin" : file;
   const saved = parseLenientJson(await readText(file, FILE_BYTES_MAX));
   if ("fault" in saved) throw new CliError(`${source}: ${saved.fault}`);
   if (isRecord(saved.value)) return saved.value;
-  throw new CliError(`${source} holds no JSON object such as {"readahead": 32640}`);
+  throw new CliError(`${source} must contain a JSON object, such as {"readahead": 32640}`);
 }

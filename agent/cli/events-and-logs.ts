@@ -16,6 +16,16 @@ const POLL_INTERVAL_MS = 1000;
 /** A log chunk of at least this length may have more data waiting after it. */
 const FULL_CHUNK_CHARS = 32 * 1024;
 
+const TOPIC_LABELS: Readonly<Record<string, string>> = {
+  groups: "host groups",
+  configVersions: "topology",
+  masters: "primaries",
+  serviceClusters: "service groups",
+  elasticClusters: "scaling groups",
+  elasticNodes: "group instances",
+  departures: "pending removals",
+};
+
 interface FollowOptions extends ConnectionOptions {
   readonly lines: number;
   readonly follow?: true;
@@ -23,7 +33,7 @@ interface FollowOptions extends ConnectionOptions {
 
 export function eventAndLogCommands(program: Command): void {
   withFollowOptions(
-    program.command("events").description("list the newest changes in the cluster"),
+    program.command("events").description("list recent changes in the cluster"),
     EVENT_QUEUE_MAX,
   ).action(async (options: FollowOptions) => {
     let query = `limit=${options.lines}`;
@@ -42,18 +52,17 @@ export function eventAndLogCommands(program: Command): void {
   });
 
   withFollowOptions(
-    program
-      .command("logs")
-      .description("show what a database, an instance or a host's agent prints, on whichever host"),
+    program.command("logs").description("show the log of a database, an instance or an agent"),
     LOG_LINES_MAX,
   )
-    .argument("<name>", "of a database, an instance or a host")
-    .option(
-      "--on <host>",
-      "of a database: the copy on that host; the one that takes the writes when left out",
-    )
+    .argument("<name>", "name of a database, an instance or a host")
+    .option("--on <host>", "show the log of the database's replica on the given host (default: the primary)")
     .addOption(
-      new Option("--kind <kind>", "where several have that name").choices(["database", "instance", "agent"]),
+      new Option("--kind <kind>", "type of log, if the name is ambiguous").choices([
+        "database",
+        "instance",
+        "agent",
+      ]),
     )
     .action(
       async (name: string, options: FollowOptions & { readonly on?: string; readonly kind?: string }) => {
@@ -81,8 +90,8 @@ export function eventAndLogCommands(program: Command): void {
 
 function withFollowOptions(command: Command, linesMax: number): Command {
   return withConnection(command)
-    .option("-n, --lines <n>", "how many of the last ones", wholeNumber(1, linesMax), 50)
-    .option("-f, --follow", "go on until Ctrl-C, or --timeout");
+    .option("-n, --lines <n>", "number of most recent lines to show", wholeNumber(1, linesMax), 50)
+    .option("-f, --follow", "keep printing new lines until Ctrl-C or --timeout");
 }
 
 /**
@@ -101,14 +110,14 @@ async function repeat(options: FollowOptions, poll: (target: Target) => Promise<
       lastError = "";
     } catch (error) {
       if (!(error instanceof CliError)) throw error;
-      if (error.message !== lastError) printError(`${error.message}; trying on`);
+      if (error.message !== lastError) printError(`${error.message}; retrying`);
       [hasMore, lastError] = [false, error.message];
     }
   }
 }
 
 function eventText({ at_ms, topic, op, id, name }: RecentEvents["events"][number]): string {
-  const what = topic.replaceAll(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
+  const what = TOPIC_LABELS[topic] ?? topic.replaceAll(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
   const how = op === "delete" ? "deleted" : "changed";
   return escapeControls(`${formatTime(at_ms)}  ${how}  ${what.padEnd(16)}  ${name ?? id}`).trimEnd();
 }

@@ -5,14 +5,14 @@ import { table, formatTime } from "./format-table.ts";
 
 export function configVersionTable(config: ConfigurationVersion): string {
   const { version, created_at_ms: atMs, restores, bucket_count: buckets } = config;
-  const again = restores === undefined ? "" : `, which is version ${restores} again`;
-  const sharding = buckets === null ? [] : [`data is spread over ${buckets} buckets`];
+  const again = restores === undefined ? "" : ` (a rollback to version ${restores})`;
+  const sharding = buckets === null ? [] : [`data is sharded into ${buckets} buckets`];
   const rows = rowsOf(config);
   const nodes =
     rows.length === 0
-      ? "no node is registered"
+      ? "no database nodes are registered"
       : table(["REPLICASET", "NODE", "HOST", "ROLE", "ZONE", "URI", "OPTIONS"], rows);
-  return [`version ${version} of ${formatTime(atMs)}${again}`, ...sharding, nodes].join("\n");
+  return [`topology version ${version}, created ${formatTime(atMs)}${again}`, ...sharding, nodes].join("\n");
 }
 
 /** Returns node rows grouped by replica set, with unassigned nodes last. */
@@ -25,7 +25,7 @@ function rowsOf({
   const zoneNames = new Map(zones.map(({ id, name }) => [id, name]));
   const setMembers = Object.entries(replicasets).flatMap(([set, replicas]) =>
     Object.entries(replicas).map(([uuid, { master, off }]) => {
-      const role = master ? "master" : off ? "off" : "replica";
+      const role = master ? "primary" : off ? "off" : "replica";
       return { set, uuid, role };
     }),
   );

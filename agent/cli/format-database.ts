@@ -6,44 +6,49 @@ import { bytes, table, formatTime } from "./format-table.ts";
 type DatabaseNode = DatabaseAccess["nodes"][number];
 
 const STATES: Readonly<Record<DatabaseNode["state"], string>> = {
-  writes: "takes writes",
-  follows: "follows",
-  waits: "follows nobody",
+  writes: "primary",
+  follows: "replicating",
+  waits: "not replicating",
   off: "off",
-  silent: "does not answer",
+  silent: "unreachable",
 };
 
 export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
   const { name, engine, promise, nodes, port, closed, user, password, urls, sentinels } = access;
   const { read_port: reads } = access;
   const primary = nodes.find((node) => node.takes_writes);
-  const count = nodes.length === 1 ? "one copy" : `${nodes.length} copies`;
+  const count = nodes.length === 1 ? "1 replica" : `${nodes.length} replicas`;
   const head: (readonly [string, string])[] = [
-    ["database", `${name}: ${engine ?? "on no host"}, ${count}, ${promise}`],
-    ["writes", primary === undefined ? "NOBODY TAKES THEM NOW" : `go to ${primary.host}`],
+    ["database", `${name}: ${engine ?? "on no host"}, ${count}, durability ${promise}`],
+    ["primary", primary === undefined ? "NONE: the database is not accepting writes" : primary.host],
     ["at risk", riskOf(access, primary)],
     ["last backup", backupText(access, nowMs)],
   ];
   const connectionRows: (readonly [string, string])[] = [
-    ...(port === null ? [] : [["port", `${port} on every host leads to whoever takes the writes`] as const]),
-    ...(reads === null ? [] : [["", `${reads} on every host leads to a copy that only reads`] as const]),
-    ...(user === null ? [] : [["login", user] as const]),
+    ...(port === null ? [] : [["port", `${port} on every host proxies to the primary`] as const]),
+    ...(reads === null ? [] : [["", `${reads} on every host proxies to a read-only replica`] as const]),
+    ...(user === null ? [] : [["user", user] as const]),
     ...(password === null ? [] : [["password", password] as const]),
     ...urls.map((url, i) => [i === 0 ? "connect" : "", url] as const),
     ...(sentinels.length === 0
       ? []
-      : [["Sentinel", `${sentinels.join(", ")}, master name ${name}`] as const]),
+      : [["Sentinel", `${sentinels.join(", ")}, service name ${name}`] as const]),
   ];
   const older = nodes.filter(({ installed }) => installed !== null);
   const notes = [
     ...older.map(
-      ({ host, version, installed }) => `${host} runs ${version}, and ${installed} is installed there`,
+      ({ host, version, installed }) =>
+        `the replica on ${host} runs ${version}, but ${installed} is installed`,
     ),
-    ...(older.length === 0 ? [] : [`muster databases upgrade ${name} restarts them with that, one by one`]),
+    ...(older.length === 0
+      ? []
+      : [
+          `run \`muster databases upgrade ${name}\` to restart the replicas one at a time with the installed version`,
+        ]),
     ...nodes.flatMap(({ host, error, warning }) =>
       [error, warning].flatMap((text) => (text === null ? [] : [`${host}: ${text}`])),
     ),
-    ...closed.map(({ host, reason }) => `${host} does not have the port ${port}: ${reason}`),
+    ...closed.map(({ host, reason }) => `${host} is not listening on port ${port}: ${reason}`),
   ];
   const parts = [
     aligned(head),
@@ -57,12 +62,12 @@ export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
 function nodesTable({ nodes, unit }: DatabaseAccess): string {
   const behind = ({ lag, lag_s: seconds }: DatabaseNode): string => {
     if (lag === null) return "-";
-    if (lag === 0) return "nothing";
+    if (lag === 0) return "0";
     const amount = unit === "bytes" ? bytes(lag) : `${lag} ${unit}`;
     return seconds === null ? amount : `${amount}, ${seconds.toFixed(1)} s`;
   };
   return table(
-    ["HOST", "ADDRESS", "STATE", "BEHIND", "DATA", "VERSION"],
+    ["HOST", "ADDRESS", "STATE", "LAG", "DATA", "VERSION"],
     nodes.map((node) => [
       node.host,
       node.address,
@@ -81,13 +86,15 @@ function riskOf(
 ): string {
   // Redis itself acknowledges writes before replicating them, so only writes through the proxy port are safe.
   if (risk === 0 && promise === "safe" && engine === "redis")
-    return `nothing that was written at port ${port}; applications must write there, not at the address of a copy`;
-  if (risk === 0 && promise === "safe") return "nothing: each write is answered once others have it";
-  if (risk === 0) return "nothing: another copy has all data, but for the last moment";
-  if (risk !== null)
-    return `${unit === "bytes" ? bytes(risk) : `${risk} ${unit}`} that no other copy has yet`;
-  if (nodes.length === 1) return "all since the last backup: there is no other copy";
-  return primary === undefined ? "nobody can tell" : "all since the last backup: no other copy follows";
+    return `nothing written through port ${port}; applications must write to that port, not directly to a replica`;
+  if (risk === 0 && promise === "safe")
+    return "nothing: writes are acknowledged only after they are replicated";
+  if (risk === 0) return "only the most recent writes: another replica is caught up";
+  if (risk !== null) return `${unit === "bytes" ? bytes(risk) : `${risk} ${unit}`} not yet replicated`;
+  if (nodes.length === 1) return "all writes since the last backup: there is no other replica";
+  return primary === undefined
+    ? "unknown"
+    : "all writes since the last backup: no replica is replicating from the primary";
 }
 
 function backupText({ backup }: DatabaseAccess, nowMs: number): string {

@@ -23,11 +23,12 @@ export function issuesText({ issues, more, now_ms }: IssueList, { all = false } 
   const parts = [...Map.groupBy(issues, ({ kind }) => kind).values()].flatMap((sameKind) => {
     const shown = all ? sameKind : sameKind.slice(0, ISSUES_PER_KIND_MAX);
     const rest = sameKind.length - shown.length;
-    const others = rest === 0 ? [] : [`${" ".repeat(INDENT)}and ${rest} more like it: muster status --all`];
+    const others =
+      rest === 0 ? [] : [`${" ".repeat(INDENT)}and ${rest} more of this kind; run \`muster status --all\``];
     return [...shown.map((issue) => issueText(issue, now_ms)), ...others];
   });
-  const total = `${count === 1 ? "1 thing is" : `${count} things are`} wrong, ${critical || "none"} of them critical`;
-  return [...parts, count === 1 ? "" : `${total}; begin at the top.`]
+  const total = `${count === 1 ? "1 issue" : `${count} issues`}, ${critical || "none"} critical`;
+  return [...parts, count === 1 ? "" : `${total}; start with the first.`]
     .filter((part) => part !== "")
     .join("\n\n");
 }
@@ -36,7 +37,7 @@ function issueText(issue: Issue, nowMs: number): string {
   const { kind, severity, since_ms, summary, meaning, remedy, command, run_on: host } = issue;
   const [first = ""] = kind.split("_");
   const word = Object.hasOwn(KIND_LABELS, first) ? (KIND_LABELS[first] ?? "") : first.toUpperCase();
-  const age = nowMs - since_ms < 1000 ? "just noticed" : `for ${formatDuration(nowMs - since_ms)}`;
+  const age = nowMs - since_ms < 1000 ? "just detected" : `for ${formatDuration(nowMs - since_ms)}`;
   const lines = [summary, `${severity}, ${age}. ${meaning}`, remedy].flatMap(wrapLines);
   const commandLine = `${host === null ? "" : `on ${host} `}$ ${command}`;
   return [...lines, escapeControls(commandLine)]
@@ -89,7 +90,7 @@ export function hostsText(hosts: readonly HostRow[], issues: readonly Issue[], {
     "INSTANCES",
   ];
   const rest = hosts.length - shown.size;
-  return table(head, rows) + (rest === 0 ? "" : `\nand ${rest} more: muster status --all`);
+  return table(head, rows) + (rest === 0 ? "" : `\nand ${rest} more; run \`muster status --all\``);
 }
 
 export function formatHostState({ liveness, failed_since_ms: failed, out_of_service: out }: HostRow): string {

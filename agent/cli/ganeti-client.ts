@@ -10,7 +10,7 @@ import { reviewLosses } from "./confirm-data-loss.ts";
 // Client for Ganeti's remote API, used by the instance, host, network and tag commands.
 
 export const INSTANCES_PATH = "/2/instances";
-export const INSTANCE_HELP = "its name, the first part of it, or its uuid";
+export const INSTANCE_HELP = "instance name, short name or UUID";
 
 export async function runGanetiJob(
   target: Target,
@@ -44,9 +44,9 @@ export async function callGaneti<T>(
 ): Promise<T> {
   const response = await call(target, method, path, body);
   if (response.status === 404 && path.startsWith(`${INSTANCES_PATH}/`))
-    throw new CliError("there is no such instance; muster instances lists those there are");
+    throw new CliError("the instance does not exist; run `muster instances` to list instances");
   if (response.status === 404)
-    throw new CliError(`there is no ${decodeURIComponent(path.split(/[/?]/)[3] ?? path)}`);
+    throw new CliError(`${decodeURIComponent(path.split(/[/?]/)[3] ?? path)} does not exist`);
   const refusal = response.status === 401 ? null : validOrNull(GanetiErrorBody, response.json);
   if (refusal !== null) throw new CliError(unescapeHtml(refusal.message));
   const found = response.status === 200 ? read(response.json) : null;

@@ -42,7 +42,7 @@ export async function checkGuestPrerequisites(
   if (guests.some(({ command }) => !Array.isArray(command))) {
     await findQemu().catch(note);
     const slow = await whyEmulated(isService);
-    if (slow !== null) printLine(`virtual machines are emulated, and many times slower: ${slow}`);
+    if (slow !== null) printLine(`VMs will use software emulation, which is much slower: ${slow}`);
   }
   for (const { name = "", definition } of guests)
     if (definition !== undefined)
@@ -57,7 +57,9 @@ export async function checkGuestPrerequisites(
       );
       if (code !== null) problems.push(`the ${key} of ${system.name}, ${path}, cannot be read (${code})`);
       else if (isService && hidden !== undefined)
-        problems.push(`the service does not see the ${key} of ${system.name} in ${hidden}: move it to /srv`);
+        problems.push(
+          `the systemd service cannot access the ${key} of ${system.name} in ${hidden}; move it to /srv`,
+        );
     }
   return problems;
 }

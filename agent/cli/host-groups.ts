@@ -24,56 +24,58 @@ interface GroupOptions {
 }
 
 export function groupCommands(program: Command): void {
-  const groups = program.command("groups").description("list and change groups of hosts");
+  const groups = program.command("groups").description("manage host groups");
 
-  defaultCommand(groups, "list", "list the groups").action(async (options: ConnectionOptions) => {
+  defaultCommand(groups, "list", "list the host groups").action(async (options: ConnectionOptions) => {
     const { groups: found } = await callAndParse(await targetOf(options), "GET", PATH, parserOf(GroupList));
     print(options, found, () => groupsTable(found));
   });
 
-  withGroupOptions(groups.command("create").description("make a group"))
+  withGroupOptions(groups.command("create").description("create a host group"))
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions & GroupOptions) => {
       const body = { name, ...detailsOf(options) };
       const created = await callAndParse(await targetOf(options), "POST", PATH, asGroup, body);
-      print(options, created, () => `the group ${escapeControls(created.name)} is made`);
+      print(options, created, () => `created host group ${escapeControls(created.name)}`);
     });
 
-  withGroupOptions(
-    groups.command("change").description("change what is passed of a group; --tag replaces all its tags"),
-  )
-    .argument("<group>", "by name or uuid")
-    .option("--name <name>", "another name")
+  withGroupOptions(groups.command("change").description("change a host group; --tag replaces all its tags"))
+    .argument("<group>", "host group name or UUID")
+    .option("--name <name>", "new name of the host group")
     .action(async (group: string, options: ConnectionOptions & GroupOptions & { readonly name?: string }) => {
       const body = { name: options.name, ...detailsOf(options) };
       const changed = await callAndParse(await targetOf(options), "PATCH", pathOf(group), asGroup, body);
-      print(options, changed, () => `the group ${escapeControls(changed.name)} is changed`);
+      print(options, changed, () => `updated host group ${escapeControls(changed.name)}`);
     });
 
-  clientCommand(groups, "delete", "delete a group that no host is in")
-    .argument("<group>", "by name or uuid")
+  clientCommand(groups, "delete", "delete an empty host group")
+    .argument("<group>", "host group name or UUID")
     .action(async (group: string, options: ConnectionOptions) => {
       await callOrThrow(await targetOf(options), "DELETE", pathOf(group));
-      print(options, { deleted: group }, () => `the group ${escapeControls(group)} is deleted`);
+      print(options, { deleted: group }, () => `deleted host group ${escapeControls(group)}`);
     });
 
-  clientCommand(groups, "add", "put hosts into a group; each is in one at most")
-    .argument("<group>", "by name or uuid")
-    .argument("<hosts...>", "by name, peer id, uuid or uid")
+  clientCommand(groups, "add", "add hosts to a host group; a host belongs to at most one group")
+    .argument("<group>", "host group name or UUID")
+    .argument("<hosts...>", "hosts, by name, peer ID, UUID or uid")
     .action(async (group: string, hosts: readonly string[], options: ConnectionOptions) => {
       await assignHosts(await targetOf(options), hosts, group);
       print(
         options,
         { group, hosts },
-        () => `${hosts.map(escapeControls).join(", ")} in the group ${escapeControls(group)}`,
+        () => `added ${hosts.map(escapeControls).join(", ")} to host group ${escapeControls(group)}`,
       );
     });
 
-  clientCommand(groups, "remove", "take hosts out of their groups")
-    .argument("<hosts...>", "by name, peer id, uuid or uid")
+  clientCommand(groups, "remove", "remove hosts from their host groups")
+    .argument("<hosts...>", "hosts, by name, peer ID, UUID or uid")
     .action(async (hosts: readonly string[], options: ConnectionOptions) => {
       await assignHosts(await targetOf(options), hosts, null);
-      print(options, { group: null, hosts }, () => `${hosts.map(escapeControls).join(", ")} in no group`);
+      print(
+        options,
+        { group: null, hosts },
+        () => `cleared the host group of ${hosts.map(escapeControls).join(", ")}`,
+      );
     });
 }
 
@@ -81,7 +83,7 @@ function withGroupOptions(command: Command): Command {
   return withConnection(command)
     .addOption(listOption("--tag <tags>", "tags: letters, digits and _.+*/:@-"))
     .addOption(
-      new Option("--alloc-policy <policy>", "whether instances are placed in it").choices([
+      new Option("--alloc-policy <policy>", "whether new instances are placed in this host group").choices([
         "preferred",
         "last_resort",
         "unallocable",
@@ -99,7 +101,7 @@ async function assignHosts(target: Target, hosts: readonly string[], group: stri
 }
 
 function groupsTable(groups: readonly Group[]): string {
-  if (groups.length === 0) return "there is no group yet; muster groups create NAME makes one";
+  if (groups.length === 0) return "no host groups; create one with `muster groups create NAME`";
   return table(
     ["GROUP", "HOSTS", "TAGS", "PLACEMENT"],
     groups.map(({ name, members, tags, alloc_policy }) => [

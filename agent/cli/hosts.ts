@@ -18,11 +18,11 @@ import { bytes, keyValueTable } from "./format-table.ts";
 import { requireOverview } from "./status-commands.ts";
 import { readStatus } from "./agent-status.ts";
 
-const HOST_HELP = "its name, peer id, uuid or uid";
+const HOST_HELP = "host name, peer ID, UUID or uid";
 const ROLES = { candidate: "master-candidate", regular: "regular", offline: "offline" } as const;
 
 export function hostCommands(program: Command): void {
-  clientCommand(program, "host", "show a host: what it is, what it runs, and what is wrong with it")
+  clientCommand(program, "host", "show a host's resources, workloads and issues")
     .argument("<host>", HOST_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const { host, row, overview } = await inspectHost(await targetOf(options), text);
@@ -31,13 +31,9 @@ export function hostCommands(program: Command): void {
       print(options, { ...host, ...row, issues }, () => `${hostText(host, row)}\n\n${issueReport}`);
     });
 
-  clientCommand(
-    program,
-    "drain",
-    "empty a host before work on it: of leadership, writes of databases, and instances",
-  )
+  clientCommand(program, "drain", "move leadership, primaries and instances off a host")
     .argument("<host>", HOST_HELP)
-    .option("--keep-instances", "they stay where they are; the host only gets no new ones")
+    .option("--keep-instances", "leave existing instances on the host, but place no new ones there")
     .action(async (text: string, options: ConnectionOptions & { readonly keepInstances?: true }) => {
       const target = await targetOf(options);
       const { host, row, overview } = await inspectHost(target, text);
@@ -50,16 +46,18 @@ export function hostCommands(program: Command): void {
       );
       const { done, left } = await drain(target, host, row, options.keepInstances === true);
       if (overview.hosts.filter((one) => one !== row && one.out_of_service === null).length === 2)
-        done.push("of the two other hosts one decides alone until it is back, and must not fail");
+        done.push(
+          "warning: until this host is back, only one of the two remaining hosts is a voter; if that voter fails, the cluster loses quorum",
+        );
       const typed = cliNameOrId(host.name, host.peer);
-      const last = `${host.name} is drained; muster undrain ${typed} takes it back`;
+      const last = `${host.name} is drained; run \`muster undrain ${typed}\` to return it to service`;
       print(options, { drained: host.name, done, left }, () =>
         [...done, last].map(escapeControls).join("\n"),
       );
-      if (left.length > 0) throw new CliError(`${host.name} is not empty: ${left.join("; ")}`);
+      if (left.length > 0) throw new CliError(`${host.name} still has workloads: ${left.join("; ")}`);
     });
 
-  clientCommand(program, "undrain", "take a drained or offline host back into service; nothing moves back")
+  clientCommand(program, "undrain", "return a host to service; workloads do not move back")
     .argument("<host>", HOST_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -69,12 +67,12 @@ export function hostCommands(program: Command): void {
       print(options, { in_service: host.name }, () => `${escapeControls(host.name)} is in service`);
     });
 
-  clientCommand(program, "role", "say whether a host may vote, or that it is switched off on purpose")
+  clientCommand(program, "role", "set whether a host may vote, or mark it offline")
     .argument("<host>", HOST_HELP)
     .addArgument(
       new Argument(
         "<role>",
-        "candidate: it votes or stands by; regular: never; offline: nobody expects it",
+        "candidate: a voter or standby; regular: never votes; offline: intentionally shut down",
       ).choices(Object.keys(ROLES)),
     )
     .action(async (text: string, role: keyof typeof ROLES, options: ConnectionOptions) => {
@@ -95,7 +93,7 @@ async function inspectHost(
 ): Promise<{ host: Host; row: HostRow; overview: Overview }> {
   const [host, overview] = await Promise.all([readHost(target, text), requireOverview(target)]);
   const row = overview.hosts.find(({ name }) => name === host.name);
-  if (row === undefined) throw new CliError(`${host.name} is in no cluster; muster status tells how it is`);
+  if (row === undefined) throw new CliError(`${host.name} is not in a cluster; see \`muster status\``);
   return { host, row, overview };
 }
 
@@ -118,19 +116,19 @@ async function drain(target: Target, host: Host, row: HostRow, keepsInstances: b
       },
     );
   if ((await readStatus(target)).registry.leader === host.name)
-    done.push(`${(await transferLeadership(target, undefined)).leader} leads now`);
+    done.push(`${(await transferLeadership(target, undefined)).leader} is now the leader`);
   if (row.out_of_service === null) await setRole(target, host, "drained");
   for (const { name, replicaset, takes_writes: writes } of row.databases) {
     if (!writes || replicaset === null) continue;
     const path = `/muster/v1/databases/sets/${encodeURIComponent(replicaset)}/switch`;
     const switched = runJob(target, "POST", path, {});
     await attempt(
-      `it takes the writes of ${name}`,
-      switched.then(() => `another copy takes the writes of ${name}`),
+      `the primary of ${name} was not moved`,
+      switched.then(() => `moved the primary of ${name} to another host`),
     );
   }
   if (!keepsInstances && row.instances.length > 0)
-    await attempt("instances stay", moveInstances(target, host));
+    await attempt("some instances were not moved", moveInstances(target, host));
   return { done, left };
 }
 
@@ -154,14 +152,14 @@ async function moveInstances(target: Target, { name }: Host): Promise<string> {
 
 function hostText({ name, member, facts, rtt_ms: rtt, last_seen_ms_ago: seen }: Host, row: HostRow): string {
   const lastSeenText =
-    row.liveness === "alive" || seen === null ? "" : `, last heard of ${formatDuration(seen)} ago`;
-  const databases = row.databases.map((one) => `${one.name}${one.takes_writes ? " (takes the writes)" : ""}`);
+    row.liveness === "alive" || seen === null ? "" : `, last seen ${formatDuration(seen)} ago`;
+  const databases = row.databases.map((one) => `${one.name}${one.takes_writes ? " (primary)" : ""}`);
   const disks = new Map((facts?.live.storage ?? []).map((one) => [one.mount_point ?? one.path, one]));
   const factRows: (readonly [string, string])[] =
     facts === null
       ? []
       : [
-          ["system", `${facts.static.os.version}, up for ${formatDuration(facts.live.uptime_s * 1000)}`],
+          ["OS", `${facts.static.os.version}, up for ${formatDuration(facts.live.uptime_s * 1000)}`],
           [
             "cores",
             `${facts.static.cpu.cores}, load ${facts.live.load.map((one) => one.toFixed(2)).join(" ")}`,

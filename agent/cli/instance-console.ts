@@ -18,12 +18,12 @@ export function consoleCommand(instances: Command): void {
   clientCommand(
     instances,
     "console",
-    "type at the serial port of a virtual machine, or see what another instance prints",
+    "attach to a VM's serial console, or follow the output of any other instance",
   )
-    .argument("<instance>", "its name, the first part of it, or its uuid")
+    .argument("<instance>", "instance name, short name or UUID")
     .option(
       "--vnc <port>",
-      "show its screen instead: to one VNC viewer, at this port of 127.0.0.1",
+      "serve the VM's screen to one VNC viewer on this port of 127.0.0.1 instead",
       wholeNumber(0, 65_535),
     )
     .action(async (instance: string, options: ConnectionOptions & { readonly vnc?: number }) => {
@@ -39,11 +39,11 @@ async function attachSerial(target: Target, instance: string): Promise<void> {
   const { path, isReadOnly } = await open(target, instance, "serial");
   const { stdin, stdout } = process;
   if (isReadOnly) {
-    printError(`this is what ${instance} prints; it takes no input, and Ctrl-C leaves`);
+    printError(`showing the output of ${instance} (read-only); press Ctrl-C to exit`);
     await relay(target, path, { input: new PassThrough(), output: stdout, escapeByte: null });
     return;
   }
-  printError(`at the console of ${instance}; press Enter to wake it, and Ctrl-] to leave`);
+  printError(`connected to the console of ${instance}; press Enter for a prompt, or Ctrl-] to exit`);
   if (stdin.isTTY) stdin.setRawMode(true);
   try {
     await relay(target, path, { input: stdin, output: stdout, escapeByte: ESCAPE_BYTE });
@@ -63,10 +63,10 @@ async function proxyVnc(target: Target, instance: string, port: number): Promise
   await callOrThrow(target, "DELETE", (await open(target, instance, "vnc")).path);
   const server = createServer({ pauseOnConnect: true }).listen(port, "127.0.0.1");
   await once(server, "listening").catch(() => {
-    throw new CliError(`port ${port} cannot be had; with --vnc 0 any is taken`);
+    throw new CliError(`cannot listen on port ${port}; use --vnc 0 to pick a free port`);
   });
   printError(
-    `the screen of ${instance} waits for a viewer at 127.0.0.1:${(server.address() as AddressInfo).port}`,
+    `to see the screen of ${instance}, connect a VNC viewer to 127.0.0.1:${(server.address() as AddressInfo).port}`,
   );
   const [viewer] = (await once(server, "connection")) as [Socket];
   server.close();

@@ -17,11 +17,11 @@ import {
 interface ReplaceOptions {
   readonly to?: string;
   readonly elsewhere?: true;
-  readonly anew?: true;
+  readonly resync?: true;
 }
 
 export function diskCommands(instances: Command): void {
-  clientCommand(instances, "allow", "let new instances have a disk template")
+  clientCommand(instances, "allow", "allow new instances to use a disk template")
     .addArgument(new Argument("<template>").choices(DISK_TEMPLATE_NAMES))
     .action(async (template: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -30,15 +30,26 @@ export function diskCommands(instances: Command): void {
       print(
         options,
         job,
-        () => `new instances may have the disk templates ${escapeControls(all.join(", "))}`,
+        () => `disk templates allowed for new instances: ${escapeControls(all.join(", "))}`,
       );
     });
 
-  clientCommand(instances, "replica", "wait until the replica of an instance is up to date, or replace it")
+  clientCommand(
+    instances,
+    "replica",
+    "wait until an instance's disk replica is up to date, or replace the replica",
+  )
     .argument("<instance>", INSTANCE_HELP)
-    .addOption(new Option("--to <host>", "make it on that host instead").conflicts(["elsewhere", "anew"]))
-    .addOption(new Option("--elsewhere", "make it on the host with most room instead").conflicts("anew"))
-    .option("--anew", "make it anew where it is")
+    .addOption(
+      new Option("--to <host>", "rebuild the replica on the given host").conflicts(["elsewhere", "resync"]),
+    )
+    .addOption(
+      new Option(
+        "--elsewhere",
+        "rebuild the replica on another host, the one with the most free capacity",
+      ).conflicts("resync"),
+    )
+    .option("--resync", "resync the replica from scratch on its current host")
     .action(async (instance: string, options: ConnectionOptions & ReplaceOptions) => {
       const target = await targetOf(options);
       const path = `${instancePath(instance)}/replace-disks`;
@@ -56,7 +67,7 @@ export function diskCommands(instances: Command): void {
 export async function requireAllowedTemplate(target: Target, template: string): Promise<void> {
   if (!(await allowedTemplates(target)).includes(template))
     throw new CliError(
-      `the cluster does not allow the disk template ${template} yet: muster instances allow ${template}`,
+      `the cluster does not allow the disk template ${template} yet; run \`muster instances allow ${template}\``,
     );
 }
 
@@ -64,7 +75,7 @@ async function allowedTemplates(target: Target): Promise<readonly string[]> {
   return (await callGaneti(target, "GET", "/2/info", parserOf(GanetiInfo))).enabled_disk_templates;
 }
 
-function bodyOf({ to, elsewhere, anew: recreate }: ReplaceOptions): object {
+function bodyOf({ to, elsewhere, resync }: ReplaceOptions): object {
   if (to !== undefined) return { mode: "replace_new_secondary", remote_node: to };
-  return { mode: elsewhere ? "replace_new_secondary" : recreate ? "replace_on_secondary" : "replace_auto" };
+  return { mode: elsewhere ? "replace_new_secondary" : resync ? "replace_on_secondary" : "replace_auto" };
 }

@@ -28,14 +28,17 @@ export function usageCells(usage: Usage | null): readonly string[] {
 export function usageRows(report: UsageOfInstance | null): readonly (readonly [string, string])[] {
   if (report === null) return [];
   const { usage, reason } = report;
-  if (usage === null) return [["uses", `not known: ${reason ?? ""}`]];
+  if (usage === null) return [["usage", `unknown: ${reason ?? ""}`]];
   const sized = (value: number | null, what: string) => (value === null ? null : `${bytes(value)}${what}`);
   const { cpu_seconds: seconds } = usage;
   const rows = {
     "memory use": [sized(usage.memory_bytes, "")],
-    "cpu use": [percent(usage.cpus), seconds === null ? null : `${seconds.toFixed(1)} s since its start`],
+    "cpu use": [
+      percent(usage.cpus),
+      seconds === null ? null : `${seconds.toFixed(1)} s of CPU time since start`,
+    ],
     "disk use": [
-      sized(usage.disk_used_bytes, " taken"),
+      sized(usage.disk_used_bytes, " used"),
       sized(usage.disk_read_bytes, " read"),
       sized(usage.disk_written_bytes, " written"),
     ],

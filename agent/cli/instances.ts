@@ -40,7 +40,7 @@ import { printError } from "./terminal-output.ts";
 const MIB = 1024 * 1024;
 
 interface CreateOptions {
-  readonly system: string;
+  readonly image: string;
   readonly memory?: string;
   readonly vcpus?: number;
   readonly disk?: readonly string[];
@@ -61,7 +61,7 @@ interface CreateOptions {
 export function instanceCommands(program: Command): void {
   const instances = program
     .command("instances")
-    .description("run programs and virtual machines on whichever host has room");
+    .description("manage VMs, containers and processes across hosts");
 
   defaultCommand(instances, "list", "list the instances").action(async (options: ConnectionOptions) => {
     const target = await targetOf(options);
@@ -82,26 +82,26 @@ export function instanceCommands(program: Command): void {
       );
     });
 
-  clientCommand(instances, "create", "make an instance, and start it")
+  clientCommand(instances, "create", "create and start an instance")
     .argument("<name>")
-    .requiredOption("--system <name>", "what it runs: a name out of the hosts' setting `systems`")
-    .option("--memory <size>", "what it may use, such as 512M")
-    .option("--vcpus <n>", "processors that it may use", wholeNumber(1, 4096))
-    .addOption(listOption("--disk <sizes>", "its disks, such as 2G"))
-    .addOption(new Option("--disk-template <template>", "where they are").choices(DISK_TEMPLATE_NAMES))
+    .requiredOption("--image <name>", "image to run, from the hosts' `images` setting")
+    .option("--memory <size>", "memory limit, such as 512M")
+    .option("--vcpus <n>", "number of vCPUs", wholeNumber(1, 4096))
+    .addOption(listOption("--disk <sizes>", "size of each disk, such as 2G"))
     .addOption(
-      new Option("--disk-format <format>", "of the files of a virtual machine").choices(["raw", "qcow2"]),
+      new Option("--disk-template <template>", "storage type of the disks").choices(DISK_TEMPLATE_NAMES),
     )
-    .option("--on <host>", "where it is put; the host with most room when left out")
-    .option("--replica-on <host>", "with the disk template drbd: where the replica of its disks is put")
-    .option("--network <name>", "a network of which it gets an address")
-    .option("--bridge <name>", "of a virtual machine or a container: a bridge of its host")
-    .option("--param <name=value>", "what its program is told; may be given again", readParam)
-    .option("--ssh-key <file>", "of a virtual machine: public keys that may log in")
-    .option("--user-data <file>", "of a virtual machine: what cloud-init is told")
-    .option("--hvparam <name=value>", "of a virtual machine: how it is built; may be given again", readParam)
-    .addOption(listOption("--tag <tags>", "its tags"))
-    .option("--stopped", "do not start it")
+    .addOption(new Option("--disk-format <format>", "format of a VM's disk files").choices(["raw", "qcow2"]))
+    .option("--on <host>", "host to run the instance on (default: the host with the most free capacity)")
+    .option("--replica-on <host>", "host for the disk replica, with --disk-template drbd")
+    .option("--network <name>", "network to allocate the instance's IP address from")
+    .option("--bridge <name>", "host bridge to attach a VM or container to")
+    .option("--param <name=value>", "parameter to pass to the image; repeatable", readParam)
+    .option("--ssh-key <file>", "file with the SSH public keys that may log in to a VM")
+    .option("--user-data <file>", "file with cloud-init user data for a VM")
+    .option("--hvparam <name=value>", "hypervisor parameter of a VM; repeatable", readParam)
+    .addOption(listOption("--tag <tags>", "tags to add to the instance"))
+    .option("--stopped", "create the instance without starting it")
     .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
       const target = await targetOf(options);
       if (options.diskTemplate !== undefined) await requireAllowedTemplate(target, options.diskTemplate);
@@ -111,7 +111,7 @@ export function instanceCommands(program: Command): void {
       print(
         options,
         job,
-        () => `the instance ${escapeControls(name)} is made on ${escapeControls(hostIn(job))}${exitNote}`,
+        () => `created instance ${escapeControls(name)} on ${escapeControls(hostIn(job))}${exitNote}`,
       );
     });
 
@@ -121,47 +121,48 @@ export function instanceCommands(program: Command): void {
       const target = await targetOf(options);
       const job = await runGanetiJob(target, "PUT", `${instancePath(instance)}/startup`);
       const exitNote = await earlyExitNote(target, instance);
-      print(options, job, () => `the instance ${escapeControls(instance)} is started${exitNote}`);
+      print(options, job, () => `started instance ${escapeControls(instance)}${exitNote}`);
     });
 
-  clientCommand(instances, "stop", "stop an instance; it stays down")
+  clientCommand(instances, "stop", "stop an instance until you start it again")
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
       const path = `${instancePath(instance)}/shutdown`;
       const job = await runRiskyGanetiJob(await targetOf(options), options, "PUT", path);
-      print(options, job, () => `the instance ${escapeControls(instance)} is stopped`);
+      print(options, job, () => `stopped instance ${escapeControls(instance)}`);
     });
 
   clientCommand(instances, "delete", "stop an instance, and remove it with its disks")
     .argument("<instance>", INSTANCE_HELP)
-    .option("--force", "also when its host does not answer; what that has of it stays there")
+    .option("--force", "delete the instance even if its host is unreachable; its data stays on that host")
     .action(async (instance: string, options: ConnectionOptions & { readonly force?: true }) => {
       const { force = false } = options;
       const target = await targetOf(options);
       const { pnode, status } = await fetchInstance(target, instance);
       if (isHostDown(status) && !force)
         throw new CliError(
-          `its host ${escapeControls(pnode ?? "")} does not answer; --force deletes it all the same`,
+          `the instance's host ${escapeControls(pnode ?? "")} is unreachable; use --force to delete the instance anyway`,
         );
       const job = await runRiskyGanetiJob(target, options, "DELETE", instancePath(instance), {
         ignore_failures: force,
       });
-      print(options, job, () => `the instance ${escapeControls(instance)} is deleted`);
+      print(options, job, () => `deleted instance ${escapeControls(instance)}`);
     });
 
   clientCommand(
     instances,
-    "remake",
-    "make disks that are lost anew, empty; on another host, if theirs does not answer",
+    "rebuild",
+    "replace an instance's lost disks with empty ones, on another host if its own is unreachable",
   )
     .argument("<instance>", INSTANCE_HELP)
-    .option("--to <host>", "which one; the one with most room when left out")
+    .option("--to <host>", "destination host (default: the host with the most free capacity)")
     .action(async (instance: string, options: ConnectionOptions & { readonly to?: string }) => {
       const { to } = options;
       const target = await targetOf(options);
       const path = instancePath(instance);
       const { status, admin_state: desired } = await fetchInstance(target, instance);
-      if (status === "running") throw new CliError("it runs: none of its disks is lost");
+      if (status === "running")
+        throw new CliError(`instance ${instance} is running, so it has no lost disks to rebuild`);
       const elsewhere = isHostDown(status) ? { iallocator: "." } : {};
       const body = to === undefined ? elsewhere : { nodes: [to] };
       await reviewLosses(target, options, { method: "POST", path: `${path}/recreate-disks`, body });
@@ -176,7 +177,7 @@ export function instanceCommands(program: Command): void {
   for (const [name, action, description] of MOVES) {
     const command = clientCommand(instances, name, description)
       .argument("<instance>", INSTANCE_HELP)
-      .option("--to <host>", "which one; the one with most room when left out")
+      .option("--to <host>", "destination host (default: the host with the most free capacity)")
       .action(async (instance: string, options: ConnectionOptions & MoveOptions) => {
         const { to, evenIfBehind } = options;
         const target = await targetOf(options);
@@ -187,7 +188,10 @@ export function instanceCommands(program: Command): void {
         print(options, job, () => location);
       });
     if (action === "failover")
-      command.option("--even-if-behind", "when its host does not answer: give up what its replica lacks");
+      command.option(
+        "--even-if-behind",
+        "if the instance's host is unreachable, fail over to an outdated disk replica and lose the missing writes",
+      );
   }
 
   consoleCommand(instances);
@@ -200,8 +204,8 @@ interface MoveOptions {
 }
 
 const MOVES = [
-  ["move", "failover", "let another host run an instance; it is ended there first"],
-  ["migrate", "migrate", "move a virtual machine to another host while it runs"],
+  ["move", "failover", "stop an instance and move it to another host"],
+  ["migrate", "migrate", "live-migrate a running VM to another host"],
 ] as const;
 
 async function readOsParams({ param, sshKey, userData }: CreateOptions): Promise<Record<string, string>> {
@@ -214,12 +218,12 @@ async function readOsParams({ param, sshKey, userData }: CreateOptions): Promise
 }
 
 function toBody(name: string, details: CreateOptions): object {
-  const { system, memory, vcpus, disk = [], network, bridge, param = {}, stopped } = details;
+  const { image, memory, vcpus, disk = [], network, bridge, param = {}, stopped } = details;
   return {
     __version__: 1,
     mode: "create",
     name,
-    os: system,
+    os: image,
     disks: disk.map((size) => ({ size })),
     nics: [{ ...(network !== undefined && { network, ip: "pool" }), link: bridge }],
     beparams: { memory, vcpus },
@@ -236,19 +240,19 @@ function toBody(name: string, details: CreateOptions): object {
 
 function readParam(text: string, before: Readonly<Record<string, string>> = {}): Record<string, string> {
   const at = text.indexOf("=");
-  if (at < 1) throw new InvalidArgumentError("a name and a value, such as PORT=8080.");
+  if (at < 1) throw new InvalidArgumentError("Expected NAME=VALUE, such as PORT=8080.");
   return { ...before, [text.slice(0, at)]: text.slice(at + 1) };
 }
 
 async function locationText(target: Target, instance: string): Promise<string> {
   const { pnode } = await fetchInstance(target, instance);
-  return `the instance ${escapeControls(instance)} is on ${escapeControls(pnode ?? "no host")}`;
+  return `instance ${escapeControls(instance)} is now on ${escapeControls(pnode ?? "no host")}`;
 }
 
 async function earlyExitNote(target: Target, instance: string): Promise<string> {
   const { status, last_end: end } = await fetchInstance(target, instance);
   if (status === "running" || end === undefined) return "";
-  return `, but runs no more: ${escapeControls([end.reason, ...end.output.slice(-1)].join(": "))}`;
+  return `, but it is no longer running: ${escapeControls([end.reason, ...end.output.slice(-1)].join(": "))}`;
 }
 
 function hostIn({ operations }: Job): string {
@@ -257,9 +261,10 @@ function hostIn({ operations }: Job): string {
 }
 
 function instancesTable(instances: readonly (GanetiInstance & { readonly usage: Usage | null })[]): string {
-  if (instances.length === 0) return "there is no instance yet; muster instances create NAME makes one";
+  if (instances.length === 0)
+    return "no instances; create one with `muster instances create NAME --image IMAGE`";
   return table(
-    ["INSTANCE", "STATUS", "HOST", "SYSTEM", "MEMORY", "VCPUS", "ADDRESS", ...USAGE_HEAD],
+    ["INSTANCE", "STATUS", "HOST", "IMAGE", "MEMORY", "VCPUS", "ADDRESS", ...USAGE_HEAD],
     instances.map((one) => [
       one.name,
       one.status,
@@ -282,20 +287,20 @@ function instanceTable(one: GanetiInstance, usageReport: UsageOfInstance | null)
     ["instance", one.name],
     ["uuid", one.uuid],
     ["status", one.status],
-    ...(one.trouble === undefined ? [] : [["trouble", one.trouble]]),
+    ...(one.trouble === undefined ? [] : [["problem", one.trouble]]),
     ["host", one.pnode ?? "-"],
     ...(one.port === undefined ? [] : [["port", String(one.port)]]),
-    ["system", one.os],
+    ["image", one.os],
     ["memory", bytes(one.beparams.maxmem * MIB)],
     ["vcpus", String(one.beparams.vcpus)],
     ["disks", one["disk.sizes"].map((size) => bytes(size * MIB)).join(", ") || "-"],
-    ["kept", one.disk_template],
+    ["disk template", one.disk_template],
     ...(one.replica === undefined
       ? []
       : [["replica", `on ${one.snodes?.[0] ?? "a host that has left"}, ${one.replica}`]]),
-    ["cards", one["nic.macs"].map((mac, i) => `${mac} ${one["nic.ips"][i] ?? ""}`.trim()).join(", ") || "-"],
+    ["NICs", one["nic.macs"].map((mac, i) => `${mac} ${one["nic.ips"][i] ?? ""}`.trim()).join(", ") || "-"],
     ["parameters", params.join(" ") || "-"],
-    ...(hvparams.length === 0 ? [] : [["machine", hvparams.join(" ")]]),
+    ...(hvparams.length === 0 ? [] : [["hvparams", hvparams.join(" ")]]),
     ["tags", one.tags.join(", ") || "-"],
     ...usageRows(usageReport),
     ...lastExitRows(one),
@@ -306,7 +311,7 @@ function instanceTable(one: GanetiInstance, usageReport: UsageOfInstance | null)
 function lastExitRows({ last_end: end }: GanetiInstance): readonly (readonly [string, string])[] {
   if (end === undefined) return [];
   const at = new Date(end.time * 1000).toISOString();
-  return [["last end", `${at} ${end.reason}`], ...end.output.map((line) => ["", line] as const)];
+  return [["last exit", `${at} ${end.reason}`], ...end.output.map((line) => ["", line] as const)];
 }
 
 function isHostDown(status: string): boolean {

@@ -15,26 +15,30 @@ import { durationMs } from "#shared/lib/duration.ts";
 const PATH = "/muster/v1/tokens";
 
 export function tokenCommands(program: Command): void {
-  const token = program.command("token").description("make, list and revoke the tokens that let hosts join");
+  const token = program.command("token").description("create, list and revoke join tokens");
 
-  clientCommand(token, "create", "make a token that lets one host join; it is shown this once")
-    .option("--ttl <time>", "how long it is valid: 90s, 30m, 12h, 7d", parseTtlSeconds)
-    .option("--note <text>", "what it is for, shown in the list")
+  clientCommand(token, "create", "create a token that lets one host join; it is shown only once")
+    .option(
+      "--ttl <time>",
+      "lifetime of the token, such as 90s, 30m, 12h or 7d (default: 1d)",
+      parseTtlSeconds,
+    )
+    .option("--note <text>", "purpose of the token, shown in the token list")
     .action(async (options: ConnectionOptions & { ttl?: number; note?: string }) => {
       const created = await createToken(await targetOf(options), options);
       // Print only the token, so that the output can be redirected to a file.
       print(options, created, () => created.token);
     });
 
-  clientCommand(token, "list", "list the tokens and what became of them").action(
+  clientCommand(token, "list", "list join tokens and their state").action(
     fetchAndPrint(listTokens, tokensTable),
   );
 
-  clientCommand(token, "revoke", "take a token back: nobody can join with it any more")
-    .argument("<id>", "its id, as the list shows it")
+  clientCommand(token, "revoke", "revoke a join token, so that no host can join with it")
+    .argument("<id>", "token ID, as shown in the token list")
     .action(async (id: string, options: ConnectionOptions) => {
       await callOrThrow(await targetOf(options), "DELETE", `${PATH}/${encodeURIComponent(id)}`);
-      print(options, { revoked: id }, () => `the token ${id} is revoked`);
+      print(options, { revoked: id }, () => `revoked token ${id}`);
     });
 }
 
@@ -52,7 +56,7 @@ async function listTokens(target: Target): Promise<readonly JoinToken[]> {
 
 function tokensTable(tokens: readonly JoinToken[]): string {
   return table(
-    ["ID", "STATE", "EXPIRES", "MADE BY", "USED BY", "NOTE"],
+    ["ID", "STATE", "EXPIRES", "CREATED BY", "USED BY", "NOTE"],
     tokens.map(({ id, state, expires_at_ms, created_by, used_by, note }) => [
       id,
       state,
@@ -67,5 +71,7 @@ function tokensTable(tokens: readonly JoinToken[]): string {
 export function parseTtlSeconds(text: string): number {
   const value = (durationMs(text) ?? 0) / 1000;
   if (value >= 1 && Number.isInteger(value) && value <= TOKEN_TTL_S_MAX) return value;
-  throw new InvalidArgumentError(`a time such as 90s, 30m, 12h or 7d, at most ${TOKEN_TTL_S_MAX / 86_400}d.`);
+  throw new InvalidArgumentError(
+    `Expected a duration such as 90s, 30m, 12h or 7d, at most ${TOKEN_TTL_S_MAX / 86_400}d.`,
+  );
 }

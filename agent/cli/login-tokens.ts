@@ -16,21 +16,20 @@ import { table, formatTime } from "./format-table.ts";
 const PATH = "/muster/v1/login-tokens";
 
 export function loginTokenCommands(users: Command): void {
-  const tokens = users
-    .command("tokens")
-    .description("make, list and revoke the tokens with which scripts log in");
+  const tokens = users.command("tokens").description("create, list and revoke login tokens for scripts");
 
-  defaultCommand(tokens, "list", "list the tokens that are valid").action(
-    async (options: ConnectionOptions) => {
-      const found = await callAndParse(await targetOf(options), "GET", PATH, parserOf(LoginTokenList));
-      print(options, found.tokens, () => tokensTable(found));
-    },
-  );
+  defaultCommand(tokens, "list", "list valid login tokens").action(async (options: ConnectionOptions) => {
+    const found = await callAndParse(await targetOf(options), "GET", PATH, parserOf(LoginTokenList));
+    print(options, found.tokens, () => tokensTable(found));
+  });
 
-  clientCommand(tokens, "create", "make a token that stands for a user; it is shown this once")
-    .argument("<user>", "whose it is: your own name, unless you ask on a member's host")
-    .requiredOption("--note <text>", "what it is for, shown in the list")
-    .option("--ttl <time>", "how long it is valid: 12h, 30d (default: 90d)", parseTtlSeconds)
+  clientCommand(tokens, "create", "create a login token for a user; it is shown only once")
+    .argument(
+      "<user>",
+      "user that the token authenticates as; must be you, unless you use an agent's local socket",
+    )
+    .requiredOption("--note <text>", "purpose of the token, shown in the token list")
+    .option("--ttl <time>", "lifetime of the token, such as 12h or 30d (default: 90d)", parseTtlSeconds)
     .action(
       async (user: string, options: ConnectionOptions & { readonly note: string; readonly ttl?: number }) => {
         const request = { user, note: options.note, ttl_s: options.ttl };
@@ -41,11 +40,11 @@ export function loginTokenCommands(users: Command): void {
       },
     );
 
-  clientCommand(tokens, "revoke", "end a token at once")
-    .argument("<id>", "its id, as the list shows it")
+  clientCommand(tokens, "revoke", "revoke a login token immediately")
+    .argument("<id>", "token ID, as shown in the token list")
     .action(async (id: string, options: ConnectionOptions) => {
       await callOrThrow(await targetOf(options), "DELETE", `${PATH}/${encodeURIComponent(id)}`);
-      print(options, { revoked: id }, () => `the token ${id} is revoked`);
+      print(options, { revoked: id }, () => `revoked token ${id}`);
     });
 }
 
@@ -59,5 +58,7 @@ function tokensTable({ tokens }: LoginTokenList): string {
 function parseTtlSeconds(text: string): number {
   const value = (durationMs(text) ?? 0) / 1000;
   if (value >= 1 && Number.isInteger(value) && value <= LOGIN_TOKEN_TTL_S_MAX) return value;
-  throw new InvalidArgumentError(`a time such as 12h or 30d, at most ${LOGIN_TOKEN_TTL_S_MAX / 86_400}d.`);
+  throw new InvalidArgumentError(
+    `Expected a duration such as 12h or 30d, at most ${LOGIN_TOKEN_TTL_S_MAX / 86_400}d.`,
+  );
 }

@@ -27,7 +27,7 @@ interface Link {
 export function networkCommands(program: Command): void {
   const networks = program
     .command("networks")
-    .description("list and change the networks of which instances get addresses");
+    .description("manage the networks that instances get addresses from");
 
   defaultCommand(networks, "list", "list the networks").action(async (options: ConnectionOptions) => {
     const target = await targetOf(options);
@@ -42,15 +42,15 @@ export function networkCommands(program: Command): void {
     ]);
     print(options, found, () =>
       rows.length === 0
-        ? "there is no network yet; muster networks create NAME SUBNET makes one"
+        ? "no networks; create one with `muster networks create NAME SUBNET`"
         : table(["NETWORK", "SUBNET", "GATEWAY", "FREE", "GROUPS", "INSTANCES"], rows),
     );
   });
 
-  clientCommand(networks, "create", "make a network")
+  clientCommand(networks, "create", "create a network")
     .argument("<name>")
-    .argument("<subnet>", "such as 10.1.0.0/24")
-    .option("--gateway <address>", "its router")
+    .argument("<subnet>", "subnet in CIDR notation, such as 10.1.0.0/24")
+    .option("--gateway <address>", "IP address of the default gateway")
     .action(
       async (name: string, subnet: string, options: ConnectionOptions & { readonly gateway?: string }) => {
         const body = { network_name: name, network: subnet, gateway: options.gateway };
@@ -58,16 +58,17 @@ export function networkCommands(program: Command): void {
         print(
           options,
           job,
-          () => `the network ${escapeControls(name)} is made; muster networks connect leads it to hosts`,
+          () =>
+            `created network ${escapeControls(name)}; run \`muster networks connect\` to connect it to a host group`,
         );
       },
     );
 
-  clientCommand(networks, "connect", "tell at which bridge a group of hosts has a network")
+  clientCommand(networks, "connect", "connect a network to a bridge on the hosts of a host group")
     .argument("<name>")
-    .requiredOption("--bridge <name>", "as these hosts call it")
-    .option("--group <group>", "of hosts", "default")
-    .option("--vlan <n>", "its tag there", wholeNumber(1, 4094))
+    .requiredOption("--bridge <name>", "name of the bridge on the group's hosts")
+    .option("--group <group>", "host group", "default")
+    .option("--vlan <n>", "VLAN ID of the network on the bridge", wholeNumber(1, 4094))
     .action(async (name: string, options: ConnectionOptions & Link) => {
       const { group, bridge, vlan } = options;
       const body = {
@@ -77,22 +78,26 @@ export function networkCommands(program: Command): void {
         network_vlan: vlan?.toString(),
       };
       const job = await runGanetiJob(await targetOf(options), "PUT", `${pathOf(name)}/connect`, body);
-      print(options, job, () => escapeControls(`the group ${group} has ${name} at ${bridge}`));
+      print(options, job, () =>
+        escapeControls(`connected network ${name} to host group ${group} on bridge ${bridge}`),
+      );
     });
 
-  clientCommand(networks, "disconnect", "take a network from a group of hosts")
+  clientCommand(networks, "disconnect", "disconnect a network from a host group")
     .argument("<name>")
-    .option("--group <group>", "of hosts", "default")
+    .option("--group <group>", "host group", "default")
     .action(async (name: string, options: ConnectionOptions & Pick<Link, "group">) => {
       const body = { group_name: options.group };
       const job = await runGanetiJob(await targetOf(options), "PUT", `${pathOf(name)}/disconnect`, body);
-      print(options, job, () => escapeControls(`the group ${options.group} has ${name} no more`));
+      print(options, job, () =>
+        escapeControls(`disconnected network ${name} from host group ${options.group}`),
+      );
     });
 
-  clientCommand(networks, "delete", "delete a network that no group has")
+  clientCommand(networks, "delete", "delete a network that is not connected to any host group")
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions) => {
       const job = await runGanetiJob(await targetOf(options), "DELETE", pathOf(name));
-      print(options, job, () => `the network ${escapeControls(name)} is deleted`);
+      print(options, job, () => `deleted network ${escapeControls(name)}`);
     });
 }

@@ -5,19 +5,20 @@ import { call, CliError, responseError, type ApiResponse, type Method, type Targ
 
 /** Suggested next steps, keyed by the error names in docs/api/COMMON.md. Other errors include their own advice. */
 const ERROR_HINTS: Readonly<Record<string, string>> = {
-  zone_exists: "muster zones shows it",
-  zone_not_found: "muster zones lists those there are",
-  zone_in_use: "muster nodes change moves them, muster nodes unregister forgets them",
-  node_already_registered: "muster nodes change changes it",
-  node_not_discovered: "muster nodes lists those there are",
-  node_not_registered: "muster nodes register does that",
-  node_in_use: "muster replicasets remove takes it out of that set",
+  zone_exists: "run `muster zones` to list zones",
+  zone_not_found: "run `muster zones` to list zones",
+  zone_in_use:
+    "move the zone's nodes with `muster nodes change`, or remove them with `muster nodes unregister`",
+  node_already_registered: "run `muster nodes change` to change the node",
+  node_not_discovered: "run `muster nodes` to list nodes",
+  node_not_registered: "run `muster nodes register` first",
+  node_in_use: "run `muster replicasets remove` to remove the node from its replica set",
   cfg_error:
-    "nothing was applied; muster nodes change, muster replicasets and muster sharding change what is staged",
+    "nothing was applied; fix the staged topology with `muster nodes change`, `muster replicasets` or `muster sharding`",
 };
 
 /** Hint printed after a staged change, which takes effect only when a version is applied. */
-export const APPLY_HINT = "muster version apply applies it";
+export const APPLY_HINT = "run `muster topology apply` to apply the change";
 
 const CONFLICT_ATTEMPTS_MAX = 5;
 
@@ -88,7 +89,7 @@ function dataOf<T>(
   const envelope = validOrNull(Envelope, response.json);
   if (response.status === 200) {
     const data = envelope === null ? null : read(envelope.data);
-    if (data === null) throw new CliError(`${target.url}${full} answered in an unknown form`);
+    if (data === null) throw new CliError(`${target.url}${full} returned a response in an unexpected format`);
     return data;
   }
   if (envelope?.error.details === undefined || response.status === 401)

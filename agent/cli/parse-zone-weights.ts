@@ -32,7 +32,7 @@ export function parseZoneWeights(text: string, zones: readonly Zone[]): ZoneWeig
       throw new CliError(`the weight from ${from} to ${to} is ${weight}; it must be a number of 0 or more`);
     const known = weights[row]?.[column];
     if (known !== undefined && known !== value)
-      throw new CliError(`the weight from ${from} to ${to} is there twice: ${known} and ${value}`);
+      throw new CliError(`the weight from ${from} to ${to} is specified twice: ${known} and ${value}`);
     weights[row] = { ...weights[row], [column]: value };
   }
   return weights;
@@ -40,11 +40,11 @@ export function parseZoneWeights(text: string, zones: readonly Zone[]): ZoneWeig
 
 function cellsOfJson(text: string): readonly Cell[] {
   const json = parseLenientJson(text);
-  if ("fault" in json) throw new CliError(`this ${json.fault}`);
+  if ("fault" in json) throw new CliError(`the weights file ${json.fault}`);
   const saved = validOrNull(SavedWeights, unwrapped(json.value));
   if (saved === null)
     throw new CliError(
-      'these are no weights; they look like {"zone 1": {"zone 2": 10}, "zone 2": {"zone 1": 10}}',
+      'the file does not contain zone weights; expected JSON such as {"zone 1": {"zone 2": 10}, "zone 2": {"zone 1": 10}}',
     );
   return Object.entries(saved).flatMap(([from, row]) =>
     Object.entries(row ?? {}).map(([to, weight]): Cell => [from, to, weight]),
@@ -67,7 +67,7 @@ function cellsOfTable(text: string): readonly Cell[] {
   const first = rows.findIndex((row) => row.slice(1).some((cell) => cell !== ""));
   const [[, ...columns] = [], ...lines] = first < 0 ? [] : rows.slice(first);
   if (lines.length === 0)
-    throw new CliError("this is neither JSON nor a table with a row and a column for each zone");
+    throw new CliError("the weights file is neither JSON nor a table with a row and a column for each zone");
   return lines.flatMap(([from = "", ...weights]) => {
     if (weights.slice(columns.length).some((cell) => cell !== ""))
       throw new CliError(`the row of ${from} has more cells than the first line`);
@@ -105,5 +105,5 @@ function parseNumber(text: string): number {
 function idOf(text: string, zones: readonly Zone[]): string {
   const found = matchZone(zones, text);
   if (found !== undefined) return String(found.id);
-  throw new CliError(`there is no zone ${JSON.stringify(text)}; muster zones lists them`);
+  throw new CliError(`zone ${JSON.stringify(text)} does not exist; run \`muster zones\` to list zones`);
 }

@@ -11,7 +11,7 @@ import { CliError } from "./api-client.ts";
 const passwordCache = new Map<string, Promise<string>>();
 
 export function promptPassword(user: string): Promise<string> {
-  const response = passwordCache.get(user) ?? promptHidden(`password of ${escapeControls(user)}: `);
+  const response = passwordCache.get(user) ?? promptHidden(`password for ${escapeControls(user)}: `);
   passwordCache.set(user, response);
   return response;
 }
@@ -28,7 +28,7 @@ function promptHidden(question: string): Promise<string> {
     });
     lines.once("close", () => {
       process.stderr.write("\n");
-      reject(new CliError("no password was typed"));
+      reject(new CliError("no password was entered"));
     });
   });
 }

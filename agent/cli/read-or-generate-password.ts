@@ -11,7 +11,7 @@ export interface NewPassword {
 export function withNewPasswordOption(command: Command): Command {
   return command.option(
     "--new-password-file <file>",
-    "file with the password; - reads it from the input; one is drawn and shown when left out",
+    "file with the new password; - reads from stdin (default: generate and print a password)",
   );
 }
 
@@ -26,5 +26,5 @@ export async function readOrGeneratePassword({ newPasswordFile }: NewPassword): 
 }
 
 export function generatedPasswordNote({ password }: { readonly password?: string }): string {
-  return password === undefined ? "" : `: ${password} (shown this once)`;
+  return password === undefined ? "" : `: ${password} (shown only once)`;
 }

@@ -7,9 +7,9 @@ import { CliError } from "./api-client.ts";
 
 /** Reads a text file or pipe, or stdin for `-`. Rejects with `CliError` if it is unreadable or too large. */
 export async function readText(file: string, bytesMax: number): Promise<string> {
-  const name = file === "-" ? "the input" : file;
+  const name = file === "-" ? "stdin" : file;
   if (file === "-" && process.stdin.readableEnded)
-    throw new CliError("the input can be read only once; give - for one option, and files for the others");
+    throw new CliError("stdin can be read only once; use - for one option and files for the others");
   const chunks: Buffer[] = [];
   let bytes = 0;
   try {
@@ -32,7 +32,7 @@ export async function readText(file: string, bytesMax: number): Promise<string> 
 }
 
 const REASONS: Readonly<Record<string, string>> = {
-  ENOENT: "there is no such file",
+  ENOENT: "no such file",
   EACCES: "permission denied",
-  EISDIR: "it is a folder",
+  EISDIR: "it is a directory",
 };

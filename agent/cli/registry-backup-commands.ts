@@ -6,25 +6,23 @@ import { CliError } from "./api-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 
 export function backupCommands(program: Command): void {
-  const backup = program
-    .command("backup")
-    .description("save the cluster's registry to a file, or look into one");
+  const backup = program.command("backup").description("save or inspect a backup of the cluster's registry");
 
-  clientCommand(backup, "save", "save the asked agent's copy of the registry to a new file")
-    .argument("<file>", "a file that does not exist yet; it is as secret as the users' passwords")
-    .option("--newest", "everything that was committed before; needs a majority")
+  clientCommand(backup, "save", "save the agent's copy of the registry to a new file")
+    .argument("<file>", "file to create; protect it as you would the users' passwords")
+    .option("--newest", "include every change committed so far; requires quorum")
     .action(async (file: string, options: ConnectionOptions & { newest?: true }) => {
       const head = await saveBackup(await targetOf(options), file, { newest: options.newest === true });
       print(
         options,
         { file, head },
-        () => `${file}: ${head.cluster_name} as of index ${head.index}, checked`,
+        () => `${file}: saved and verified the registry of ${head.cluster_name} as of index ${head.index}`,
       );
     });
 
   backup
     .command("inspect")
-    .description("tell what a backup on this host holds, without what is secret; asks no agent")
+    .description("summarize a local backup file without showing secrets; needs no running agent")
     .argument("<file>")
     .option("--json", "print JSON")
     .action(async (file: string, options: { json?: true }) => {

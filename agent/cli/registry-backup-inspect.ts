@@ -54,7 +54,7 @@ export async function inspectBackup(path: string): Promise<BackupSummary> {
 }
 
 export function formatBackupSummary({ file, problem, head, content }: BackupSummary): string {
-  const verdict = problem === null ? "whole, its checksum is right" : `MUST NOT BE USED: it ${problem}`;
+  const verdict = problem === null ? "intact, checksum verified" : `MUST NOT BE USED: the file ${problem}`;
   const rows: (readonly [string, string])[] = [
     ["file", file],
     ["condition", verdict],
@@ -94,7 +94,7 @@ function contentRows(content: Content): (readonly [string, string])[] {
     ["created", formatTime(created_at_ms)],
     ...(recovered_at_ms === null ? [] : [["recovered", formatTime(recovered_at_ms)] as const]),
     ["rack-aware", rack_aware ? "yes" : "no"],
-    ["license", licensed ? "there is one" : "none"],
+    ["license", licensed ? "present" : "none"],
     [
       "settings",
       Object.entries(settings)
@@ -110,7 +110,7 @@ function contentRows(content: Content): (readonly [string, string])[] {
 /** Copies the fields to display one by one, so that no secret can leak into the summary. */
 function contentOf(state: ReturnType<typeof decodeBackupState>): Content {
   const { at, cluster, members, zones, nodes, users, tokens } = state;
-  if (cluster === null) throw new Error("holds no cluster");
+  if (cluster === null) throw new Error("contains no cluster");
   return {
     at_ms: at,
     rack_aware: cluster.rackAware,
@@ -135,8 +135,9 @@ async function readBackupFile(path: string): Promise<Buffer> {
   try {
     await using file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK);
     const found = await file.stat();
-    if (!found.isFile()) throw new CliError(`${path} is no file`);
-    if (found.size > BACKUP_BYTES_MAX) throw new CliError(`${path} is larger than any backup`);
+    if (!found.isFile()) throw new CliError(`${path} is not a regular file`);
+    if (found.size > BACKUP_BYTES_MAX)
+      throw new CliError(`${path} exceeds the maximum backup size of ${bytes(BACKUP_BYTES_MAX)}`);
     return await file.readFile();
   } catch (error) {
     throw error instanceof CliError ? error : new CliError(`${path} cannot be read (${codeOf(error)})`);

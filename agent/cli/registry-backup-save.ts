@@ -26,18 +26,21 @@ export async function saveBackup(
       let written = 0;
       for await (const chunk of chunks) {
         written += chunk.length;
-        if (written > BACKUP_BYTES_MAX) throw new CliError(`${target.url} sends more than any backup has`);
+        if (written > BACKUP_BYTES_MAX)
+          throw new CliError(
+            `${target.url} sent more than the maximum backup size of ${BACKUP_BYTES_MAX} bytes`,
+          );
         hash.update(chunk);
         await wrapWriteError(path, file.writeFile(chunk));
       }
       await wrapWriteError(path, file.sync());
       const digest = `sha-256=:${hash.digest("base64")}:`;
       if (headers["repr-digest"] !== digest)
-        throw new CliError("what came is not what the agent sent; try again");
+        throw new CliError("the downloaded backup does not match the agent's checksum; try again");
     });
     if (response.status !== 200) throw responseError(target, "GET", PATH, response);
     const { head, problem } = openBackup(await readFile(path), sha256);
-    if (head === null || problem !== null) throw new CliError(`what the agent sent ${problem}`);
+    if (head === null || problem !== null) throw new CliError(`the downloaded backup ${problem}`);
     isComplete = true;
     return head;
   } finally {
@@ -50,7 +53,7 @@ async function create(path: string): Promise<FileHandle> {
   try {
     return await open(path, "wx", 0o600);
   } catch (error) {
-    if (codeOf(error) === "EEXIST") throw new CliError(`${path} exists; a backup overwrites nothing`);
+    if (codeOf(error) === "EEXIST") throw new CliError(`${path} already exists; choose another file name`);
     throw new CliError(`${path} cannot be written (${codeOf(error)})`);
   }
 }

@@ -21,89 +21,89 @@ interface Topology {
   readonly sets: Sets;
 }
 
-const SET_HELP = "its uuid, or one of its nodes";
+const SET_HELP = "replica set UUID, or one of the set's database nodes";
 
 /** Registers the `muster replicasets` subcommands that stage changes. */
 export function replicaSetChangeCommands(sets: Command): void {
-  clientCommand(sets, "create", "create a replica set; muster version apply applies it")
-    .argument("<nodes...>", "registered nodes, by name, HOSTNAME:NAME or uuid")
-    .option("--master <node>", "the one that takes writes; the first when left out")
+  clientCommand(sets, "create", "stage a new replica set; apply it with `muster topology apply`")
+    .argument("<nodes...>", "registered database nodes, by name, HOSTNAME:NAME or UUID")
+    .option("--primary <node>", "node to use as the primary (default: the first node)")
     .option(
       "--name <name>",
-      "what applications ask for when they look for the master; its uuid when left out",
+      "name that applications use to discover the primary (default: the replica set's UUID)",
     )
     .action(async (texts: readonly string[], options: ConnectionOptions & CreateOptions) => {
       const created = await createSet(await targetOf(options), texts, options);
       print(
         options,
         created,
-        () => `the replica set ${created.uuid} is staged, its master is ${escapeControls(created.master)}`,
+        () => `staged replica set ${created.uuid} with primary ${escapeControls(created.master)}`,
       );
     });
 
-  clientCommand(sets, "master", "make a node the master of its replica set")
+  clientCommand(sets, "primary", "make a database node the primary of its replica set")
     .argument("<node>", NODE_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const { node, set, target } = await memberOf(options, text);
       await writeOrchestrator(target, "POST", `${pathOf(set)}/master`, { instance_uuid: node.uuid });
-      printStaged(options, set, `${node.name} is the master of ${set}`);
+      printStaged(options, set, `chose ${node.name} as the primary of ${set}`);
     });
 
   clientCommand(sets, "add", "add registered nodes to a replica set")
     .argument("<set>", SET_HELP)
-    .argument("<nodes...>", "by name, HOSTNAME:NAME or uuid")
+    .argument("<nodes...>", "database nodes, by name, HOSTNAME:NAME or UUID")
     .action(async (text: string, texts: readonly string[], options: ConnectionOptions) => {
       const found = await loadTopology(options);
       const set = findSet(found, text);
       const added = texts.map((one) => findRegistered(found.nodes, one));
       for (const { uuid } of added)
         await writeOrchestrator(found.target, "POST", `${pathOf(set)}/node`, { instance_uuid: uuid });
-      printStaged(options, set, `${namesOf(added)} belongs to ${set}`);
+      printStaged(options, set, `added ${namesOf(added)} to replica set ${set}`);
     });
 
-  clientCommand(sets, "remove", "take a node out of its replica set; it stays registered")
+  clientCommand(sets, "remove", "remove a database node from its replica set; the node stays registered")
     .argument("<node>", NODE_HELP)
     .action(async (text: string, options: ConnectionOptions) => {
       const { node, set, target } = await memberOf(options, text);
       await updateSet(target, set, (now) => ({ replicaset: without(node, now) }));
-      printStaged(options, set, `${node.name} is taken out of ${set}`);
+      printStaged(options, set, `removed ${node.name} from replica set ${set}`);
     });
 
   for (const [word, off, what] of [
-    ["off", true, "let a node neither replicate nor serve; it still belongs to its set"],
-    ["on", false, "let a node that is off replicate again"],
+    ["off", true, "stop a replica from replicating and serving clients; it stays in its replica set"],
+    ["on", false, "resume replication on a replica that was turned off"],
   ] as const) {
     clientCommand(sets, word, what)
       .argument("<node>", NODE_HELP)
       .action(async (text: string, options: ConnectionOptions) => {
         const { node, set, target } = await memberOf(options, text);
         await writeOrchestrator(target, "POST", `${pathOf(set)}/node`, { instance_uuid: node.uuid, off });
-        printStaged(options, set, `${node.name} is ${word}`);
+        printStaged(options, set, `turned ${node.name} ${word}`);
       });
   }
 
   clientCommand(
     sets,
-    "promise",
-    "safe: answer a write once others have it, so that a failover loses none; fast: at once",
+    "durability",
+    "set durability: `fast` acknowledges writes immediately; `safe` waits for replication, so a failover loses no writes",
   )
     .argument("<set>", SET_HELP)
-    .addArgument(new Argument("<promise>").choices(["fast", "safe"]))
+    .addArgument(new Argument("<mode>").choices(["fast", "safe"]))
     .action(async (text: string, promise: string, options: ConnectionOptions) => {
       const found = await loadTopology(options);
       const set = findSet(found, text);
       await updateSet(found.target, set, (now) => ({ replicaset: nodesOf(now), promise }));
-      printStaged(options, set, `the writes of ${set} are ${promise}`);
+      printStaged(options, set, `changed the durability of ${set} to ${promise}`);
     });
 
-  clientCommand(sets, "name", "name a set, for applications that look for its master by that name")
+  clientCommand(sets, "name", "set the name that applications use to discover a replica set's primary")
     .argument("<set>", SET_HELP)
     .argument("<name>", "letters, digits, dots, dashes and underscores")
     .action(async (text: string, name: string, options: ConnectionOptions) => {
       const found = await loadTopology(options);
       const set = findSet(found, text);
       await updateSet(found.target, set, (now) => ({ replicaset: nodesOf(now), name }));
-      printStaged(options, set, `${set} is called ${name}`);
+      printStaged(options, set, `renamed replica set ${set} to ${name}`);
     });
 
   clientCommand(sets, "delete", "delete a replica set; its nodes stay registered")
@@ -112,11 +112,11 @@ export function replicaSetChangeCommands(sets: Command): void {
       const found = await loadTopology(options);
       const set = findSet(found, text);
       await writeOrchestrator(found.target, "DELETE", pathOf(set));
-      printStaged(options, set, `the replica set ${set} is deleted`);
+      printStaged(options, set, `deleted replica set ${set}`);
     });
 
   withCfgOptions(
-    clientCommand(sets, "cfg", "show or change the options of all databases of a set").argument(
+    clientCommand(sets, "cfg", "show or change the engine options of all replicas in a set").argument(
       "<set>",
       SET_HELP,
     ),
@@ -132,7 +132,7 @@ export function replicaSetChangeCommands(sets: Command): void {
       const rows = cfgs.flatMap(([{ name }, cfg]) => cfgRows(cfg).map((row) => [name, ...row]));
       const output =
         rows.length === 0
-          ? "none of its nodes has options of its own"
+          ? "no replica in this set has engine options set"
           : table(["NODE", "OPTION", "VALUE"], rows);
       return change === null ? output : `${output}\n${APPLY_HINT}`;
     });
@@ -140,20 +140,20 @@ export function replicaSetChangeCommands(sets: Command): void {
 }
 
 interface CreateOptions {
-  readonly master?: string;
+  readonly primary?: string;
   readonly name?: string;
 }
 
 async function createSet(
   target: Target,
   texts: readonly string[],
-  { master: primaryName, name }: CreateOptions,
+  { primary: primaryName, name }: CreateOptions,
 ): Promise<{ readonly uuid: string; readonly master: string }> {
   const known = await listNodes(target);
   const nodes = texts.map((text) => findRegistered(known, text));
   const primary = primaryName === undefined ? nodes[0] : findNode(known, primaryName);
   if (primary === undefined || !nodes.includes(primary)) {
-    throw new CliError(`the master ${primaryName} must be one of the nodes`);
+    throw new CliError(`the primary ${primaryName} must be one of the listed nodes`);
   }
   const replicaset = nodes.map((node) => ({ uuid: node.uuid, master: node === primary }));
   const body = { replicaset, name };
@@ -181,7 +181,7 @@ async function memberOf(
   const set = setContaining(sets, node.uuid);
   if (set !== undefined) return { target, node, set };
   throw new CliError(
-    `${node.name} is in no replica set; muster replicasets add SET ${node.name} puts it into one`,
+    `${node.name} is not in a replica set; add it with \`muster replicasets add SET ${node.name}\``,
   );
 }
 
@@ -194,7 +194,7 @@ function findSet({ sets, nodes }: Topology, text: string): string {
     : undefined;
   if (set !== undefined) return set;
   throw new CliError(
-    `there is no replica set ${text}, nor one with such a node; muster replicasets lists them`,
+    `${text} is neither a replica set nor a node in one; run \`muster replicasets\` to list them`,
   );
 }
 
@@ -210,11 +210,11 @@ function without({ uuid, name }: Node, set: Sets[string]): readonly object[] {
   const rest = Object.entries(set).filter(([one]) => one !== uuid);
   if (rest.length === 0)
     throw new CliError(
-      `${name} is the only node of its set; muster replicasets delete ${name} deletes the set`,
+      `${name} is the only replica in its set; delete the set with \`muster replicasets delete ${name}\``,
     );
   if (set[uuid]?.master === true)
     throw new CliError(
-      `${name} is the master of its set; muster replicasets master NODE appoints another one first`,
+      `${name} is the primary of its replica set; first choose another with \`muster replicasets primary NODE\``,
     );
   return nodesOf(Object.fromEntries(rest));
 }

@@ -44,13 +44,13 @@ interface Replica {
 export function replicaSetCommands(program: Command): void {
   const sets = program
     .command("replicasets")
-    .description("list the replica sets and how their nodes are, or change them")
+    .description("manage replica sets of database nodes")
     .addHelpText(
       "after",
-      "\nChanges are staged: muster version diff shows them, muster version apply applies them.",
+      "\nChanges are staged: review them with `muster topology diff`, then run `muster topology apply`.",
     );
 
-  defaultCommand(sets, "list", "list the replica sets and how their nodes are").action(
+  defaultCommand(sets, "list", "list the replica sets and the status of their replicas").action(
     fetchAndPrint(listReplicas, replicasTable),
   );
 
@@ -100,28 +100,30 @@ async function listReplicas(target: Target): Promise<readonly Replica[]> {
 }
 
 function durabilityText({ wanted: desired, holds, may_lose, unit, port }: DurabilityStatus): string {
-  const loss = may_lose === null ? "all writes since the others were here" : `${may_lose} ${unit}`;
+  const loss =
+    may_lose === null ? "all writes since the other replicas were last connected" : `${may_lose} ${unit}`;
   const now =
     holds === "safe"
-      ? `safe: a failover loses none${port === undefined ? "" : ` that came to port ${port}`}`
+      ? `safe: a failover loses no writes${port === undefined ? "" : ` sent to port ${port}`}`
       : `fast: a failover now may lose ${loss}`;
-  return desired === holds ? now : `${now} (${desired} is staged or not reached yet)`;
+  return desired === holds ? now : `${now} (${desired} is staged or not in effect yet)`;
 }
 
 function replicasTable(replicas: readonly Replica[]): string {
-  if (replicas.length === 0) return "there is no replica set yet; muster replicasets create NODES makes one";
+  if (replicas.length === 0) return "no replica sets; create one with `muster replicasets create NODES`";
   const rows = replicas.map(({ replicaset, hostname, name, role, status, total_rps, uri }) => [
     replicaset,
     name,
     hostname,
-    role,
+    role === "master" ? "primary" : role,
     status ?? "unreachable",
     total_rps === null ? "-" : String(Math.round(total_rps)),
     uri,
   ]);
   const errors = replicas.flatMap(({ name, applied_version: version, error }) => {
-    const follows = version === null ? "no version yet" : `version ${version} only`;
-    return error === null ? [] : [escapeControls(`${name} follows ${follows}: ${error}`)];
+    const progress =
+      version === null ? "has not applied a topology version yet" : `is still on topology version ${version}`;
+    return error === null ? [] : [escapeControls(`${name} ${progress}: ${error}`)];
   });
   const warnings = replicas.flatMap(({ name, warning }) =>
     warning === null ? [] : [escapeControls(`${name}: ${warning}`)],
@@ -130,15 +132,15 @@ function replicasTable(replicas: readonly Replica[]): string {
     backup?.late === true ? [`LATE  ${formatOverdueBackup({ ...backup, replicaset, nodes: [name] })}`] : [],
   );
   const durabilityLines = replicas.flatMap(({ name, promise }) =>
-    promise === null ? [] : [escapeControls(`writes to ${name} are ${durabilityText(promise)}`)],
+    promise === null ? [] : [escapeControls(`durability of ${name} is ${durabilityText(promise)}`)],
   );
   const names = replicas.flatMap(({ replicaset, replicaset_name: setName }) =>
-    setName === null ? [] : [escapeControls(`applications call ${replicaset} ${setName}`)],
+    setName === null ? [] : [escapeControls(`replica set ${replicaset} is named ${setName}`)],
   );
   const copies = replicas.flatMap(({ hostname, name, copies: retained }) =>
     retained.map(({ path, at_ms, bytes: size, reason }) =>
       escapeControls(
-        `${name} was made anew on ${formatTime(at_ms)} (${reason}); the data from before is on ${hostname} in ${path}, ${bytes(size)}`,
+        `${name} was resynced at ${formatTime(at_ms)} (${reason}); its previous data is retained on ${hostname} in ${path}, ${bytes(size)}`,
       ),
     ),
   );

@@ -16,7 +16,7 @@ import { table, formatTime } from "./format-table.ts";
 
 const KINDS: Readonly<Record<UserArtifact["kind"], string>> = {
   user: "user",
-  password: "login of",
+  password: "credentials of",
   receiver: "receiver",
   token: "join token",
   job: "job",
@@ -26,19 +26,15 @@ const KINDS: Readonly<Record<UserArtifact["kind"], string>> = {
 /** Registers `muster users revoke`, which removes what was created with a stolen password. */
 export function revokeCommand(users: Command): void {
   withNewPasswordOption(
-    clientCommand(
-      users,
-      "revoke",
-      "after a theft: show what was made with a user's login since then, and take it back",
-    ),
+    clientCommand(users, "revoke", "list and revoke what was created with a user's stolen credentials"),
   )
-    .argument("<name>", "whose password was stolen; they may have been deleted since")
+    .argument("<name>", "user whose password was stolen; may be a deleted user")
     .requiredOption(
       "--since <when>",
-      "a day or a time such as 2026-12-20 or 2026-12-20T14:00, or 36h ago",
+      "earliest possible time of the theft, such as 2026-12-20, 2026-12-20T14:00 or 36h (ago)",
       parsePastTime,
     )
-    .option("--yes", "take it back: their logins end, and they get another password")
+    .option("--yes", "revoke the listed items, end the user's sessions and reset the password")
     .action(
       async (name: string, options: ConnectionOptions & NewPassword & { since: number; yes?: true }) => {
         const target = await targetOf(options);
@@ -56,14 +52,17 @@ export function revokeCommand(users: Command): void {
         print(options, { ...done, ...generated }, () =>
           [
             done.taken_back.length === 0
-              ? "nothing had to be taken back"
-              : `taken back:\n${createdObjectsTable(done.taken_back)}`,
+              ? "nothing to revoke"
+              : `revoked:\n${createdObjectsTable(done.taken_back)}`,
             ...(done.left.length === 0
               ? []
-              : [`still there, for you to judge:\n${createdObjectsTable(done.left)}`, advice(done.left)]),
+              : [
+                  `not revoked; review these manually:\n${createdObjectsTable(done.left)}`,
+                  advice(done.left),
+                ]),
             ...(found.role === null
               ? []
-              : [`${escapeControls(done.user)} has another password${generatedPasswordNote(generated)}`]),
+              : [`${escapeControls(done.user)} has a new password${generatedPasswordNote(generated)}`]),
           ].join("\n\n"),
         );
       },
@@ -73,19 +72,19 @@ export function revokeCommand(users: Command): void {
 function previewText({ user, made }: Deeds): string {
   const list =
     made.length === 0
-      ? `nothing was made with the login of ${escapeControls(user)} since then`
+      ? `nothing was created with the credentials of ${escapeControls(user)} in that period`
       : createdObjectsTable(made);
-  return `${list}\n\nNothing has changed. With --yes it is taken back (hosts stay), and all logins of ${escapeControls(user)} end.`;
+  return `${list}\n\nNothing has changed. Use --yes to revoke any listed items (except hosts) and end all sessions of ${escapeControls(user)}.`;
 }
 
 function createdObjectsTable(all: readonly UserArtifact[]): string {
   return table(
-    ["WHEN", "WHAT", "NAME", "BY"],
+    ["TIME", "TYPE", "NAME", "BY"],
     all.map(({ kind, id, name, by, at_ms }) => [
       formatTime(at_ms),
       KINDS[kind],
       name === "" ? id : name,
-      by ?? "nobody knows",
+      by ?? "unknown",
     ]),
   );
 }
@@ -97,7 +96,7 @@ function advice(left: readonly UserArtifact[]): string {
   const users = left
     .filter(({ kind }) => kind === "user")
     .map(({ name }) => `muster users delete ${shellQuote(name)}`);
-  return ["If they are the thief's:", ...hosts, ...users].join("\n  ");
+  return ["If the attacker added them, run:", ...hosts, ...users].join("\n  ");
 }
 
 /** Quotes a name for the shell. Names are untrusted, because a joining host chooses its own. */
@@ -111,5 +110,7 @@ export function parsePastTime(text: string): number {
   const at =
     ago === null ? Date.parse(/^\d{4}-\d\d-\d\d$/.test(text) ? `${text}T00:00` : text) : Date.now() - ago;
   if (Number.isFinite(at) && at >= 0 && at <= Date.now()) return at;
-  throw new InvalidArgumentError("a day or time that has been, such as 2026-12-20, 2026-12-20T14:00 or 36h.");
+  throw new InvalidArgumentError(
+    "Expected a past date, a past time or a duration, such as 2026-12-20, 2026-12-20T14:00 or 36h.",
+  );
 }

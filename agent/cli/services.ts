@@ -23,30 +23,30 @@ interface ClusterSelector extends ConnectionOptions {
 export function serviceCommands(program: Command): void {
   const services = program
     .command("services")
-    .description("list the services of all hosts, or take some out of use");
+    .description("list services, and enable or disable service groups");
 
   defaultCommand(services, "list", "list the services").action(fetchAndPrint(listServices, servicesTable));
 
-  clientCommand(services, "clusters", "list the clusters of services").action(
+  clientCommand(services, "groups", "list the service groups").action(
     fetchAndPrint(listClusters, clustersTable),
   );
 
-  addClusterCommand(services, "disable", "place nothing new on the services of a cluster")
-    .option("--reason <text>", "why, for others to read")
+  addClusterCommand(services, "disable", "disable a service group, so that no new work is placed on it")
+    .option("--reason <text>", "reason for disabling the group, shown in the group list")
     .action(async (name: string, options: ClusterSelector & { readonly reason?: string }) => {
       const { reason = null } = options;
       await changeCluster(name, options, { disabled: true, disabled_reason: reason });
     });
 
-  addClusterCommand(services, "enable", "take a cluster of services into use again").action(
+  addClusterCommand(services, "enable", "enable a disabled service group").action(
     async (name: string, options: ClusterSelector) => changeCluster(name, options, { disabled: false }),
   );
 }
 
 function addClusterCommand(services: Command, name: string, about: string): Command {
   return clientCommand(services, name, about)
-    .argument("<cluster>")
-    .option("--binary <binary>", "which one, where several clusters have that name");
+    .argument("<group>")
+    .option("--binary <binary>", "binary of the service group, if several groups have the same name");
 }
 
 async function changeCluster(name: string, options: ClusterSelector, body: object): Promise<void> {
@@ -65,12 +65,14 @@ async function findCluster(target: Target, name: string, binary?: string): Promi
   const sameName = (await listClusters(target)).filter((cluster) => cluster.name === name);
   const [found, ...others] = sameName.filter((cluster) => binary === undefined || cluster.binary === binary);
   if (found === undefined) {
-    const of = binary === undefined ? "" : ` of ${binary}`;
-    throw new CliError(`there is no cluster ${name}${of}; muster services clusters lists those there are`);
+    const of = binary === undefined ? "" : ` with binary ${binary}`;
+    throw new CliError(
+      `service group ${name}${of} does not exist; run \`muster services groups\` to list groups`,
+    );
   }
   if (others.length === 0) return found;
   const binaries = sameName.map((cluster) => cluster.binary).join(", ");
-  throw new CliError(`several clusters are called ${name}; say which one with --binary: ${binaries}`);
+  throw new CliError(`several service groups are named ${name}; select one with --binary: ${binaries}`);
 }
 
 async function listServices(target: Target): Promise<readonly Service[]> {
@@ -82,9 +84,9 @@ async function listClusters(target: Target): Promise<readonly ServiceCluster[]> 
 }
 
 function servicesTable(services: readonly Service[]): string {
-  if (services.length === 0) return "no host tells of any service yet";
+  if (services.length === 0) return "no host has reported a service yet";
   return table(
-    ["HOST", "SERVICE", "CLUSTER", "STATE", "SINCE", "OUTPUT"],
+    ["HOST", "SERVICE", "GROUP", "STATE", "SINCE", "OUTPUT"],
     services.map((service) => [
       service.host,
       service.name,
@@ -102,9 +104,9 @@ function stateOf({ state, up }: Service): string {
 }
 
 function clustersTable(clusters: readonly ServiceCluster[]): string {
-  if (clusters.length === 0) return "there is no cluster of services yet";
+  if (clusters.length === 0) return "no service groups";
   return table(
-    ["CLUSTER", "BINARY", "STATE", "HOSTS", "DOWN", "HEARTBEAT", "STATUS", "REASON"],
+    ["GROUP", "BINARY", "STATE", "HOSTS", "DOWN", "HEARTBEAT", "STATUS", "REASON"],
     clusters.map((cluster) => [
       cluster.name,
       cluster.binary,

@@ -26,16 +26,16 @@ interface ShowOptions {
 export function shardingCommands(program: Command): void {
   const sharding = program
     .command("sharding")
-    .description("show or set how data is spread over the replica sets");
+    .description("show or set how data is sharded across replica sets");
 
-  defaultCommand(sharding, "show", "show over what data is spread, or the configuration that vshard takes")
+  defaultCommand(sharding, "show", "show the shards, or print the vshard configuration")
     .addOption(
-      new Option("--role <role>", "print the configuration for this role, with logins").choices([
-        "storage",
-        "router",
-      ]),
+      new Option(
+        "--role <role>",
+        "print the vshard configuration for this role, including credentials",
+      ).choices(["storage", "router"]),
     )
-    .option("--node <node>", "the router that it is for, by name, HOSTNAME:NAME or uuid")
+    .option("--node <node>", "router to print the configuration for, by name, HOSTNAME:NAME or UUID")
     .action(async (options: ConnectionOptions & ShowOptions) => {
       const target = await targetOf(options);
       const path = `sharding/cfg${await queryOf(target, options)}`;
@@ -46,9 +46,16 @@ export function shardingCommands(program: Command): void {
       print(form, config, () => shardingTable(config, zones));
     });
 
-  clientCommand(sharding, "set", "spread data over all replica sets")
-    .option("--buckets <n>", "in how many buckets; 3000 when never said", wholeNumber(1, BUCKETS_MAX))
-    .option("--force", "another number than that of the data, which is deleted on all storages")
+  clientCommand(sharding, "set", "shard data across all replica sets")
+    .option(
+      "--buckets <n>",
+      "number of buckets (default: the current number, initially 3000)",
+      wholeNumber(1, BUCKETS_MAX),
+    )
+    .option(
+      "--force",
+      "change the bucket count anyway; use only after deleting the sharded data on all storage nodes",
+    )
     .action(async (options: ConnectionOptions & { buckets?: number; force?: true }) => {
       const target = await targetOf(options);
       const { buckets: bucket_count, force } = options;
@@ -59,17 +66,17 @@ export function shardingCommands(program: Command): void {
         "sharding/cfg",
         parserOf(ShardingConfig),
       );
-      print(options, { bucket_count: staged }, () => `data is spread over ${staged} buckets; ${APPLY_HINT}`);
+      print(options, { bucket_count: staged }, () => `staged sharding with ${staged} buckets; ${APPLY_HINT}`);
     });
 }
 
 async function queryOf(target: Target, { role, node }: ShowOptions): Promise<string> {
   if (role !== "router") {
     if (node === undefined) return role === undefined ? "" : `?role=${role}`;
-    throw new CliError("--node goes with --role router");
+    throw new CliError("--node requires --role router");
   }
   if (node === undefined)
-    throw new CliError("--role router needs --node: the zone of a router is part of it");
+    throw new CliError("--role router requires --node, because the configuration includes the router's zone");
   const { uuid } = findRegistered(await listNodes(target), node);
   return `?role=router&uuid=${encodeURIComponent(uuid)}`;
 }
@@ -78,7 +85,7 @@ function shardingTable(
   { bucket_count: buckets, sharding = {} }: ShardingConfig,
   zones: readonly Zone[],
 ): string {
-  if (buckets === undefined) return "data is not spread over replica sets; muster sharding set does that";
+  if (buckets === undefined) return "sharding is not configured; enable it with `muster sharding set`";
   const sets = Object.entries(sharding);
   const head = `${buckets} buckets in ${sets.length} replica set${sets.length === 1 ? "" : "s"}`;
   if (sets.length === 0) return head;
@@ -87,7 +94,7 @@ function shardingTable(
     Object.values(replicas).map(({ name, master = false, zone = "" }) => [
       uuid,
       name,
-      master ? "master" : "replica",
+      master ? "primary" : "replica",
       names.get(zone) ?? zone,
     ]),
   );

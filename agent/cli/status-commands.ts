@@ -20,9 +20,9 @@ const WATCH_INTERVAL_MS = 2000;
 const CLEAR = "\u001b[H\u001b[2J";
 
 export function statusCommands(program: Command): void {
-  clientCommand(program, "status", "tell whether the cluster is well, and if not, what to do")
-    .option("--all", "every host and every issue, however many there are")
-    .option("--check", `exit code ${EXIT.unhealthy} when anything is wrong`)
+  clientCommand(program, "status", "show cluster health, and how to fix any issues")
+    .option("--all", "show all hosts and issues instead of a shortened list")
+    .option("--check", `exit with code ${EXIT.unhealthy} if there are any issues`)
     .action(async (options: ConnectionOptions & { readonly all?: true; readonly check?: true }) => {
       const target = await targetOf(options);
       const overview = await readOverview(target);
@@ -61,7 +61,9 @@ export async function requireOverview(target: Target): Promise<Overview> {
 }
 
 function tooOld({ url }: Target): CliError {
-  return new CliError(`the agent at ${url} is too old for that; upgrade it, or name another one with --url`);
+  return new CliError(
+    `the agent at ${url} is too old for this command; upgrade it, or specify another agent with --url`,
+  );
 }
 
 /** Formats the status with issues last, so that they stay visible when the terminal scrolls. */

@@ -19,14 +19,12 @@ const FLAGS = Object.keys(COLLECTION_BY_FLAG) as (keyof typeof COLLECTION_BY_FLA
 type Options = ConnectionOptions & Readonly<Partial<Record<keyof typeof COLLECTION_BY_FLAG, string>>>;
 
 export function tagCommands(program: Command): void {
-  const tags = program
-    .command("tags")
-    .description("list and change the tags of the cluster, or of something in it");
+  const tags = program.command("tags").description("manage tags on the cluster and its resources");
 
   withResourceFlags(tags.command("list", { isDefault: true }).description("list tags")).action(
     async (options: Options) => {
       const found = await callGaneti(await targetOf(options), "GET", pathOf(options), parserOf(Tags));
-      print(options, found, () => found.map(escapeControls).join("\n") || "there is no tag");
+      print(options, found, () => found.map(escapeControls).join("\n") || "no tags");
     },
   );
 
@@ -46,7 +44,9 @@ export function tagCommands(program: Command): void {
 function withResourceFlags(command: Command): Command {
   for (const flag of FLAGS)
     command.addOption(
-      new Option(`--${flag} <name>`, `of this ${flag}`).conflicts(FLAGS.filter((other) => other !== flag)),
+      new Option(`--${flag} <name>`, `use the tags of this ${flag} instead of the cluster's`).conflicts(
+        FLAGS.filter((other) => other !== flag),
+      ),
     );
   return withConnection(command);
 }

@@ -26,17 +26,20 @@ const asUser = parserOf(User);
 const ROLES = ["admin", "operator", "viewer"] as const;
 
 export function userCommands(program: Command): void {
-  const users = program.command("users").description("list and change who may log in");
+  const users = program.command("users").description("manage users, their roles and login tokens");
 
   defaultCommand(users, "list", "list the users").action(async (options: ConnectionOptions) => {
     const found = await callAndParse(await targetOf(options), "GET", PATH, parserOf(UserList));
     print(options, found, () => usersTable(found));
   });
 
-  withNewPasswordOption(clientCommand(users, "create", "let somebody log in"))
-    .argument("<name>", "what they log in with, such as ann@example.com")
+  withNewPasswordOption(clientCommand(users, "create", "create a user"))
+    .argument("<name>", "user name, such as ann@example.com")
     .addOption(
-      new Option("--role <role>", "admin may do everything, operator run and repair what exists, viewer look")
+      new Option(
+        "--role <role>",
+        "admin: full access; operator: operate and repair existing resources; viewer: read-only",
+      )
         .choices(ROLES)
         .default("viewer"),
     )
@@ -47,11 +50,12 @@ export function userCommands(program: Command): void {
       print(
         options,
         { ...created, ...shown },
-        () => `${escapeControls(created.email)} may log in${generatedPasswordNote(shown)}`,
+        () =>
+          `created user ${escapeControls(created.email)}${shown.password === undefined ? "" : " with password"}${generatedPasswordNote(shown)}`,
       );
     });
 
-  withNewPasswordOption(clientCommand(users, "password", "give a user another password"))
+  withNewPasswordOption(clientCommand(users, "password", "change a user's password"))
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions & NewPassword) => {
       const { password, shown } = await readOrGeneratePassword(options);
@@ -59,23 +63,23 @@ export function userCommands(program: Command): void {
       print(
         options,
         { ...changed, ...shown },
-        () => `${escapeControls(changed.email)} has another password${generatedPasswordNote(shown)}`,
+        () => `${escapeControls(changed.email)} has a new password${generatedPasswordNote(shown)}`,
       );
     });
 
-  clientCommand(users, "role", "give a user another role")
+  clientCommand(users, "role", "change a user's role")
     .argument("<name>")
     .argument("<role>", ROLES.join(", "))
     .action(async (name: string, role: string, options: ConnectionOptions) => {
       const changed = await callAndParse(await targetOf(options), "PUT", pathOf(name), asUser, { role });
-      print(options, changed, () => `${escapeControls(changed.email)} is ${changed.role}`);
+      print(options, changed, () => `${escapeControls(changed.email)} now has the role ${changed.role}`);
     });
 
-  clientCommand(users, "delete", "let a user log in no more")
+  clientCommand(users, "delete", "delete a user")
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions) => {
       await callOrThrow(await targetOf(options), "DELETE", pathOf(name));
-      print(options, { deleted: name }, () => `${escapeControls(name)} may log in no more`);
+      print(options, { deleted: name }, () => `deleted user ${escapeControls(name)}`);
     });
 
   revokeCommand(users);
@@ -84,7 +88,7 @@ export function userCommands(program: Command): void {
 
 function usersTable(users: readonly User[]): string {
   return table(
-    ["USER", "ROLE", "PASSWORD SINCE"],
+    ["USER", "ROLE", "PASSWORD CHANGED"],
     users.map(({ email, role, password_issue_date }) => [email, role, password_issue_date]),
   );
 }

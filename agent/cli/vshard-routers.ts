@@ -19,22 +19,22 @@ import { table } from "./format-table.ts";
 type Router = Node & { readonly status: string | null; readonly total_rps: number | null };
 
 export function routerCommands(program: Command): void {
-  const routers = program.command("routers").description("list, add or remove the nodes that route");
+  const routers = program.command("routers").description("list, add or remove vshard routers");
 
   defaultCommand(routers, "list", "list the routers").action(fetchAndPrint(listRouters, routersTable));
 
-  clientCommand(routers, "add", "make registered nodes routers")
-    .argument("<nodes...>", "by name, HOSTNAME:NAME or uuid")
+  clientCommand(routers, "add", "add the router role to registered database nodes")
+    .argument("<nodes...>", "database nodes, by name, HOSTNAME:NAME or UUID")
     .action((texts: readonly string[], options: ConnectionOptions) =>
       change(options, texts, "is a router", (target, uuid) =>
         writeOrchestrator(target, "POST", "routers", { uuid }),
       ),
     );
 
-  clientCommand(routers, "remove", "let nodes route no more; they stay registered")
-    .argument("<nodes...>", "by name, HOSTNAME:NAME or uuid")
+  clientCommand(routers, "remove", "remove the router role from database nodes; they stay registered")
+    .argument("<nodes...>", "database nodes, by name, HOSTNAME:NAME or UUID")
     .action((texts: readonly string[], options: ConnectionOptions) =>
-      change(options, texts, "is no router", (target, uuid) =>
+      change(options, texts, "is no longer a router", (target, uuid) =>
         writeOrchestrator(target, "DELETE", `routers/${encodeURIComponent(uuid)}`),
       ),
     );
@@ -65,7 +65,7 @@ async function listRouters(target: Target): Promise<readonly Router[]> {
 }
 
 function routersTable(routers: readonly Router[]): string {
-  if (routers.length === 0) return "there is no router yet; muster routers add NODE makes one";
+  if (routers.length === 0) return "no routers; add one with `muster routers add NODE`";
   return table(
     ["NODE", "HOST", "ZONE", "STATUS", "REQUESTS/S", "URI"],
     routers.map(({ name, hostname, zone, status, total_rps, uri }) => [

@@ -21,7 +21,7 @@ const PATH = "zones/weights";
 const FILE_BYTES_MAX = 1024 * 1024;
 
 export function weightCommands(zones: Command): void {
-  const weights = zones.command("weights").description("show or set how far zones are from each other");
+  const weights = zones.command("weights").description("show or set the weights (distances) between zones");
 
   defaultCommand(weights, "show", "show the weights").action(async (options: ConnectionOptions) => {
     const target = await targetOf(options);
@@ -30,11 +30,11 @@ export function weightCommands(zones: Command): void {
     print(options, found, () => weightsTable(found, known));
   });
 
-  clientCommand(weights, "set", "set how far two zones are from each other")
-    .argument("<zone>", "by id or name")
-    .argument("<other>", "by id or name")
-    .argument("<weight>", "0 or more; the smaller, the rather a router reads there", parseWeight)
-    .option("--one-way", "only for routers in the first one that read in the other")
+  clientCommand(weights, "set", "set the weight (distance) between two zones")
+    .argument("<zone>", "zone ID or name")
+    .argument("<other>", "zone ID or name")
+    .argument("<weight>", "0 or more; routers prefer to read from zones with a lower weight", parseWeight)
+    .option("--one-way", "set the weight only from the first zone to the second")
     .action(
       async (one: string, other: string, value: number, options: ConnectionOptions & { oneWay?: true }) => {
         const target = await targetOf(options);
@@ -55,15 +55,15 @@ export function weightCommands(zones: Command): void {
           options,
           { from: from.id, to: to.id, weight: value },
           () =>
-            `${escapeControls(from.name)} and ${escapeControls(to.name)} are ${value} apart; ${APPLY_HINT}`,
+            `changed the weight between ${escapeControls(from.name)} and ${escapeControls(to.name)} to ${value}; ${APPLY_HINT}`,
         );
       },
     );
 
-  clientCommand(weights, "load", "replace all weights by those in a file")
+  clientCommand(weights, "load", "replace all weights with those in a file")
     .argument(
       "<file>",
-      "JSON as the API has it, or a table as muster zones weights shows it or a spreadsheet saves it; - reads the input",
+      "file with JSON in the API's format, CSV, or the table that `muster zones weights` prints; - reads from stdin",
     )
     .action(async (file: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
@@ -76,7 +76,7 @@ export function weightCommands(zones: Command): void {
         [
           ...warnings.map((text) => `warning: ${escapeControls(text)}`),
           weightsTable(read, known),
-          "muster version apply applies them",
+          APPLY_HINT,
         ].join("\n"),
       );
     });
@@ -85,12 +85,12 @@ export function weightCommands(zones: Command): void {
 function parseWeight(text: string): number {
   const value = Number(text);
   if (text.trim() !== "" && Number.isFinite(value) && value >= 0) return value;
-  throw new InvalidArgumentError("a number of 0 or more.");
+  throw new InvalidArgumentError("Expected a number of 0 or more.");
 }
 
 function weightsTable(weights: ZoneWeights, zones: readonly Zone[]): string {
   if (Object.keys(weights).length === 0)
-    return "there are no weights; muster zones weights set ZONE OTHER WEIGHT sets one";
+    return "no zone weights; set one with `muster zones weights set ZONE OTHER WEIGHT`";
   return table(
     ["FROM \\ TO", ...zones.map(({ name }) => escapeControls(name))],
     zones.map((from) => [

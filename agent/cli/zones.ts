@@ -25,26 +25,26 @@ export function zoneCommands(program: Command): Command {
     .action(async (name: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
       const created = await callOrchestrator(target, "POST", "zone", parserOf(NewZone), { name });
-      print(options, created, () => `${escapeControls(created.name)} is zone ${created.id}`);
+      print(options, created, () => `created zone ${escapeControls(created.name)} with ID ${created.id}`);
     });
 
-  clientCommand(zones, "rename", "give a zone another name")
-    .argument("<zone>", "by id or name")
+  clientCommand(zones, "rename", "rename a zone")
+    .argument("<zone>", "zone ID or name")
     .argument("<name>")
     .action(async (text: string, name: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
       const { id } = await findZone(target, text);
       await writeOrchestrator(target, "PUT", `zone/${id}`, { name });
-      print(options, { id, name }, () => `zone ${id} is called ${escapeControls(name)}`);
+      print(options, { id, name }, () => `renamed zone ${id} to ${escapeControls(name)}`);
     });
 
-  clientCommand(zones, "delete", "delete a zone that no node is in")
-    .argument("<zone>", "by id or name")
+  clientCommand(zones, "delete", "delete a zone that has no database nodes")
+    .argument("<zone>", "zone ID or name")
     .action(async (text: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
       const { id, name } = await findZone(target, text);
       await writeOrchestrator(target, "DELETE", `zone/${id}`);
-      print(options, { deleted: id }, () => `the zone ${escapeControls(name)} is deleted`);
+      print(options, { deleted: id }, () => `deleted zone ${escapeControls(name)}`);
     });
   return zones;
 }
@@ -65,11 +65,13 @@ export function matchZone(zones: readonly Zone[], text: string): Zone | undefine
 export async function findZone(target: Target, text: string): Promise<Zone> {
   const found = matchZone(await listZones(target), text);
   if (found !== undefined) return found;
-  throw new CliError(`there is no zone ${text}; muster zones lists them, muster zones create makes one`);
+  throw new CliError(
+    `zone ${text} does not exist; list zones with \`muster zones\`, or create it with \`muster zones create\``,
+  );
 }
 
 function zonesTable(zones: readonly Zone[]): string {
-  if (zones.length === 0) return "there is no zone yet; muster zones create NAME makes one";
+  if (zones.length === 0) return "no zones; create one with `muster zones create NAME`";
   return table(
     ["ID", "NAME"],
     zones.map(({ id, name }) => [String(id), name]),

@@ -85,7 +85,7 @@ export class DevPidFile {
     if (former === null) return;
     if (former.parent !== process.pid && (await commandOf(former.parent)).includes("muster.js")) {
       throw new DevClusterError(
-        `process ${former.parent} already runs a cluster in ${this.#dir}; end it first`,
+        `process ${former.parent} already runs a cluster in ${this.#dir}; stop it first`,
       );
     }
     for (const pid of former.agents) {

@@ -69,10 +69,10 @@ export async function requireFreePorts(agents: readonly DevAgent[]): Promise<voi
       const code = await tryListen(address, port);
       if (code === "EADDRINUSE") {
         throw new DevClusterError(
-          `${address}:${port} is in use by another process; end it, or choose other ports with --base-port`,
+          `${address}:${port} is in use by another process; stop it, or choose other ports with --base-port`,
         );
       }
-      if (code !== null) throw new DevClusterError(`${address}:${port} cannot be listened on (${code})`);
+      if (code !== null) throw new DevClusterError(`cannot listen on ${address}:${port} (${code})`);
     }
   }
 }
@@ -100,5 +100,5 @@ export async function loadCredentials(dir: string): Promise<Credentials> {
   if (isRecord(read) && typeof read["username"] === "string" && typeof read["password"] === "string") {
     return { username: read["username"], password: read["password"] };
   }
-  throw new DevClusterError(`${file} is damaged; remove ${resolve(dir)} to start anew`);
+  throw new DevClusterError(`${file} is damaged; remove ${resolve(dir)} to start over`);
 }

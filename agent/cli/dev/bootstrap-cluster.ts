@@ -50,14 +50,14 @@ async function waitForState(
   signal: AbortSignal,
   isExpected: (status: BootstrapStatus) => boolean,
 ): Promise<BootstrapStatus> {
-  let last = "it gives no answer";
+  let last = "the agent is not responding";
   while (!signal.aborted) {
     const status = await bootstrapStatus(agent, credentials);
     if (status !== null) {
       if (isExpected(status)) return status;
       if (status.state === "error")
         throw new DevClusterError(`${agent.name} could not join: ${status.reason}`);
-      last = `its bootstrap is still ${status.state}`;
+      last = `the bootstrap state is still ${status.state}`;
     }
     await new Promise((go) => setTimeout(go, POLL_MS));
   }
@@ -77,7 +77,7 @@ async function bootstrapStatus(agent: DevAgent, credentials: Credentials): Promi
   }
   if (response.status === 401) {
     throw new DevClusterError(
-      `${agent.name} belongs to a cluster with other credentials; remove its folder ${agent.dir} to start anew`,
+      `${agent.name} belongs to a cluster with other credentials; remove its directory ${agent.dir} to start over`,
     );
   }
   const body = response.json as {

@@ -62,8 +62,8 @@ export async function runDev(options: DevOptions): Promise<number> {
   const onEnd = (agent: DevAgent, ending: ExitDescription): void => {
     if (phase === "stopping") return;
     if (phase === "forming")
-      forming.abort(new DevClusterError(`${agent.name} ended: ${ending}; see ${agent.logFile}`));
-    else printLine(`\n${agent.name} has ended (${ending}). To start it again:\n  ${restartCommand(agent)}`);
+      forming.abort(new DevClusterError(`${agent.name} exited: ${ending}; see ${agent.logFile}`));
+    else printLine(`\n${agent.name} has exited (${ending}). To start it again:\n  ${restartCommand(agent)}`);
     if (children.count === 0) ended.resolve("all ended");
   };
 
@@ -81,7 +81,7 @@ export async function runDev(options: DevOptions): Promise<number> {
     printLine(`${isNew ? "A new cluster" : "The same cluster as before"}:\n\n${membersTable(members)}\n`);
     printLine(instructions(agents, credentials, children, dir));
     if ((await ended.promise) === "stopped") return 0;
-    printLine("All agents have ended.");
+    printLine("All agents have exited.");
     return 1;
   } catch (error) {
     if (forming.signal.aborted && forming.signal.reason !== error) throw forming.signal.reason;
@@ -159,8 +159,8 @@ function instructions(
     `  curl -s ${login} ${url(1)}/api/v1/zone`,
     `  curl -s ${login} ${url(2)}/muster/v1/members`,
     "",
-    `Kill one and go on writing: kill -9 ${String(children.pid(killed.name))} ends ${killed.name}.`,
-    "Ctrl-C stops all agents; the next start on the same folder brings the same cluster back.",
+    `To test a host failure, kill ${killed.name} with \`kill -9 ${String(children.pid(killed.name))}\` and keep writing.`,
+    "Ctrl-C stops all agents. Start again with the same directory to resume this cluster.",
   ].join("\n");
 }
 
