@@ -323,11 +323,11 @@ export function elasticSteps(
     const node = registry.elasticNodes.get("node" in order ? order.node : "");
     if (node !== undefined) return planForNode(context, node, order);
     // Deleting a node that is already gone succeeds.
-    return order.what === "delete_node" ? [] : failureSteps("The node could not be found.");
+    return order.what === "delete_node" ? [] : failureSteps("The instance could not be found.");
   }
   const cluster = registry.elasticClusters.get(id ?? "");
   return cluster === undefined || planForCluster === undefined
-    ? failureSteps("The cluster could not be found.")
+    ? failureSteps("The scaling group could not be found.")
     : planForCluster(context, cluster, order, at);
 }
 

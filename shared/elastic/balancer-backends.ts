@@ -66,7 +66,7 @@ export function resolveVipAddress(
   for (const other of registry.elasticClusters.values()) {
     if (other.id === cluster.id || other.policies.length === 0) continue;
     if (effectivePolicies(registry, other).balancing?.port === balancing.port)
-      return `The port ${balancing.port} is that of the cluster ${other.name} already; choose another 'protocol_port' for 'vip'.`;
+      return `Port ${balancing.port} is already used by scaling group ${other.name}; choose another 'protocol_port' for 'vip'.`;
   }
   const addresses = [...registry.members.values()].flatMap(({ peer, addr }) => {
     const listenAddress = liveReportOf(view, peer)?.instances?.balancer;
@@ -75,6 +75,6 @@ export function resolveVipAddress(
   });
   const [address] = addresses;
   if (address === undefined)
-    return `No host ${balancing.zone === null ? "" : `of ${balancing.zone} `}has a load balancer: install haproxy and set balancer_listen.`;
+    return `No host ${balancing.zone === null ? "" : `in host group ${balancing.zone} `}has a load balancer; install haproxy and set balancer_listen.`;
   return { address: balancing.address ?? address };
 }

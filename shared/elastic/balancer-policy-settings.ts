@@ -81,9 +81,12 @@ function textOrNull(value: unknown): string | null {
 
 /** Patterns for strings written to HAProxy's configuration. They exclude characters that would end a token. */
 const STRING_RULES = {
-  cookie_name: [/^[\w.-]{1,64}$/, "may have letters, digits and _ . - only"],
-  url_path: [/^\/[!-&(-~]{0,1023}$/, "must begin with / and have no spaces and quotes"],
-  expected_codes: [/^\d{3}(-\d{3})?(,\d{3}(-\d{3})?){0,31}$/, "must be like 200, 200-204 or 200,202"],
+  cookie_name: [/^[\w.-]{1,64}$/, "must be 1 to 64 characters and contain only letters, digits and _ . -"],
+  url_path: [/^\/[!-&(-~]{0,1023}$/, "must begin with / and contain no spaces or quotes"],
+  expected_codes: [
+    /^\d{3}(-\d{3})?(,\d{3}(-\d{3})?){0,31}$/,
+    "must be HTTP status codes such as 200, 200-204 or 200,202",
+  ],
 } as const;
 
 const NUMBER_RANGES = [
@@ -109,7 +112,7 @@ export function validateBalancerSettings(properties: Values): string | null {
     return "the 'address' for 'vip' must be an IP address";
   const isHttp = pool["protocol"] === "HTTP";
   if (isHttp !== (vip["protocol"] === "HTTP"))
-    return "the 'protocol' of 'pool' and 'vip' must be HTTP for both or for none";
+    return "the 'protocol' must be HTTP for both 'pool' and 'vip', or for neither";
   const { type, cookie_name } = pool["session_persistence"] as Values;
   if (!isHttp && (type === "HTTP_COOKIE" || type === "APP_COOKIE"))
     return `the 'session_persistence' ${type} needs the 'protocol' HTTP`;

@@ -82,12 +82,13 @@ function failureOf(
   { observed, forMs, why, isLive }: Observation & { readonly why: string; readonly isLive: boolean },
 ): string | null | undefined {
   if (work === "delete") return observed === "gone" ? null : undefined;
-  if (observed === "gone") return "Its instance was deleted.";
+  if (observed === "gone") return "The instance was deleted.";
   if (operation === "stop") return observed === "runs" || observed === "unheard" ? undefined : null;
   const keepsInstance = operation !== null && operation !== "recreate";
   if (observed === "runs" && (!keepsInstance || forMs >= STEADY_MS)) return null;
-  if (observed === "broken" && forMs >= FAILED_MS) return why === "" ? "It ended by itself." : why;
-  if (observed !== "runs" && !isLive && forMs >= ABANDONED_MS) return "It does not run.";
+  if (observed === "broken" && forMs >= FAILED_MS)
+    return why === "" ? "The instance exited unexpectedly." : why;
+  if (observed !== "runs" && !isLive && forMs >= ABANDONED_MS) return "The instance is not running.";
   return undefined;
 }
 

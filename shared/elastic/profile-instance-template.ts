@@ -48,10 +48,10 @@ export function templateOf(
   if (typeof settings === "string") return settings;
   const [long] = Object.keys(longParamsOf(settings.params));
   if (long !== undefined && view.registry.level < LONG_PARAMS_SINCE)
-    return `The '${long}' may have ${INSTANCE_PARAM_CHARS_MAX} characters until all hosts have been upgraded.`;
+    return `Parameter '${long}' is limited to ${INSTANCE_PARAM_CHARS_MAX} characters until all hosts have been upgraded.`;
   const kind = kindOf(view, settings.system);
   return kind === null
-    ? `No host offers the system '${settings.system}'.`
+    ? `No host offers the image '${settings.system}'.`
     : buildTemplate({ kind, ...settings });
 }
 
@@ -95,19 +95,21 @@ export function validateProfile({ name }: Pick<ProfileType, "name">, properties:
 function validateParams(params: Readonly<Record<string, string>>): string | null {
   const names = Object.keys(params);
   if (names.length > INSTANCE_PARAMS_MAX)
-    return `An instance can be told ${INSTANCE_PARAMS_MAX} texts at most, and these are ${names.length}`;
+    return `An instance can have at most ${INSTANCE_PARAMS_MAX} parameters; ${names.length} were specified`;
   const long = names.find((one) => one === "" || one.length > INSTANCE_TEXT_CHARS_MAX);
   if (long !== undefined)
-    return `The name '${long.slice(0, INSTANCE_TEXT_CHARS_MAX)}' must have 1 to ${INSTANCE_TEXT_CHARS_MAX} characters`;
+    return `Parameter name '${long.slice(0, INSTANCE_TEXT_CHARS_MAX)}' must have 1 to ${INSTANCE_TEXT_CHARS_MAX} characters`;
   const large = names.find((one) => (params[one] ?? "").length > PROFILE_TEXT_CHARS_MAX);
-  return large === undefined ? null : `The '${large}' may have ${PROFILE_TEXT_CHARS_MAX} characters at most`;
+  return large === undefined
+    ? null
+    : `Parameter '${large}' must be at most ${PROFILE_TEXT_CHARS_MAX} characters`;
 }
 
 /** Returns an error message if the flavor is unknown. Such a profile can be stored but creates no instances. */
 export function validateFlavor({ name }: Pick<ProfileType, "name">, properties: Values): string | null {
   const flavor = textOf(properties["flavor"]);
   if (name !== "os.nova.server" || flavorOf(flavor) !== null) return null;
-  return `The flavor '${flavor}' is not known; VCPUSxMIB, such as 1x512, is any size.`;
+  return `The flavor '${flavor}' is not known; specify a custom size as VCPUSxMIB, such as 1x512.`;
 }
 
 interface ProfileSettings extends Pick<NodeTemplate, "system" | "vcpus" | "params"> {
@@ -152,7 +154,7 @@ const PROFILE_PARSERS = new Map<string, (properties: Values) => ProfileSettings 
       params: stringifyValues(pickIfSet(properties, "command")),
     }),
   ],
-  ["os.heat.stack", () => "There is no Heat here that could make a stack."],
+  ["os.heat.stack", () => "Creating Heat stacks is not supported; use another profile type."],
 ]);
 
 function pickIfSet(properties: Values, name: string): Values {

@@ -51,7 +51,7 @@ function validateDeletionPolicy({ grace_period, hooks }: Spec): string | null {
   const url = textOf((params as Spec)["url"]);
   const { protocol = "", username, password } = URL.canParse(url) ? new URL(url) : {};
   const isPlain = /^https?:$/.test(protocol) && username === "" && password === "";
-  return isPlain ? null : "the 'url' of a webhook must be http://… or https://…, without a name and password";
+  return isPlain ? null : "the 'url' of a webhook must be http://… or https://…, without credentials";
 }
 
 /** Checks the policy constraints that field schemas cannot express. Returns an error message or null. */

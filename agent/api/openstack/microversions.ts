@@ -35,7 +35,7 @@ export class MicroversionError extends AppError<"bad_request"> {
   readonly requested: string;
 
   constructor(reason: Reason, requested: string) {
-    super("bad_request", { field: HEADER, rule: "must name a version that is served" });
+    super("bad_request", { field: HEADER, rule: "must specify a supported API version" });
     this.reason = reason;
     this.requested = requested;
   }

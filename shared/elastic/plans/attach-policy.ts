@@ -21,7 +21,7 @@ export function attachPlan(
   });
   if (duplicate !== undefined)
     return failureSteps(
-      `Only one policy of the type (${policy.type}) can be attached to a cluster, and ${duplicate.policy} is.`,
+      `Only one policy of type ${policy.type} can be attached to a scaling group; detach policy ${duplicate.policy} first.`,
     );
   const vip = resolveVipAddress(clusterView, { id }, policy);
   if (typeof vip === "string") return failureSteps(vip);

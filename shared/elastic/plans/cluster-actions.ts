@@ -135,7 +135,7 @@ export function addNodesPlan(
   const name = "CLUSTER_ADD_NODES";
   const { id } = cluster;
   const desired = nodesOfCluster(context.clusterView.registry, id).length + nodes.length;
-  const begin: ActionStart = { name, status: "resizing", reason: "Adding nodes" };
+  const begin: ActionStart = { name, status: "resizing", reason: "Adding instances" };
   const join: Command = { type: "elasticcluster.join", id, nodes: [...nodes] };
   const set: Command = { type: "elasticcluster.set", id, desired_capacity: desired };
   return clusterSteps(context, cluster, begin, [[set, join]]);
@@ -160,7 +160,7 @@ export function replaceNodesPlan(
 ): readonly StepSpec[] {
   const name = "CLUSTER_REPLACE_NODES";
   const { id } = cluster;
-  const begin: ActionStart = { name, status: "resizing", reason: "Replacing nodes" };
+  const begin: ActionStart = { name, status: "resizing", reason: "Replacing instances" };
   const join: Command = { type: "elasticcluster.join", id, nodes: [...pairs.values()] };
   const leave: Command = { type: "elasticcluster.leave", id, nodes: [...pairs.keys()] };
   return clusterSteps(context, cluster, begin, [[join, leave]]);

@@ -97,7 +97,7 @@ export function createMemberPlan(
     { type: "elasticnode.set", id, role, metadata },
   ];
   if (isConcurrent) return nodeSteps(id, NODE_TIMEOUT_S, ...batch);
-  const begin = { name, status: "resizing", reason: "Adding nodes" } as const;
+  const begin = { name, status: "resizing", reason: "Adding instances" } as const;
   return clusterSteps(context, cluster, begin, [batch]);
 }
 

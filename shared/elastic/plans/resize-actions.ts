@@ -156,7 +156,7 @@ export function namedRemovalSteps(
   const { deletion } = effectivePolicies(registry, cluster);
   const desired = Math.max(0, nodesOfCluster(registry, cluster.id).length - removal.victims.length);
   const set: Command = { type: "elasticcluster.set", id: cluster.id, desired_capacity: desired };
-  const begin: ActionStart = { name, status: "resizing", reason: "Removing nodes" };
+  const begin: ActionStart = { name, status: "resizing", reason: "Removing instances" };
   return removalSteps(context, cluster, begin, removal, deletion?.reducesDesired === false ? [] : [set]);
 }
 

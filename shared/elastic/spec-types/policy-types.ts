@@ -30,24 +30,32 @@ const SCALING: Fields = {
   },
   adjustment: {
     type: "Map",
-    description: "How far the cluster grows or shrinks where the request does not say.",
+    description: "How much the cluster grows or shrinks if the request specifies no count.",
     schema: {
       type: {
         type: "String",
-        description: "What the number means.",
+        description: "How 'number' is interpreted.",
         default: "CHANGE_IN_CAPACITY",
         allowed: ADJUSTMENTS,
       },
-      number: { type: "Integer", description: "Nodes, or percent of the nodes there are.", default: 1 },
-      min_step: { type: "Integer", description: "Least change of a percentage. Nodes.", default: 1 },
+      number: {
+        type: "Integer",
+        description: "Number of nodes, or percentage of the current size.",
+        default: 1,
+      },
+      min_step: {
+        type: "Integer",
+        description: "Minimum number of nodes that a percentage adjustment adds or removes.",
+        default: 1,
+      },
       best_effort: {
         type: "Boolean",
-        description: "Whether to go as far as the limits of the cluster let, instead of failing.",
+        description: "Whether to scale as far as the cluster's size limits allow, instead of failing.",
         default: false,
       },
       cooldown: {
         type: "Integer",
-        description: "How long the cluster is left alone after a change of its size. Seconds.",
+        description: "Seconds after a size change during which the cluster is not scaled again.",
         default: 0,
       },
     },
@@ -57,23 +65,23 @@ const SCALING: Fields = {
 const DELETION: Fields = {
   criteria: {
     type: "String",
-    description: "Which nodes go first. Those in error always do.",
+    description: "Which nodes are removed first. Nodes in error are always removed before others.",
     default: "RANDOM",
     allowed: DELETION_CRITERIA,
   },
   destroy_after_deletion: {
     type: "Boolean",
-    description: "Whether nodes are deleted, instead of going on outside the cluster.",
+    description: "Whether removed nodes are deleted, instead of running on outside the cluster.",
     default: true,
   },
   grace_period: {
     type: "Integer",
-    description: "How long to wait before anything is deleted. Seconds.",
+    description: "Seconds to wait before deleting nodes.",
     default: 0,
   },
   reduce_desired_capacity: {
     type: "Boolean",
-    description: "Whether fewer nodes are wanted after some were taken out by name.",
+    description: "Whether removing nodes by name reduces the desired capacity.",
     default: true,
   },
 };
@@ -84,30 +92,34 @@ const DELETION_1_1: Fields = {
   ...DELETION,
   hooks: {
     type: "Map",
-    description: "Nodes that are to go wait until somebody lets them.",
+    description: "Lifecycle hook that delays a node's deletion until it is confirmed.",
     default: {},
     schema: {
       type: {
         type: "String",
         description:
-          "How that somebody is told. There are no queues here: who waits is in the list of actions.",
+          "Notification method. Message queues are not supported; pending deletions appear in the list of actions.",
         default: "zaqar",
         allowed: HOOKS,
       },
       params: {
         type: "Map",
-        description: "Where to.",
+        description: "Where notifications are sent.",
         default: {},
         schema: {
-          queue: { type: "String", description: "Only shown.", default: "" },
+          queue: { type: "String", description: "Stored but not used.", default: "" },
           url: {
             type: "String",
-            description: "Gets a POST for each node, with the type webhook.",
+            description: "URL that receives a POST for each node, if the type is webhook.",
             default: "",
           },
         },
       },
-      timeout: { type: "Integer", description: "How long nodes wait at most. Seconds.", default: 0 },
+      timeout: {
+        type: "Integer",
+        description: "Maximum time to wait for confirmation, in seconds.",
+        default: 0,
+      },
     },
   },
 };
@@ -122,8 +134,8 @@ const ZONES: Fields = {
         type: "Map",
         description: "One zone.",
         schema: {
-          name: { type: "String", description: "A node group of this cluster.", required: true },
-          weight: { type: "Integer", description: "Its share, beside those of the others.", default: 100 },
+          name: { type: "String", description: "Name of a host group.", required: true },
+          weight: { type: "Integer", description: "Relative share of the nodes.", default: 100 },
         },
       },
     },
@@ -142,11 +154,15 @@ const REGIONS: Fields = {
         schema: {
           name: {
             type: "String",
-            description: "RegionOne, or what node groups have as a tag: region:NAME.",
+            description: "RegionOne, or the NAME in a host group's region:NAME tag.",
             required: true,
           },
-          weight: { type: "Integer", description: "Its share, beside those of the others.", default: 100 },
-          cap: { type: "Integer", description: "Most nodes in it; -1: no limit.", default: -1 },
+          weight: { type: "Integer", description: "Relative share of the nodes.", default: 100 },
+          cap: {
+            type: "Integer",
+            description: "Maximum number of nodes in the region; -1 for no limit.",
+            default: -1,
+          },
         },
       },
     },
@@ -156,34 +172,39 @@ const REGIONS: Fields = {
 const AFFINITY: Fields = {
   servergroup: {
     type: "Map",
-    description: "How nodes are placed to each other.",
+    description: "How nodes are placed relative to each other.",
     schema: {
-      name: { type: "String", description: "Only shown." },
+      name: { type: "String", description: "Stored but not used." },
       policies: {
         type: "String",
-        description: "Each on a host of its own, or all on one; the soft ones where that can be done.",
+        description:
+          "Anti-affinity places each node on a separate host; affinity places all on one host. The soft variants are best effort.",
         default: "anti-affinity",
         allowed: GROUP_POLICIES,
       },
     },
   },
-  availability_zone: { type: "String", description: "A node group; all nodes are placed in it." },
+  availability_zone: { type: "String", description: "Host group in which all nodes are placed." },
 };
 
 const BATCH: Fields = {
-  min_in_service: { type: "Integer", description: "Nodes that go on while others are updated.", default: 1 },
+  min_in_service: {
+    type: "Integer",
+    description: "Minimum number of nodes kept in service during an update.",
+    default: 1,
+  },
   max_batch_size: {
     type: "Integer",
-    description: "Nodes that are updated at once; -1: as many as the other setting lets.",
+    description: "Maximum number of nodes updated concurrently; -1 for as many as min_in_service allows.",
     default: -1,
   },
-  pause_time: { type: "Integer", description: "How long to wait between batches. Seconds.", default: 60 },
+  pause_time: { type: "Integer", description: "Seconds to wait between batches.", default: 60 },
 };
 
 const RECOVERY: Fields = {
   actions: {
     type: "List",
-    description: "What is done to nodes that have failed; one.",
+    description: "Recovery action for failed nodes. Only one is supported.",
     schema: {
       "*": {
         type: "Map",
@@ -191,82 +212,87 @@ const RECOVERY: Fields = {
         schema: {
           name: {
             type: "String",
-            description: "Started again, made anew in its place, or replaced by another instance.",
+            description:
+              "REBOOT restarts the instance, REBUILD rebuilds it in place, and RECREATE replaces it.",
             required: true,
             allowed: RECOVERY_ACTIONS,
           },
-          params: { type: "Map", description: "Only shown." },
+          params: { type: "Map", description: "Stored but not used." },
         },
       },
     },
   },
-  node_delete_timeout: { type: "Integer", description: "Only shown. Seconds.", default: 20 },
-  node_force_recreate: { type: "Boolean", description: "Only shown.", default: false },
+  node_delete_timeout: {
+    type: "Integer",
+    description: "Timeout in seconds. Stored but not used.",
+    default: 20,
+  },
+  node_force_recreate: { type: "Boolean", description: "Stored but not used.", default: false },
 };
 
 const DETECTIONS = ["NODE_STATUS_POLLING", "LIFECYCLE_EVENTS", "HYPERVISOR_STATUS_POLLING"] as const;
 const MODE = {
   type: "String",
-  description: "Hosts tell at once how their instances are, whichever of these is asked for.",
+  description: "Detection method. Hosts report instance status immediately, regardless of this value.",
   required: true,
   allowed: DETECTIONS,
 } as const;
 const INTERVAL = {
   type: "Integer",
-  description: "Only shown: nothing is polled. Seconds.",
+  description: "Polling interval in seconds. Stored but not used.",
   default: 60,
 } as const;
 const UPDATE_TIMEOUT = {
   type: "Integer",
-  description: "How long a node is left alone after it was made or changed. Seconds.",
+  description: "Seconds after a node is created or changed during which it is not recovered.",
   default: 300,
 } as const;
 
 const HEALTH_1_0: Fields = {
   detection: {
     type: "Map",
-    description: "How failures are noticed.",
+    description: "How failures are detected.",
     required: true,
     schema: {
       type: MODE,
       options: {
         type: "Map",
-        description: "More of it.",
+        description: "Detection options.",
         schema: { interval: INTERVAL, node_update_timeout: UPDATE_TIMEOUT },
       },
     },
   },
-  recovery: { type: "Map", description: "What is done about them.", required: true, schema: RECOVERY },
+  recovery: { type: "Map", description: "How failed nodes are recovered.", required: true, schema: RECOVERY },
 };
 
 const HEALTH: Fields = {
   detection: {
     type: "Map",
-    description: "How failures are noticed.",
+    description: "How failures are detected.",
     required: true,
     schema: {
       interval: INTERVAL,
       node_update_timeout: UPDATE_TIMEOUT,
       recovery_conditional: {
         type: "String",
-        description: "Only shown: all ways of noticing agree.",
+        description: "Stored but not used: all detection modes have the same result.",
         default: "ANY_FAILED",
         allowed: ["ALL_FAILED", "ANY_FAILED"],
       },
       detection_modes: {
         type: "List",
-        description: "Ways of noticing.",
+        description: "Failure detection modes.",
         schema: {
           "*": {
             type: "Map",
-            description: "One way.",
-            schema: { type: MODE, options: { type: "Map", description: "Only shown." } },
+            description: "One detection mode.",
+            schema: { type: MODE, options: { type: "Map", description: "Stored but not used." } },
           },
         },
       },
     },
   },
-  recovery: { type: "Map", description: "What is done about them.", required: true, schema: RECOVERY },
+  recovery: { type: "Map", description: "How failed nodes are recovered.", required: true, schema: RECOVERY },
 };
 
 const supported = (since: string): SpecType["support"] => [{ since, status: "SUPPORTED" }];

@@ -15,45 +15,45 @@ export interface ProfileType extends SpecType {
 const REBOOT: Fields = {
   type: {
     type: "String",
-    description: "SOFT lets it end by itself, HARD does not.",
+    description: "SOFT shuts the instance down gracefully; HARD kills it.",
     default: "SOFT",
     allowed: ["SOFT", "HARD"],
   },
 };
 const OPERATIONS = {
-  reboot: { does: "reboot", description: "Ends what runs, and starts it again.", parameters: REBOOT },
-  rebuild: { does: "rebuild", description: "Makes its disks anew, and starts it.", parameters: {} },
-  start: { does: "start", description: "Starts it.", parameters: {} },
-  stop: { does: "stop", description: "Stops it.", parameters: {} },
+  reboot: { does: "reboot", description: "Restarts the instance.", parameters: REBOOT },
+  rebuild: { does: "rebuild", description: "Recreates the instance's disks and starts it.", parameters: {} },
+  start: { does: "start", description: "Starts the instance.", parameters: {} },
+  stop: { does: "stop", description: "Stops the instance.", parameters: {} },
 } as const;
 
 const TIMEOUT: Fields = {
-  timeout: { type: "Integer", description: "Only shown: it has 20 seconds to end by itself." },
+  timeout: { type: "Integer", description: "Ignored: the instance always has 20 seconds to shut down." },
 };
 const CONTAINER_OPERATIONS = {
-  restart: { does: "reboot", description: "Ends what runs, and starts it again.", parameters: TIMEOUT },
-  start: { does: "start", description: "Starts it.", parameters: {} },
-  stop: { does: "stop", description: "Stops it.", parameters: TIMEOUT },
+  restart: { does: "reboot", description: "Restarts the instance.", parameters: TIMEOUT },
+  start: { does: "start", description: "Starts the instance.", parameters: {} },
+  stop: { does: "stop", description: "Stops the instance.", parameters: TIMEOUT },
 } as const;
 
 const storedOnly = (type: "String" | "Boolean" | "Map" | "List") =>
-  ({ type, description: "Kept and shown." }) as const;
+  ({ type, description: "Stored but not used." }) as const;
 
 const SERVER: Fields = {
   flavor: {
     type: "String",
-    description: "Its size: one of Nova's own flavors by name or number, or VCPUSxMIB, such as 2x4096.",
+    description: "Instance size: a standard Nova flavor by name or number, or VCPUSxMIB, such as 2x4096.",
     required: true,
     updatable: true,
   },
-  image: { type: "String", description: "What runs: a system that hosts offer.", updatable: true },
-  metadata: { type: "Map", description: "Short texts that the instance is told.", updatable: true },
-  user_data: { type: "String", description: "A short text that the instance is told." },
+  image: { type: "String", description: "Image to run, from those that hosts offer.", updatable: true },
+  metadata: { type: "Map", description: "Short strings passed to the instance.", updatable: true },
+  user_data: { type: "String", description: "A short string passed to the instance." },
   name: { ...storedOnly("String"), updatable: true },
   networks: { ...storedOnly("List"), updatable: true },
-  admin_pass: { type: "String", description: "Not kept: instances have no password." },
+  admin_pass: { type: "String", description: "Not stored: instances have no password." },
   auto_disk_config: { ...storedOnly("Boolean"), default: true },
-  availability_zone: { type: "String", description: "A node group; its nodes are placed in it." },
+  availability_zone: { type: "String", description: "Host group in which the nodes are placed." },
   block_device_mapping_v2: storedOnly("List"),
   config_drive: storedOnly("Boolean"),
   context: storedOnly("Map"),
@@ -64,12 +64,19 @@ const SERVER: Fields = {
 };
 
 const CONTAINER: Fields = {
-  image: { type: "String", description: "What runs: a system that hosts offer.", required: true },
-  command: { type: "String", description: "A short text that the instance is told." },
+  image: { type: "String", description: "Image to run, from those that hosts offer.", required: true },
+  command: { type: "String", description: "A short string passed to the instance." },
   name: { ...storedOnly("String"), updatable: true },
-  host_node: { type: "String", description: "A node; it runs on the same host." },
-  host_cluster: { type: "String", description: "A cluster; it runs on one of the hosts of its nodes." },
-  port: { type: "Integer", description: "Kept and shown: there is no Docker to be reached.", default: 2375 },
+  host_node: { type: "String", description: "Run the container on the same host as this node." },
+  host_cluster: {
+    type: "String",
+    description: "Run the container on a host that has a node of this cluster.",
+  },
+  port: {
+    type: "Integer",
+    description: "Stored but not used: muster does not connect to Docker.",
+    default: 2375,
+  },
   context: storedOnly("Map"),
 };
 
@@ -79,7 +86,7 @@ const STACK: Fields = {
   parameters: { ...storedOnly("Map"), updatable: true },
   files: { ...storedOnly("Map"), updatable: true },
   environment: { ...storedOnly("Map"), updatable: true },
-  timeout: { type: "Integer", description: "Kept and shown. Minutes.", updatable: true },
+  timeout: { type: "Integer", description: "Timeout in minutes. Stored but not used.", updatable: true },
   disable_rollback: { ...storedOnly("Boolean"), default: true },
   context: storedOnly("Map"),
 };
@@ -87,19 +94,19 @@ const STACK: Fields = {
 const INSTANCE: Fields = {
   system: {
     type: "String",
-    description: "What runs: a system that hosts offer.",
+    description: "Image to run, from those that hosts offer.",
     required: true,
     updatable: true,
   },
-  memory: { type: "Integer", description: "What it may use. MiB.", default: 128, updatable: true },
-  vcpus: { type: "Integer", description: "Processors that it may use.", default: 1, updatable: true },
+  memory: { type: "Integer", description: "Memory limit, in MiB.", default: 128, updatable: true },
+  vcpus: { type: "Integer", description: "Number of vCPUs.", default: 1, updatable: true },
   disks: {
     type: "List",
-    description: "Sizes of its disks. MiB.",
+    description: "Disk sizes, in MiB.",
     schema: { "*": { type: "Integer", description: "One disk." } },
     updatable: true,
   },
-  params: { type: "Map", description: "Short texts that the instance is told.", updatable: true },
+  params: { type: "Map", description: "Short strings passed to the instance.", updatable: true },
 };
 
 /** All profile types, in the order in which the API lists them. */

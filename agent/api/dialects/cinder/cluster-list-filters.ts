@@ -47,7 +47,7 @@ export function filterClusters(
   const unknown = Object.keys(query).filter((key) => !known.has(key));
   if (unknown.length > 0) {
     const message = `Invalid input received: Invalid filter keys: ${unknown.join(", ")}`;
-    throw badFilter(unknown[0] ?? "", "is no filter", message);
+    throw badFilter(unknown[0] ?? "", "is not a valid filter", message);
   }
   const tests = Object.entries(query).flatMap(([key, value]) => {
     const text = [value].flat().at(-1) ?? "";

@@ -9,7 +9,7 @@ import { REPLICATION_SINCE } from "./microversions.ts";
 
 export const State = Type.Enum(["up", "down"]);
 export const Status = Type.Enum(["enabled", "disabled"]);
-const Time = described(Text, "UTC without a zone; empty for never.");
+const Time = described(Text, "UTC time without a zone suffix; empty if never set.");
 const SUMMARY = { ...each("name binary", Text), state: State, status: Status };
 const REPLICATION = { replication_status: described(orNull(Text), "Since 3.26.") };
 export const BACKEND = { ...REPLICATION, frozen: Flag, active_backend_id: orNull(Text) };

@@ -46,7 +46,7 @@ export const clusterRoutes = defineRoutes("Clusters", (route, { commands, querie
     });
 
   route("GET /clusters/detail", READ_CLUSTERS)
-    .describe("listClusterDetails", "List clusters in full")
+    .describe("listClusterDetails", "List clusters with details")
     .with(returns(object({ clusters: Type.Array(ClusterDetail) }), FILTER_QUERY))
     .handle(async (request) => {
       const version = versionOf(request);
@@ -55,7 +55,7 @@ export const clusterRoutes = defineRoutes("Clusters", (route, { commands, querie
     });
 
   route("GET /clusters/:name", READ_CLUSTERS, { params: ClusterPath, querystring: BinaryQuery })
-    .describe("getCluster", "One cluster", returns(object({ cluster: ClusterDetail })))
+    .describe("getCluster", "Get a cluster", returns(object({ cluster: ClusterDetail })))
     .handle(async (request) => {
       const { params, query } = request;
       const cluster = findCluster(all(), params.name, query.binary || null);
@@ -63,7 +63,7 @@ export const clusterRoutes = defineRoutes("Clusters", (route, { commands, querie
     });
 
   route("PUT /clusters/disable", OPERATE, { body: DisableBody })
-    .describe("disableCluster", "Take a cluster out of use", CHANGED)
+    .describe("disableCluster", "Disable a cluster", CHANGED)
     .handle(async (request) => {
       const { name, binary, disabled_reason } = request.body;
       const reason = parseDisabledReason(disabled_reason);
@@ -77,7 +77,7 @@ export const clusterRoutes = defineRoutes("Clusters", (route, { commands, querie
     });
 
   route("PUT /clusters/enable", OPERATE, { body: EnableBody })
-    .describe("enableCluster", "Put it back into use", CHANGED)
+    .describe("enableCluster", "Enable a cluster", CHANGED)
     .handle(async (request) => {
       const { name, binary } = request.body;
       const cluster = findCluster(all(), name, binary || null);

@@ -10,7 +10,7 @@ export function parseDisabledReason(given: string | null | undefined): string | 
   if (given === null || given === undefined || given === "") return given ?? null;
   const reason = given.trim();
   if (REASON.test(reason)) return reason;
-  const rule = "must be 1 to 255 characters that are not all space";
+  const rule = "must be 1 to 255 characters and not only whitespace";
   const sentence = invalidFieldMessage("disabled_reason", given, "is not a 'disabled_reason'");
   throw new AppError("bad_request", { field: "disabled_reason", rule }, sentence);
 }

@@ -31,7 +31,7 @@ export function toCinderError(error: AppError): WireError {
 function messageOf(error: AppError): string {
   if (error instanceof MicroversionError) return versionMessage(error);
   if (isKind(error, "unauthenticated")) {
-    return "The name and password of a user of this cluster are required, by HTTP Basic (--os-auth-type http_basic), or a token that this cluster has given.";
+    return "Authentication is required: send a muster user name and password with HTTP Basic (--os-auth-type http_basic), or a login token issued by this cluster.";
   }
   if (isKind(error, "bad_request") && error.facts.field === "body") return "Malformed request body";
   return error.message;

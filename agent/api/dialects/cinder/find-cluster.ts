@@ -27,8 +27,8 @@ export function findCluster(
   const names = [found, ...others].map((one) => `${one.name} (${one.binary})`).join(", ");
   throw new AppError(
     "bad_request",
-    { field: "name", rule: "must mean one cluster" },
-    `Several clusters are called ${repr(name)}: ${names}. Give the whole name, and the binary.`,
+    { field: "name", rule: "must match exactly one cluster" },
+    `Several clusters match ${repr(name)}: ${names}. Specify the full name and the binary.`,
   );
 }
 
@@ -38,6 +38,6 @@ function clusterNotFound(name: string, binary: string, named: readonly ServiceCl
   return new AppError(
     "not_found",
     { what: name },
-    binaries === "" ? sentence : `${sentence} There is one of the binary ${binaries}.`,
+    binaries === "" ? sentence : `${sentence} A cluster with that name exists for binary ${binaries}.`,
   );
 }

@@ -54,8 +54,9 @@ export const serviceRoutes = defineRoutes("Clusters", (route, { queries, clock }
     });
 
   app.put<{ Params: { readonly action: string } }>("/os-services/:action", { config: WRITE }, async () => {
-    const why = "A service is taken out of use with its cluster, or by itself in the settings of its host.";
-    throw new AppError("bad_request", { field: "host", rule: "cannot be changed here" }, why);
+    const why =
+      "This API cannot change a single service. Disable its cluster, or disable the service in its host's settings.";
+    throw new AppError("bad_request", { field: "host", rule: "cannot be changed through this API" }, why);
   });
 });
 

@@ -26,7 +26,7 @@ export const versionRoutes = defineRoutes("Versions", (route, { queries, identit
     return { versions: [volumeVersionDocument(`${baseUrl(request, queries.agent)}${path}`)] };
   };
   route("GET /volume", DISCOVERY)
-    .describe("listVersions", "The versions of this API", { responses: { 300: { body: Versions } } })
+    .describe("listVersions", "List API versions", { responses: { 300: { body: Versions } } })
     .handle(async (request, reply) => {
       // A client that requested `/` gets links without the `/volume` prefix.
       const path = request.originalUrl.startsWith("/volume") ? "/volume/v3/" : "/v3/";
@@ -35,7 +35,7 @@ export const versionRoutes = defineRoutes("Versions", (route, { queries, identit
   app.get("/volume/v3", { config: DISCOVERY }, async (request) => documentAt(request, "/volume/v3/"));
   // Both volume and Identity clients request `/v3`; each reads its own key of the response.
   route("GET /v3", DISCOVERY)
-    .describe("getVersion", "The range of microversions", returns(Versions))
+    .describe("getVersion", "Get the supported microversion range", returns(Versions))
     .handle(async (request) => {
       const own = documentAt(request, "/v3/");
       return identity

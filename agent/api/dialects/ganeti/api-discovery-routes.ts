@@ -26,15 +26,15 @@ export const rootRoutes = defineRoutes("Cluster", (route) => {
   const links = (base: string, names: readonly string[]) =>
     names.map((name) => ({ name, uri: `${base}/${name}` }));
   route("GET /", READ_ALWAYS)
-    .describe("listRoot", "What is below the root", returns(Type.Array(Reference)))
+    .describe("listRoot", "List the root resources", returns(Type.Array(Reference)))
     .handle(() => links("", RESOURCES["/"]));
   route("GET /2", READ_ALWAYS)
-    .describe("listResources", "What is below `/2`", returns(Type.Array(Reference)))
+    .describe("listResources", "List the resources under `/2`", returns(Type.Array(Reference)))
     .handle(() => links("/2", RESOURCES["/2"]));
   route("GET /version", READ_ALWAYS)
-    .describe("getVersion", "The version of this API: 2", returns(Integer))
+    .describe("getVersion", "Get the API version (2)", returns(Integer))
     .handle(() => VERSION);
   route("GET /2/features", READ_ALWAYS)
-    .describe("listFeatures", "What clients may rely on", returns(Texts))
+    .describe("listFeatures", "List supported features", returns(Texts))
     .handle(() => FEATURES);
 });

@@ -30,7 +30,7 @@ export const clusterRoutes = defineRoutes("Cluster", (route, { queries, jobs }) 
     });
 
   route("PUT /2/modify", WRITE)
-    .describe("changeCluster", "Change its settings", opcodeJob("OP_CLUSTER_SET_PARAMS"))
+    .describe("changeCluster", "Change cluster settings", opcodeJob("OP_CLUSTER_SET_PARAMS"))
     .handle((request) => {
       const name = "OP_CLUSTER_SET_PARAMS";
       if (Object.hasOwn(request.body ?? {}, "compression_tools")) {
@@ -45,7 +45,7 @@ export const clusterRoutes = defineRoutes("Cluster", (route, { queries, jobs }) 
       if (unsupported !== undefined)
         throw badRequest(
           unsupported,
-          `'${unsupported}' means nothing here; candidate_pool_size, ipolicy and ndparams can be set`,
+          `'${unsupported}' is not supported; only candidate_pool_size, ipolicy and ndparams can be set`,
         );
       const { cluster } = queries.registry;
       const policy = mergeIpolicy(params, cluster?.instancePolicy);

@@ -78,7 +78,7 @@ const UNSUPPORTED_FIELDS = {
 export const InfoView = object(
   {
     ...RECORD_FIELDS,
-    master: described(Text, "The node that leads; empty while none does."),
+    master: described(Text, "The leader node; empty while there is no leader."),
     ...each("software_version vcs_version file_storage_dir", Text),
     ...each("enabled_hypervisors enabled_disk_templates architecture", Texts),
     ...each("hvparams beparams nicparams ndparams", AnyObject),
@@ -90,7 +90,7 @@ export const InfoView = object(
 
 export const infoRoutes = defineRoutes("Cluster", (route, { queries }) => {
   route("GET /2/info", READ_INFO)
-    .describe("getInfo", "The cluster", returns(InfoView))
+    .describe("getInfo", "Get cluster information", returns(InfoView))
     .handle(() => toInfo(queries));
 });
 

@@ -91,5 +91,9 @@ function disksOf(
   const fits =
     given.length >= disks.length && disks.every((size, i) => parseDiskSize(given[i] ?? {}) >= size);
   if (fits) return { disks: given };
-  return { fails: wrongInput(`The export has disks of ${disks.join(", ")} MiB, which need as much room`) };
+  return {
+    fails: wrongInput(
+      `The export has disks of ${disks.join(", ")} MiB; specify disks at least that large, or omit 'disks'`,
+    ),
+  };
 }

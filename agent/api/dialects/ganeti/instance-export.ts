@@ -27,24 +27,24 @@ export const instanceExportRoutes = defineRoutes("Instances", (route, { queries,
     const mode = queryValue(request, "mode");
     return mode === undefined ? {} : { mode };
   })
-    .describe("prepareExport", "Prepare a move to another cluster")
+    .describe("prepareExport", "Prepare to move an instance to another cluster")
     .with({ omit: ["mode"], query: OPCODES.OP_BACKUP_PREPARE.takes, needs: ["mode"] })
     .handle((instance, { mode }) =>
       mode === "remote" ? { ...prepareInstance(queries, instance), result: undefined } : { result: null },
     );
 
   instanceRoute("PUT /2/instances/:instance/export", WRITE, "OP_BACKUP_EXPORT")
-    .describe("exportInstance", "Copy it to a node, or to another cluster")
+    .describe("exportInstance", "Export an instance to a node or another cluster")
     .handle((instance, params) => exportOrder(queries, instance, params));
 
   instanceRoute("POST /2/instances/:instance/recreate-disks", OPERATE, "OP_INSTANCE_RECREATE_DISKS")
-    .describe("recreateDisks", "Make lost disks anew, empty")
+    .describe("recreateDisks", "Recreate an instance's lost disks as empty disks")
     .handle((instance, params) => {
       const places = parseDiskIndexes(instance, params["disks"]);
       if ("fails" in places) return { steps: [places.fails] };
       const nodes = params["nodes"] as readonly string[] | undefined;
       if (nodes !== undefined && nodes.length !== 1)
-        return { steps: [wrongInput("Exactly one node is needed: no other has a copy of the disks")] };
+        return { steps: [wrongInput(`'nodes' must name exactly one node; ${nodes.length} were specified`)] };
       const place = parsePlacement(queries, nodes === undefined ? {} : { target_node: nodes[0] });
       if ("fails" in place) return { steps: [place.fails] };
       const where = params["iallocator"] === undefined ? place : { ...place, elsewhere: true };
@@ -58,7 +58,8 @@ function exportOrder(queries: Queries, instance: Instance, params: OpcodeParams)
   if (shutdown === false && instance.wanted === "up") return { steps: [wrongAdminState(instance, "export")] };
   const result = [true, instance.disks.map(() => true)];
   if (mode === "remote") return { ...remoteOrder(queries, instance, params), result };
-  if (typeof target !== "string") return { steps: [wrongInput("A copy within the cluster needs one node")] };
+  if (typeof target !== "string")
+    return { steps: [wrongInput("A local export requires a single node name as its destination")] };
   const node = findNode(queries, target);
   if (node === undefined) return { steps: [unknownNode(target)] };
   const plan = exportInstance(queries, instance, node);

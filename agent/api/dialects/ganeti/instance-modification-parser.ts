@@ -140,7 +140,7 @@ function insertionIndex(devices: readonly Device[], at: string | number): number
 function invalidInsertion(kind: "Disk" | "NIC", at: string | number, { length }: readonly Device[]) {
   const places = length === 0 ? "0" : `0 to ${length}`;
   return {
-    fails: wrongInput(`${kind} cannot be added at '${at}': it can be at ${places}, or -1 for the end`),
+    fails: wrongInput(`${kind} cannot be added at index '${at}'; use ${places}, or -1 to append`),
   };
 }
 
@@ -162,7 +162,8 @@ function nicsOf(queries: Queries, { nics: before }: Instance, given: readonly Ch
       touched.push({ uuid: "", action, index });
       continue;
     }
-    if (!isNew && action !== "modify") throw badRequest("nics", `Network cards cannot be ${action}ed`);
+    if (!isNew && action !== "modify")
+      throw badRequest("nics", `NICs cannot be ${action}ed; use add, modify or remove`);
     const others = nics.filter((one) => one !== known);
     const nic = parseNic(queries, how, others, known);
     if ("fails" in nic) return nic;

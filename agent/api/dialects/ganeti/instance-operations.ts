@@ -45,7 +45,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
   const instanceRoute = instanceOpcodeRoutes(route, queries, jobs);
 
   instanceRoute("DELETE /2/instances/:instance", WRITE, "OP_INSTANCE_REMOVE")
-    .describe("deleteInstance", "Delete it with its disks")
+    .describe("deleteInstance", "Delete an instance and its disks")
     .handle((instance, params) => {
       const graceS = params["shutdown_timeout"] as number | undefined;
       const force = params["ignore_failures"] === true;
@@ -56,13 +56,13 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
     force: queryFlag(request, "force"),
     no_remember: queryFlag(request, "no_remember"),
   }))
-    .describe("startInstance", "Start it", { omit: ["force"] })
+    .describe("startInstance", "Start an instance", { omit: ["force"] })
     .handle((instance) => startInstance(queries, instance));
 
   instanceRoute("PUT /2/instances/:instance/shutdown", OPERATE, "OP_INSTANCE_SHUTDOWN", (request) => ({
     no_remember: queryFlag(request, "no_remember"),
   }))
-    .describe("stopInstance", "Stop it")
+    .describe("stopInstance", "Stop an instance")
     .handle((instance, { timeout }) => {
       if (instance.wanted === "offline") return { steps: [wrongAdminState(instance, "shutdown")] };
       return stopInstance(queries, instance, timeout === undefined ? {} : { graceS: Number(timeout) });
@@ -76,7 +76,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
       ...optionalFlag(request, "ignore_secondaries"),
     };
   })
-    .describe("rebootInstance", "Stop and start it")
+    .describe("rebootInstance", "Reboot an instance")
     .handle((instance, { shutdown_timeout: graceS }) =>
       instance.wanted === "up"
         ? restartInstance(queries, instance, graceS as number | undefined)
@@ -84,14 +84,14 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
     );
 
   instanceRoute("PUT /2/instances/:instance/rename", WRITE, "OP_INSTANCE_RENAME")
-    .describe("renameInstance", "Rename it")
+    .describe("renameInstance", "Rename an instance")
     .handle((instance, params) => {
       const name = requireName("instance", params["new_name"]);
       return { ...renameInstance(queries, instance, name), result: name };
     });
 
   instanceRoute("PUT /2/instances/:instance/modify", WRITE, "OP_INSTANCE_SET_PARAMS")
-    .describe("changeInstance", "Change its memory, processors, disks, cards or parameters")
+    .describe("changeInstance", "Change an instance's memory, vCPUs, disks, NICs or parameters")
     .with({ omit: ["instance_name", "instance_uuid"] })
     .about('Each item of `disks` and `nics` is a change, such as `["add", -1, {"size": "1G"}]`.')
     .handle((instance, params) => {
@@ -111,10 +111,14 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
   instanceRoute("POST /2/instances/:instance/disk/:disk/grow", WRITE, "OP_INSTANCE_GROW_DISK", (request) => ({
     disk: parseDiskIndex(request),
   }))
-    .describe("growDisk", "Grow a disk by `amount`, or with `absolute` to it")
+    .describe("growDisk", "Grow a disk by `amount`, or to `amount` if `absolute` is set")
     .handle((instance, { amount, absolute, disk }) => {
       const more = parseSizeMib(amount);
-      if (more === null) throw badRequest("amount", `'${String(amount)}' is no size`);
+      if (more === null)
+        throw badRequest(
+          "amount",
+          `'${String(amount)}' is not a valid size; use a number of MiB or a string such as '10G'`,
+        );
       const index = Number(disk);
       const known = instance.disks[index];
       if (known === undefined) {
@@ -128,7 +132,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
   instanceRoute("PUT /2/instances/:instance/activate-disks", WRITE, "OP_INSTANCE_ACTIVATE_DISKS", (request) =>
     optionalFlag(request, "ignore_size"),
   )
-    .describe("activateDisks", "List its disks, which are always active")
+    .describe("activateDisks", "List an instance's disks, which are always active")
     .handle((instance) => {
       const node = nameOf(queries.registry, assignedHostOf(instance) ?? "");
       return { result: instance.disks.map((_disk, index) => [node, `disk/${index}`, null]) };
@@ -139,7 +143,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
     "OP_INSTANCE_DEACTIVATE_DISKS",
     (request) => optionalFlag(request, "force"),
   )
-    .describe("deactivateDisks", "Changes nothing")
+    .describe("deactivateDisks", "Deactivate an instance's disks (has no effect)")
     .handle((instance, { force }) =>
       instance.wanted === "up" && force !== true
         ? { steps: [wrongAdminState(instance, "shutdown disks")] }
@@ -151,9 +155,9 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
     "OP_INSTANCE_REPLACE_DISKS",
     parseReplaceDisksQuery,
   )
-    .describe("replaceDisks", "Copy its disks to its replica anew, or to another node", {
+    .describe("replaceDisks", "Resync an instance's disk replica, or move the replica to another node", {
       body: orNull({ ...parametersOf("OP_INSTANCE_REPLACE_DISKS"), required: [] }),
-      query: { mode: described(Text, "Required, here or in the body.") },
+      query: { mode: described(Text, "Required in either the query or the body.") },
     })
     .handle((instance, params) => {
       const message = "The instance has a strange layout, expected one secondary but found 0";
@@ -186,10 +190,10 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
     });
   };
   instanceRoute("PUT /2/instances/:instance/failover", OPERATE, "OP_INSTANCE_FAILOVER")
-    .describe("failOverInstance", "Stop it and start it on another node")
+    .describe("failOverInstance", "Stop an instance and start it on another node")
     .handle((instance, params) => move(instance, params));
   instanceRoute("PUT /2/instances/:instance/migrate", OPERATE, "OP_INSTANCE_MIGRATE")
-    .describe("migrateInstance", "Move it to another node; a virtual machine keeps running")
+    .describe("migrateInstance", "Migrate an instance to another node; a VM keeps running")
     .handle((instance, params) => {
       if (canMigrate(queries, instance)) return move(instance, params, parseMigrationMode(params));
       // A VM migration is expected to preserve memory, so a restart instead needs `allow_failover`.
@@ -201,13 +205,13 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
       const plan = move(instance, params);
       return {
         ...plan,
-        log: [" - INFO: it ends on its node and begins anew on the other", ...(plan.log ?? [])],
+        log: [" - INFO: the instance will be stopped and restarted on the target node", ...(plan.log ?? [])],
       };
     });
 
   // A reinstall is one job: shutdown, reinstall and optionally startup.
   route("POST /2/instances/:instance/reinstall", WRITE)
-    .describe("reinstallInstance", "Install its system anew")
+    .describe("reinstallInstance", "Reinstall an instance from an image")
     .with(returnsJob({ body: orNull(partial({ os: Text, start: Flag, osparams: AnyObject })) }))
     .handle((request) => {
       const instanceName = instanceNameIn(request);
@@ -248,7 +252,7 @@ function combinePlans(plans: readonly InstancePlan[]): Pick<InstancePlan, "steps
 
 function parseDiskIndex({ params }: FastifyRequest): number {
   const { disk } = params as { readonly disk: string };
-  if (!/^\d{1,2}$/.test(disk)) throw badRequest("disk", `'${disk}' is no place of a disk`);
+  if (!/^\d{1,2}$/.test(disk)) throw badRequest("disk", `'${disk}' is not a valid disk index`);
   return Number(disk);
 }
 

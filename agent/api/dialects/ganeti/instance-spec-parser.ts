@@ -42,10 +42,10 @@ export function parseInstanceSpec(
   const template = templateIn(params) ?? (disks.length > 0 ? "file" : "diskless");
   const { isMirrored } = DISK_TEMPLATES[template];
   if (isMirrored && !INSTANCE_KINDS[kind].isVm)
-    return { fails: wrongInput(`Disk template '${template}' is for virtual machines (kvm)`) };
+    return { fails: wrongInput(`Disk template '${template}' is supported only for virtual machines (kvm)`) };
   const format = params["file_driver"] === DiskFormat.const && { diskFormat: DiskFormat.const };
   const diskError = validateDiskOptions({ kind, diskTemplate: template, ...format });
-  if (diskError !== null) return { fails: wrongInput(`Such disks cannot be made: ${diskError}`) };
+  if (diskError !== null) return { fails: wrongInput(`Cannot create the disks: ${diskError}`) };
   if (isMirrored && params["snode"] !== undefined && params["snode"] === params["pnode"])
     return { fails: wrongInput("The secondary node cannot be the primary node") };
   const where = parsePlacement(queries, isMirrored ? params : { ...params, snode: undefined });
@@ -79,9 +79,10 @@ export function parseInstanceSpec(
 
 function checkSupported(params: OpcodeParams): StepSpec | null {
   const { mode, forthcoming, commit } = params;
-  if (mode !== "create") return wrongInput("Several at once are made with the mode 'create' only");
+  if (mode !== "create")
+    return wrongInput("Creating several instances in one request requires mode 'create'");
   if (forthcoming === true || commit === true)
-    return wrongInput("An instance is either made or not: there are no forthcoming ones here");
+    return wrongInput("Forthcoming instances are not supported; omit 'forthcoming' and 'commit'");
   return null;
 }
 
@@ -93,7 +94,7 @@ function checkAvailable(queries: ClusterQueries, params: OpcodeParams): StepSpec
   const known = availableHypervisors(queries);
   if (hypervisor !== undefined && !known.includes(hypervisor))
     return wrongState(
-      `make ${String(name)}`,
+      `create ${String(name)}`,
       `Selected hypervisor (${hypervisor}) not enabled in the cluster (${known.join(", ")})`,
     );
   const templates = policyOf(queries.registry)["disk-templates"];
@@ -152,7 +153,8 @@ export function parseDisks(given: readonly OpcodeParams[]): Instance["disks"] {
 
 export function parseDiskSize(disk: OpcodeParams): number {
   const size = parseSizeMib(disk["size"]);
-  if (size === null) throw badRequest("disks", "A disk needs a size: MiB, or a text such as '10G'");
+  if (size === null)
+    throw badRequest("disks", "Each disk requires a size: a number of MiB or a string such as '10G'");
   return size;
 }
 
@@ -186,7 +188,7 @@ export function parseNic(
   const mac = text("mac", before.mac);
   const requestedIp = text("ip", before.ip);
   if (requestedIp === POOL && network === undefined)
-    return { fails: wrongInput("An address out of a pool needs a network") };
+    return { fails: wrongInput("A NIC with ip 'pool' requires a network") };
   const candidate = { ...before, network: network?.uuid ?? null, ip: requestedIp };
   const free = withAddresses(registry, [candidate], others);
   if (typeof free === "string") return { fails: wrongState("find an address", free) };
@@ -258,7 +260,7 @@ function invalidBeparam(key: string, value: unknown): Error {
   const known = Object.keys(DEFAULTS).join(", ");
   const message = Object.hasOwn(DEFAULTS, key)
     ? `'${key}' (value ${String(value)}) is not valid`
-    : `Unknown parameter '${key}'; known are ${known}`;
+    : `Unknown parameter '${key}'; valid parameters: ${known}`;
   return badRequest("beparams", message);
 }
 
@@ -266,7 +268,7 @@ export function parseStringMap(what: string, given: unknown): Record<string, str
   return Object.fromEntries(
     Object.entries(withoutNulls(given)).map(([key, value]) => {
       const isPlain = ["string", "number", "boolean"].includes(typeof value);
-      if (!isPlain) throw badRequest(what, `'${key}' in ${what} must be a text`);
+      if (!isPlain) throw badRequest(what, `'${key}' in ${what} must be a string`);
       return [key, String(value)];
     }),
   );
@@ -275,6 +277,6 @@ export function parseStringMap(what: string, given: unknown): Record<string, str
 function optionalString(given: OpcodeParams, key: string): string | null {
   const value = given[key];
   if (value === undefined || value === null) return null;
-  if (typeof value !== "string") throw badRequest(key, `'${key}' must be a text`);
+  if (typeof value !== "string") throw badRequest(key, `'${key}' must be a string`);
   return value === "" || value.toLowerCase() === "none" ? null : value;
 }

@@ -37,10 +37,13 @@ export const InstanceResponse = object(
     ...RECORD_FIELDS,
     status: described(
       Text,
-      "`running`; `ADMIN_down`, `ADMIN_offline` or `USER_down`; or a fault that begins with `ERROR_`.",
+      "`running`, `ADMIN_down`, `ADMIN_offline`, `USER_down`, or an error status that begins with `ERROR_`.",
     ),
     admin_state: Type.Enum(["up", "down", "offline"]),
-    oper_state: described(orNull(Flag), "Whether it runs; null while its node does not answer."),
+    oper_state: described(
+      orNull(Flag),
+      "Whether the instance is running; null while its node is unreachable.",
+    ),
     ...each("oper_ram oper_vcpus network_port", orNull(Integer)),
     ...each("os disk_template", Text),
     pnode: orNull(Text),
@@ -58,11 +61,11 @@ export const InstanceResponse = object(
   {
     last_end: described(
       object({ reason: Text, exit_code: orNull(Integer), time: Type.Number(), output: Texts }),
-      "How its program last ended unasked. Not in lists, like those below.",
+      "The instance's last unexpected exit. Lists omit this field and the following ones.",
     ),
-    trouble: described(Text, "What is wrong with it now."),
-    replica: described(Text, "`up to date` or `behind`, where it has one."),
-    port: described(Integer, "Where it answers on its node."),
+    trouble: described(Text, "The instance's current problem."),
+    replica: described(Text, "State of the disk replica, if any: `up to date` or `behind`."),
+    port: described(Integer, "The port that the instance listens on at its node."),
   },
 );
 
@@ -71,7 +74,11 @@ export function toInstanceDetail(queries: ClusterQueries, instance: Instance, sh
   const view = instanceView(queries, instance);
   const isLost = view.status === "ERROR_nodedown" && instance.wanted === "up" && instance.host !== null;
   const waits = isLost ? whyNoFailover(queries.registry, instance) : null;
-  const { end, why = waits === null ? "" : `it waits for its host, as ${waits}`, port } = view.report ?? {};
+  const {
+    end,
+    why = waits === null ? "" : `the instance is waiting for its host to return because ${waits}`,
+    port,
+  } = view.report ?? {};
   const lastExit = end && {
     reason: end.why,
     exit_code: end.code ?? null,

@@ -29,7 +29,7 @@ import { registerTagRoutes } from "./tags.ts";
 import { bodyOf, flagParam, parametersOf, returnsJob, returnsListWithEtag } from "./operation-docs.ts";
 
 export const NewInstanceBody = parametersOf("OP_INSTANCE_CREATE", [], {
-  __version__: described(Type.Literal(1), "Required, but in a list of several."),
+  __version__: described(Type.Literal(1), "Required, except when creating several instances in one request."),
 });
 
 /** Routes that list and create instances. Other operations are in instance-operations.ts. */
@@ -55,10 +55,10 @@ export const instanceRoutes = defineRoutes("Instances", (route, { queries, jobs,
       return all.map(({ name }) => ({ id: name, name, uri: `/2/instances/${name}` }));
     });
   route("GET /2/instances/:instance", READ_INSTANCES)
-    .describe("getInstance", "One instance", returns(InstanceResponse))
+    .describe("getInstance", "Get an instance", returns(InstanceResponse))
     .handle((request) => toInstanceDetail(queries, existing(request), canSeeSecrets(request)));
   route("GET /2/os", READ)
-    .describe("listSystems", "What hosts let instances run", returns(Texts))
+    .describe("listSystems", "List the images that hosts offer", returns(Texts))
     .handle(() => [...availableSystems(queries).keys()].sort());
 
   registerTagRoutes(route, jobs, "Instance", {
@@ -69,7 +69,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, { queries, jobs,
   });
 
   route("GET /2/instances/:instance/console", READ_PRIVILEGED)
-    .describe("getConsole", "How to reach its console; 503 while it does not run")
+    .describe("getConsole", "Get an instance's console connection details; 503 unless it is running")
     .with(
       returns(object(each("instance kind", Text), { ...each("host user message", Text), command: Texts })),
     )
@@ -82,8 +82,8 @@ export const instanceRoutes = defineRoutes("Instances", (route, { queries, jobs,
 
   // This GET creates a job, so it needs write access.
   route("GET /2/instances/:instance/info", OPERATE)
-    .describe("queryInstance", "All details, as the result of a job")
-    .with(returnsJob({ query: { static: flagParam("without how it is now.") } }))
+    .describe("queryInstance", "Submit a job that returns an instance's full details")
+    .with(returnsJob({ query: { static: flagParam("omit the runtime state.") } }))
     .handle((request) => {
       const isStatic = queryFlag(request, "static");
       const instanceName = instanceNameIn(request);
@@ -99,7 +99,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, { queries, jobs,
   route("POST /2/instances", WRITE)
     .describe("createInstance", "Create an instance, or import one", returnsJob({ body: NewInstanceBody }))
     .about(
-      'It must fit the `ipolicy` of the cluster. By default that wants a card, for which `"nics": [{}]` will do.',
+      'The instance must satisfy the `ipolicy` of the cluster. The default policy requires a NIC; `"nics": [{}]` is sufficient.',
     )
     .handle(async (request) => {
       const name = "OP_INSTANCE_CREATE";
@@ -112,7 +112,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, { queries, jobs,
 
   // Each instance is created by its own job; the returned job lists their ids.
   route("POST /2/instances-multi-alloc", WRITE)
-    .describe("createInstances", "Create several instances, each by a job of its own")
+    .describe("createInstances", "Create several instances, with one job each")
     .with(
       returnsJob({ body: bodyOf("OP_INSTANCE_MULTI_ALLOC", [], { instances: Type.Array(NewInstanceBody) }) }),
     )

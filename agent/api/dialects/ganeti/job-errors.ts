@@ -74,6 +74,6 @@ function textOf(error: AppError, opcode: string): string {
   if (isKind(error, "too_few_candidates"))
     return "Not enough master candidates, please pass auto promote option to allow promotion (--auto-promote or RAPI auto_promote=True)";
   if (isKind(error, "peer_unreachable") && opcode === "OP_NODE_SET_PARAMS")
-    return `Node ${error.facts.peer} is being de-offlined but fails to report its version: it does not answer`;
+    return `Node ${error.facts.peer} is being de-offlined but fails to report its version: the node is not responding`;
   return error.message;
 }

@@ -67,21 +67,21 @@ export const filterRoutes = defineRoutes("Jobs", (route, { queries, commands }) 
       return filters.map(({ uuid }) => ({ uuid, uri: `/2/filters/${uuid}` }));
     });
   route("GET /2/filters/:filter", READ_FILTERS)
-    .describe("getFilter", "One filter", returns(FilterView))
+    .describe("getFilter", "Get a filter", returns(FilterView))
     .handle((request) => {
       const found = queries.registry.jobFilters.get(uuidIn(request));
       if (found === undefined) throw new AppError("not_found", { what: `the filter ${uuidIn(request)}` });
       return toFilter(found);
     });
   route("POST /2/filters", WRITE)
-    .describe("createFilter", "Create a filter; answers with its uuid", returns(Text, { body: FilterRule }))
+    .describe("createFilter", "Create a filter and return its UUID", returns(Text, { body: FilterRule }))
     .handle((request) => set(request, crypto.randomUUID()));
   route("PUT /2/filters/:filter", WRITE)
-    .describe("setFilter", "Replace or create a filter; answers with its uuid")
+    .describe("setFilter", "Replace or create a filter and return its UUID")
     .with(returns(Text, { body: FilterRule }))
     .handle((request) => {
       const uuid = uuidIn(request);
-      if (!UUID.test(uuid)) throw badRequest("uuid", `'${uuid}' is no UUID in small letters`);
+      if (!UUID.test(uuid)) throw badRequest("uuid", `'${uuid}' is not a valid lower-case UUID`);
       return set(request, uuid);
     });
   route("DELETE /2/filters/:filter", WRITE)
@@ -119,7 +119,7 @@ function parseFilterBody(body: unknown) {
     if (schema === undefined)
       throw badRequest(key, `Invalid body parameters: filter rule doesn't support the parameter '${key}'`);
     if (!Value.Check(schema, value))
-      throw badRequest(key, `Invalid body parameters: '${key}' has no value that it can have`);
+      throw badRequest(key, `Invalid body parameters: '${key}' has an invalid value`);
   }
   const { priority = 0, predicates = [], action = "CONTINUE", reason, reason_trail } = body as FilterBody;
   if (predicates.some(([, filter]) => isMalformed(filter)))

@@ -69,7 +69,7 @@ const TimePair = described(Type.Tuple([Integer, Integer]), "Seconds since the ep
 const StatusName = Type.Enum(["queued", "waiting", "running", "canceling", "success", "error", "canceled"]);
 export const LogEntries = described(
   Type.Array(Type.Tuple([Integer, TimePair, Text, Type.Unknown()])),
-  "Each with serial, time, kind and text.",
+  "Log entries, each with a serial number, time, kind and message.",
 );
 
 export const JobView = object(
@@ -77,7 +77,7 @@ export const JobView = object(
     id: Integer,
     status: StatusName,
     summary: Texts,
-    ops: described(Type.Array(AnyObject), "Its opcodes, each with `OP_ID` and its parameters."),
+    ops: described(Type.Array(AnyObject), "The job's opcodes, each with `OP_ID` and its parameters."),
     opstatus: Texts,
     received_ts: TimePair,
     ...each("start_ts end_ts", orNull(TimePair)),
@@ -85,7 +85,7 @@ export const JobView = object(
   {
     opresult: described(
       Type.Array(Type.Unknown()),
-      "Of each opcode its result, or `[class, [message, kind]]` if it failed. Not in lists.",
+      "The result of each opcode, or `[class, [message, kind]]` if it failed. Omitted from lists.",
     ),
     oplog: Type.Array(LogEntries),
   },

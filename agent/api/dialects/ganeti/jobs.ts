@@ -32,7 +32,7 @@ export const jobRoutes = defineRoutes("Jobs", (route, { queries, jobs }) => {
     });
 
   route("GET /2/jobs/:job", READ_JOB)
-    .describe("getJob", "One job with results and log", returns(JobView))
+    .describe("getJob", "Get a job with its results and log", returns(JobView))
     .handle((request) => {
       const job = jobOf(queries.registry, idIn(request));
       if (job === null) throw jobNotFound(request);
@@ -40,7 +40,7 @@ export const jobRoutes = defineRoutes("Jobs", (route, { queries, jobs }) => {
     });
 
   route("DELETE /2/jobs/:job", OPERATE)
-    .describe("cancelJob", "Cancel a job; tells whether that worked, and why not")
+    .describe("cancelJob", "Cancel a job; returns a success flag and a message")
     .with(returns(Type.Tuple([Flag, Text])))
     .handle(async (request) => {
       const id = idIn(request);
@@ -61,7 +61,7 @@ export const jobRoutes = defineRoutes("Jobs", (route, { queries, jobs }) => {
 
   // This GET has a body, which lists the fields to watch.
   route("GET /2/jobs/:job/wait", WAIT)
-    .describe("waitForJob", "Wait up to 10 s for a change; null without one")
+    .describe("waitForJob", "Wait up to 10 s for a job to change; returns null on timeout")
     .with(
       returns(orNull(object({ job_info: Type.Array(Type.Unknown()), log_entries: LogEntries })), {
         body: object(

@@ -49,11 +49,11 @@ function mergeOverrides<T extends object>(
     if (schema === undefined) {
       if (Object.hasOwn(fixed, key) && (value === DEFAULT || isUnchanged(value, fixed[key]))) continue;
       const names = Object.keys(known).join(", ");
-      throw badRequest(what, `'${key}' in ${what} means nothing here; known are ${names}`);
+      throw badRequest(what, `'${key}' in ${what} is not supported; valid keys: ${names}`);
     }
     if (value === DEFAULT || value === null) delete after[key];
     else if (Value.Check(schema, value)) after[key] = value;
-    else throw badRequest(what, `'${key}' in ${what} has no value that it can have`);
+    else throw badRequest(what, `'${key}' in ${what} has an invalid value`);
   }
   return after as T;
 }

@@ -47,7 +47,7 @@ const NAME = /^[\w.-]+$/;
 export function requireName(what: "group" | "network" | "instance", text: unknown): string {
   const maxLength = what === "instance" ? INSTANCE_NAME_CHARS_MAX : GROUP_NAME_CHARS_MAX;
   if (typeof text === "string" && NAME.test(text) && text.length <= maxLength) return text;
-  const rule = `has letters, digits, '_', '-' and '.' only, and at most ${maxLength} of them`;
+  const rule = `must be at most ${maxLength} characters and contain only letters, digits, '_', '-' and '.'`;
   throw badRequest("name", `The name of ${what === "instance" ? "an" : "a"} ${what} ${rule}`);
 }
 

@@ -33,8 +33,8 @@ export const NetworkView = object({
   network: Text,
   ...each("gateway network6 gateway6 mac_prefix", orNull(Text)),
   ...each("free_count reserved_count", Integer),
-  map: described(Text, "One character for each address: `X` taken, `.` free."),
-  group_list: described(Type.Array(Texts), "Each with group, mode, link and VLAN."),
+  map: described(Text, "One character per address: `X` reserved, `.` free."),
+  group_list: described(Type.Array(Texts), "Connected node groups, each with its mode, link and VLAN."),
   inst_list: Texts,
   external_reservations: Text,
 });

@@ -38,7 +38,7 @@ export const networkRoutes = defineRoutes("Networks", (route, { queries, jobs, r
       return networksByName(queries.registry).map(({ name }) => ({ name, uri: `/2/networks/${name}` }));
     });
   route("GET /2/networks/:network", READ_NETWORKS)
-    .describe("getNetwork", "One network", returns(NetworkView))
+    .describe("getNetwork", "Get a network", returns(NetworkView))
     .handle((request) => toNetwork(queries, existing(request)));
 
   registerTagRoutes(route, jobs, "Network", { read: READ_NETWORKS, existing, nameIn, idOf });
@@ -76,7 +76,7 @@ export const networkRoutes = defineRoutes("Networks", (route, { queries, jobs, r
     });
 
   opcodeRoute("PUT /2/networks/:network/rename", WRITE, "OP_NETWORK_RENAME", nameParam)
-    .describe("renameNetwork", "Rename it")
+    .describe("renameNetwork", "Rename a network")
     .handle((params, request) => {
       const newName = requireName("network", params["new_name"]);
       const commands = [{ type: "network.update", uuid: idOf(request), name: newName } as const];
@@ -84,7 +84,7 @@ export const networkRoutes = defineRoutes("Networks", (route, { queries, jobs, r
     });
 
   opcodeRoute("PUT /2/networks/:network/modify", WRITE, "OP_NETWORK_SET_PARAMS", nameParam)
-    .describe("changeNetwork", "Change it; `none` takes a value back", { omit: ["network_name"] })
+    .describe("changeNetwork", "Change a network; `none` clears a value", { omit: ["network_name"] })
     .handle((params, request) => {
       const release = params["remove_reserved_ips"] as string[] | undefined;
       const command = {
@@ -97,7 +97,7 @@ export const networkRoutes = defineRoutes("Networks", (route, { queries, jobs, r
     });
 
   opcodeRoute("PUT /2/networks/:network/connect", WRITE, "OP_NETWORK_CONNECT", nameParam)
-    .describe("connectNetwork", "Connect a node group to it")
+    .describe("connectNetwork", "Connect a node group to a network")
     .handle((params, request) => {
       const command = {
         type: "network.connect",
@@ -111,7 +111,7 @@ export const networkRoutes = defineRoutes("Networks", (route, { queries, jobs, r
     });
 
   opcodeRoute("PUT /2/networks/:network/disconnect", WRITE, "OP_NETWORK_DISCONNECT", nameParam)
-    .describe("disconnectNetwork", "Disconnect a node group")
+    .describe("disconnectNetwork", "Disconnect a node group from a network")
     .handle((params, request) => {
       const group = groupIn(queries, params);
       const commands = [{ type: "network.disconnect", uuid: idOf(request), group } as const];

@@ -19,7 +19,7 @@ import { bodyOf, flagParam, Reference, returnsJob } from "./operation-docs.ts";
 export const nodeMembershipRoutes = defineRoutes("Nodes", (route, { queries, commands, jobs }) => {
   // With a join token, this host joins that token's cluster. Without one, it issues a token.
   route("POST /2/nodes", ADD_NODE)
-    .describe("addNode", "Make a join token, or with `token` let the asked host join")
+    .describe("addNode", "Create a join token, or pass `token` to join this host to a cluster")
     .with(
       returns(Type.Union([object({ ...each("id token", Text), expires_at_ms: Integer }), Reference]), {
         body: bodyOf("OP_NODE_ADD"),
@@ -51,15 +51,17 @@ export const nodeMembershipRoutes = defineRoutes("Nodes", (route, { queries, com
     });
 
   route("DELETE /2/nodes/:node", WRITE_CLUSTER)
-    .describe("removeNode", "Remove it for good")
-    .with(returnsJob({ query: { force: flagParam("also one that is alive, or has instances.") } }))
+    .describe("removeNode", "Remove a node permanently")
+    .with(
+      returnsJob({ query: { force: flagParam("remove the node even if it is online or has instances.") } }),
+    )
     .handle(async (request) => {
       const { peer, name } = requireNode(queries, nodeNameIn(request));
       const force = queryFlag(request, "force");
       const { instances = [] } = hostLoads(queries.registry).get(peer) ?? {};
       if (instances.length > 0 && !force) {
         const names = instances.slice(0, REFUSAL_NAMES_MAX).map((instance) => instance.name);
-        const reason = `it has the instances ${names.join(", ")}; evacuate it first`;
+        const reason = `the node still has instances (${names.join(", ")}); evacuate it first`;
         throw new AppError("change_refused", { what: `remove ${name}`, reason });
       }
       // The idempotency key goes to the job, not the member removal, so that a retry finds the job.

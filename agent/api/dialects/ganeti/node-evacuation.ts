@@ -26,14 +26,14 @@ import { NODE_PARAMS, opcodeJob, parametersOf, returnsJob } from "./operation-do
 /** Routes that move all instances off a node. Each move is its own job; the returned job lists their ids. */
 export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) => {
   route("POST /2/nodes/:node/evacuate", OPERATE)
-    .describe("evacuateNode", "Move all its instances, each by a job of its own")
+    .describe("evacuateNode", "Move all instances off a node, with one job each")
     .with(
       returnsJob({
         body: orNull(parametersOf("OP_NODE_EVACUATE", NODE_PARAMS)),
         query: each("iallocator remote_node", Text),
       }),
     )
-    .about("The body may be left out where the query names the target.")
+    .about("The body is optional if the query specifies the target.")
     .handle((request) => {
       const name = "OP_NODE_EVACUATE";
       // Ganeti's 2010 documentation puts the evacuation parameters in the URL query.
@@ -50,7 +50,7 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
     });
 
   route("POST /2/nodes/:node/migrate", OPERATE)
-    .describe("migrateNode", "Migrate all its instances, each by a job of its own")
+    .describe("migrateNode", "Migrate all instances off a node, with one job each")
     .with(opcodeJob("OP_NODE_MIGRATE", { omit: NODE_PARAMS }))
     .handle((request) => {
       const name = "OP_NODE_MIGRATE";
@@ -85,7 +85,7 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
       return submit(jobs, request, {
         name,
         params,
-        steps: [wrongState(`empty ${node.name}`, `Unable to evacuate instances ${names.join(", ")}`)],
+        steps: [wrongState(`evacuate ${node.name}`, `Unable to evacuate instances ${names.join(", ")}`)],
         log: stuck.map(({ instance, work }) => ` - WARNING: ${instance.name}: ${failureReason(work)}`),
       });
     }
@@ -94,7 +94,7 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
     for (const { instance, work } of moves) {
       if (work.host === null && (stuck.length > 0 || isDryRun(request))) continue;
       const target = work.host === null ? {} : { target_node: work.host.name };
-      if (work.host !== null) log.push(` - INFO: ${instance.name} to ${work.host.name}`);
+      if (work.host !== null) log.push(` - INFO: moving ${instance.name} to ${work.host.name}`);
       const own = { instance_name: instance.name, ...target };
       const { uuid } = instance;
       const likely = work.host === null ? {} : { likely: work.host.peer };

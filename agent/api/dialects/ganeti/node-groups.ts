@@ -35,13 +35,13 @@ export const groupRoutes = defineRoutes("Groups", (route, { queries, jobs, respo
       return groups.map(({ name }) => ({ name, uri: `/2/groups/${name}` }));
     });
   route("GET /2/groups/:group", READ_GROUPS)
-    .describe("getGroup", "One group", returns(GroupView))
+    .describe("getGroup", "Get a node group", returns(GroupView))
     .handle((request) => toGroups(queries, [existing(request)])[0]);
 
   registerTagRoutes(route, jobs, "Group", { read: READ_GROUPS, existing, nameIn, idOf });
 
   opcodeRoute("POST /2/groups", WRITE, "OP_GROUP_ADD")
-    .describe("createGroup", "Create a group")
+    .describe("createGroup", "Create a node group")
     .handle((params) => {
       const uuid = crypto.randomUUID();
       const name = requireName("group", params["group_name"]);
@@ -50,7 +50,7 @@ export const groupRoutes = defineRoutes("Groups", (route, { queries, jobs, respo
     });
 
   route("DELETE /2/groups/:group", WRITE)
-    .describe("deleteGroup", "Delete a group without nodes", returnsJob())
+    .describe("deleteGroup", "Delete an empty node group", returnsJob())
     .handle((request) => {
       const params = nameParam(request);
       const commands = [{ type: "group.delete", uuid: idOf(request) } as const];
@@ -58,7 +58,7 @@ export const groupRoutes = defineRoutes("Groups", (route, { queries, jobs, respo
     });
 
   opcodeRoute("PUT /2/groups/:group/rename", WRITE, "OP_GROUP_RENAME", nameParam)
-    .describe("renameGroup", "Rename it", { omit: ["group_name"] })
+    .describe("renameGroup", "Rename a node group", { omit: ["group_name"] })
     .handle((params, request) => {
       const newName = requireName("group", params["new_name"]);
       const commands = [{ type: "group.update", uuid: idOf(request), name: newName } as const];
@@ -66,7 +66,7 @@ export const groupRoutes = defineRoutes("Groups", (route, { queries, jobs, respo
     });
 
   opcodeRoute("PUT /2/groups/:group/modify", WRITE, "OP_GROUP_SET_PARAMS", nameParam)
-    .describe("changeGroup", "Change its policies", { omit: ["group_name"] })
+    .describe("changeGroup", "Change a node group's policies", { omit: ["group_name"] })
     .handle((params, request) => {
       const details = parseGroupSettings(params, findGroup(queries, nameIn(request)));
       if (Object.keys(details).length === 0)
@@ -76,7 +76,7 @@ export const groupRoutes = defineRoutes("Groups", (route, { queries, jobs, respo
     });
 
   opcodeRoute("PUT /2/groups/:group/assign-nodes", WRITE, "OP_GROUP_ASSIGN_NODES", nameParam)
-    .describe("assignNodes", "Put nodes into it", { omit: ["group_name"] })
+    .describe("assignNodes", "Assign nodes to a node group", { omit: ["group_name"] })
     .handle((params, request) => {
       const members = (params["nodes"] as string[]).map((node) => findNode(queries, node)?.peer ?? node);
       const commands = [{ type: "group.assign", uuid: idOf(request), members } as const];
@@ -95,7 +95,10 @@ function nameIn({ params }: FastifyRequest): string {
 function parseGroupSettings(params: OpcodeParams, before?: NodeGroup) {
   for (const only of ["diskparams", "hv_state", "disk_state"])
     if (!isUnchanged(params[only] ?? {}, only === "diskparams" ? DISK_PARAMETERS : {}))
-      throw badRequest(only, `'${only}' means nothing here: there are no such disks or hypervisors`);
+      throw badRequest(
+        only,
+        `'${only}' is not supported by muster's disk templates and hypervisors; omit it`,
+      );
   const policy = mergeIpolicy(params, before?.instancePolicy);
   const host = mergeNdparams(params, before?.hostParameters);
   const alloc = params["alloc_policy"] as NodeGroup["allocPolicy"] | undefined;

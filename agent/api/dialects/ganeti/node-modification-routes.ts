@@ -33,13 +33,13 @@ const FLAGS = [
 /** Routes that change a node's role and parameters. */
 export const nodeChangeRoutes = defineRoutes("Nodes", (route, { queries, commands, jobs }) => {
   route("PUT /2/nodes/:node/role", OPERATE_CLUSTER)
-    .describe("setNodeRole", "Give it a role")
+    .describe("setNodeRole", "Set a node's role")
     .with(
       returnsJob({
         body: RoleName,
         query: {
-          force: flagParam("is accepted, and changes nothing."),
-          "auto-promote": flagParam("lets another node become a candidate."),
+          force: flagParam("accepted but ignored."),
+          "auto-promote": flagParam("allow another node to be promoted to candidate."),
         },
       }),
     )
@@ -68,7 +68,7 @@ export const nodeChangeRoutes = defineRoutes("Nodes", (route, { queries, command
     });
 
   route("POST /2/nodes/:node/modify", OPERATE)
-    .describe("changeNode", "Change its role by flags, or its `ndparams`")
+    .describe("changeNode", "Change a node's role flags or `ndparams`")
     .with(opcodeJob("OP_NODE_SET_PARAMS", { omit: NODE_PARAMS }))
     .handle((request) => {
       const name = "OP_NODE_SET_PARAMS";
@@ -85,14 +85,18 @@ export const nodeChangeRoutes = defineRoutes("Nodes", (route, { queries, command
 
   // Power cycling always fails: the host's workloads would not shut down cleanly.
   route("POST /2/nodes/:node/powercycle", WRITE)
-    .describe("powerCycleNode", "A job that fails: hosts are not turned off", opcodeJob("OP_NODE_POWERCYCLE"))
+    .describe(
+      "powerCycleNode",
+      "Power cycle a node (not supported; the job always fails)",
+      opcodeJob("OP_NODE_POWERCYCLE"),
+    )
     .handle((request) => {
       const name = "OP_NODE_POWERCYCLE";
       const node = nodeNameIn(request);
       const fixed = { node_name: node, ...optionalFlag(request, "force") };
       const params = parseOpcodeParams(name, request.body, fixed);
       const member = findNode(queries, node);
-      const sentence = "Nodes are not power cycled here; use what switches their power";
+      const sentence = "Power cycling is not supported; use the node's own power management";
       const step =
         member === undefined ? unknownNode(node) : wrongState(`power cycle ${member.name}`, sentence);
       return submit(jobs, request, { name, params, steps: [step] });
@@ -120,13 +124,13 @@ function parseNodeChanges(queries: Queries, node: string, params: OpcodeParams):
     if (params[ability] === false)
       throw badRequest(
         ability,
-        `'${ability}' is true of all nodes; the role 'regular' or 'drained' does what is meant`,
+        `'${ability}' cannot be false; set the node's role to 'regular' or 'drained' instead`,
       );
   const member = findNode(queries, node);
   const fixed = { secondary_ip: member?.addr, powered: true, hv_state: {}, disk_state: {} };
   for (const [key, value] of Object.entries(fixed))
     if (member !== undefined && params[key] !== undefined && !isUnchanged(params[key], value))
-      throw badRequest(key, `'${key}' cannot be changed here`);
+      throw badRequest(key, `'${key}' cannot be changed through this API`);
   const set = FLAGS.filter(([flag]) => params[flag] === true);
   if (set.length > 1)
     throw badRequest("body", "The node can be in only one state: offline, drained or master_candidate");

@@ -22,7 +22,10 @@ const LVM_TIMEOUT_MS = 60_000;
 /** Number of pages in which a host reports its storage units, twelve per page. */
 const LIST_PAGES = 8;
 
-const UNIT_QUERY = { ...OPCODES.OP_NODE_QUERY_STORAGE.takes, name: described(Text, "Of the storage unit.") };
+const UNIT_QUERY = {
+  ...OPCODES.OP_NODE_QUERY_STORAGE.takes,
+  name: described(Text, "Name of the storage unit."),
+};
 
 /**
  * Node storage routes: the persistent data directory (`file`), and LVM physical volumes and volume groups if lvm2 is
@@ -38,7 +41,7 @@ export const storageRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =>
   });
 
   route("GET /2/nodes/:node/storage", WAIT)
-    .describe("queryStorage", "Its storage units, as the result of a job")
+    .describe("queryStorage", "Submit a job that lists a node's storage units")
     .with(
       returnsJob({
         query: {
@@ -104,10 +107,10 @@ export const storageRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =>
     };
 
   route("PUT /2/nodes/:node/storage/modify", OPERATE)
-    .describe("changeStorage", "Take an `lvm-pv` out of use, or back into it")
+    .describe("changeStorage", "Enable or disable allocation on an `lvm-pv`")
     .with(
       returnsJob({
-        query: { ...UNIT_QUERY, allocatable: flagParam("in use.") },
+        query: { ...UNIT_QUERY, allocatable: flagParam("allow allocation on the storage unit.") },
         needs: ["storage_type", "name", "allocatable"],
       }),
     )

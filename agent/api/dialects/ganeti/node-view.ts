@@ -50,7 +50,7 @@ export const NodeView = object({
   ...each("offline drained master_candidate master_capable vm_capable", Flag),
   ...each(
     "mtotal mnode mfree dtotal dfree",
-    described(orNull(Integer), "MiB; null while it does not answer."),
+    described(orNull(Integer), "In MiB; null while the node is unreachable."),
   ),
   ...each("ctotal cnos cnodes csockets sptotal spfree", orNull(Integer)),
   ...each("pinst_cnt sinst_cnt", Integer),

@@ -27,14 +27,14 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { queries, jobs, respons
       return nodesByName(queries).map(({ name }) => ({ id: name, name, uri: `/2/nodes/${name}` }));
     });
   route("GET /2/nodes/:node", READ_NODES)
-    .describe("getNode", "One node", returns(NodeView))
+    .describe("getNode", "Get a node", returns(NodeView))
     .handle((request) => {
       const node = existing(request);
       const load = hostLoads(queries.registry).get(node.peer);
       return { ...toNode(queries, node, roleOf(node), load), secondary_ip: node.addr };
     });
   route("GET /2/nodes/:node/role", READ_NODES)
-    .describe("getNodeRole", "Its role", returns(RoleName))
+    .describe("getNodeRole", "Get a node's role", returns(RoleName))
     .handle((request) => roleOf(existing(request)));
 
   registerTagRoutes(route, jobs, "Node", {

@@ -58,7 +58,10 @@ export function withoutNulls(params: unknown): OpcodeParams {
 function refuseSecrets(params: OpcodeParams): void {
   for (const key of ["osparams_private", "osparams_secret"])
     if (Object.keys(params[key] ?? {}).length > 0)
-      throw badRequest(key, `'${key}' cannot be kept: let the system fetch its secrets from somewhere else`);
+      throw badRequest(
+        key,
+        `'${key}' is not supported; have the instance fetch its secrets from another source`,
+      );
 }
 
 function invalidParameter(name: OpcodeName, key: string): Error {

@@ -22,14 +22,14 @@ import type { Opcode } from "./opcode-schema.ts";
 const COMMON_PARAMS = {
   depends: described(
     Type.Array(Type.Tuple([Integer, Texts])),
-    "Jobs to wait for, each with the statuses that it must end in.",
+    "Jobs to wait for, each with its acceptable final statuses.",
   ),
-  priority: described(Type.Integer({ minimum: -20, maximum: 19 }), "The lower, the earlier."),
+  priority: described(Type.Integer({ minimum: -20, maximum: 19 }), "Jobs with lower values run first."),
   comment: Type.String({ maxLength: 1024 }),
   debug_level: Type.Integer({ minimum: 0 }),
 };
 
-const Size = described(Type.Union([Integer, Text]), "MiB, or a text such as `2G`.");
+const Size = described(Type.Union([Integer, Text]), "A number of MiB, or a string such as `2G`.");
 
 /** Detailed schemas for parameters that opcodes accept as any object and validate later. */
 const NESTED_SCHEMAS: Fields = {
@@ -44,26 +44,27 @@ const CREATE_SCHEMAS: Fields = {
   nics: Type.Array(
     partial({
       ...each("network name mac mode link vlan", Text),
-      ip: described(Text, "An address, or `pool` for a free one of `network`."),
+      ip: described(Text, "An IP address, or `pool` to allocate a free address from `network`."),
     }),
   ),
 };
 
 const FIELD_DESCRIPTIONS: Readonly<Record<string, string>> = {
-  os_type: "One of `GET /2/os`.",
+  os_type: "An image listed by `GET /2/os`.",
   hypervisor: "`chroot` for a program, `kvm` for a virtual machine, `lxc` for a container.",
-  disk_template: "Here `diskless`, `file`, `sharedfile` or `drbd`.",
-  snode: "With `drbd`, the node of its replica.",
-  pnode: "Its node. Default: the one with most room.",
-  osparams: "Texts that the instance is told. Viewers see them, except those that are recognized as secrets.",
+  disk_template: "One of `diskless`, `file`, `sharedfile` or `drbd`.",
+  snode: "With `drbd`, the node that holds the disk replica.",
+  pnode: "The node to run the instance on. Default: the node with the most free capacity.",
+  osparams:
+    "String parameters passed to the instance. Users with the viewer role can read them, except those recognized as secrets.",
   osparams_private: "Must be empty.",
   osparams_secret: "Must be empty.",
-  iallocator: "Any name: there is one allocator.",
-  ipolicy: "Parts of an `InstancePolicy`.",
+  iallocator: "Any name is accepted; muster has only one allocator.",
+  ipolicy: "Any subset of the fields of an `InstancePolicy`.",
   ndparams: "`spindle_count`, `exclusive_storage`, `cpu_speed`.",
-  amount: "MiB, or a text such as `2G`.",
-  timeout: "Seconds until it is ended by force.",
-  shutdown_timeout: "Seconds until it is ended by force.",
+  amount: "A number of MiB, or a string such as `2G`.",
+  timeout: "Seconds to wait before the instance is killed.",
+  shutdown_timeout: "Seconds to wait before the instance is killed.",
   network: "An IPv4 network, such as `10.0.0.0/24`.",
 };
 
@@ -81,7 +82,7 @@ export function parametersOf(name: OpcodeName, fixed: readonly string[] = [], mo
   }
   for (const [other, key] of Object.entries(renamed)) {
     const instead = needs.includes(key) ? " One of the two is required." : "";
-    fields[other] = described(fields[key] ?? AnyObject, `Another name of \`${key}\`.${instead}`);
+    fields[other] = described(fields[key] ?? AnyObject, `Alias of \`${key}\`.${instead}`);
   }
   const required = needs.filter((key) => !fixed.includes(key) && !Object.values(renamed).includes(key));
   return { ...partial({ ...fields, ...more, ...COMMON_PARAMS }), required };
@@ -105,14 +106,14 @@ export const Reference = object({ uri: Text }, { id: Type.Union([Text, Integer])
 
 export const flagParam = (means: string): TSchema => described(Integer, `1: ${means}`);
 const JOB_QUERY = {
-  "dry-run": flagParam("only makes the checks."),
-  reason: described(Text, "Is kept with the job."),
+  "dry-run": flagParam("run the checks only."),
+  reason: described(Text, "A reason to store with the job."),
 };
 
 export const returnsJob = (more: OperationDetails = {}): OperationDetails => ({
   ...more,
   query: { ...more.query, ...JOB_QUERY },
-  responses: { 200: { means: "The id of its job.", body: Integer } },
+  responses: { 200: { means: "The ID of the submitted job.", body: Integer } },
 });
 
 export interface OpcodeDetails extends OperationDetails {
@@ -126,12 +127,12 @@ export const opcodeJob = (name: OpcodeName, { omit, ...more }: OpcodeDetails = {
 
 export const returnsList = (full: TSchema): OperationDetails =>
   returns(Type.Union([Type.Array(full), Type.Array(Reference)]), {
-    query: { bulk: flagParam("whole objects in place of references.") },
+    query: { bulk: flagParam("return full objects instead of references.") },
   });
 
 export const returnsListWithEtag = (full: TSchema): OperationDetails => {
   const { responses, ...details } = returnsList(full);
-  const headers = { "If-None-Match": described(Text, "With `bulk`: the `ETag` of an earlier answer.") };
+  const headers = { "If-None-Match": described(Text, "With `bulk`: the `ETag` of an earlier response.") };
   return { ...details, headers, responses: { ...responses, 304: { means: "Unchanged." } } };
 };
 

@@ -42,17 +42,17 @@ export const QueryResult = object({
     "Rows of `[status, value]`: 0 known, 1 no such field, 2 no data, 4 offline.",
   ),
 });
-const FIELD_NAMES = { fields: described(Text, "Names of fields, with commas between them.") };
+const FIELD_NAMES = { fields: described(Text, "Comma-separated field names.") };
 
 /** Filtered queries on any resource type, such as `/2/query/node?fields=name,role`. */
 export const queryRoutes = defineRoutes("Cluster", (route, { queries }) => {
   route("GET /2/query/:resource", READ_PRIVILEGED)
-    .describe("query", "Some fields of all objects of a kind")
+    .describe("query", "Query fields of all objects of a resource type")
     .with(returns(QueryResult, { query: FIELD_NAMES, needs: ["fields"] }))
     .handle((request) => runQuery(queries, request, parseFieldNames(queryValue(request, "fields")), null));
 
   route("PUT /2/query/:resource", READ_PRIVILEGED)
-    .describe("queryFiltered", "The same of those that pass a filter")
+    .describe("queryFiltered", "Query fields of the objects that match a filter")
     .with(
       returns(QueryResult, {
         query: FIELD_NAMES,
@@ -74,7 +74,7 @@ export const queryRoutes = defineRoutes("Cluster", (route, { queries }) => {
     });
 
   route("GET /2/query/:resource/fields", READ)
-    .describe("listFields", "The fields that a kind has")
+    .describe("listFields", "List the fields of a resource type")
     .with(returns(object({ fields: Type.Array(FieldView) }), { query: FIELD_NAMES }))
     .handle((request) => {
       const { fields } = resourceIn(request);
@@ -138,7 +138,7 @@ function parseFieldNames(names: unknown): readonly string[] {
   const list = typeof names === "string" ? splitCommaList(names) : names;
   const isList = Array.isArray(list) && list.every((name) => typeof name === "string");
   if (!isList) throw badRequest("fields", "The 'fields' parameter should be a list");
-  if (list.length > FIELDS_MAX) throw badRequest("fields", `At most ${FIELDS_MAX} fields can be asked for`);
+  if (list.length > FIELDS_MAX) throw badRequest("fields", `At most ${FIELDS_MAX} fields can be requested`);
   for (const [name, { length }] of Map.groupBy(list, (one) => one))
     if (length > REPEATS_MAX)
       throw badRequest("fields", `'${name}' is named more than ${REPEATS_MAX} times; name it once`);

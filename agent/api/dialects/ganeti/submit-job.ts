@@ -81,10 +81,14 @@ function opOf(
 function parseDependencies(depends: unknown) {
   return (depends as readonly (readonly [number, readonly string[]])[]).map(([job, statuses]) => {
     // A relative job id would refer to an earlier job of this request, and there is none.
-    if (job < 1) throw badRequest("depends", "Relative job ids need a job that was submitted with this one");
+    if (job < 1) throw badRequest("depends", "Relative job IDs are not supported; use an absolute job ID");
     const ends = statuses.map((status) => {
       const known = JobEnd.enum.find((end) => end === status);
-      if (known === undefined) throw badRequest("depends", `A job cannot end with '${status}'`);
+      if (known === undefined)
+        throw badRequest(
+          "depends",
+          `'${status}' is not a final job status; use one of ${JobEnd.enum.join(", ")}`,
+        );
       return known;
     });
     return { job, statuses: ends };

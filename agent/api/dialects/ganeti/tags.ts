@@ -48,7 +48,7 @@ export function registerTagRoutes(
     body: orNull(Texts),
   });
   route(`GET ${path}/tags`, read)
-    .describe(`get${owner}Tags`, "Its tags", returns(Texts))
+    .describe(`get${owner}Tags`, "List tags", returns(Texts))
     .handle((request) => existing(request)?.tags ?? []);
   route(`PUT ${path}/tags`, WRITE)
     .describe(`add${owner}Tags`, "Add tags", details)
@@ -68,7 +68,7 @@ function parseTags(request: FastifyRequest): string[] {
   const { body } = request;
   const listed = body ?? [];
   if (!Array.isArray(listed)) throw wrongType(body, "list");
-  if (listed.some((tag) => typeof tag !== "string")) throw badRequest("tags", "Tags are texts");
+  if (listed.some((tag) => typeof tag !== "string")) throw badRequest("tags", "Tags must be strings");
   if (listed.length === 0) throw badRequest("tag", "Missing the required 'tag' parameter");
   return listed as string[];
 }

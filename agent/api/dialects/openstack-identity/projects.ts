@@ -27,16 +27,20 @@ export const projectRoutes = defineRoutes("Identity", (route, { queries }) => {
     return { projects: matches ? [project] : [], links: { ...linksOf(request), previous: null, next: null } };
   };
   route("GET /v3/auth/projects", READ)
-    .describe("listOwnProjects", "The caller's projects", PROJECTS)
+    .describe("listOwnProjects", "List the caller's projects", PROJECTS)
     .handle(async (request) => listProjects(request));
   route("GET /v3/projects", READ)
-    .describe("listProjects", "List projects, of which there is one", PROJECTS)
+    .describe("listProjects", "List projects (there is only one)", PROJECTS)
     .handle(async (request) => listProjects(request));
   route("GET /v3/projects/default", READ)
-    .describe("getProject", "The one project", returns(object({ project: ProjectView })))
+    .describe("getProject", "Get the project", returns(object({ project: ProjectView })))
     .handle(async (request) => ({ project: toProject(baseOf(request)) }));
   route("GET /v3/auth/catalog", READ)
-    .describe("getCatalog", "Where the services are", returns(object({ catalog: Catalog, links: AnyObject })))
+    .describe(
+      "getCatalog",
+      "Get the service catalog",
+      returns(object({ catalog: Catalog, links: AnyObject })),
+    )
     .handle(async (request) => ({ catalog: catalogAt(baseOf(request)), links: linksOf(request) }));
   route("GET /v3/users/:user/projects", READ, { params: UserPath })
     .describe("listUserProjects", "A user's projects", PROJECTS)

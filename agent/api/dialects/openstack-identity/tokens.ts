@@ -39,7 +39,7 @@ const Body = Type.Object({
 
 const TOKEN = { body: object({ token: TokenView }), headers: { "X-Subject-Token": "The token." } };
 const SUBJECT = {
-  headers: { "X-Subject-Token": described(Text, "The token that is meant.") },
+  headers: { "X-Subject-Token": described(Text, "The token to validate or revoke.") },
   needs: ["X-Subject-Token"],
 };
 
@@ -89,7 +89,7 @@ export const tokenRoutes = defineRoutes("Identity", (route, { commands, queries 
   };
 
   route("GET /v3/auth/tokens", READ)
-    .describe("getToken", "Look at a token", { ...SUBJECT, responses: { 200: TOKEN } })
+    .describe("getToken", "Validate a token", { ...SUBJECT, responses: { 200: TOKEN } })
     .handle(async (request, reply) => {
       const found = await subjectOf(request);
       requireOwnerOrAdmin(request, found);

@@ -15,16 +15,16 @@ import { BootstrapBody } from "./bootstrap-schemas.ts";
 import { toError } from "./bootstrap-status.ts";
 import { toBootstrapRequest } from "./bootstrap-request.ts";
 
-const WOULD_FAIL = { 406: { means: "It would fail.", body: ErrorBody } };
+const WOULD_FAIL = { 406: { means: "The action would fail.", body: ErrorBody } };
 const VALIDATED: OperationDetails = {
-  responses: { 200: { means: "It would work; no body." }, ...WOULD_FAIL },
+  responses: { 200: { means: "The action would succeed; no body." }, ...WOULD_FAIL },
 };
 const VALIDATION_DOCS = {
-  create_cluster: ["validateCreate", "Rehearse creating a cluster", VALIDATED],
-  join_cluster: ["validateJoin", "Rehearse a join", VALIDATED],
+  create_cluster: ["validateCreate", "Dry-run creating a cluster", VALIDATED],
+  join_cluster: ["validateJoin", "Dry-run joining a cluster", VALIDATED],
   recover_cluster: [
     "validateRecover",
-    "Rehearse a recovery, and see what it would lose",
+    "Dry-run a recovery and report what would be lost",
     returns(RecoveryOutline, { responses: WOULD_FAIL }),
   ],
 } as const;

@@ -30,17 +30,17 @@ const START_DOCS = {
   create_cluster: [
     "createCluster",
     "Create a cluster",
-    "Needs `cluster.name`, and `credentials.username` and `credentials.password` of its first administrator.",
+    "Requires `cluster.name`, and the first administrator's `credentials.username` and `credentials.password`.",
   ],
   join_cluster: [
     "joinCluster",
     "Join a cluster",
-    "Needs a join token in `credentials.token`, or addresses in `cluster.nodes` and an administrator's `credentials`.",
+    "Requires either a join token in `credentials.token`, or addresses in `cluster.nodes` and an administrator's `credentials`.",
   ],
   recover_cluster: [
     "recoverCluster",
-    "Recover a cluster that has lost its majority",
-    "Takes the best copy that is left, or the backup `recovery_filename`.",
+    "Recover a cluster that has lost quorum",
+    "Restores the best surviving copy of the registry, or the backup named by `recovery_filename`.",
   ],
 } as const;
 
@@ -56,9 +56,9 @@ export const bootstrapRoutes = defineRoutes("Bootstrap", (route, { commands, que
   for (const path of BOOTSTRAP_PATHS) {
     const schema = { querystring: WaitQuery, response: { 200: BootstrapView } };
     route(`GET ${path}`, { dialect: "redis", gate: BOOTSTRAP_STATUS, waitsFor }, schema)
-      .describe("getBootstrap", "How far the bootstrap is, and what this host has")
+      .describe("getBootstrap", "Get the bootstrap status and this host's details")
       .about(
-        "With `wait`, such as `30s`, it answers once the state is another than `state`, or than it is now.",
+        "With `wait`, such as `30s`, the request blocks until the state differs from `state` (default: the current state).",
       )
       .handle(async ({ principal }) => {
         const { state, uid } = queries.bootstrap;
@@ -77,7 +77,7 @@ export const bootstrapRoutes = defineRoutes("Bootstrap", (route, { commands, que
       route(`POST ${path}/${action}`, BOOTSTRAP_START, { body: BootstrapBody })
         .describe(id, summary, { responses: { 200: { means: "Started; no body." } } })
         .about(
-          `${needs} The work continues in the background: read \`GET /v1/bootstrap\` until the state is \`completed\` or \`error\`.`,
+          `${needs} The work continues in the background: poll \`GET /v1/bootstrap\` until the state is \`completed\` or \`error\`.`,
         )
         .handle(async (request, reply) => {
           const desired = toBootstrapRequest(action, request.body);
@@ -104,7 +104,7 @@ export const bootstrapRoutes = defineRoutes("Bootstrap", (route, { commands, que
         throw new AppError(
           "not_found",
           { what },
-          `${what} does not exist; there are ${BOOTSTRAP_ACTIONS.join(", ")}`,
+          `${what} does not exist; valid actions: ${BOOTSTRAP_ACTIONS.join(", ")}`,
         );
       });
     }

@@ -16,18 +16,18 @@ export const CLUSTER: Target = { topic: "cluster", id: "" };
 /** Cluster policy routes. Only rack awareness has an effect; other settings are just stored and returned. */
 export const policyRoutes = defineRoutes("Cluster", (route, { commands, queries }) => {
   route("GET /v1/cluster/policy", READ_SETTINGS, { response: { 200: PolicyView } })
-    .describe("getPolicy", "The policy")
+    .describe("getPolicy", "Get the cluster policy")
     .handle(async () => toPolicy(queries));
 
   route("PUT /v1/cluster/policy", WRITE, { body: PolicyBody, response: { 200: PolicyView } })
-    .describe("changePolicy", "Change the parts of the policy that are passed")
+    .describe("changePolicy", "Change the specified fields of the cluster policy")
     .handle(async (request) => {
       await commands.submit(toCommand(request.body), writeContext(request, CLUSTER));
       return toPolicy(queries);
     });
 
   route("PUT /v1/cluster/policy/restore_default", WRITE, { response: { 200: PolicyView } })
-    .describe("restorePolicy", "Reset the policy, but for `rack_aware`")
+    .describe("restorePolicy", "Reset the cluster policy, except `rack_aware`")
     .handle(async (request) => {
       await commands.submit(toCommand(POLICY_DEFAULT), writeContext(request, CLUSTER));
       return toPolicy(queries);

@@ -47,16 +47,16 @@ export const DryRunQuery = Type.Object({
   dry_run: Type.Optional(Type.Enum(["", "true", "1", "false", "0"])),
 });
 
-export const DRY_RUN_NOTE = "With `dry_run` it is only checked.";
+export const DRY_RUN_NOTE = "With `dry_run`, the request is validated but not applied.";
 
 export const clusterRoutes = defineRoutes("Cluster", (route, { commands, queries }) => {
   route("GET /v1/cluster", READ_CLUSTER, { response: { 200: ClusterView } })
-    .describe("getCluster", "The cluster")
+    .describe("getCluster", "Get cluster settings")
     .handle(async () => toCluster(queries, clusterOf(queries)));
 
   const schema = { body: ClusterBody, querystring: DryRunQuery, response: { 200: ClusterView } };
   route("PUT /v1/cluster", WRITE, schema)
-    .describe("changeCluster", "Change the settings that are passed")
+    .describe("changeCluster", "Change the specified cluster settings")
     .about(DRY_RUN_NOTE)
     .handle(async (request) => {
       const command = toCommand(clusterOf(queries), request.body);
@@ -82,7 +82,7 @@ function toCommand(cluster: ClusterInfo, body: Static<typeof ClusterBody>): Comm
   if (name !== undefined && name !== cluster.name) {
     throw new NotAcceptable("cluster_name_fixed", {
       field: "name",
-      rule: `is ${cluster.name} for good; names of other agents' certificates and tokens are made of it`,
+      rule: `cannot be changed from ${cluster.name}: agent certificates and tokens depend on the cluster name`,
     });
   }
   if (mtls_trusted_ca !== undefined && mtls_trusted_ca !== "" && !isCertificates(mtls_trusted_ca)) {

@@ -12,23 +12,26 @@ const ActionPath = Type.Object({ uid: Type.String({ maxLength: 64 }) });
 
 /** Unsupported Redis Enterprise paths, each with a message that names the alternative. */
 const UNSUPPORTED_PATHS: readonly (readonly [path: string, why: string])[] = [
-  ["/v1/crdbs", "there are no Active-Active databases: a database is in one cluster"],
-  ["/v1/crdbs/*", "there are no Active-Active databases: a database is in one cluster"],
-  ["/v1/crdb_tasks", "there are no Active-Active databases: a database is in one cluster"],
-  ["/v1/crdb_tasks/*", "there are no Active-Active databases: a database is in one cluster"],
+  ["/v1/crdbs", "Active-Active databases are not supported: a database belongs to one cluster"],
+  ["/v1/crdbs/*", "Active-Active databases are not supported: a database belongs to one cluster"],
+  ["/v1/crdb_tasks", "Active-Active databases are not supported: a database belongs to one cluster"],
+  ["/v1/crdb_tasks/*", "Active-Active databases are not supported: a database belongs to one cluster"],
   [
     "/v1/bdbs/:uid/actions/*",
-    "there are no such actions: to bring back data, use muster databases backups and restore",
+    "this database action is not supported; to restore data, run `muster databases backups` and `muster databases restore`",
   ],
-  ["/v1/bdbs/:uid/flush", "there is no such action: send FLUSHALL to the endpoint of the database"],
-  ["/v1/bdbs/:uid/reset_admin_pass", "there is no such password: clients have authentication_redis_pass"],
-  ["/v1/bdbs/:uid/command", "commands are for the database itself: send them to its endpoint"],
+  ["/v1/bdbs/:uid/flush", "the flush action is not supported; send FLUSHALL to the database endpoint"],
+  [
+    "/v1/bdbs/:uid/reset_admin_pass",
+    "databases have no admin password to reset; clients authenticate with authentication_redis_pass",
+  ],
+  ["/v1/bdbs/:uid/command", "this API does not run database commands; send them to the database endpoint"],
 ];
 
 /** Routes for the progress of database actions, and the module list. */
 export const bdbActionRoutes = defineRoutes("Databases", (route, { queries }, app) => {
   route("GET /v1/actions/:uid", READ_ACTIONS, { params: ActionPath, response: { 200: ActionView } })
-    .describe("getAction", "One action")
+    .describe("getAction", "Get an action")
     .handle(async ({ params }) => {
       const found = listActions(queries.registry).find(({ job }) => String(job.id) === params.uid);
       if (found === undefined) throw new AppError("not_found", { what: `the action ${params.uid}` });
@@ -37,7 +40,7 @@ export const bdbActionRoutes = defineRoutes("Databases", (route, { queries }, ap
 
   const own = { params: BdbPath, response: { 200: Type.Array(ActionView) } };
   route("GET /v1/actions/bdb/:uid", READ_ACTIONS, own)
-    .describe("listDatabaseActions", "The actions of one database")
+    .describe("listDatabaseActions", "List a database's actions")
     .handle(async ({ params }) => {
       const { replicaset } = requireBdb(queries, params.uid);
       const actions = listActions(queries.registry).filter((action) => action.replicaset === replicaset);
@@ -46,7 +49,7 @@ export const bdbActionRoutes = defineRoutes("Databases", (route, { queries }, ap
 
   // A client lists modules before it creates a database.
   route("GET /v1/modules", READ, { response: { 200: Type.Array(Type.Unknown()) } })
-    .describe("listModules", "List modules, of which there are none")
+    .describe("listModules", "List modules (always empty)")
     .handle(async () => []);
 
   for (const [path, why] of UNSUPPORTED_PATHS) {

@@ -51,7 +51,10 @@ export function toRedisOptions(requested: StorageRequest, before: Cfg = {}): Rec
   const mode = data_persistence ?? persistence;
   const policy = snapshot_policy ?? known.snapshot_policy ?? [];
   if (mode === "snapshot" && policy.length === 0)
-    throw invalidPersistence("snapshot_policy", 'is needed with snapshots: [{"secs": 3600, "writes": 1}]');
+    throw invalidPersistence(
+      "snapshot_policy",
+      'is required for snapshot persistence, for example [{"secs": 3600, "writes": 1}]',
+    );
   // The policy of an inactive persistence mode has no effect, as in Redis Enterprise.
   const effectiveMode = mode ?? known.data_persistence;
   const save = policy.map(({ secs, writes }) => `${secs} ${writes}`).join(" ");

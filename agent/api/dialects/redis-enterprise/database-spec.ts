@@ -74,45 +74,61 @@ export function rejectUnsupportedFeatures(body: BdbBody): void {
     new NotAcceptable(code, { field, rule });
   if (body.type === "memcached") throw refusal("type_not_supported", "type", "must be redis");
   if (hasAny(body.module_list))
-    throw refusal("missing_module", "module_list", "must be empty: there are no modules here");
+    throw refusal("missing_module", "module_list", "must be empty: modules are not supported");
   if ((body.shards_count ?? 1) > 1)
-    throw refusal("invalid_sharding", "shards_count", "must be 1: a database is whole on each of its hosts");
+    throw refusal("invalid_sharding", "shards_count", "must be 1: each replica holds the whole database");
   if (body.oss_cluster === true)
-    throw refusal("invalid_oss_cluster_configuration", "oss_cluster", "must be false: there is one shard");
+    throw refusal(
+      "invalid_oss_cluster_configuration",
+      "oss_cluster",
+      "must be false: a database has only one shard",
+    );
   if (hasAny(body.roles_permissions))
     throw refusal(
       "redis_acl_unsupported",
       "roles_permissions",
-      "must be empty: a database has one login, with authentication_redis_pass",
+      "must be empty: a database has only one user; set its password with authentication_redis_pass",
     );
   if (body.default_user === false)
-    throw refusal("redis_acl_unsupported", "default_user", "must be true: clients are the default user");
+    throw refusal(
+      "redis_acl_unsupported",
+      "default_user",
+      "must be true: clients log in as the default user",
+    );
   if (body.crdt === true)
-    throw refusal("crdt_not_supported", "crdt", "must be false: a database is in one cluster");
+    throw refusal("crdt_not_supported", "crdt", "must be false: a database belongs to one cluster");
   if (body.bigstore === true)
-    throw refusal("bigstore_not_supported", "bigstore", "must be false: data is in memory");
+    throw refusal("bigstore_not_supported", "bigstore", "must be false: all data is held in memory");
   for (const field of ["replica_sources", "sync_sources"] as const)
     if (hasAny(body[field]))
       throw refusal(
         "replica_of_not_supported",
         field,
-        "must be empty: a database gets its data from its clients or from a backup",
+        "must be empty: syncing from another database is not supported; load data through a client or from a backup",
       );
   if (body.ssl === true)
-    throw refusal("tls_not_supported", "ssl", "must be false: databases speak no TLS here");
+    throw refusal(
+      "tls_not_supported",
+      "ssl",
+      "must be false: TLS for databases is not supported by this API",
+    );
   if (!["disabled", ""].includes(body.tls_mode ?? ""))
-    throw refusal("tls_not_supported", "tls_mode", "must be disabled: databases speak no TLS here");
+    throw refusal(
+      "tls_not_supported",
+      "tls_mode",
+      "must be disabled: TLS for databases is not supported by this API",
+    );
   if (body.data_internode_encryption === true)
     throw refusal(
       "tls_not_supported",
       "data_internode_encryption",
-      "must be false: copies of a database speak no TLS to each other here",
+      "must be false: TLS between replicas is not supported by this API",
     );
   if ((body.disabled_commands ?? "") !== "")
     throw refusal(
       "setting_not_supported",
       "disabled_commands",
-      "must be empty: clients may run all commands but those for administrators",
+      "must be empty: clients can run all commands except administrative ones",
     );
   if (hasAny(body.use_nodes))
     throw refusal("setting_not_supported", "use_nodes", "must be empty: the cluster chooses the nodes");
@@ -120,13 +136,13 @@ export function rejectUnsupportedFeatures(body: BdbBody): void {
     throw refusal(
       "setting_not_supported",
       "avoid_nodes",
-      "must be empty: the cluster chooses the nodes; drain those that are to get nothing",
+      "must be empty: the cluster chooses the nodes; drain a node to exclude it",
     );
   if (body.backup === true)
     throw refusal(
       "setting_not_supported",
       "backup",
-      "must be false: when all databases are backed up is a setting of the agents, database.backup_interval_h",
+      "must be false: backups are scheduled for all databases by the agent setting database.backup_interval_h",
     );
 }
 
@@ -160,7 +176,8 @@ export function nodeCountOf({ replication = false }: Pick<BdbBody, "replication"
 
 export function requireName(state: Readonly<RegistryState>, name: string, own = ""): void {
   if (!new RegExp(SET_NAME).test(name)) {
-    const rule = "must have letters, digits and .-_ only, 63 at most, and begin with a letter or a digit";
+    const rule =
+      "must be at most 63 characters, contain only letters, digits and .-_ and begin with a letter or digit";
     throw new AppError("bad_request", { field: "name", rule });
   }
   const isBeingCreated = liveJobs(state).some(
@@ -171,7 +188,7 @@ export function requireName(state: Readonly<RegistryState>, name: string, own = 
   if (taken)
     throw new RedisApiError("db_name_exists", "bad_request", {
       field: "name",
-      rule: "is that of another database",
+      rule: "is already used by another database",
     });
 }
 
@@ -179,7 +196,7 @@ export function requirePort(state: Readonly<RegistryState>, port: number, own?: 
   if (port === 0 || port === own) return;
   const { first, last } = SET_PORTS;
   const wrong = (rule: string) => new NotAcceptable("port_unavailable", { field: "port", rule });
-  if (port < first || port > last) throw wrong(`must be from ${first} to ${last}, or 0 for one that is free`);
+  if (port < first || port > last) throw wrong(`must be from ${first} to ${last}, or 0 to pick a free port`);
   if (usedPorts(state).has(port)) throw wrong("is in use");
 }
 
@@ -188,7 +205,8 @@ export function requireRacks({ cluster }: Readonly<RegistryState>, nodeCount: nu
     new NotAcceptable(code, { field: "rack_aware", rule });
   if (cluster?.rackAware !== true)
     throw wrong("not_rack_aware", "must be false: the cluster is not rack-aware");
-  if (nodeCount < 2) throw wrong("rack_awareness_violation", "needs replication: one copy is in one rack");
+  if (nodeCount < 2)
+    throw wrong("rack_awareness_violation", "requires replication: a single replica cannot span racks");
 }
 
 /** Divides the total memory limit among the nodes. Returns null for no limit. */
@@ -196,11 +214,11 @@ export function memoryPerNode(bytes: number, nodeCount: number): number | null {
   if (bytes === 0) return null;
   const each = Math.floor(bytes / nodeCount);
   if (each >= NODE_BYTES_MIN) return each;
-  const rule = `must be at least ${NODE_BYTES_MIN * nodeCount}: it is in bytes, and counts all ${nodeCount} copies`;
+  const rule = `must be at least ${NODE_BYTES_MIN * nodeCount} bytes in total for ${nodeCount} replicas; ${bytes} was requested`;
   if (nodeCount === 1)
     throw new AppError("bad_request", {
       field: "memory_size",
-      rule: `must be at least ${NODE_BYTES_MIN}, in bytes`,
+      rule: `must be at least ${NODE_BYTES_MIN} bytes; ${bytes} was requested`,
     });
   throw new NotAcceptable("replication_size_violation", { field: "memory_size", rule });
 }

@@ -39,7 +39,7 @@ const ByUid = Type.Record(Type.String(), PartialStats);
 const MetricsQuery = Type.Object({ metrics: Type.Optional(Type.String({ maxLength: 4096 })) });
 
 const METRICS_QUERY: OperationDetails = {
-  query: { metrics: described(Text, "Only these figures, with commas between them.") },
+  query: { metrics: described(Text, "Comma-separated metrics to return.") },
 };
 
 /** Database statistics routes. No history is stored: there is one interval, which ends now. */
@@ -76,30 +76,30 @@ export const bdbStatsRoutes = defineRoutes("Databases", (route, { queries, clock
     if (bdb.set === null)
       throw new NotAcceptable("bdb_not_active", { field: "uid", rule: `${what} is not active` });
     const stats = (await statsOf([bdb], metrics)).get(bdb.settings.uid);
-    if (stats === undefined) throw unavailable("bdb_unavailable", what, "does not answer at the moment");
+    if (stats === undefined) throw unavailable("bdb_unavailable", what, "is not responding");
     return { uid: bdb.settings.uid, stats };
   };
 
   route("GET /v1/bdbs/stats", READ, { querystring: MetricsQuery, response: { 200: Type.Array(Intervals) } })
-    .describe("listStats", "Statistics of all databases", METRICS_QUERY)
+    .describe("listStats", "Get statistics of all databases", METRICS_QUERY)
     .handle(async ({ query }) => {
       const stats = await statsOf(listBdbs(queries), query.metrics);
       return [...stats].map(([uid, interval]) => ({ uid, intervals: [interval] }));
     });
   route("GET /v1/bdbs/stats/last", READ, { querystring: MetricsQuery, response: { 200: ByUid } })
-    .describe("listLastStats", "The newest statistics of all databases, by uid", METRICS_QUERY)
+    .describe("listLastStats", "Get the latest statistics of all databases, by uid", METRICS_QUERY)
     .handle(async ({ query }) => Object.fromEntries(await statsOf(listBdbs(queries), query.metrics)));
 
   const one = { params: BdbPath, querystring: MetricsQuery, response: { 200: Intervals } };
   route("GET /v1/bdbs/stats/:uid", READ, one)
-    .describe("getStats", "Statistics of one database", METRICS_QUERY)
+    .describe("getStats", "Get statistics of a database", METRICS_QUERY)
     .handle(async ({ params, query }) => {
       const { uid, stats } = await oneOf(params.uid, query.metrics);
       return { uid, intervals: [stats] };
     });
   const oneLast = { params: BdbPath, querystring: MetricsQuery, response: { 200: ByUid } };
   route("GET /v1/bdbs/stats/last/:uid", READ, oneLast)
-    .describe("getLastStats", "The newest statistics of one database", METRICS_QUERY)
+    .describe("getLastStats", "Get the latest statistics of a database", METRICS_QUERY)
     .handle(async ({ params, query }) => {
       const { uid, stats } = await oneOf(params.uid, query.metrics);
       return { [uid]: stats };

@@ -44,7 +44,7 @@ export const bdbChangeRoutes = defineRoutes("Databases", (route, { commands, que
     response: { 200: Type.Partial(BdbView) },
   };
   route("PUT /v1/bdbs/:uid", WRITE, schema)
-    .describe("changeDatabase", "Change what is passed of a database")
+    .describe("changeDatabase", "Change the specified fields of a database")
     .about(DRY_RUN_NOTE)
     .handle(async (request) => {
       const { params, body, query } = request;
@@ -92,7 +92,10 @@ function planChange(queries: Queries, bdb: Bdb, body: BdbBody): Change {
   const { registry, membership } = queries;
   const { replicaset, set, settings } = bdb;
   if (body.uid !== undefined && body.uid !== settings.uid)
-    throw new NotAcceptable("setting_not_supported", { field: "uid", rule: `must stay ${settings.uid}` });
+    throw new NotAcceptable("setting_not_supported", {
+      field: "uid",
+      rule: `cannot be changed from ${settings.uid}`,
+    });
   if (set === null) {
     const rule = `the database ${settings.name} is not active`;
     throw new NotAcceptable("bdb_not_active", { field: "uid", rule });
@@ -137,7 +140,7 @@ function planChange(queries: Queries, bdb: Bdb, body: BdbBody): Change {
   }
   const racks = new Set(hosts.map((peer) => registry.members.get(peer)?.rack_id)).size;
   if (enablesRackAwareness && racks < nodeCount) {
-    const rule = `needs its copies in ${nodeCount} racks, and they would be in ${racks}`;
+    const rule = `requires replicas in ${nodeCount} different racks, but they would be in only ${racks}`;
     throw new NotAcceptable("rack_awareness_violation", { field: "rack_aware", rule });
   }
   return {
@@ -168,7 +171,7 @@ async function requireDataFits(
   const used = engineStatus?.report ? memoryInUse(engineStatus.report) : 0;
   if (used <= memory) return;
   const enablesReplication = replication && !before.replication;
-  const rule = `${memory_size} leaves ${memory} for each copy, and the data takes ${used}`;
+  const rule = `${memory_size} allows ${memory} bytes per replica, but the data already uses ${used} bytes; specify a larger size`;
   const code = enablesReplication ? "replication_size_violation" : "insufficient_resources";
   throw new NotAcceptable(code, { field: "memory_size", rule });
 }
@@ -188,6 +191,6 @@ function newLogin(
   if (user === login) return null;
   const [name = ""] = user.split(":", 1);
   if (name === DEFAULT_USER) return login;
-  const rule = `cannot be set: clients of this database log in as ${name === "" ? "nobody" : name}; see muster databases change`;
+  const rule = `cannot be set: clients of this database ${name === "" ? "do not log in" : `log in as ${name}`}; use \`muster databases change\``;
   throw new NotAcceptable("redis_acl_unsupported", { field: "authentication_redis_pass", rule });
 }

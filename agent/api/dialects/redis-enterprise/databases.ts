@@ -28,7 +28,7 @@ const Fields = Type.Object({ fields: Type.Optional(Type.String({ maxLength: 4096
 const PartialBdb = Type.Partial(BdbView);
 
 const FIELDS_QUERY: OperationDetails = {
-  query: { fields: described(Text, "Only these fields, with commas between them.") },
+  query: { fields: described(Text, "Comma-separated fields to return.") },
 };
 
 /** Database routes. A database is a Redis replica set that the cluster places on hosts. */
@@ -42,7 +42,7 @@ export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
 
   const one = { params: BdbPath, querystring: Fields, response: { 200: PartialBdb } };
   route("GET /v1/bdbs/:uid", READ_BDBS, one)
-    .describe("getDatabase", "One database", FIELDS_QUERY)
+    .describe("getDatabase", "Get a database", FIELDS_QUERY)
     .handle(async ({ params, query }) =>
       pickFields(toBdb(queries, requireBdb(queries, params.uid)), query.fields),
     );
@@ -50,7 +50,7 @@ export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
   route("POST /v1/bdbs", WRITE, { body: BdbBody, querystring: DryRunQuery, response: { 200: PartialBdb } })
     .describe("createDatabase", "Create a database")
     .about(
-      `Needs \`name\` and \`memory_size\`, in bytes of all copies. Without \`authentication_redis_pass\` it asks for no login. It serves once its \`status\` is \`active\`. ${DRY_RUN_NOTE}`,
+      `Requires \`name\` and \`memory_size\` (total bytes for all replicas). Without \`authentication_redis_pass\`, clients need no password. The database is ready once its \`status\` is \`active\`. ${DRY_RUN_NOTE}`,
     )
     .handle(async (request) => {
       const { body } = request;
@@ -89,7 +89,7 @@ export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
 
   const noData = { params: BdbPath, response: { 200: Type.Object({}) } };
   route("DELETE /v1/bdbs/:uid", WRITE, noData)
-    .describe("deleteDatabase", "Back a database up and delete it")
+    .describe("deleteDatabase", "Back up and delete a database")
     .handle(async (request) => {
       const bdb = requireBdb(queries, request.params.uid);
       requireIdle(bdb);
@@ -110,13 +110,13 @@ export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
     });
 
   route("GET /v1/bdbs/:uid/availability", READ, noData)
-    .describe("checkDatabase", "200 while it takes writes, else 503")
+    .describe("checkDatabase", "Check that a database accepts writes (200 or 503)")
     .handle(async ({ params }) => {
       requireWritable(queries, requireBdb(queries, params.uid), "bdb_unavailable");
       return {};
     });
   route("GET /v1/local/bdbs/:uid/endpoint/availability", READ, noData)
-    .describe("checkEndpoint", "200 while it takes writes through the asked node, else 503")
+    .describe("checkEndpoint", "Check that a database accepts writes through this node (200 or 503)")
     .handle(async ({ params }) => {
       const bdb = requireBdb(queries, params.uid);
       requireWritable(queries, bdb, "bdb_endpoint_unavailable");
@@ -124,7 +124,11 @@ export const bdbRoutes = defineRoutes("Databases", (route, deps) => {
       const closed = queries.membership.view(queries.agent.peer).report?.closedPorts ?? [];
       const reason = closed.find((one) => one.port === port)?.reason;
       if (reason === undefined) return {};
-      throw unavailable("bdb_endpoint_unavailable", `the port ${port}`, `is not open here: ${reason}`);
+      throw unavailable(
+        "bdb_endpoint_unavailable",
+        `the port ${port}`,
+        `is not open on this node: ${reason}`,
+      );
     });
 });
 
@@ -139,7 +143,7 @@ function requireWritable(
   const sets = advertisedSets(registry, (peer) => membership.isAlive(peer));
   const seen = sets.find(({ uuid }) => uuid === replicaset);
   if (seen?.takesWrites === true && seen.master.isUp) return;
-  throw unavailable(code, `the database ${settings.name}`, "takes no writes at the moment");
+  throw unavailable(code, `the database ${settings.name}`, "is not accepting writes");
 }
 
 /** Returns the replica set spec if it can be created now. Throws `NotAcceptable` or the planner's error. */
@@ -189,7 +193,7 @@ export function requireIdle({ action, settings }: Bdb): void {
   const what = `change the database ${settings.name}`;
   throw new RedisApiError("busy", "change_refused", {
     what,
-    reason: `action ${action.job.id} is at work on it; try again`,
+    reason: `action ${action.job.id} is still running on the database; try again when it finishes`,
   });
 }
 

@@ -85,9 +85,11 @@ export const REDIS_ERROR_CODES: readonly (readonly [code: string, status: number
 export const ErrorBody = object(
   {
     error_code: described(Text, "A stable name, such as `config_error`, `node_not_found` or `quorum_lost`."),
-    description: described(Text, "For people."),
+    description: described(Text, "A human-readable message."),
   },
-  { error_details: described(AnyObject, "`message`, and `field` and `rule` where a field is at fault.") },
+  {
+    error_details: described(AnyObject, "Contains `message`, plus `field` and `rule` if a field is invalid."),
+  },
 );
 
 export class RedisApiError<K extends ErrorKind = ErrorKind> extends AppError<K> {

@@ -32,7 +32,7 @@ export const checkRoutes = defineRoutes("Nodes", (route, { queries }, app) => {
     .handle(async ({ params }) => checkNode(queries, memberOf(queries, params.uid)));
 
   clusterRoute("GET /v1/cluster/check", READ_NODES, { response: { 200: ClusterCheck } })
-    .describe("checkCluster", "Whether every node is active and a leader is known")
+    .describe("checkCluster", "Check that every node is active and a leader is known")
     .handle(async () => {
       const nodes = membersByUid(queries.registry)
         .filter((member) => affectsHealth(queries, member))
@@ -41,12 +41,12 @@ export const checkRoutes = defineRoutes("Nodes", (route, { queries }, app) => {
       return {
         cluster_test_result: hasLeader && nodes.every(({ result }) => result),
         nodes: nodes.map((node) => ({ ...node, node_uid: String(node.node_uid) })),
-        ...(hasLeader ? {} : { error: "no leader is known; look for voters that are down" }),
+        ...(hasLeader ? {} : { error: "no leader is known; check for voters that are down" }),
       };
     });
 
   route("GET /v1/local/node/master_healthcheck", READ, { response: { 200: PrimaryHealth } })
-    .describe("checkLeader", "Whether the asked node knows a leader")
+    .describe("checkLeader", "Check that this node knows the leader")
     .handle(async () => ({ status: hasKnownLeader(queries) ? ("active" as const) : ("inactive" as const) }));
 });
 
@@ -57,7 +57,7 @@ function affectsHealth({ membership }: Queries, member: Member): boolean {
 
 const ERROR_MESSAGES = {
   provisioning: "the node is still joining",
-  down: "the node is down or was not heard of yet",
+  down: "the node is down or has not reported yet",
 } as const;
 
 function checkNode(queries: Queries, member: Member): Static<typeof NodeCheck> {

@@ -32,7 +32,11 @@ const SchemaQuery = Type.Object({ object: Type.Optional(Type.String({ maxLength:
 /** GET /v1/jsonschema?object=NAME: the schema of one object; without a name, all of them. */
 export const jsonSchemaRoutes = defineRoutes("Cluster", (route) => {
   route("GET /v1/jsonschema", READ, { querystring: SchemaQuery })
-    .describe("getJsonSchema", "The JSON Schema of one object, or of all by name", returns(AnyObject))
+    .describe(
+      "getJsonSchema",
+      "Get the JSON Schema of one object type, or of all types by name",
+      returns(AnyObject),
+    )
     .handle(async ({ query }) => {
       const { object = "" } = query;
       if (object === "") return OBJECTS;

@@ -27,13 +27,16 @@ const LicenseBody = Type.Object({ license: Type.String({ maxLength: LICENSE_CHAR
 
 export const licenseRoutes = defineRoutes("Cluster", (route, { commands, queries }) => {
   route("GET /v1/license", READ_SETTINGS, { response: { 200: LicenseView } })
-    .describe("getLicense", "The license text; 404 without one")
+    .describe("getLicense", "Get the license; 404 if none is stored")
     .handle(async () => toLicense(queries));
 
   route("PUT /v1/license", WRITE, { body: LicenseBody })
-    .describe("setLicense", "Keep a license text", {
+    .describe("setLicense", "Store a license", {
       responses: {
-        200: { means: "The license; no body after an empty text, which removes it.", body: LicenseView },
+        200: {
+          means: "The stored license. An empty string removes the license and returns no body.",
+          body: LicenseView,
+        },
       },
     })
     .handle(async (request, reply) => {

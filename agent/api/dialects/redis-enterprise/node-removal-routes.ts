@@ -24,7 +24,7 @@ const ActionPath = Type.Object({ ...NodePath.properties, action: Type.String() }
 export const nodeActionRoutes = defineRoutes("Nodes", (route, { commands, queries }) => {
   const list = { params: NodePath, response: { 200: Type.Object({ actions: Type.Array(ActionView) }) } };
   route("GET /v1/nodes/:uid/actions", READ_NODES, list)
-    .describe("listNodeActions", "Actions under way for a node, which is always none")
+    .describe("listNodeActions", "List a node's running actions (always empty)")
     .handle(async ({ params }) => {
       memberOf(queries, params.uid);
       return { actions: [] };
@@ -32,12 +32,12 @@ export const nodeActionRoutes = defineRoutes("Nodes", (route, { commands, querie
 
   const start = { params: ActionPath, response: { 200: ActionView } };
   route("POST /v1/nodes/:uid/actions/:action", WRITE_CLUSTER, start)
-    .describe("actOnNode", "Remove a node for good")
-    .about("Refused while it has instances, or takes the writes of a database.")
+    .describe("actOnNode", "Remove a node permanently")
+    .about("Refused while the node has instances or hosts a database primary.")
     .handle(async (request) => {
       const { uid, action } = request.params;
       if (action !== "remove") {
-        const rule = "must be remove: nodes have no other actions here";
+        const rule = "must be remove: no other node action is supported";
         throw new NotAcceptable("action_not_supported", { field: "action", rule });
       }
       const member = memberOf(queries, uid);
@@ -55,7 +55,10 @@ function requireEmpty({ registry }: Queries, { peer, name }: Member): void {
   const sets = [...registry.masters.values()].filter(({ host, node }) => host === peer && node !== null);
   const names = [...instances.map((one) => one.name), ...sets.map(({ replicaset }) => replicaset)];
   if (names.length === 0) return;
-  const what = instances.length > 0 ? "it has the instances" : "it takes the writes of the replica sets";
+  const what =
+    instances.length > 0
+      ? "the node still has instances"
+      : "the node still hosts the primaries of replica sets";
   const reason = `${what} ${names.slice(0, REFUSAL_NAMES_MAX).join(", ")}; move them to other nodes first`;
   throw new AppError("change_refused", { what: `remove ${name}`, reason });
 }

@@ -30,7 +30,7 @@ export const NodeStatusView = Type.Object({
 
 export const nodeStatusRoutes = defineRoutes("Nodes", (route, { queries }) => {
   route("GET /v1/nodes/status", READ_NODES, { response: { 200: Type.Record(Type.String(), NodeStatusView) } })
-    .describe("listNodeStatuses", "The status of all nodes, by uid")
+    .describe("listNodeStatuses", "Get the status of all nodes, by uid")
     .handle(async () =>
       Object.fromEntries(
         membersByUid(queries.registry).map((member) => [String(member.uid), toNodeStatus(queries, member)]),
@@ -38,7 +38,7 @@ export const nodeStatusRoutes = defineRoutes("Nodes", (route, { queries }) => {
     );
 
   route("GET /v1/nodes/:uid/status", READ_NODES, { params: NodePath, response: { 200: NodeStatusView } })
-    .describe("getNodeStatus", "The status of one node")
+    .describe("getNodeStatus", "Get the status of a node")
     .handle(async ({ params }) => toNodeStatus(queries, memberOf(queries, params.uid)));
 });
 

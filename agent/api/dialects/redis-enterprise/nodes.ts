@@ -72,12 +72,12 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }) =
 
   const one = { params: NodePath, response: { 200: NodeView } };
   route("GET /v1/nodes/:uid", READ_NODES, one)
-    .describe("getNode", "One node")
+    .describe("getNode", "Get a node")
     .handle(async ({ params }) => toNode(queries, memberOf(queries, params.uid)));
 
   route("PUT /v1/nodes/:uid", WRITE, { ...one, body: NodeBody })
     .describe("changeNode", "Change a node")
-    .about("`rack_id` is set once; `addr` changes while the node is down.")
+    .about("`rack_id` can be set only once. `addr` can be changed while the node is down.")
     .handle(async (request) => {
       const { uid } = request.params;
       const { addr, external_addr, accept_servers, max_listeners, max_redis_servers, ...racks } =
@@ -96,7 +96,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }) =
         livenessOf(queries, member) !== "down" &&
         !isAddressCorrection(queries, member, addr)
       ) {
-        const rule = `cannot be changed while node ${uid} is online, except from an address that is not its own to one that is`;
+        const rule = `cannot be changed while node ${uid} is online, except to replace a wrong address with one of the node's own; stop its agent first`;
         throw new NotAcceptable("node_not_offline", { field: "addr", rule });
       }
       const changes = omitUnset({

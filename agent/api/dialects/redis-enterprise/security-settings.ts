@@ -23,9 +23,12 @@ export function refuseUnsupported(requested: SecuritySettings): void {
   if ((requested.password_expiration_duration ?? 0) > 0)
     throw refusal("password_expiration_duration", "must be 0: passwords do not expire");
   if ((requested.login_lockout_threshold ?? 0) > 0)
-    throw refusal("login_lockout_threshold", "must be 0: guessing is slowed down, and locks nobody out");
+    throw refusal(
+      "login_lockout_threshold",
+      "must be 0: failed logins are rate-limited, and accounts are never locked",
+    );
   if (requested.encrypt_pkeys === true)
-    throw refusal("encrypt_pkeys", "must be false: keys on disk are guarded by their mode");
+    throw refusal("encrypt_pkeys", "must be false: keys on disk are protected by file permissions");
   if (requested.min_control_TLS_version === "1.3")
-    throw refusal("min_control_TLS_version", "must be 1.2 or less: TLS 1.2 and 1.3 are spoken");
+    throw refusal("min_control_TLS_version", "must be 1.2 or lower: TLS 1.2 and 1.3 are always accepted");
 }

@@ -53,6 +53,6 @@ export function roleOf(body: {
   if (found.size === 1 && first !== undefined) return first;
   const words = Object.keys(ROLES).join(", ");
   const numbers = Object.keys(UIDS).join(", ");
-  const rule = `must be one of ${words} (role_uids: ${numbers}), and only one`;
+  const rule = `must be exactly one of ${words} (role_uids: ${numbers})`;
   throw new NotAcceptable("role_not_supported", { field: role === "" ? "role_uids" : "role", rule });
 }

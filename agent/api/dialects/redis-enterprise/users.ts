@@ -65,7 +65,7 @@ export const userRoutes = defineRoutes("Users", (route, { commands, queries }, a
 
   const one = { params: UserPath, response: { 200: UserView } };
   route("GET /v1/users/:uid", READ_USERS, one)
-    .describe("getUser", "One user, by uid or login name")
+    .describe("getUser", "Get a user by uid or login name")
     .handle(async ({ params }) => toUser(userOf(queries, params.uid)));
 
   route("POST /v1/users", WRITE, { body: UserBody, response: { 200: UserView } })
@@ -84,13 +84,13 @@ export const userRoutes = defineRoutes("Users", (route, { commands, queries }, a
     });
 
   route("PUT /v1/users/:uid", WRITE, { ...one, body: UserChanges })
-    .describe("changeUser", "Change what is passed of a user")
+    .describe("changeUser", "Change the specified fields of a user")
     .handle(async (request) => {
       const { email, password } = request.body;
       const { uid } = request.params;
       const { name } = userOf(queries, uid);
       if (email !== undefined && email !== name) {
-        const rule = `is ${name} for good; make another user and delete this one`;
+        const rule = `cannot be changed from ${name}; create a new user and delete this one`;
         throw new NotAcceptable("email_fixed", { field: "email", rule });
       }
       const changes = toChanges(request.body);
@@ -115,11 +115,11 @@ export const userRoutes = defineRoutes("Users", (route, { commands, queries }, a
       return reply.send();
     });
   app.post("/v1/users/password", { config: WRITE }, async () => {
-    const rule = "cannot be added to the one that a user has; replace that by a PUT, or make another user";
+    const rule = "cannot be added: a user has only one password; replace it with PUT, or create another user";
     throw new NotAcceptable("one_password_only", { field: "new_password", rule });
   });
   app.delete("/v1/users/password", { config: WRITE }, async () => {
-    const rule = "cannot be deleted: it is the only one that the user has";
+    const rule = "cannot be deleted: it is the user's only password";
     throw new NotAcceptable("cannot_delete_last_password", { field: "old_password", rule });
   });
 
@@ -127,7 +127,7 @@ export const userRoutes = defineRoutes("Users", (route, { commands, queries }, a
     .describe("listRoles", "List roles")
     .handle(async () => rolesAt(queries.registry.level));
   route("GET /v1/roles/:uid", READ, { params: UserPath, response: { 200: RoleView } })
-    .describe("getRole", "One role")
+    .describe("getRole", "Get a role")
     .handle(async ({ params }) => {
       const found = rolesAt(queries.registry.level).find(({ uid }) => String(uid) === params.uid);
       if (found === undefined) throw new AppError("not_found", { what: `the role ${params.uid}` });
@@ -154,7 +154,7 @@ function userOf({ registry }: Queries, uid: string): User {
 
 function toChanges({ name, role, role_uids, email_alerts, auth_method }: Static<typeof UserChanges>) {
   if (auth_method !== undefined && auth_method !== "" && auth_method !== "regular") {
-    const rule = "must be regular: users here log in with a password";
+    const rule = "must be regular: only password authentication is supported";
     throw new NotAcceptable("auth_method_not_supported", { field: "auth_method", rule });
   }
   const found = roleOf({ role, role_uids });
@@ -172,7 +172,7 @@ function toChanges({ name, role, role_uids, email_alerts, auth_method }: Static<
 function contextOf(request: FastifyRequest, password: string | undefined): WriteContext {
   const context = writeContext(request, USERS);
   if (context.key === undefined || password === undefined) return context;
-  const rule = "has no meaning for a password; repeat the request without it";
+  const rule = "cannot be used when setting a password; repeat the request without this header";
   throw new AppError("bad_request", { field: "Idempotency-Key", rule });
 }
 

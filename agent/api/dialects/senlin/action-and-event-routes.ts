@@ -88,7 +88,7 @@ export const actionRoutes = defineRoutes("Actions", (route, { queries, jobs }, a
       return { actions: actions.map((action) => formatAction(request, action)) };
     });
   route("GET /actions/:id", readsTopics(...ACTION_TOPICS))
-    .describe("getAction", "One action", returnsOne("action", ActionView))
+    .describe("getAction", "Get an action", returnsOne("action", ActionView))
     .handle(async (request) => ({ action: formatAction(request, requireAction(request.params.id)) }));
 
   app.post("/actions", { config: WRITE }, async () => {
@@ -119,7 +119,7 @@ export const actionRoutes = defineRoutes("Actions", (route, { queries, jobs }, a
   const formatEvent = ({ headers }: FastifyRequest, event: Event) =>
     toEvent(queries.registry, event, { omitsCluster: GOPHERCLOUD.test(headers["user-agent"] ?? "") });
   route("GET /events", readsTopics("jobs", "elasticClusters"))
-    .describe("listEvents", "List beginnings and ends of actions")
+    .describe("listEvents", "List events (the start and end of each action)")
     .with(returnsList("events", EventView, queryOf(EVENTS)))
     .handle(async (request) => ({
       events: applyListQuery(request, eventsOf(queries.registry).values(), EVENTS).map((event) =>
@@ -127,7 +127,7 @@ export const actionRoutes = defineRoutes("Actions", (route, { queries, jobs }, a
       ),
     }));
   route("GET /events/:id", readsTopics("jobs", "elasticClusters"))
-    .describe("getEvent", "One event", returnsOne("event", EventView))
+    .describe("getEvent", "Get an event", returnsOne("event", EventView))
     .handle(async (request) => {
       const events = new Map([...eventsOf(queries.registry)].map(([id, one]) => [id, { ...one, name: "" }]));
       return { event: formatEvent(request, requireResource(events, "event", request.params.id)) };

@@ -255,7 +255,9 @@ function scaling(given: Values, event: ScalingPolicy["event"]): ElasticOrder {
 export function parseMessageOrder(name: string, given: Values): ElasticOrder {
   const read = Object.hasOwn(ORDERS, name) ? ORDERS[name] : undefined;
   if (read !== undefined) return read(withoutNulls(given));
-  throw badRequest(`The action of a message can be one of ${Object.keys(ORDERS).join(", ")}, not '${name}'.`);
+  throw badRequest(
+    `The action of a message must be one of ${Object.keys(ORDERS).join(", ")}, not '${name}'.`,
+  );
 }
 
 const FILTERS: Readonly<Record<string, (node: ElasticNode) => string>> = {

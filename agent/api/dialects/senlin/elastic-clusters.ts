@@ -112,7 +112,7 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
       return reply.type("application/json").send(text);
     });
   route("GET /clusters/:id", readsTopics(...READ_TOPICS))
-    .describe("getCluster", "One cluster", returnsOne("cluster", ClusterView))
+    .describe("getCluster", "Get a cluster", returnsOne("cluster", ClusterView))
     .handle(async ({ params }) => ({ cluster: toCluster(queries.registry, requireCluster(params.id)) }));
 
   route("POST /clusters", WRITE)
@@ -149,7 +149,7 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
     });
 
   route("PATCH /clusters/:id", WRITE)
-    .describe("changeCluster", "Change a cluster; another profile replaces its nodes")
+    .describe("changeCluster", "Change a cluster; changing the profile replaces its nodes")
     .with(exchanges("cluster", BODY_SCHEMAS.clusterChange, 202, ClusterView))
     .handle(async (request, reply) => {
       const given = validateFields(unwrapBody(request.body, "cluster", true), BODY_SCHEMAS.clusterChange);
@@ -178,7 +178,7 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
 
   route("DELETE /clusters/:id", WRITE)
     .describe("deleteCluster", "Delete a cluster with its nodes")
-    .with(deletes("Also while it is busy, or has policies or receivers."))
+    .with(deletes("Delete the cluster even if it is busy or has policies or receivers."))
     .handle(async (request, reply) => {
       const { id: identity } = request.params;
       const isForced = parseForce(request);
@@ -201,7 +201,7 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
     });
 
   route("POST /clusters/:id/actions", OPERATE)
-    .describe("actOnCluster", "Resize, check or recover it, or change its nodes or policies")
+    .describe("actOnCluster", "Resize, check or recover a cluster, or change its nodes or policies")
     .with(startsAction(ClusterActionBody))
     .handle(async (request, reply) => {
       const token = parseLifecycleToken(request);
@@ -221,7 +221,11 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
     });
 
   route("POST /clusters/:id/ops", OPERATE)
-    .describe("operateCluster", "Run an operation on its nodes (since 1.4)", startsAction(NodeOperationBody))
+    .describe(
+      "operateCluster",
+      "Run an operation on a cluster's nodes (since 1.4)",
+      startsAction(NodeOperationBody),
+    )
     .handle(async (request, reply) => {
       requireVersion(request, 4);
       const parsed = parseClusterOperation(request, deps);
@@ -236,7 +240,7 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
     });
 
   route("GET /clusters/:id/attrs/*", READ)
-    .describe("collectAttribute", "One attribute of all its nodes (since 1.2)")
+    .describe("collectAttribute", "Collect an attribute from all nodes of a cluster (since 1.2)")
     .with(returnsList("cluster_attributes", object({ id: Text, value: Type.Unknown() })))
     .handle(async (request) => {
       requireVersion(request, 2);
@@ -254,7 +258,7 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
     });
 
   route("GET /clusters/:id/policies", readsTopics("elasticClusters", "policies"))
-    .describe("listBindings", "List its policies")
+    .describe("listBindings", "List a cluster's policies")
     .with(returnsList("cluster_policies", BindingView, queryOf(BINDINGS)))
     .handle(async (request) => {
       // Report an invalid query before an unknown cluster.
@@ -263,7 +267,7 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
       return { cluster_policies: applyListQuery(request, bound, BINDINGS).map(toBinding) };
     });
   route("GET /clusters/:id/policies/:policy", readsTopics("elasticClusters", "policies"))
-    .describe("getBinding", "One of its policies", returnsOne("cluster_policy", BindingView))
+    .describe("getBinding", "Get a policy attached to a cluster", returnsOne("cluster_policy", BindingView))
     .handle(async ({ params }) => {
       const cluster = requireCluster(params.id);
       const policy = requireResource(queries.registry.policies, "policy", params.policy);

@@ -124,7 +124,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
     });
 
   route("GET /nodes/:id", READ)
-    .describe("getNode", "One node", returnsOne("node", NodeView, { query: { show_details: Flag } }))
+    .describe("getNode", "Get a node", returnsOne("node", NodeView, { query: { show_details: Flag } }))
     .handle(async (request) => {
       const isDetailed = queryFlag(request.query as Record<string, string>, "show_details") ?? false;
       const node = requireNode(request.params.id);
@@ -203,7 +203,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
     });
 
   route("DELETE /nodes/:id", WRITE)
-    .describe("deleteNode", "Delete a node", deletes("Also while it is busy."))
+    .describe("deleteNode", "Delete a node", deletes("Delete the node even if it is busy."))
     .handle(async (request, reply) => {
       const isForced = parseForce(request);
       const { id } = requireNode(request.params.id);
@@ -281,7 +281,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
   };
 
   route("POST /nodes/adopt-preview", WRITE)
-    .describe("previewAdoption", "The spec that its profile would have (since 1.7)")
+    .describe("previewAdoption", "Preview the profile spec for adopting an instance (since 1.7)")
     .with(
       returnsOne("node_profile", under("node_preview", AnyObject), { body: schemaOf(BODY_SCHEMAS.adoption) }),
     )
@@ -291,7 +291,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
     });
 
   route("POST /nodes/adopt", WRITE)
-    .describe("adoptNode", "Make a node of an instance (since 1.7)")
+    .describe("adoptNode", "Adopt an instance as a node (since 1.7)")
     .with(returnsOne("node", NodeView, { body: schemaOf(BODY_SCHEMAS.adoption) }))
     .handle(async (request) => {
       requireVersion(request, 7);
@@ -325,7 +325,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
         return actionJobSpec(desired, "NODE_ADOPT", subject, [commands(created, adopt)]);
       });
       const node = findResource(queries.registry.elasticNodes, own.id);
-      if (node === null) throw badRequest(`The instance '${instance.name}' is a node already.`);
+      if (node === null) throw badRequest(`The instance '${instance.name}' is already a node.`);
       return { node: format(request, node) };
     });
 });
@@ -333,7 +333,8 @@ export const nodeRoutes = defineRoutes("Nodes", (route, deps, app) => {
 /** Derives a profile spec that would reproduce this instance. */
 function specOf({ name, system, memory, vcpus, params, disks }: Instance, full: string, overrides: Values) {
   const [, type = "", version = ""] = /^(.*)-([^-]*)$/.exec(full) ?? [];
-  if (type === "os.heat.stack") throw badRequest(`The instance '${name}' is no stack.`);
+  if (type === "os.heat.stack")
+    throw badRequest(`The instance '${name}' is not a Heat stack; choose another profile type.`);
   const { command } = params;
   const own =
     type === "os.nova.server"

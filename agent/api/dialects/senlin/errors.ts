@@ -114,7 +114,7 @@ function messageOf(error: AppError): string {
     return `Version '${error.requested}' is not supported by the API. Minimum is '${min}' and maximum is '${max}'.`;
   }
   if (isKind(error, "unauthenticated"))
-    return "The name and password of a user of this cluster are required, by HTTP Basic (--os-auth-type http_basic).";
+    return "Authentication is required: send a muster user name and password with HTTP Basic (--os-auth-type http_basic).";
   if (error instanceof TypedError) return error.message;
   if (isKind(error, "forbidden")) return "You are not authorized to complete this operation.";
   return error.message;

@@ -21,14 +21,14 @@ import type { BodySchema } from "./body-validation.ts";
 import type { Listing } from "./list-query.ts";
 
 const FIELD_DESCRIPTIONS: Readonly<Record<string, string>> = {
-  profile_id: "Id or name of a profile.",
-  cluster_id: "Id or name of a cluster.",
-  max_size: "-1: no limit.",
-  timeout: "Seconds that an action may take.",
-  spec: "`type`, `version` and `properties`; the list of types tells which there are, and each type its properties.",
-  profile_only: "Nodes that are there keep their profile. Since 1.6.",
-  tainted: "It goes first when the cluster shrinks. Since 1.13.",
-  identity: "Name or uuid of an instance.",
+  profile_id: "ID or name of a profile.",
+  cluster_id: "ID or name of a cluster.",
+  max_size: "Maximum number of nodes; -1 for no limit.",
+  timeout: "Action timeout, in seconds.",
+  spec: "Contains `type`, `version` and `properties`. The profile type and policy type routes list the types and their properties.",
+  profile_only: "Existing nodes keep their current profile. Since 1.6.",
+  tainted: "A tainted node is removed first when the cluster shrinks. Since 1.13.",
+  identity: "Name or UUID of an instance.",
   action: "Such as `CLUSTER_SCALE_OUT`.",
 };
 
@@ -48,16 +48,13 @@ export function schemaOf(body: BodySchema): TSchema {
 export function queryOf<T>({ filters, sorts, isUnpaged }: Listing<T>): Fields {
   const keys = Object.keys(sorts).map((key) => `\`${key}\``);
   const pages = {
-    limit: described(Type.Integer({ minimum: 0 }), "At most so many."),
-    marker: described(Text, "Only those after the one with this id."),
-    global_project: described(Flag, "Changes nothing."),
+    limit: described(Type.Integer({ minimum: 0 }), "Maximum number of items to return."),
+    marker: described(Text, "Return only items after the one with this ID."),
+    global_project: described(Flag, "Accepted but ignored."),
   };
   return {
-    ...each(Object.keys(filters).join(" "), described(Texts, "Only those with one of these values.")),
-    sort: described(
-      Text,
-      `Any of ${keys.join(", ")}, each with \`:desc\` if wanted, with commas between them.`,
-    ),
+    ...each(Object.keys(filters).join(" "), described(Texts, "Return only items with one of these values.")),
+    sort: described(Text, `Comma-separated sort keys, each with an optional \`:desc\`: ${keys.join(", ")}.`),
     ...(!isUnpaged && pages),
   };
 }
@@ -71,27 +68,38 @@ const oneOf = (fields: Fields): TSchema => ({ ...partial(fields), minProperties:
 export const NumberOrString = Type.Union([Type.Number(), Text]);
 const BooleanOrString = Type.Union([Flag, Text]);
 
-const Count = partial({ count: described(NumberOrString, "Default: as its policies say, else 1.") });
+const Count = partial({
+  count: described(
+    NumberOrString,
+    "Number of nodes. Default: set by the cluster's scaling policy, otherwise 1.",
+  ),
+});
 const RECOVERY = {
-  operation: described(Text, `${RECOVERY_ACTIONS.map((one) => `\`${one}\``).join(", ")}; default: the last.`),
+  operation: described(
+    Text,
+    `${RECOVERY_ACTIONS.map((one) => `\`${one}\``).join(", ")}; default: \`RECREATE\`.`,
+  ),
   operation_params: AnyObject,
-  check: described(BooleanOrString, "Checks first."),
+  check: described(BooleanOrString, "Run a health check before recovering."),
 };
 const Bound = object({ policy_id: Text }, { enabled: BooleanOrString });
 
 export const ClusterActionBody = oneOf({
   resize: partial({
     adjustment_type: Type.Enum([...ADJUSTMENTS]),
-    number: described(NumberOrString, "Goes with `adjustment_type`."),
+    number: described(NumberOrString, "Size of the adjustment; requires `adjustment_type`."),
     ...each("min_size max_size min_step", NumberOrString),
-    strict: described(BooleanOrString, "False: goes as far as the limits allow."),
+    strict: described(
+      BooleanOrString,
+      "If false, resize as far as the size limits allow instead of failing.",
+    ),
   }),
   scale_out: Count,
   scale_in: Count,
   add_nodes: object({ nodes: Texts }),
   del_nodes: object({ nodes: Texts }, { destroy_after_deletion: BooleanOrString }),
   replace_nodes: object({
-    nodes: described(Type.Record(Text, Text), "The new node by the old one. Since 1.3."),
+    nodes: described(Type.Record(Text, Text), "Maps each old node to its replacement. Since 1.3."),
   }),
   policy_attach: Bound,
   policy_update: Bound,
@@ -100,7 +108,7 @@ export const ClusterActionBody = oneOf({
   recover: partial({ ...RECOVERY, check_capacity: BooleanOrString }),
   complete_lifecycle: described(
     object({ lifecycle_action_token: Text }),
-    "Lets a node go that waits. Since 1.9.",
+    "Lets a node deletion that is waiting on a lifecycle hook proceed. Since 1.9.",
   ),
 });
 export const NodeActionBody = oneOf({ check: object({}), recover: partial(RECOVERY) });
@@ -112,7 +120,7 @@ export const NodeOperationBody = oneOf(
         params: AnyObject,
         filters: described(
           AnyObject,
-          "In a cluster: only nodes with this `name`, `profile_id`, `status` or `role`.",
+          "For a cluster operation, selects only nodes with this `name`, `profile_id`, `status` or `role`.",
         ),
       }),
     ),
@@ -135,11 +143,11 @@ export const exchanges = (
   responses: status === 202 ? acceptedWith(under(key, result)) : { [status]: { body: under(key, result) } },
 });
 const acceptedWith = (body: TSchema) => ({
-  202: { body, headers: { Location: "The URL of the action that carries it out." } },
+  202: { body, headers: { Location: "The URL of the action that performs the request." } },
 });
 export const startsAction = (body: TSchema): OperationDetails => ({
   body,
-  responses: acceptedWith(object({ action: described(Text, "Its id.") })),
+  responses: acceptedWith(object({ action: described(Text, "The ID of the action.") })),
 });
 export const deletes = (force: string): OperationDetails => ({
   query: { force: described(Flag, force) },

@@ -38,17 +38,17 @@ export const typeRoutes = defineRoutes("Profiles", (route, _deps, app) => {
   });
 
   route("GET /profile-types", READ)
-    .describe("listProfileTypes", "List types of profiles", returnsList("profile_types", TypeName))
+    .describe("listProfileTypes", "List profile types", returnsList("profile_types", TypeName))
     .handle(async (request) => ({
       profile_types: list(PROFILE_TYPES, hasMicroversion(request, SUPPORT_STATUS_SINCE)),
     }));
   policyRoute("GET /policy-types", READ)
-    .describe("listPolicyTypes", "List types of policies", returnsList("policy_types", TypeName))
+    .describe("listPolicyTypes", "List policy types", returnsList("policy_types", TypeName))
     .handle(async (request) => ({
       policy_types: list(POLICY_TYPES, hasMicroversion(request, SUPPORT_STATUS_SINCE)),
     }));
   route("GET /profile-types/:type", READ)
-    .describe("getProfileType", "What its specs may say", returnsOne("profile_type", SpecTypeView))
+    .describe("getProfileType", "Get a profile type's schema", returnsOne("profile_type", SpecTypeView))
     .handle(async (request) => {
       const { type } = request.params;
       const known = profileType(type);
@@ -56,7 +56,7 @@ export const typeRoutes = defineRoutes("Profiles", (route, _deps, app) => {
       return { profile_type: show(known, PROFILE_TYPES, hasMicroversion(request, SUPPORT_STATUS_SINCE)) };
     });
   policyRoute("GET /policy-types/:type", READ)
-    .describe("getPolicyType", "What its specs may say", returnsOne("policy_type", SpecTypeView))
+    .describe("getPolicyType", "Get a policy type's schema", returnsOne("policy_type", SpecTypeView))
     .handle(async (request) => {
       const { type } = request.params;
       const known = policyType(type);
@@ -64,7 +64,7 @@ export const typeRoutes = defineRoutes("Profiles", (route, _deps, app) => {
       return { policy_type: show(known, POLICY_TYPES, hasMicroversion(request, SUPPORT_STATUS_SINCE)) };
     });
   route("GET /profile-types/:type/ops", READ)
-    .describe("listOperations", "The operations of its nodes (since 1.4)")
+    .describe("listOperations", "List a profile type's node operations (since 1.4)")
     .with(returnsOne("operations", Type.Record(Text, object({ description: Text, parameters: AnyObject }))))
     .handle(async (request) => {
       requireVersion(request, 4);

@@ -62,7 +62,7 @@ export const profileRoutes = defineRoutes("Profiles", (route, { queries, command
       ),
     }));
   route("GET /profiles/:id", readsTopics("profiles"))
-    .describe("getProfile", "One profile", returnsOne("profile", ProfileView))
+    .describe("getProfile", "Get a profile", returnsOne("profile", ProfileView))
     .handle(async (request) => {
       const known = requireProfile(request.params.id);
       return { profile: toProfile(queries.registry, redactProfile(request, known)) };
@@ -88,7 +88,7 @@ export const profileRoutes = defineRoutes("Profiles", (route, { queries, command
     });
 
   route("POST /profiles/validate", WRITE)
-    .describe("validateProfile", "Check a spec (since 1.2)")
+    .describe("validateProfile", "Validate a profile spec (since 1.2)")
     .with(exchanges("profile", BODY_SCHEMAS.trial, 200, ProfileView))
     .handle(async (request) => {
       requireVersion(request, 2);
@@ -100,7 +100,7 @@ export const profileRoutes = defineRoutes("Profiles", (route, { queries, command
     });
 
   route("PATCH /profiles/:id", WRITE)
-    .describe("changeProfile", "Change its name or metadata")
+    .describe("changeProfile", "Change a profile's name or metadata")
     .with(exchanges("profile", BODY_SCHEMAS.profileChange, 200, ProfileView))
     .handle(async (request) => {
       const given = validateFields(unwrapBody(request.body, "profile", true), BODY_SCHEMAS.profileChange);
@@ -135,7 +135,7 @@ export const policyRoutes = defineRoutes("Policies", (route, { queries, commands
       ),
     }));
   route("GET /policies/:id", readsTopics("policies"))
-    .describe("getPolicy", "One policy", returnsOne("policy", PolicyView))
+    .describe("getPolicy", "Get a policy", returnsOne("policy", PolicyView))
     .handle(async (request) => {
       const known = requirePolicy(request.params.id);
       return { policy: toPolicy(queries.registry, redactPolicy(request, known)) };
@@ -152,7 +152,7 @@ export const policyRoutes = defineRoutes("Policies", (route, { queries, commands
     });
 
   route("POST /policies/validate", WRITE)
-    .describe("validatePolicy", "Check a spec (since 1.2)")
+    .describe("validatePolicy", "Validate a policy spec (since 1.2)")
     .with(exchanges("policy", BODY_SCHEMAS.trial, 200, PolicyView))
     .handle(async (request) => {
       requireVersion(request, 2);

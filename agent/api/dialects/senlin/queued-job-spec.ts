@@ -34,7 +34,7 @@ export function queuedJobSpec(
     locks.some(({ object }) => object === queueLock.object),
   );
   if (waiting.length >= maxQueued) {
-    const why = `${waiting.length} ${what} wait for the cluster '${cluster.name}' already.`;
+    const why = `${waiting.length} ${what} are already queued for the cluster '${cluster.name}', and the limit is ${maxQueued}. Try again later.`;
     throw senlinError("ActionConflict", why, RETRY_AFTER_S);
   }
   return { ...orderJobSpec(request, subject, order), locks: [queueLock] };

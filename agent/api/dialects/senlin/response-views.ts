@@ -45,7 +45,7 @@ const upper = (words: readonly string[]): TSchema =>
 
 const SPEC = {
   ...OWNED,
-  id: described(orNull(Text), "Null of one that was only validated."),
+  id: described(orNull(Text), "Null if the spec was only validated."),
   type: Text,
   spec: AnyObject,
 };
@@ -56,7 +56,7 @@ export const ClusterView = object({
   ...PROVISIONED,
   status: upper(ElasticClusterStatus.enum),
   ...each("desired_capacity min_size max_size timeout", Integer),
-  ...each("nodes policies", described(Texts, "Their ids.")),
+  ...each("nodes policies", described(Texts, "A list of IDs.")),
   config: AnyObject,
 });
 export const NodeView = object(
@@ -64,14 +64,17 @@ export const NodeView = object(
     ...OWNED,
     ...PROVISIONED,
     status: upper(ElasticNodeStatus.enum),
-    cluster_id: described(Text, "Empty for none."),
+    cluster_id: described(Text, "Empty if the node is not in a cluster."),
     index: Integer,
     role: Text,
-    physical_id: described(orNull(Text), "Uuid of its instance."),
+    physical_id: described(orNull(Text), "UUID of the node's instance."),
   },
   {
     tainted: Flag,
-    details: described(AnyObject, "Its instance: `host`, `addresses`, `status`, `image`, `flavor`."),
+    details: described(
+      AnyObject,
+      "Details of the node's instance: `host`, `addresses`, `status`, `image`, `flavor`.",
+    ),
   },
 );
 export const BindingView = object({

@@ -12,7 +12,7 @@ export const serviceInfoRoutes = defineRoutes("Service", (route, { queries }) =>
   const { membership } = queries;
 
   route("GET /build-info", READ)
-    .describe("getBuildInfo", "Revisions")
+    .describe("getBuildInfo", "Get the API and engine revisions")
     .with(returnsOne("build_info", object(each("api engine", under("revision", Text)))))
     .handle(async () => ({ build_info: { api: { revision: "1.0" }, engine: { revision: "1.0" } } }));
 

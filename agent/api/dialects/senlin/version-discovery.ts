@@ -32,11 +32,11 @@ export const versionRoutes = defineRoutes("Service", (route, { queries }) => {
   });
   for (const path of ["/clustering", "/clustering/versions", "/versions"]) {
     route(`GET ${path}`, DISCOVERY)
-      .describe("listVersions", "The versions of this API")
+      .describe("listVersions", "List API versions")
       .with({ responses: { 300: { body: under("versions", Type.Array(VersionView)) } } })
       .handle(async (request, reply) => reply.code(MULTIPLE_CHOICES).send({ versions: [document(request)] }));
   }
   route("GET /clustering/v1", DISCOVERY)
-    .describe("getVersion", "The range of microversions", returnsOne("version", VersionView))
+    .describe("getVersion", "Get the supported microversion range", returnsOne("version", VersionView))
     .handle(async (request) => ({ version: document(request) }));
 });

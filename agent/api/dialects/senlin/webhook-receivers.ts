@@ -89,7 +89,7 @@ export const receiverRoutes = defineRoutes("Receivers", (route, deps) => {
       return { receivers: receivers.map((one) => format(request, one)) };
     });
   route("GET /receivers/:id", READ_SECRET)
-    .describe("getReceiver", "One receiver", returnsOne("receiver", ReceiverView))
+    .describe("getReceiver", "Get a receiver", returnsOne("receiver", ReceiverView))
     .handle(async (request) => ({ receiver: format(request, requireReceiver(request.params.id)) }));
 
   route("POST /receivers", WRITE)
@@ -154,7 +154,7 @@ export const receiverRoutes = defineRoutes("Receivers", (route, deps) => {
     });
 
   route("POST /receivers/:id/notify", WRITE)
-    .describe("notifyReceiver", "Queue an action until the cluster is free")
+    .describe("notifyReceiver", "Queue an action to run when the cluster is idle")
     .with({ ...NO_CONTENT, body: orNull(schemaOf(BODY_SCHEMAS.message)) })
     .handle(async (request, reply) => {
       await notify(deps, request, requireReceiver(request.params.id));
@@ -190,11 +190,11 @@ export const webhookRoutes = defineRoutes("Receivers", (route, deps, app) => {
   route("POST /webhooks/:id/trigger", TRIGGER)
     .describe("triggerWebhook", "Call a webhook", {
       ...startsAction(orNull(partial(each("count number", NumberOrString)))),
-      pathParams: { id: "The whole id of the receiver, which is its secret." },
-      query: { V: described(Text, "`2`; with `1` the body is below `params`.") },
+      pathParams: { id: "The full ID of the receiver, which acts as its secret." },
+      query: { V: described(Text, "Webhook version: `2`, or `1` if the body is nested under `params`.") },
       needs: ["V"],
     })
-    .about("The body counts only where the receiver's `params` do not say how many nodes.")
+    .about("The body is used only if the receiver's `params` do not specify a number of nodes.")
     .handle(async (request, reply) => {
       const { version, receiver, target, name } = webhookOf(request);
       request.principal = ownerOf(queries, receiver);
@@ -217,5 +217,8 @@ function ownerOf(queries: SenlinDeps["queries"], { by, uid }: Receiver): Princip
   if (uid === null) return { name: by, role: "admin" };
   const user = queries.registry.users.get(by);
   if (user?.uid === uid && user.role === "admin") return { name: by, role: "admin", login: loginOf(user) };
-  throw senlinError("Forbidden", "Whoever made this receiver may not change the cluster any more.");
+  throw senlinError(
+    "Forbidden",
+    "The user who created this receiver is no longer allowed to change the cluster.",
+  );
 }

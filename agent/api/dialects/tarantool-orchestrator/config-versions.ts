@@ -38,7 +38,7 @@ const Scope = Type.Object({
 });
 
 const SPARES_MANAGED = {
-  about: "Databases that `muster databases create` has made stay as they are, unless `database` names them.",
+  about: "Databases created by `muster databases create` are not changed unless `database` names them.",
 };
 
 /**
@@ -47,11 +47,15 @@ const SPARES_MANAGED = {
  */
 export const versionRoutes = defineRoutes("Configuration", (route, { commands, queries }) => {
   route("GET /api/v1/version", READ_VERSIONS)
-    .describe("getVersion", "The applied version; 0 before the first", enveloped(VersionNumber))
+    .describe(
+      "getVersion",
+      "Get the applied topology version; 0 if none has been applied",
+      enveloped(VersionNumber),
+    )
     .handle(async () => ok({ version: appliedConfiguration(queries.registry)?.version ?? 0 }));
 
   route("POST /api/v1/version", WRITE, { querystring: ForceQuery })
-    .describe("applyVersion", "Apply what is staged", enveloped(VersionNumber))
+    .describe("applyVersion", "Apply staged topology changes", enveloped(VersionNumber))
     .handle(async (request) => {
       const context = writeContext(request, VERSIONS);
       await requireValidOptions(queries);
@@ -60,7 +64,7 @@ export const versionRoutes = defineRoutes("Configuration", (route, { commands, q
     });
 
   route("GET /api/v1/version/diff", READ_STAGED)
-    .describe("getDiff", "What the next version would change", enveloped(VersionDiff))
+    .describe("getDiff", "Show staged topology changes", enveloped(VersionDiff))
     .handle(async () => {
       const { registry } = queries;
       const applied = appliedConfiguration(registry);
@@ -75,7 +79,7 @@ export const versionRoutes = defineRoutes("Configuration", (route, { commands, q
 
   const one = { params: VersionPath };
   route("GET /api/v1/version/:version", READ_VERSIONS, one)
-    .describe("getConfiguration", "All of one version", withLogins(ConfigurationView))
+    .describe("getConfiguration", "Get a topology version", withLogins(ConfigurationView))
     .handle(async (request) => {
       const { version, createdAt, restores, ...config } = requireVersion(queries, request.params.version);
       return ok({
@@ -87,7 +91,7 @@ export const versionRoutes = defineRoutes("Configuration", (route, { commands, q
     });
 
   route("POST /api/v1/version/:version/rollback", WRITE, { ...one, querystring: Scope })
-    .describe("rollBack", "Apply an earlier version as a new one")
+    .describe("rollBack", "Apply an earlier topology version as a new version")
     .with(enveloped(RollbackResponse, SPARES_MANAGED))
     .handle(async (request) => {
       const version = parseVersionNumber(request.params.version);
@@ -101,8 +105,8 @@ export const versionRoutes = defineRoutes("Configuration", (route, { commands, q
     });
 
   for (const [scope, id, summary] of [
-    ["cfg", "cleanConfiguration", "Forget replica sets, routers and sharding"],
-    ["all", "cleanAll", "Forget the registered nodes, too"],
+    ["cfg", "cleanConfiguration", "Clear replica sets, routers and sharding"],
+    ["all", "cleanAll", "Clear replica sets, routers, sharding and registered nodes"],
   ] as const) {
     route(`POST /api/v1/clean/${scope}`, WRITE, { querystring: Type.Omit(Scope, ["force"]) })
       .describe(id, summary, enveloped(UnchangedDatabases, SPARES_MANAGED))
@@ -144,5 +148,5 @@ export function requireVersion({ registry }: Queries, text: string): ConfigVersi
 }
 
 function noVersion(text: string): AppError {
-  return new AppError("not_found", { what: `the configuration version ${text}` });
+  return new AppError("not_found", { what: `topology version ${text}` });
 }

@@ -22,17 +22,17 @@ export interface HealthReport {
 
 /** A node's live status. Fields are null if it is unreachable or does not report them. */
 export const HEALTH = {
-  status: described(orNull(Type.Literal("online")), "Null: it cannot be reached."),
+  status: described(orNull(Type.Literal("online")), "Null if the node is unreachable."),
   total_rps: orNull(Type.Number()),
 };
 /** Muster extension for databases. A `warning` does not stop the node from serving. The newest of `copies` is last. */
 export const CONFIG_PROGRESS = {
-  applied_version: described(orNull(Integer), "The version of the configuration that it follows."),
-  error: described(orNull(Text), "Why it does not follow the newest one."),
+  applied_version: described(orNull(Integer), "The topology version that the node has applied."),
+  error: described(orNull(Text), "Why the node has not applied the latest topology version."),
   warning: Text,
   copies: described(
     Type.Array(object({ ...each("path reason", Text), ...each("at_ms bytes", Type.Number()) })),
-    "Data that it had before it was made anew.",
+    "Data retained from before the node was rebuilt.",
   ),
 };
 export const NodeHealth = object(HEALTH, CONFIG_PROGRESS);

@@ -41,7 +41,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }) =
     .handle(async () => ok(detectedNodes(queries.registry)));
 
   route("GET /api/v1/registry/nodes/status", READ_NODE_HEALTH)
-    .describe("listNodeStatuses", "How all nodes are, by uuid")
+    .describe("listNodeStatuses", "Get the status of all nodes, by UUID")
     .with(enveloped(byUuid(NodeHealth)))
     .handle(async () => {
       const uuids = nodesByUuid(queries.registry).map(({ uuid }) => uuid);
@@ -62,7 +62,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }) =
     });
 
   route("PUT /api/v1/registry/node/:node", WRITE, { params: NodePath, body: UpdateBody })
-    .describe("changeNode", "Change what is passed of a node", NO_DATA)
+    .describe("changeNode", "Change the specified fields of a node", NO_DATA)
     .handle(async (request) => {
       const { zone_id, uri, user, repl_user, cfg } = request.body;
       const uuid = request.params.node;
@@ -81,7 +81,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }) =
     });
 
   route("GET /api/v1/registry/node", READ_NODES)
-    .describe("listNodes", "Registered nodes, by uuid", withLogins(byUuid(NodeView)))
+    .describe("listNodes", "List registered nodes, by UUID", withLogins(byUuid(NodeView)))
     .handle(async (request, reply) => {
       const viewNode = nodeViewerFor(request, queries);
       const list = lists.get(viewNode) ?? new NodeListCache((node) => toWireNode(viewNode(node)));
@@ -96,7 +96,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }) =
 
   // Returns a one-entry map: the API reference uses the same shape for one node and for all.
   route("GET /api/v1/registry/node/:node", READ_NODE, { params: NodePath })
-    .describe("getNode", "One node, as a map of one", withLogins(byUuid(NodeView)))
+    .describe("getNode", "Get a node, as a map with one entry", withLogins(byUuid(NodeView)))
     .handle(async (request) => {
       const uuid = request.params.node;
       const found = queries.registry.nodes.get(uuid);

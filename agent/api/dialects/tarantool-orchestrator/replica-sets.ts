@@ -40,7 +40,7 @@ export const replicaSetRoutes = defineRoutes("Replica sets", (route, { commands,
     });
 
   route("GET /api/v1/replicaset", READ_REPLICA_SETS)
-    .describe("listReplicaSets", "Replica sets by uuid, each with its nodes by uuid")
+    .describe("listReplicaSets", "List replica sets and their nodes, by UUID")
     .with(withLogins(byUuid(byUuid(ReplicaView))))
     .handle(async (request) => {
       const viewNode = nodeViewerFor(request, queries);
@@ -53,7 +53,7 @@ export const replicaSetRoutes = defineRoutes("Replica sets", (route, { commands,
     });
 
   route(`GET /api/v1/replicaset/${STATUS}`, READ_STATUS)
-    .describe("getClusterStatus", "How routers and replica sets are; a storage is the master of a set")
+    .describe("getClusterStatus", "Get the status of routers and replica sets; a storage is a set's primary")
     .with(
       withLogins(
         object({ cluster: object({ routers: Type.Array(RouterView), storages: Type.Array(StorageView) }) }),
@@ -65,7 +65,11 @@ export const replicaSetRoutes = defineRoutes("Replica sets", (route, { commands,
 
   const path = { params: ReplicaSetPath };
   route("GET /api/v1/replicaset/:replicaset", READ_REPLICA_SETS, path)
-    .describe("getReplicaSet", "One replica set, as a map of one", withLogins(byUuid(byUuid(ReplicaView))))
+    .describe(
+      "getReplicaSet",
+      "Get a replica set, as a map with one entry",
+      withLogins(byUuid(byUuid(ReplicaView))),
+    )
     .handle(async (request) => {
       const uuid = request.params.replicaset;
       const found = queries.registry.replicaSets.get(uuid);
@@ -95,7 +99,7 @@ export const replicaSetRoutes = defineRoutes("Replica sets", (route, { commands,
     });
 
   route("POST /api/v1/replicaset/:replicaset/master", OPERATE, { ...path, body: PrimaryBody })
-    .describe("setMaster", "Choose the master", NO_DATA)
+    .describe("setMaster", "Set the primary of a replica set", NO_DATA)
     .about(NODE_NAMED)
     .handle(async (request) => {
       const uuid = request.params.replicaset;
@@ -105,7 +109,7 @@ export const replicaSetRoutes = defineRoutes("Replica sets", (route, { commands,
     });
 
   route("POST /api/v1/replicaset/:replicaset/node", WRITE, { ...path, body: MemberBody })
-    .describe("addReplica", "Add a node", NO_DATA)
+    .describe("addReplica", "Add a node to a replica set", NO_DATA)
     .about(NODE_NAMED)
     .handle(async (request) => {
       const uuid = request.params.replicaset;
@@ -131,5 +135,8 @@ function extensionsOf({ promise, name }: { [K in keyof Extensions]: Extensions[K
 function nodeOf({ instance_uuid, hostname_name }: Static<typeof PrimaryBody>): string {
   const node = instance_uuid ?? hostname_name;
   if (node !== undefined) return node;
-  throw new AppError("bad_request", { field: "instance_uuid", rule: "is required, or hostname_name" });
+  throw new AppError("bad_request", {
+    field: "instance_uuid",
+    rule: "is required unless hostname_name is set",
+  });
 }

@@ -50,7 +50,7 @@ export const ConfigurationView = object(
     routers: Texts,
     bucket_count: orNull(Integer),
   },
-  { restores: described(Integer, "The version that it brought back.") },
+  { restores: described(Integer, "The earlier topology version that this version restored.") },
 );
 
 export function ok<T>(data: T): Envelope<T> {
@@ -162,7 +162,7 @@ function maskedLogin(login: StoredLogin): string {
 /** Warns about one-way zone weights, which are valid but usually a mistake. */
 export function warningsOf(weights: Configuration["weights"]): readonly string[] {
   return oneWayWeights(weights).map(
-    ([from, to]) => `zone ${from} has a weight to zone ${to}, and zone ${to} none to zone ${from}`,
+    ([from, to]) => `zone ${from} has a weight to zone ${to}, but zone ${to} has no weight to zone ${from}`,
   );
 }
 

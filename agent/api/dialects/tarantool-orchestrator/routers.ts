@@ -13,7 +13,7 @@ const ROUTERS: Target = { topic: "routers", id: "" };
 /** Router nodes: Orchestrator API reference, "Routers API". */
 export const routerRoutes = defineRoutes("Nodes", (route, { commands, queries }) => {
   route("GET /api/v1/routers", READ_ROUTERS)
-    .describe("listRouters", "Uuids of the routers", enveloped(Texts))
+    .describe("listRouters", "List router UUIDs", enveloped(Texts))
     .handle(async () => ok(routersByUuid(queries.registry).map(({ uuid }) => uuid)));
 
   route("POST /api/v1/routers", WRITE, { body: RouterBody })
@@ -25,7 +25,7 @@ export const routerRoutes = defineRoutes("Nodes", (route, { commands, queries })
     });
 
   route("DELETE /api/v1/routers/:node", WRITE, { params: NodePath })
-    .describe("removeRouter", "Make it none", NO_DATA)
+    .describe("removeRouter", "Remove the router role from a node", NO_DATA)
     .handle(async (request) => {
       const uuid = request.params.node;
       const context = writeContext(request, { topic: "routers", id: uuid });

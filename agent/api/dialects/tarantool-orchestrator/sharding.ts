@@ -34,8 +34,8 @@ export const ShardingView = partial({
 /** Orchestrator API reference, "Configuring sharding". The response is a vshard configuration. */
 export const shardingRoutes = defineRoutes("Configuration", (route, { commands, queries }) => {
   route("POST /api/v1/sharding/cfg", WRITE, { body: ShardingBody })
-    .describe("setSharding", "Spread data over all replica sets", NO_DATA)
-    .about("`force` allows another `bucket_count`, and deletes the data that was spread before.")
+    .describe("setSharding", "Shard data across all replica sets", NO_DATA)
+    .about("`force` allows changing `bucket_count`, and deletes the existing sharded data.")
     .handle(async (request) => {
       const { bucket_count, force } = request.body ?? {};
       const requested = {
@@ -47,9 +47,9 @@ export const shardingRoutes = defineRoutes("Configuration", (route, { commands, 
     });
 
   route("GET /api/v1/sharding/cfg", READ_STAGED, { querystring: ShardingQuery })
-    .describe("getSharding", "The configuration for vshard; empty without sharding", withLogins(ShardingView))
+    .describe("getSharding", "Get the vshard configuration; empty without sharding", withLogins(ShardingView))
     .about(
-      "With `role`, what that kind of node takes; a router needs its `uuid`. Without `version`, of what is staged.",
+      "With `role`, returns the configuration for that kind of node; a router also requires `uuid`. Without `version`, uses the staged topology.",
     )
     .handle(async (request) => {
       const { role, uuid, version } = request.query;
@@ -58,7 +58,7 @@ export const shardingRoutes = defineRoutes("Configuration", (route, { commands, 
       if (role === "router" && uuid === undefined) {
         throw new AppError("bad_request", {
           field: "uuid",
-          rule: "is required for a router: its zone is part of it",
+          rule: "is required for a router, because the configuration includes the router's zone",
         });
       }
       if (uuid !== undefined && !config.nodes.some((node) => node.uuid === uuid)) {

@@ -33,7 +33,7 @@ export const zoneRoutes = defineRoutes("Zones", (route, { commands, queries }) =
 
   // Returns a list even for one zone: the reference has one sample for "the specified zone or all the zones".
   route("GET /api/v1/zone/:zone", READ_ZONE, { params: ZonePath })
-    .describe("getZone", "One zone, as a list of one", enveloped(ZoneList))
+    .describe("getZone", "Get a zone, as a list with one item", enveloped(ZoneList))
     .handle(async ({ params }) => {
       const found = queries.registry.zones.get(toZoneId(params.zone));
       if (found === undefined) throw new AppError("zone_not_found", { zone: params.zone });
@@ -50,7 +50,7 @@ export const zoneRoutes = defineRoutes("Zones", (route, { commands, queries }) =
     });
 
   route("DELETE /api/v1/zone/:zone", WRITE, { params: ZonePath })
-    .describe("deleteZone", "Delete a zone without nodes", NO_DATA)
+    .describe("deleteZone", "Delete a zone that has no nodes", NO_DATA)
     .handle(async (request) => {
       const id = toZoneId(request.params.zone);
       await commands.submit({ type: "zone.delete", id }, writeContext(request, zone(id)));
@@ -58,7 +58,7 @@ export const zoneRoutes = defineRoutes("Zones", (route, { commands, queries }) =
     });
 
   route("POST /api/v1/zones/weights", WRITE, { body: WeightsBody })
-    .describe("setWeights", "Replace all distances")
+    .describe("setWeights", "Replace all distances between zones")
     .with(enveloped(WarningsResponse, { body: object({ weights: ZoneWeights }) }))
     .handle(async (request) => {
       const weights = parseWeights(request.body.weights);
@@ -68,14 +68,15 @@ export const zoneRoutes = defineRoutes("Zones", (route, { commands, queries }) =
     });
 
   route("GET /api/v1/zones/weights", READ_WEIGHTS)
-    .describe("getWeights", "Distances from zone to zone, by their ids", enveloped(ZoneWeights))
+    .describe("getWeights", "Get the distances between zones, by zone ID", enveloped(ZoneWeights))
     .handle(async () => ok(queries.registry.weights));
 });
 
 /** Parses a map of zone id to zone id to distance (≥ 0). Throws `zones_weights_error`. */
 function parseWeights(given: unknown): Record<string, Record<string, number>> {
   const invalid = (reason: string): AppError => new AppError("zones_weights_error", { reason });
-  if (!isRecord(given)) throw invalid("the weights must be a map from zones to maps from zones to numbers");
+  if (!isRecord(given))
+    throw invalid("the weights must be a nested map: source zone, then target zone, then a number");
   const rows = Object.entries(given).map(([from, row]) => {
     if (!isRecord(row)) throw invalid(`the weights of the zone ${from} must be a map from zones to numbers`);
     const distances = Object.entries(row).map(([to, raw]) => {
