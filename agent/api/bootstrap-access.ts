@@ -32,7 +32,7 @@ export class BootstrapAccess {
       throw new AppError(
         "forbidden",
         { needs: "start a bootstrap" },
-        "before there is a cluster, a bootstrap is started through the agent's unix socket only (bootstrap.callers), as the command line does",
+        "bootstrap.callers allows a bootstrap only through the agent's unix socket; use the `muster` command on this host",
       );
     }
     const local = isLocal(caller);
@@ -40,7 +40,7 @@ export class BootstrapAccess {
       throw new AppError(
         "forbidden",
         { needs: "start a bootstrap from elsewhere" },
-        "before there is a cluster, a bootstrap is started on this host itself or from an address in bootstrap.allow_from",
+        "a bootstrap is not allowed from this address; start it on the host itself, or add the address to bootstrap.allow_from",
       );
     }
     // Remote scripts are exempt from the Host check: they may use a name that is not configured here.
@@ -48,7 +48,7 @@ export class BootstrapAccess {
       throw new AppError(
         "forbidden",
         { needs: "start a bootstrap under this name" },
-        `before there is a cluster, a bootstrap is not taken for ${headers.host}, which is no name of this host; call it by its address, or add the name to api_advertise`,
+        `a bootstrap addressed to ${headers.host} is not allowed, because that is not a known name of this host; use the host's IP address, or add the name to api_advertise`,
       );
     }
   }

@@ -80,7 +80,7 @@ export class BootstrapWaiters implements Disposable {
     if (this.#closed || stateNameOf(bootstrap.state) !== known) return;
     const releaseSlot = this.#slots.take(holder);
     if (releaseSlot === null) {
-      throw new AppError("overloaded", { what: "the number of callers that wait for the bootstrap" });
+      throw new AppError("overloaded", { what: "the number of clients waiting for the bootstrap" });
     }
     const { promise: released, resolve: release } = Promise.withResolvers<void>();
     using _ = bootstrap.onChange((state) => {

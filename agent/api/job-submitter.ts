@@ -67,7 +67,7 @@ export class ApiJobs implements Jobs, Disposable {
     const { by, signal, timeoutMs = JOB_WAIT_MS_MAX } = options;
     const release = this.#slots.take(by.name);
     if (release === null)
-      throw new AppError("overloaded", { what: "the number of callers that wait for jobs" });
+      throw new AppError("overloaded", { what: "the number of clients waiting for jobs" });
     const subject = { kind: "record", topic: "jobs", id: String(id) } as const;
     const untilMs = clock.monotonicMs() + Math.min(timeoutMs, JOB_WAIT_MS_MAX);
     try {

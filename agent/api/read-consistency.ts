@@ -159,7 +159,7 @@ export class ReadCoordinator implements Disposable {
 
 function acquireSlot(request: FastifyRequest, slots: FairShareLimiter): Disposable {
   const release = slots.take(quotaKeyOf(request));
-  if (release === null) throw new AppError("overloaded", { what: "the number of reads that wait" });
+  if (release === null) throw new AppError("overloaded", { what: "the number of blocking reads" });
   return { [Symbol.dispose]: release };
 }
 

@@ -135,7 +135,9 @@ export class Listeners {
     const next = Promise.withResolvers<Listeners>();
     next.promise.catch(() => undefined);
     this.#next = next;
-    void this.#deps.clock.sleep(RESTART_WAIT_MS).then(() => next.reject(new Error("no next life in time")));
+    void this.#deps.clock
+      .sleep(RESTART_WAIT_MS)
+      .then(() => next.reject(new Error("the agent did not restart in time")));
   }
 
   /** Shuts the app down like `close`, but leaves ports and sockets open for the restarted agent. */

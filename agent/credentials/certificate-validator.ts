@@ -37,7 +37,7 @@ export class X509Certificates implements Certificates {
     }
     const key = privateKey(pem.key);
     if (key === null) throw configError("client_key", "must be a private key in PEM, not encrypted");
-    if (!leaf.checkPrivateKey(key)) throw configError("client_key", "is not the key of the certificate");
+    if (!leaf.checkPrivateKey(key)) throw configError("client_key", "does not match the certificate");
     if (!isStrong(key)) throw configError("client_key", KEY_RULE);
     return {
       // Re-serialize the chain so that a private key in the same PEM file is never sent.
@@ -67,13 +67,13 @@ export class X509Certificates implements Certificates {
     const key = leaf.publicKey;
     if (!isStrong(key)) throw denied(`the certificate's key ${KEY_RULE}`);
     if (!verify(hashFor(key), signedPayload(binding), withPadding(key), Buffer.from(signature, "base64"))) {
-      throw denied("the joiner does not have the key of the certificate that it shows");
+      throw denied("the joining host does not have the private key of the certificate it presented");
     }
     const reason = await chainRejectionReason(leaf, intermediates, parse(trustedCa, AUTHORITIES_MAX) ?? []);
     if (reason !== null) throw denied(describeRejection(reason, leaf));
     const name: unknown = leaf.toLegacyObject().subject.CN;
     if (typeof name !== "string" || name === "")
-      throw denied("the certificate has no common name, or several");
+      throw denied("the certificate must have exactly one common name");
     return name;
   }
 }
@@ -85,15 +85,14 @@ function denied(text: string): AppError {
 }
 
 const REASONS: Readonly<Record<string, string>> = {
-  [NO_AUTHORITY]: "the certificate comes from no authority that the cluster trusts",
-  [FORGEABLE_DIGEST]:
-    "the certificate was signed with a digest that can be forged; have it issued anew with SHA-256",
-  CERT_HAS_EXPIRED: "an authority of the certificate is not valid any more",
-  CERT_NOT_YET_VALID: "an authority of the certificate is not valid yet",
+  [NO_AUTHORITY]: "the certificate was not issued by a CA that the cluster trusts",
+  [FORGEABLE_DIGEST]: "the certificate was signed with an insecure digest; have it reissued with SHA-256",
+  CERT_HAS_EXPIRED: "a CA in the certificate chain has expired",
+  CERT_NOT_YET_VALID: "a CA in the certificate chain is not valid yet",
   INVALID_PURPOSE:
-    "the certificate is not meant for clients (extended key usage clientAuth), or one above it is no authority for such",
-  INVALID_CA: "the certificate was issued by one that is no authority",
-  PATH_LENGTH_EXCEEDED: "the certificate has more authorities above it than one of them allows (pathlen)",
+    "the certificate, or a CA in its chain, is not valid for client authentication (extended key usage clientAuth)",
+  INVALID_CA: "the certificate's issuer is not a CA",
+  PATH_LENGTH_EXCEEDED: "the certificate chain is longer than one of its CAs allows (pathlen)",
 };
 
 function describeRejection(
@@ -105,7 +104,7 @@ function describeRejection(
     return `the certificate is valid from ${validFrom} to ${validTo} only`;
   return (
     REASONS[reason] ??
-    `the certificate breaks a rule of its authorities, such as a name constraint (OpenSSL: ${reason})`
+    `the certificate violates a restriction of its CA chain, such as a name constraint (OpenSSL: ${reason})`
   );
 }
 

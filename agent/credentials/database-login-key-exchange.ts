@@ -15,7 +15,9 @@ import type { LoginKeyFiles } from "./database-login-key-files.ts";
 import { LoginKey } from "./database-login-cipher.ts";
 import { requiredKeyIds, reencryptLogins } from "./database-node-login-encryption.ts";
 
-const refuseKey = peerRefused("it sent a key for logins that is none, or another one");
+const refuseKey = peerRefused(
+  "the member sent an invalid or unexpected encryption key for database credentials",
+);
 const GET_KEY = defineRpc("login-keys.get", "control", {
   request: Type.Object({ id: Type.String() }),
   response: Type.Object({ key: Type.Union([Type.String(), Type.Null()]) }),

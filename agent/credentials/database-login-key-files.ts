@@ -88,7 +88,8 @@ export class LoginKeyFiles {
       const { mtimeMs: atMs } = await stat(pathOf(id));
       if (oldest === null || atMs < oldest.atMs) oldest = { id, atMs };
     }
-    if (oldest === null) throw new Error(`${this.#dir} has ${KEYS_MAX} keys already, and all are needed`);
+    if (oldest === null)
+      throw new Error(`${this.#dir} already holds the maximum of ${KEYS_MAX} keys, and all are in use`);
     await rm(pathOf(oldest.id));
     this.#keys.delete(oldest.id);
     this.#log.info({ keyId: oldest.id }, "evicted the oldest unused login key");
@@ -111,11 +112,11 @@ export class LoginKeyFiles {
 async function readKey(path: string): Promise<LoginKey> {
   await using file = await open(path, "r");
   const { mode, size } = await file.stat();
-  if (size > FILE_BYTES_MAX) throw new Error("it is no key: it is too long");
+  if (size > FILE_BYTES_MAX) throw new Error("the file is too large to be a key");
   const text = await file.readFile("latin1");
   // An editor may have added a byte order mark, changed line endings or saved the key as UTF-16.
   const secret = Buffer.from(text.replaceAll(/[^\w-]/g, ""), "base64url");
-  if (secret.length !== 32) throw new Error("it is no key, or a damaged one");
+  if (secret.length !== 32) throw new Error("the file does not contain a valid key");
   if ((mode & GROUP_OTHER_BITS) !== 0) await chmod(path, MODE);
   return new LoginKey(secret);
 }

@@ -59,7 +59,9 @@ export class LoginEncryption implements Logins {
       if (stored === undefined) continue;
       const result = decryptLogin(node, field, stored, this.#deps.files.keys);
       if ("damaged" in result) {
-        throw unavailable(`that of ${nameOf(node)} is not what was encrypted; register it anew`);
+        throw unavailable(
+          `the stored credentials of ${nameOf(node)} are damaged; register the database node again`,
+        );
       }
       if ("missing" in result) {
         this.#deps.exchange.requestKey(result.missing);
@@ -89,7 +91,7 @@ export class LoginEncryption implements Logins {
 
   encrypt = async (login: string, node: string, signal?: AbortSignal): Promise<EncryptedLogin> => {
     const key = await this.#waitForActiveKey(signal);
-    if (key === null) throw unavailable("the cluster has no key for them yet");
+    if (key === null) throw unavailable("the cluster has no encryption key yet");
     return encryptLogin(login, node, "user", key);
   };
 
@@ -97,7 +99,7 @@ export class LoginEncryption implements Logins {
     canEncrypt: () => this.#deps.files.keys.has(loginKeyOf(this.#deps.registry.state)?.id ?? ""),
     encrypt: async (secret, what) => {
       const key = await this.#waitForActiveKey(undefined);
-      if (key === null) throw unavailable("the cluster has no key for them yet");
+      if (key === null) throw unavailable("the cluster has no encryption key yet");
       return key.encrypt(secret, { node: what, field: "user" });
     },
     open: (encrypted, what) => {
@@ -149,7 +151,7 @@ export class LoginEncryption implements Logins {
       watches.use(files.onAdded(notify));
       if (await Promise.race([changed.promise, timedOut.promise])) {
         throw unavailable(
-          inUse === null ? "the cluster has no key for them yet" : this.#whyMissing(inUse.id),
+          inUse === null ? "the cluster has no encryption key yet" : this.#whyMissing(inUse.id),
         );
       }
     }
@@ -167,8 +169,8 @@ export class LoginEncryption implements Logins {
 
   #whyMissing(id: string): string {
     return this.#deps.exchange.isLost(id)
-      ? `no member has their key; put ${id}.key into the folder login-keys of any host, or give the logins anew`
-      : "this agent does not have their key yet, and asks the other members for it";
+      ? `no member has the encryption key; put ${id}.key into the login-keys directory of any host, or set the credentials again`
+      : "this agent does not have the encryption key yet and is requesting it from the other members";
   }
 }
 

@@ -86,7 +86,7 @@ function parseUsers(text: string): {
   for (const [index, line] of text.split("\n").entries()) {
     const [name, password, ...options] = line.trim().split(/\s+/);
     if (name === undefined || name === "" || name.startsWith("#")) continue;
-    const secret = password === undefined ? "it has no password" : parseSecret(password);
+    const secret = password === undefined ? "the password is missing" : parseSecret(password);
     if (typeof secret === "string") faults.push(`line ${index + 1}: ${secret}`);
     else users.set(name, { name, may: permissionOf(options.join(" ")), ...secret });
   }
@@ -102,8 +102,8 @@ function parseSecret(text: string): Pick<UserEntry, "scheme" | "secret"> | strin
       : { scheme: "plain", secret: text };
   }
   if (scheme.toLowerCase() === "cleartext") return { scheme: "plain", secret: rest };
-  if (scheme.toLowerCase() !== "ha1") return "its password is of no known scheme ({cleartext}, {HA1})";
-  if (!/^[0-9a-f]{32}$/i.test(rest)) return "{HA1} goes with the 32 digits of an MD5 hash";
+  if (scheme.toLowerCase() !== "ha1") return "the password scheme is unknown; use {cleartext} or {HA1}";
+  if (!/^[0-9a-f]{32}$/i.test(rest)) return "{HA1} must be followed by an MD5 hash of 32 hex digits";
   return { scheme: "ha1", secret: rest.toLowerCase() };
 }
 

@@ -92,7 +92,7 @@ export class QueuedLoginThrottle implements LoginThrottle {
           reject(
             throttled
               ? this.#tooManyAttemptsError()
-              : new AppError("overloaded", { what: "the checking of passwords" }),
+              : new AppError("overloaded", { what: "the number of pending password checks" }),
           );
         },
       };

@@ -100,7 +100,7 @@ export class ScramSha256 implements Scram {
     const isValid =
       arePositiveIntegers && Number.isInteger(Math.log2(n)) && 128 * n * r * p <= COST_BYTES_MAX;
     if (isValid && n >= this.#nMin && r >= R_MIN) return;
-    const text = `the other side asks for a password hash of unfit cost (scrypt N=${n}, r=${r}, p=${p})`;
+    const text = `the peer requested a password hash cost outside the allowed range (scrypt N=${n}, r=${r}, p=${p})`;
     throw new AppError("access_denied", {}, text);
   }
 }

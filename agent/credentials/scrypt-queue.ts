@@ -35,7 +35,7 @@ export class ScryptQueue {
    */
   async derive(password: string, salt: Uint8Array, cost: ScryptCost, caller = ""): Promise<Buffer> {
     const release = this.#slots.take(caller);
-    if (release === null) throw new AppError("overloaded", { what: "the checking of passwords" });
+    if (release === null) throw new AppError("overloaded", { what: "the number of pending password checks" });
     const turn = this.#last.then(() => hash(password.normalize("NFC"), salt, cost));
     this.#last = turn.catch(() => undefined);
     try {

@@ -41,7 +41,7 @@ export function createCredentials(
   const n = clampScryptN(scryptN);
   if (n !== scryptN) {
     const text =
-      "password.scrypt_n is out of the range in which hosts can join by password; the nearest is used";
+      "password.scrypt_n is outside the range that lets hosts join by password; using the nearest allowed value";
     log.warn({ given: scryptN, used: n }, text);
   }
   const kdf = new ScryptQueue();

@@ -6,22 +6,24 @@ const text = (description: string) => Type.String({ description });
 const textOrNull = (description: string) => Type.Union([Type.String(), Type.Null()], { description });
 
 export const AuditQuery = Type.Object({
-  user: Type.Optional(text("Only of this user.")),
-  about: Type.Optional(text("Only those with this text in their request, action or objects.")),
+  user: Type.Optional(text("Return only entries for this user.")),
+  about: Type.Optional(text("Return only entries with this string in their request, action or objects.")),
   since_ms: Type.Optional(Type.Integer({ minimum: 0 })),
-  limit: Type.Optional(Type.Integer({ minimum: 1, description: "The newest so many. Default: 100." })),
+  limit: Type.Optional(
+    Type.Integer({ minimum: 1, description: "How many of the newest entries to return. Default: 100." }),
+  ),
 });
 
 export const AuditEntry = Type.Object({
   id: Type.Integer(),
   at_ms: Type.Integer(),
   user: text("`local` for a caller on the unix socket, `-` for refused logins."),
-  token: textOrNull("Id of the login token that was sent."),
-  host: text("Whose agent took the request."),
-  api: textOrNull("Null for a host that joined."),
+  token: textOrNull("ID of the login token that was sent."),
+  host: text("The host whose agent received the request."),
+  api: textOrNull("The API that was called. Null if the entry records a host joining."),
   request: textOrNull("Method and path."),
   action: text("The command, the first operation of a job, or an event such as `secret.read`."),
-  objects: Type.Array(Type.String(), { description: "The first few things that it touched." }),
+  objects: Type.Array(Type.String(), { description: "The first few objects that the request affected." }),
 });
 export type AuditEntry = Static<typeof AuditEntry>;
 

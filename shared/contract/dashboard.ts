@@ -20,7 +20,8 @@ const SessionUser = Type.Object({ name: Type.String(), role: Type.Enum(["admin",
 export const NewSession = Type.Object({
   user: SessionUser,
   token: Type.String({
-    description: "Shown only here. The cookie counts only with it in `X-Muster-Session`.",
+    description:
+      "Shown only in this response. The session cookie is valid only with this token in the `X-Muster-Session` header.",
   }),
   expires_at_ms: Type.Integer(),
 });

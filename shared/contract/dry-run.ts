@@ -12,6 +12,6 @@ export type Losses = Static<typeof Losses>;
 /** Query parameters of API calls that can lose data as a side effect. */
 export const ForceQuery = Type.Object({
   force: Type.Optional(
-    Type.Boolean({ description: "Accept a loss of data that is a side effect of this call." }),
+    Type.Boolean({ description: "Proceed even if this request causes data loss as a side effect." }),
   ),
 });

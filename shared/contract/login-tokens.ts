@@ -5,21 +5,24 @@ import { Type, type Static } from "typebox";
 export const LOGIN_TOKEN_TTL_S_MAX = 366 * 86_400;
 
 export const LoginTokenRequest = Type.Object({
-  note: Type.String({ minLength: 1, maxLength: 128, description: "What it is for." }),
+  note: Type.String({ minLength: 1, maxLength: 128, description: "The purpose of the token." }),
   ttl_s: Type.Optional(
     Type.Integer({ minimum: 1, maximum: LOGIN_TOKEN_TTL_S_MAX, description: "Default: 90 days." }),
   ),
   user: Type.Optional(
     Type.String({
       maxLength: 256,
-      description: "Whose it is. Required on the unix socket; elsewhere the caller.",
+      description:
+        "The user who owns the token. Required on the unix socket; otherwise the owner is the caller.",
     }),
   ),
 });
 
 export const NewLoginToken = Type.Object({
   id: Type.String(),
-  token: Type.String({ description: "Shown only here. Send it as `Authorization: Bearer TOKEN`." }),
+  token: Type.String({
+    description: "Shown only in this response. Send the token as `Authorization: Bearer TOKEN`.",
+  }),
   user: Type.String(),
   expires_at_ms: Type.Integer(),
 });

@@ -67,13 +67,13 @@ export function openBackup(
   sha256: (text: string, body: Uint8Array) => string,
 ): OpenedBackup {
   const end = bytes.subarray(0, BACKUP_HEADER_BYTES_MAX).indexOf(0x0a);
-  if (end === -1) return { head: null, problem: "is no backup of muster: it has no first line like one" };
+  if (end === -1) return { head: null, problem: "is not a muster backup: the header line is missing" };
   const found = parseBackupHeader(new TextDecoder().decode(bytes.subarray(0, end)));
   if ("problem" in found) return { head: null, problem: found.problem };
   const { head } = found;
   const body = bytes.subarray(end + 1);
   if (body.length !== head.bytes) {
-    const problem = `is damaged: ${body.length} bytes follow its first line, which speaks of ${head.bytes}; use another backup`;
+    const problem = `is damaged: it has ${body.length} bytes of data, but its header specifies ${head.bytes}; use another backup`;
     return { head, problem };
   }
   if (sha256(checksummedHeader(head), body) !== head.sha256) {
@@ -88,14 +88,16 @@ export function parseBackupHeader(
 ): { readonly head: BackupHeader } | { readonly problem: string } {
   const value = tryParseJson(line);
   const hasMarker = typeof value === "object" && value !== null && "muster_backup" in value;
-  if (!hasMarker) return { problem: "is no backup of muster: its first line is none of one" };
+  if (!hasMarker) return { problem: "is not a muster backup: the first line is not a backup header" };
   if (typeof value.muster_backup === "number" && value.muster_backup > 1) {
-    return { problem: `has form ${value.muster_backup}, this version of muster reads 1; upgrade muster` };
+    return {
+      problem: `has backup format ${value.muster_backup}, but this version of muster reads only format 1; upgrade muster`,
+    };
   }
   const head = validOrNull(BackupHeader, value);
   // Validation allows unknown fields, so the canonical form of the header must include them.
   if (head === null || canonicalJson(value) !== line)
-    return { problem: "is damaged: its first line was changed" };
+    return { problem: "is damaged: its header line was modified" };
   return { head };
 }
 
@@ -114,6 +116,6 @@ export function decodeBackupState({ head, body }: Extract<OpenedBackup, { proble
     cluster.name === head.cluster_name &&
     state.index === head.index &&
     state.term === head.term;
-  if (!same) throw new Error("cannot be used: its first line tells of another state than it holds");
+  if (!same) throw new Error("cannot be used: its header does not match its contents");
   return state;
 }

@@ -31,30 +31,34 @@ export const dashboardRoutes = defineRoutes("Dashboard", (route, deps, app) => {
     return reply.header("content-encoding", "gzip").send(file.gzipped);
   };
   route("GET /dashboard", OPEN)
-    .describe("getDashboard", "The dashboard's page, which browsers also get for `/`")
+    .describe("getDashboard", "Get the dashboard page, which is also served to browsers at `/`")
     .with(returnsText("text/html"))
     .handle((request, reply) => send(request, reply, "index.html"));
   route("GET /dashboard/:file", OPEN)
-    .describe("getDashboardFile", "A script, style sheet or icon of that page")
-    .with({ pathParams: { file: "As the page names it." }, ...returnsText("*/*") })
+    .describe("getDashboardFile", "Get a script, style sheet or icon of the dashboard")
+    .with({ pathParams: { file: "File name, as referenced by the dashboard page." }, ...returnsText("*/*") })
     .handle((request, reply) => send(request, reply, request.params.file));
 
   let loaded: Promise<LiveStreams> | null = null;
   const slots = new FairShareLimiter(EVENT_STREAMS_MAX);
   app.addHook("preClose", async () => (await loaded)?.[Symbol.dispose]());
   route("GET /live", { ...READ_CLUSTER, routine: "stream" })
-    .describe("streamPictures", "Follow hosts, majority and issues", returnsText("text/event-stream"))
+    .describe(
+      "streamPictures",
+      "Stream the state of hosts, quorum and issues",
+      returnsText("text/event-stream"),
+    )
     .about(`Server-Sent Events, each with JSON as its data:
 
-- \`stream\` \`{id}\`: at first, for \`PUT live/{id}\`.
-- \`picture\` \`{cluster, host, user, leader, quorum, voters, hosts, issues, more}\`: at first, and whenever it has changed.
-- \`answer\` \`{url, status, body}\`: what a GET of a watched path gives; at first, and whenever it has changed.
-- \`picture_patch\` \`{patch}\`, \`answer_patch\` \`{url, patch}\`: in place of those two, where that is shorter.
-- \`unwatched\` \`{url}\`: no patch of it will follow.
+- \`stream\` \`{id}\`: sent first; the ID is for \`PUT live/{id}\`.
+- \`picture\` \`{cluster, host, user, leader, quorum, voters, hosts, issues, more}\`: the cluster overview, sent on connect and on every change.
+- \`answer\` \`{url, status, body}\`: the response to a GET of a watched path, sent initially and on every change.
+- \`picture_patch\` \`{patch}\`, \`answer_patch\` \`{url, patch}\`: sent instead of the full event when a patch is shorter.
+- \`unwatched\` \`{url}\`: no more patches will be sent for this path.
 - \`changed\` \`{topics}\`: these parts of the registry have changed.
-- \`beat\` \`{}\`: every five seconds.
+- \`beat\` \`{}\`: a heartbeat, sent every five seconds.
 
-A patch is \`{is}\`, the new value; \`{at}\`, pairs of an object's key and its patch; or \`{from, to, at, add}\`: that slice of a list or text, with \`at\` by index, and \`add\` after it. The stream ends with its login, and when the user's role changes.`)
+A patch has one of three forms. \`{is}\` replaces the value. \`{at}\` patches an object, with pairs of a key and its patch. \`{from, to, at, add}\` keeps that slice of a list or string, applies the patches in \`at\` by index, and appends \`add\`. The stream closes when its credentials are no longer valid or the user's role changes.`)
     .handle(async (request, reply) => {
       if (request.method === "HEAD") return reply.type("text/event-stream").send();
       const streams = await (loaded ??= import("./live-streams.ts").then(
@@ -73,14 +77,14 @@ A patch is \`{is}\`, the new value; \`{at}\`, pairs of an object's key and its p
   const params = Type.Object({ id: Type.String({ maxLength: 64 }) });
   const schema = { params, body: WatchRequest, response: { 200: Watching } };
   route("PUT /live/:id", { ...READ_CLUSTER, routine: "probe" }, schema)
-    .describe("watchPaths", "Say which answers a stream of the same login is to tell")
-    .with({ pathParams: { id: "Of the event `stream`." } })
+    .describe("watchPaths", "Set the paths that one of your event streams watches")
+    .with({ pathParams: { id: "Stream ID, from the `stream` event." } })
     .about(
-      "Up to 64 paths, of those that the dashboard shows and that change without the registry: hosts, curves, databases, instances, usage, services, status and logs. Each is answered as a GET by the stream's user would be.",
+      "Accepts up to 64 paths. Only dashboard data that changes independently of the registry can be watched: hosts, graphs, databases, instances, usage, services, status and logs. Each path is read with the permissions of the stream's user.",
     )
     .handle(async (request) => {
       const refused = (await loaded)?.watch(request.params.id, request, request.body.watch) ?? null;
-      if (refused === null) throw new AppError("not_found", { what: "that stream" });
+      if (refused === null) throw new AppError("not_found", { what: "the event stream" });
       return { refused };
     });
 });

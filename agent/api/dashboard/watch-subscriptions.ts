@@ -37,13 +37,15 @@ export class WatchSubscriptions {
   /** Returns the reason for rejecting the subscription, or null on success. */
   #subscribe(client: StreamClient, url: string): string | null {
     const triggers = refreshTriggersOf(url);
-    if (triggers === null) return "this cannot be watched";
-    if (client.watched.size >= WATCHES_MAX) return "too much is watched at once; close some pages";
+    if (triggers === null) return "live updates are not available for this path";
+    if (client.watched.size >= WATCHES_MAX)
+      return `at most ${WATCHES_MAX} paths can be watched at a time; close some dashboard tabs`;
     let watch = this.#all.get(keyOf(client, url))?.watch;
     const isNew = watch === undefined;
     if (watch === undefined) {
       const release = this.#slots.take(quotaKeyOf(client.request));
-      if (release === null) return "this agent watches too much already; try another one";
+      if (release === null)
+        return "this agent has reached its limit of watched paths; open the dashboard on another host";
       const created: UrlWatch = new UrlWatch(this.#deps, {
         url,
         triggers,

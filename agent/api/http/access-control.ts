@@ -225,7 +225,7 @@ export class AccessControl {
   async #confirmWithQuorum(request: FastifyRequest): Promise<void> {
     const lost = (): AppError =>
       this.#quorumLost(
-        "only a majority knows who may do this; without one, ask on the host's own unix socket",
+        "your permissions cannot be verified without quorum; send the request through the agent's unix socket on the host",
       );
     if (isWriteUnavailable(this.#queries.status())) throw lost();
     try {
@@ -243,7 +243,7 @@ export class AccessControl {
     const caller = callerOf(request);
     if (caller.kind === "unix") return LOCAL_ADMIN;
     if (gate.callers === "socket") {
-      const why = "this is told and taken on the unix socket of the host only";
+      const why = "this request is accepted only on the agent's unix socket";
       throw new AppError("forbidden", { needs: "open the unix socket" }, why);
     }
     if (gate.callers === "bootstrap" && !inCluster) {
@@ -256,7 +256,7 @@ export class AccessControl {
       throw new AppError(
         "forbidden",
         { needs: "look at a host outside a cluster" },
-        "before there is a cluster, this is told to callers on this host itself only",
+        "this host is not in a cluster yet and accepts this request only from local clients",
       );
     }
     if (
@@ -315,7 +315,7 @@ export class AccessControl {
       throw new AppError(
         "forbidden",
         { needs: "administer the cluster" },
-        "this needs an administrator of the cluster (muster users); a users file of one host is not enough",
+        "this request requires a cluster administrator (see `muster users`); an account in one host's Ganeti users file is not enough",
       );
     if (gate.auth === "ask" && principal?.basicReadsOnly === true)
       throw new AppError("forbidden", { needs: "ask" });
@@ -348,5 +348,5 @@ function ownHostNames({ agent, inventory }: Queries): readonly string[] {
 /** CSRF protection: browsers attach cached credentials to cross-site requests, and local ones may need none. */
 function rejectCrossSiteWrites({ method, headers }: FastifyRequest): void {
   if (method === "GET" || method === "HEAD" || !isCrossSite(headers)) return;
-  throw new AppError("forbidden", { needs: "write" }, "pages of other sites may not change anything here");
+  throw new AppError("forbidden", { needs: "write" }, "cross-site write requests are not allowed");
 }

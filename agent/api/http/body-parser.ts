@@ -33,7 +33,8 @@ export function registerJsonBodies(app: FastifyInstance, { parsing, largeBodies 
     // Unknown paths are unauthenticated and have no handler, so their bodies are not parsed.
     if (request.is404) return done(null, undefined);
     parsing.run(sourceOf(callerOf(request)), () => {
-      if (request.response?.closed === true) return done(badBody("was abandoned by the caller"));
+      if (request.response?.closed === true)
+        return done(badBody("was not read because the client disconnected"));
       let text: string;
       try {
         text = decodeBody(body as Buffer, request);
@@ -55,7 +56,8 @@ export function registerJsonBodies(app: FastifyInstance, { parsing, largeBodies 
       request.raw.headers["content-type"] = "application/json";
     if (!needsSlot(request) || reply.raw.closed) return done();
     const release = largeBodies.take(quotaKeyOf(request));
-    if (release === null) return done(new AppError("overloaded", { what: "the reading of large bodies" }));
+    if (release === null)
+      return done(new AppError("overloaded", { what: "the number of concurrent large requests" }));
     reply.raw.once("close", release);
     done();
   });
@@ -75,13 +77,13 @@ function badBody(rule: string): AppError {
 function syntaxError(text: string): AppError {
   if (isJson(text)) return badBody("must not have the keys __proto__ or constructor.prototype");
   const error = text.length > LOCATED_CHARS_MAX ? null : findJsonError(text);
-  return badBody(`must be valid JSON${error === null ? "" : `; the first mistake is in ${error.location}`}`);
+  return badBody(`must be valid JSON${error === null ? "" : `; the first error is at ${error.location}`}`);
 }
 
 function numberError(text: string): AppError | null {
   const lossy = findLossyNumber(text)?.slice(0, 40);
   if (lossy === undefined) return null;
-  return badBody(`the number ${lossy} cannot be kept as it is; write it as a text, or shorter`);
+  return badBody(`the number ${lossy} cannot be stored exactly; send it as a string, or with fewer digits`);
 }
 
 /** Request body decompressors by Content-Encoding (RFC 9110, section 8.4.1). */
@@ -106,13 +108,13 @@ function decompress(body: Buffer, encoding: string, bytesMax: number): Buffer {
   if (encoding === "identity" || encoding === "") return body;
   const unpack = Object.hasOwn(DECOMPRESSORS, encoding) ? DECOMPRESSORS[encoding] : undefined;
   const bad = (rule: string): AppError => new AppError("bad_request", { field: "Content-Encoding", rule });
-  if (unpack === undefined) throw bad(`must be one of ${Object.keys(DECOMPRESSORS).join(", ")}, or left out`);
+  if (unpack === undefined) throw bad(`must be one of ${Object.keys(DECOMPRESSORS).join(", ")}, or omitted`);
   try {
     return unpack(body, { maxOutputLength: bytesMax });
   } catch (error) {
     if (errorCode(error) === "ERR_BUFFER_TOO_LARGE")
       throw new AppError("too_large", { what: "the body", limit_bytes: bytesMax });
-    throw bad(`says ${encoding}, and the body is not packed so`);
+    throw bad(`is ${encoding}, but the body is not valid ${encoding} data`);
   }
 }
 

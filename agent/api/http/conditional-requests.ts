@@ -43,11 +43,15 @@ export function expectationOf(
   target: Target | null,
 ): Expectation | undefined {
   if (request.headers["if-none-match"] !== undefined) {
-    throw bad("If-None-Match", "is for reading; what exists already is never created a second time");
+    throw bad(
+      "If-None-Match",
+      "is supported only on reads; omit it, since an existing object is never created twice",
+    );
   }
   const header = request.headers["if-match"];
   if (header === undefined) return undefined;
-  if (target === null) throw bad("If-Match", "has no meaning here: nothing with an ETag is changed");
+  if (target === null)
+    throw bad("If-Match", "is not supported here, because the target has no ETag; omit the header");
   if (header.trim() === "*") return undefined;
   const [tag, ...others] = parseTags("If-Match", header);
   if (tag === undefined || others.length > 0) throw bad("If-Match", "must be one entity tag, or *");

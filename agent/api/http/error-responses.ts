@@ -178,7 +178,7 @@ function depthOf({ instancePath }: Violation): number {
 
 function ruleOf(first: Violation, all: readonly Violation[]): string {
   if (first.keyword === "required") return "is required";
-  if (first.keyword === "additionalProperties") return "is not known here";
+  if (first.keyword === "additionalProperties") return "is not a known field";
   const allowed = first.params["allowedValues"];
   if (Array.isArray(allowed)) return `must be one of ${allowed.join(", ")}`;
   const alike = all.filter((error) => error.instancePath === first.instancePath && error.keyword !== "anyOf");

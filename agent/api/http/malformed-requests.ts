@@ -62,7 +62,7 @@ function errorResponseOf(error: NodeJS.ErrnoException): string {
               "bad_request",
               "this port speaks HTTPS; begin the URL with https://",
             ] as const)
-          : (["400 Bad Request", "bad_request", "this is no HTTP request"] as const);
+          : (["400 Bad Request", "bad_request", "the request is not valid HTTP"] as const);
   const body = JSON.stringify({ error: { code, message, facts: {} } });
   const head = [
     `HTTP/1.1 ${status}`,

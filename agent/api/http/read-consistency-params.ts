@@ -39,7 +39,7 @@ export function takeReadOptions(
   const minIndex = takeIndex(query, "min_index");
   const changedAfter = blocks ? takeIndex(query, "index") : null;
   if (minIndex === null && changedAfter === null) {
-    if (blocks && query["wait"] !== undefined) throw bad("wait", "goes with index or min_index");
+    if (blocks && query["wait"] !== undefined) throw bad("wait", "requires index or min_index");
     return linearizable ? { linearizable, minIndex, changedAfter } : null;
   }
   const wait = take(query, "wait");
@@ -61,7 +61,7 @@ function takeIndex(query: Record<string, unknown>, name: string): number | null 
 function take(query: Record<string, unknown>, name: string): string | undefined {
   const value = query[name];
   if (value === undefined) return undefined;
-  if (typeof value !== "string") throw bad(name, "must be given once");
+  if (typeof value !== "string") throw bad(name, "must be specified only once");
   delete query[name];
   return value;
 }

@@ -40,7 +40,7 @@ export async function listenOnUnixSocket(server: Server, path: string): Promise<
 async function refuseIfTaken(path: string): Promise<void> {
   const found = await lstat(path).catch(() => null);
   if (found === null) return;
-  if (!found.isSocket()) throw new Error(`${path} is there and is no socket`);
+  if (!found.isSocket()) throw new Error(`${path} exists and is not a socket`);
   if (await isListening(path)) throw new Error(`${path} is in use by another process`);
 }
 
@@ -58,7 +58,7 @@ function isListening(path: string): Promise<boolean> {
     });
     socket.once("error", (error: NodeJS.ErrnoException) => {
       if (error.code === "ECONNREFUSED" || error.code === "ENOENT") resolve(false);
-      else reject(new Error(`${path} is there and cannot be opened: ${error.message}`, { cause: error }));
+      else reject(new Error(`${path} exists but cannot be opened: ${error.message}`, { cause: error }));
     });
   });
 }

@@ -19,9 +19,9 @@ type Roles = ReturnType<typeof currentMemberRoles>;
 /** Reports this agent's bootstrap, cluster and registry status. */
 export const statusRoutes = defineRoutes("Agent", (route, { queries, clock }) => {
   route("GET /status", READ_STATUS, { response: { 200: AgentStatus } })
-    .describe("getStatus", "How this agent and its cluster are")
+    .describe("getStatus", "Get the status of this agent and its cluster")
     .about(
-      "`registry.quorum` says whether writes can succeed, `registry.missing` which voters do not answer.",
+      "`registry.quorum` shows whether writes can succeed. `registry.missing` lists the voters that are not responding.",
     )
     .handle(async () => {
       const roles = currentMemberRoles(queries);

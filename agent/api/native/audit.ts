@@ -15,7 +15,7 @@ const READ_AUDIT: FastifyContextConfig = { dialect: "native", gate: { ...READS_R
 /** Audit log route: who changed what, through which agent and API. */
 export const auditRoutes = defineRoutes("Access", (route, { queries }) => {
   route("GET /audit", READ_AUDIT, { querystring: AuditQuery, response: { 200: AuditList } })
-    .describe("listAudit", "Who changed what, the oldest first")
+    .describe("listAudit", "List audit log entries, oldest first")
     .about(`The cluster keeps the newest ${AUDIT_ENTRIES_MAX} changes.`)
     .handle(async ({ query }) => {
       const { user, about = "", since_ms = 0, limit = LIMIT_DEFAULT } = query;

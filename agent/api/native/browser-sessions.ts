@@ -21,9 +21,9 @@ const CURRENT_USER: FastifyContextConfig = {
 /** Browser session routes. They work without quorum. */
 export const sessionRoutes = defineRoutes("Dashboard", (route, _deps, app) => {
   route("POST /session", LOG_IN, { body: SessionRequest, response: { 201: NewSession } })
-    .describe("logIn", "Log a browser in at the asked agent")
+    .describe("logIn", "Start a browser session on this agent")
     .about(
-      "It sets a cookie, which stands for the password in every API when `token` comes with it. The session ends after 12 hours, with the password, and when the agent stops.",
+      "Sets a session cookie. Every API accepts the cookie, sent together with `token`, instead of the password. The session expires after 12 hours, when the password changes, or when the agent stops.",
     )
     .handle(async (request, reply) => {
       const user = await app.accessControl.logIn(request, request.body);
@@ -34,7 +34,7 @@ export const sessionRoutes = defineRoutes("Dashboard", (route, _deps, app) => {
     });
 
   route("GET /session", CURRENT_USER, { response: { 200: Session } })
-    .describe("getSession", "Who is logged in; before there is a cluster, nobody")
+    .describe("getSession", "Get the logged-in user; null if the host is not in a cluster yet")
     .handle(async ({ principal }) => ({
       user: principal === null ? null : { name: principal.name, role: principal.role },
     }));

@@ -33,7 +33,7 @@ const Recent = Type.Object({
 const Headers = Type.Object({ "last-event-id": Type.Optional(PositionText) });
 
 /** GET events: every change of the registry after an index (`from`, or Last-Event-ID), as it is applied here. */
-export const eventRoutes = defineRoutes("Troubles", (route, { registry, clock }, app) => {
+export const eventRoutes = defineRoutes("Diagnostics", (route, { registry, clock }, app) => {
   const agentRoute = routesIn(app, "Agent");
   const feed = new ChangeFeed({ registry });
   const streams = new Map<EventStream, FastifyRequest>();
@@ -73,7 +73,7 @@ export const eventRoutes = defineRoutes("Troubles", (route, { registry, clock },
 
   const recent = { querystring: Recent, response: { 200: RecentEvents } };
   route("GET /events/recent", { ...READ_CLUSTER, routine: "probe" }, recent)
-    .describe("listRecentEvents", "The newest changes of the registry, or those after the index `after`")
+    .describe("listRecentEvents", "List the latest registry changes, or those after the index `after`")
     .handle(async ({ query }) => {
       const { after = 0, limit = RECENT } = query;
       const all = feed
@@ -86,15 +86,15 @@ export const eventRoutes = defineRoutes("Troubles", (route, { registry, clock },
     });
 
   agentRoute("GET /events", { ...READ_CLUSTER, routine: "stream" }, { querystring: Query, headers: Headers })
-    .describe("streamEvents", "Follow the changes of the registry", {
-      query: { from: described(Text, "An index or the id of an event. Default: now.") },
+    .describe("streamEvents", "Stream registry changes", {
+      query: { from: described(Text, "A log index or event ID to start after. Default: now.") },
       ...returnsText("text/event-stream"),
     })
     .about(`Server-Sent Events, each with JSON as its data:
 
 - \`start\` \`{index}\`: changes after this index follow.
 - \`changes\` \`{index, at_ms, changes: [{topic, op, id}]}\`: what one entry of the log changed; \`op\` is \`set\` or \`delete\`.
-- \`reset\` \`{index}\`: earlier changes cannot be told. Read everything anew with this \`min_index\`.`)
+- \`reset\` \`{index}\`: earlier changes are no longer available. Read all data again with this \`min_index\`.`)
     .handle(async (request, reply) => {
       reply.type("text/event-stream");
       if (request.method === "HEAD") return reply.send();

@@ -12,11 +12,11 @@ import { clusterSummary } from "./host-and-cluster-views.ts";
 /** Routes for the cluster's identity and settings. */
 export const clusterRoutes = defineRoutes("Cluster", (route, { commands, queries }) => {
   route("GET /cluster", READ_SETTINGS, { response: { 200: Cluster } })
-    .describe("getCluster", "Name, id and settings of the cluster")
+    .describe("getCluster", "Get the cluster's name, ID and settings")
     .handle(async () => toCluster(queries));
 
   route("PATCH /cluster", WRITE, { body: ClusterPatch, response: { 200: Cluster } })
-    .describe("changeCluster", "Change the settings that are passed")
+    .describe("changeCluster", "Change the specified cluster settings")
     .handle(async (request) => {
       const { settings = {} } = request.body;
       await commands.submit(
@@ -27,8 +27,10 @@ export const clusterRoutes = defineRoutes("Cluster", (route, { commands, queries
     });
 
   route("POST /cluster/yield", ADMIN_RECOVERY, { response: { 200: YieldedCluster } })
-    .describe("yieldCluster", "End a split in favour of the other side")
-    .about("Where the cluster lives twice, all hosts on this side write a backup and leave.")
+    .describe("yieldCluster", "Resolve a split brain in favor of the other side")
+    .about(
+      "If the cluster has split into two independent clusters, all hosts on this side write a backup and leave.",
+    )
     .handle(async (request) => {
       if (isDryRun(request)) throw new DryRunEnded(yieldLosses(queries.registry, queries.split()));
       const cluster = queries.registry.cluster?.name ?? "";

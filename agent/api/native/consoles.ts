@@ -30,7 +30,9 @@ export const consoleRoutes = defineRoutes("Instances", (route, { queries, consol
   const open = { params: Named, body: ConsoleRequest, response: { 201: OpenedConsole } };
   route("POST /instances/:instance/console", CONSOLE_ACCESS, open)
     .describe("openConsole", "Open a console")
-    .about("The serial port or the screen of a virtual machine; of other instances, what they print.")
+    .about(
+      "Connects to the serial port or screen of a virtual machine. For other instances, the console shows their output.",
+    )
     .handle(async (request, reply) => {
       const instance = resolveInstance(queries.registry, request.params.instance);
       if (instance === undefined)
@@ -39,10 +41,11 @@ export const consoleRoutes = defineRoutes("Instances", (route, { queries, consol
       const what = `open the console of ${name}`;
       const { isVm, hasOutput } = INSTANCE_KINDS[kind];
       const requested = request.body?.kind ?? "serial";
-      if (!hasOutput) throw new AppError("change_refused", { what, reason: "it runs no program" });
+      if (!hasOutput) throw new AppError("change_refused", { what, reason: "the instance has no process" });
       if (!isVm && requested === "vnc")
         throw new AppError("change_refused", { what, reason: "only virtual machines have a screen" });
-      if (host === null) throw new AppError("change_refused", { what, reason: "it does not run" });
+      if (host === null)
+        throw new AppError("change_refused", { what, reason: "the instance is not running" });
       const session = await consoles.open(host, uuid, isVm ? requested : "output");
       app.accessAudit.record(request, "console.open", `instances/${name}`);
       reply.code(201);
@@ -51,14 +54,14 @@ export const consoleRoutes = defineRoutes("Instances", (route, { queries, consol
 
   const read = { params: Session, querystring: From, response: { 200: ConsolePiece } };
   route("GET /consoles/:session", IN_SESSION, read)
-    .describe("readConsole", "Read what a console has put out")
+    .describe("readConsole", "Read console output")
     .about(
-      "Waits up to 15 s for data after the byte `from`; go on from `next`. A session that nobody reads ends within a minute.",
+      "Waits up to 15 s for data after the byte offset `from`. Continue reading from `next`. A session that is not read closes within a minute.",
     )
     .handle(({ params, query }) => consoles.read(...splitSessionId(params.session), query.from ?? 0));
 
   route("POST /consoles/:session", IN_SESSION, { params: Session, body: ConsoleInput })
-    .describe("writeConsole", "Type into a console", NO_CONTENT)
+    .describe("writeConsole", "Send input to a console", NO_CONTENT)
     .handle(async ({ params, body }, reply) => {
       await consoles.write(...splitSessionId(params.session), body.data);
       return reply.code(204).send();

@@ -48,7 +48,7 @@ const Params = Type.Object({ node: Type.String({ minLength: 1, maxLength: 128 })
 export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries }) => {
   const reinitialize = { params: Params, body: ReinitializeRequest, response: { 202: StartedJob } };
   route("POST /databases/:node/renew", OPERATE, reinitialize)
-    .describe("renewDatabaseCopy", "Make one copy anew from its master")
+    .describe("renewDatabaseCopy", "Resync one replica from its primary")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const { node } = request.params;
@@ -61,7 +61,7 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries 
     });
 
   route("POST /databases/:node/backup", OPERATE, { params: Params, response: { 202: StartedJob } })
-    .describe("backUpDatabase", "Back a database up now")
+    .describe("backUpDatabase", "Back up a database now")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const spec = await backupJobOnBestNode(queries, request.params.node);
@@ -72,7 +72,7 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries 
 
   const restore = { params: Params, body: RestoreRequest, response: { 202: StartedJob } };
   route("POST /databases/:node/restore", WRITE, restore)
-    .describe("restoreDatabase", "Give a database the data of a backup")
+    .describe("restoreDatabase", "Restore a database from a backup")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const { registry, databaseBackups } = queries;
@@ -97,7 +97,7 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries 
     });
 
   route("GET /databases", READ_DATABASES, { response: { 200: DatabaseList } })
-    .describe("listDatabases", "List the copies of all databases")
+    .describe("listDatabases", "List the replicas of all databases")
     .handle(async () => {
       const { registry, engines } = queries;
       const statuses = await engines?.of(aliveDatabaseHosts(queries));
@@ -105,7 +105,7 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries 
     });
 
   route("GET /databases/backups", READ_LIVE, { response: { 200: BackupList } })
-    .describe("listDatabaseBackups", "List backups, the newest first")
+    .describe("listDatabaseBackups", "List backups, newest first")
     .handle(async () => {
       const { registry, engines } = queries;
       const [{ backups, unreached }, statuses] = await Promise.all([
@@ -159,7 +159,7 @@ async function pickBackup(
   const { backups, unreached } = await listAllBackups(queries);
   const found = pick(backups);
   if (found !== undefined) return found;
-  const suffix = unreached.length === 0 ? "" : ` (no answer from ${formatNameList(unreached)})`;
+  const suffix = unreached.length === 0 ? "" : ` (no response from ${formatNameList(unreached)})`;
   throw new AppError("not_found", { what: `the backup ${text}${suffix}` });
 }
 

@@ -60,7 +60,9 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
 
   route("POST /databases", WRITE, { body: NewDatabase, response: { 202: StartedJob } })
     .describe("createDatabase", "Create a database on hosts that the cluster chooses")
-    .about(`\`from\` names a backup, or a database whose newest backup it starts with. ${JOB_NOTE}`)
+    .about(
+      `To start with existing data, set \`from\` to a backup ID, or to a database name for its latest backup. ${JOB_NOTE}`,
+    )
     .handle(async (request, reply) => {
       const { registry } = queries;
       const { name, memory_mb: size, port = null, from } = request.body;
@@ -76,7 +78,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
         });
       const memory = size === undefined ? null : size * MIB;
       if (findSet(queries, name) !== undefined)
-        throw new AppError("bad_request", { field: "name", rule: "is that of another replica set" });
+        throw new AppError("bad_request", { field: "name", rule: "is already used by another replica set" });
       const saved = backup?.settings;
       const alive = membersByUid(registry).filter(({ peer }) => queries.membership.isAlive(peer)).length;
       const defaultCount =
@@ -102,7 +104,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
 
   const onSet = { params: Params, response: { 202: StartedJob } };
   route("POST /databases/sets/:set/scale", OPERATE, { ...onSet, querystring: ForceQuery, body: ScaleRequest })
-    .describe("scaleDatabase", "Change the number of copies")
+    .describe("scaleDatabase", "Change the number of replicas")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
@@ -113,9 +115,9 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
     });
 
   route("POST /databases/sets/:set/switch", OPERATE, { ...onSet, body: SwitchoverRequest })
-    .describe("switchDatabase", "Let another copy take the writes")
+    .describe("switchDatabase", "Switch the primary over to another replica")
     .about(
-      `That of the host \`to\`, or the best one. With \`force\` it goes on with what it has, and what it lacks is lost. ${JOB_NOTE}`,
+      `Promotes the replica on the host \`to\`, or by default the best candidate. With \`force\`, the replica is promoted even if it is behind, and the writes it has not received are lost. ${JOB_NOTE}`,
     )
     .handle(async (request, reply) => {
       const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
@@ -124,7 +126,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
     });
 
   route("POST /databases/sets/:set/upgrade", OPERATE, { ...onSet, body: UpgradeRequest })
-    .describe("upgradeDatabase", "Restart the copies one by one with the installed program")
+    .describe("upgradeDatabase", "Restart the replicas one at a time with the installed engine binary")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
@@ -133,8 +135,8 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
     });
 
   route("PATCH /databases/sets/:set", WRITE, { ...onSet, querystring: ForceQuery, body: DatabaseChange })
-    .describe("changeDatabase", "Change a database while it serves")
-    .about(`An option that is null gets its default again. ${JOB_NOTE}`)
+    .describe("changeDatabase", "Reconfigure a running database")
+    .about(`Set an option to null to restore its default. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
       const { uuid: replicaset, name = replicaset, nodes } = requireSet(queries, request.params.set);
       const { copies: count, memory_mb: memory, ...changes } = request.body;
@@ -143,7 +145,10 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
         queries.registry.nodes.get(nodes[0]?.uuid ?? "")?.cfg ?? {},
       );
       if (Object.keys(request.body).length === 0)
-        throw new AppError("bad_request", { field: "body", rule: "must name something that is to change" });
+        throw new AppError("bad_request", {
+          field: "body",
+          rule: "must contain at least one field to change",
+        });
       const uuids = Array.from({ length: count ?? 0 }, () => crypto.randomUUID());
       const scale = { what: "scale_database", replicaset, count: count ?? 0, uuids } as const;
       const limit = memory === undefined ? {} : { memory: memory === null ? null : memory * MIB };
@@ -157,7 +162,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
   const drop = { ...onSet, querystring: DropQuery };
   route("DELETE /databases/sets/:set", WRITE, drop)
     .describe("deleteDatabase", "Delete a database")
-    .with({ query: { backup: described(Flag, "Whether to back it up first. Default: true.") } })
+    .with({ query: { backup: described(Flag, "Whether to back up the database first. Default: true.") } })
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const { uuid: replicaset, name = replicaset, master } = requireSet(queries, request.params.set);
@@ -170,7 +175,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
     });
 
   route("GET /databases/sets/:set", READ_SET, { params: Params, response: { 200: DatabaseAccess } })
-    .describe("getDatabase", "How a database is, and how applications reach it")
+    .describe("getDatabase", "Get the status and connection details of a database")
     .handle(async (request) => {
       const view = await databaseView(queries, requireSet(queries, request.params.set), request.principal);
       if (view.password !== null) app.accessAudit.secretRead(request);
@@ -186,7 +191,7 @@ function requireValkey({ registry, membership }: Queries): void {
   });
   if (others.length === 0) return;
   const names = others.map(({ name }) => name).join(", ");
-  const rule = `cannot be valkey: ${names} would run redis-server, which has to go there first`;
+  const rule = `cannot be valkey: ${names} would run redis-server instead; uninstall redis-server there first`;
   throw new AppError("bad_request", { field: "engine", rule });
 }
 

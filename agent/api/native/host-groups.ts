@@ -20,21 +20,21 @@ import { READ_CLUSTER, WRITE, defineRoutes } from "./route-access.ts";
 const READ_GROUPS: FastifyContextConfig = { ...READ_CLUSTER, shows: { topics: ["groups", "members"] } };
 const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 128 }) });
 
-const GROUP_PATH = { pathParams: { name: "Name or uuid of a node group." } };
+const GROUP_PATH = { pathParams: { name: "Name or UUID of a host group." } };
 
 /** Routes for host groups and their tags. */
 export const groupRoutes = defineRoutes("Hosts", (route, { commands, queries }, app) => {
   const show = (uuid: string): Group => toGroup(queries, app.history, requireGroup(queries, uuid));
 
   route("GET /groups", READ_GROUPS, { response: { 200: GroupList } })
-    .describe("listGroups", "List node groups")
+    .describe("listGroups", "List host groups")
     .handle(async () => {
       const groups = [...queries.registry.groups.values()].toSorted((a, b) => byText(a.name, b.name));
       return { groups: groups.map((group) => toGroup(queries, app.history, group)) };
     });
 
   route("POST /groups", WRITE, { body: NewGroup, response: { 201: Group } })
-    .describe("createGroup", "Create a node group")
+    .describe("createGroup", "Create a host group")
     .handle(async (request, reply) => {
       const uuid = randomUUID();
       await commands.submit({ type: "group.create", uuid, ...request.body }, writeContext(request));
@@ -43,7 +43,7 @@ export const groupRoutes = defineRoutes("Hosts", (route, { commands, queries }, 
     });
 
   route("PATCH /groups/:name", WRITE, { params: Params, body: GroupPatch, response: { 200: Group } })
-    .describe("changeGroup", "Change a node group; `tags` is replaced as a whole", GROUP_PATH)
+    .describe("changeGroup", "Change a host group; `tags` is replaced as a whole", GROUP_PATH)
     .handle(async (request) => {
       const { uuid } = requireGroup(queries, request.params.name);
       const context = writeContext(request, { topic: "groups", id: uuid });
@@ -52,7 +52,7 @@ export const groupRoutes = defineRoutes("Hosts", (route, { commands, queries }, 
     });
 
   route("DELETE /groups/:name", WRITE, { params: Params, response: { 204: Type.Null() } })
-    .describe("deleteGroup", "Delete a node group without members", GROUP_PATH)
+    .describe("deleteGroup", "Delete an empty host group", GROUP_PATH)
     .handle(async (request, reply) => {
       const { uuid } = requireGroup(queries, request.params.name);
       await commands.submit(

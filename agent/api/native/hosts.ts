@@ -18,11 +18,11 @@ const Params = Type.Object({ name: Type.String({ minLength: 1, maxLength: 253 })
 /** Host inventory routes. Before a cluster exists they list only this host. */
 export const hostRoutes = defineRoutes("Hosts", (route, { queries }, app) => {
   route("GET /hosts", READ_HOSTS, { response: { 200: HostList } })
-    .describe("listHosts", "List hosts with their hardware in brief")
+    .describe("listHosts", "List hosts with a hardware summary")
     .handle(async () => ({ hosts: knownHosts(queries).map((host) => toSummary(queries, host)) }));
 
   route("GET /hosts/:name", READ_HOSTS, { params: Params, response: { 200: Host } })
-    .describe("getHost", "All facts of one host")
+    .describe("getHost", "Get the full inventory of a host")
     .handle(async ({ params }) => toHost(queries, app.history, findHost(queries, params.name)));
 });
 

@@ -10,15 +10,18 @@ import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
 
 const Named = Type.Object({ instance: Type.String({ minLength: 1, maxLength: 256 }) });
 
-const UNRESPONSIVE = "its host does not answer";
-const REASONS = { silent: UNRESPONSIVE, older: "the agent of its host is too old to tell" } as const;
+const UNRESPONSIVE = "the instance's host is not responding";
+const REASONS = {
+  silent: UNRESPONSIVE,
+  older: "the agent on the instance's host is too old to report usage",
+} as const;
 
 /** Serves instance resource usage through any agent. An unresponsive host does not fail the request. */
 export const usageRoutes = defineRoutes("Instances", (route, { queries, usages }) => {
   if (usages === undefined) return;
 
   route("GET /instances/usage", READ_CLUSTER, { response: { 200: UsageList } })
-    .describe("listUsage", "What each instance uses")
+    .describe("listUsage", "List the resource usage of all instances")
     .handle(async () => {
       const views = instanceViews(queries);
       const hosts = new Set(views.flatMap((view) => hostToQuery(view) ?? []));
@@ -29,7 +32,7 @@ export const usageRoutes = defineRoutes("Instances", (route, { queries, usages }
     });
 
   route("GET /instances/:instance/usage", READ_CLUSTER, { params: Named, response: { 200: UsageOfInstance } })
-    .describe("getUsage", "What one instance uses; without `usage`, `reason` says why")
+    .describe("getUsage", "Get the resource usage of an instance; if `usage` is null, `reason` explains why")
     .handle(async ({ params }) => {
       const instance = resolveInstance(queries.registry, params.instance);
       if (instance === undefined) throw new AppError("instance_not_found", { instance: params.instance });
@@ -52,8 +55,10 @@ function toUsage(
   const identity = { name, uuid, host: host?.name ?? null };
   const without = (reason: string): UsageOfInstance => ({ ...identity, usage: null, reason });
   if (reported === undefined)
-    return without(status.startsWith("ERROR_node") ? UNRESPONSIVE : "it does not run");
+    return without(status.startsWith("ERROR_node") ? UNRESPONSIVE : "the instance is not running");
   if (typeof reported === "string") return without(REASONS[reported]);
   const usage = reported.get(uuid);
-  return usage === undefined ? without("it is not measured yet") : { ...identity, usage, reason: null };
+  return usage === undefined
+    ? without("usage has not been measured yet")
+    : { ...identity, usage, reason: null };
 }

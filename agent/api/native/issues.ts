@@ -11,7 +11,7 @@ import { currentMemberRoles } from "./member-roles.ts";
 import { hostViewOf } from "./host-and-cluster-views.ts";
 
 /** Routes that report cluster issues and their remedies. They work without quorum. */
-export const issueRoutes = defineRoutes("Troubles", (route, { queries, clock, issues, diagnostics }) => {
+export const issueRoutes = defineRoutes("Diagnostics", (route, { queries, clock, issues, diagnostics }) => {
   const listed = (): IssueList => {
     const all = issues.list();
     const more = Math.max(0, all.length - ISSUES_PER_RESPONSE_MAX);
@@ -20,14 +20,14 @@ export const issueRoutes = defineRoutes("Troubles", (route, { queries, clock, is
   const config = { ...READ, routine: "probe" } as const;
 
   route("GET /issues", config, { response: { 200: IssueList } })
-    .describe("listIssues", "List what is wrong, causes before their effects")
+    .describe("listIssues", "List current issues, root causes first")
     .about(
-      "`kind` and `subject` tell one issue from all others. `command` mends it, typed on the host `run_on`, or on any. `action`, where there is one, lists the calls that do the same.",
+      "`kind` and `subject` together identify an issue. To fix the issue, run `command` on the host `run_on`, or on any host if none is named. `action`, if present, lists the equivalent API calls.",
     )
     .handle(async () => listed());
 
   route("GET /overview", config, { response: { 200: Overview } })
-    .describe("getOverview", "The issues, and how each host is")
+    .describe("getOverview", "Get current issues and the status of each host")
     .handle(async () => {
       const lags = await diagnostics.lags();
       return { ...listed(), hosts: hostRows(queries, lags) };
@@ -36,7 +36,7 @@ export const issueRoutes = defineRoutes("Troubles", (route, { queries, clock, is
   route("GET /doctor", DIAGNOSTICS, { response: { 200: Findings } })
     .describe(
       "examineHost",
-      "Measure the asked host and its ways to others; `remedy` is null where all is well",
+      "Check this host and its connections to other hosts; `remedy` is null for checks that pass",
     )
     .handle(async () => ({ host: queries.agent.name, findings: [...(await diagnostics.examine())] }));
 });

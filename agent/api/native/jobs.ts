@@ -18,7 +18,8 @@ const READ_JOBS: FastifyContextConfig = { ...READ_CLUSTER, shows: { topics: ["jo
 const READ_JOB: FastifyContextConfig = { ...READ_CLUSTER, shows: { record: { topic: "jobs", param: "id" } } };
 const Params = Type.Object({ id: Type.String({ pattern: "^[1-9][0-9]{0,15}$" }) });
 
-export const JOB_NOTE = "The answer names a job: read `GET /muster/v1/jobs/{id}` until it has ended.";
+export const JOB_NOTE =
+  "The response contains a job ID. Poll `GET /muster/v1/jobs/{id}` until the job has finished.";
 
 /** Routes that list, show and cancel asynchronous jobs. */
 export const jobRoutes = defineRoutes("Jobs", (route, { jobs, queries }) => {
@@ -29,13 +30,13 @@ export const jobRoutes = defineRoutes("Jobs", (route, { jobs, queries }) => {
   };
 
   route("GET /jobs", READ_JOBS, { response: { 200: JobList } })
-    .describe("listJobs", "List jobs under way and the newest ended ones")
+    .describe("listJobs", "List active and recently finished jobs")
     .handle(async () => ({ jobs: listedJobs(queries.registry).map(toSummary) }));
 
   route("GET /jobs/:id", READ_JOB, { params: Params, response: { 200: Job } })
-    .describe("getJob", "One job with its operations, log and times")
+    .describe("getJob", "Get a job with its operations, log and timings")
     .about(
-      "It has ended when `status` is `success`, `error` or `canceled`. To wait for its next change, pass its `index` as `index`.",
+      "A job has finished when `status` is `success`, `error` or `canceled`. To wait for the next change, pass the job's `index` as the query parameter `index`.",
     )
     .handle(async ({ params }) => toJob(queries, requireJob(params.id)));
 

@@ -22,8 +22,8 @@ const READ_TOKENS: FastifyContextConfig = {
 /** Routes that create, list and revoke join tokens. A token's secret is returned only once. */
 export const tokenRoutes = defineRoutes("Access", (route, { commands, queries, clock }) => {
   route("POST /tokens", WRITE, { body: TokenRequest, response: { 201: NewJoinToken } })
-    .describe("createJoinToken", "Make a token with which one host may join")
-    .about("Its text is shown only here. It lasts a day unless `ttl_s` says otherwise.")
+    .describe("createJoinToken", "Create a join token for one host")
+    .about("The token is shown only in this response. It expires after `ttl_s` seconds (default: one day).")
     .handle(async (request, reply) => {
       const { ttl_s, note = "" } = request.body ?? {};
       const ttlMs = ttl_s === undefined ? TOKEN_TTL_MS_DEFAULT : ttl_s * 1000;
@@ -38,7 +38,7 @@ export const tokenRoutes = defineRoutes("Access", (route, { commands, queries, c
     });
 
   route("GET /tokens", READ_TOKENS, { response: { 200: JoinTokenList } })
-    .describe("listJoinTokens", "List join tokens and what became of them")
+    .describe("listJoinTokens", "List join tokens and their status")
     .handle(async () => {
       const { registry } = queries;
       const at = epochMs(Math.max(registry.at, clock.now()));
@@ -61,7 +61,7 @@ export const tokenRoutes = defineRoutes("Access", (route, { commands, queries, c
 /** Each token gets a new secret, so a retry never matches the original command. */
 function keyReusedError(key: string): AppError {
   const text =
-    "a token was made with this Idempotency-Key, and its text is told only once; if you did not get it, revoke that token and ask with another key";
+    "a join token was already created with this Idempotency-Key and cannot be shown again; if you did not receive it, revoke that token and retry with another key";
   return new AppError("idempotency_key_reused", { key }, text);
 }
 

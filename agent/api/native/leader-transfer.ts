@@ -9,8 +9,10 @@ import { findMember } from "./name-lookup.ts";
 /** `POST leader` transfers leadership to the named voter, or the best one. Any agent accepts the request. */
 export const leaderRoutes = defineRoutes("Cluster", (route, { commands, queries }, app) => {
   route("POST /leader", OPERATE_CLUSTER, { body: LeaderRequest, response: { 200: Leader } })
-    .describe("transferLeadership", "Hand leadership to another voter")
-    .about("To the host `to`, or to the best suited one. Answered once it leads.")
+    .describe("transferLeadership", "Transfer leadership to another voter")
+    .about(
+      "Transfers leadership to the host `to`, or by default to the best candidate. Responds once that host is the leader.",
+    )
     .handle(async (request) => {
       // Leadership has no record version, so a precondition is rejected instead of ignored.
       expectationOf(request, app.history, null);

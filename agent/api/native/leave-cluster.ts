@@ -14,8 +14,12 @@ const schema = {
 /** `POST leave` removes this host from its cluster, responds once `idle`, then restarts with a new key. */
 export const leaveRoutes = defineRoutes("Cluster", (route, { commands, queries }) => {
   route("POST /leave", WRITE_CLUSTER, schema)
-    .describe("leaveCluster", "Take the asked host out of its cluster")
-    .with({ query: { force: described(Flag, "Also as its last member, which ends the cluster.") } })
+    .describe("leaveCluster", "Remove this host from its cluster")
+    .with({
+      query: {
+        force: described(Flag, "Leave even if this host is the last member, which dissolves the cluster."),
+      },
+    })
     .handle(async (request) => {
       const cluster = queries.registry.cluster?.name ?? "";
       const { force = false } = request.query;

@@ -19,16 +19,19 @@ const ready = { querystring: ReadinessQuery, response: { 200: Health, 503: Healt
 /** Liveness and readiness probes. */
 export const healthRoutes = defineRoutes("Agent", (route, { queries }) => {
   route("GET /health/live", PROBE, live)
-    .describe("checkLive", "Whether the process answers")
+    .describe("checkLive", "Check that the agent process is alive")
     .handle(async () => ({ status: "live" as const, reason: null }));
 
   route("GET /health/ready", PROBE, ready)
-    .describe("checkReady", "Whether to send requests to this agent", {
+    .describe("checkReady", "Check that this agent is ready for requests", {
       query: {
         writes: described(Flag, "Ready only while writes can succeed."),
-        max_age: described(Text, "Ready only while its copy is no older than this, such as `10s`."),
+        max_age: described(
+          Text,
+          "Ready only while this agent's copy of the registry is no older than this duration, such as `10s`.",
+        ),
       },
-      responses: { 503: { means: "Not ready; `reason` says why.", body: Health } },
+      responses: { 503: { means: "Not ready; `reason` explains why.", body: Health } },
     })
     .handle(async ({ query }, reply) => {
       const reason = notReadyReason(queries) ?? unmetRequirement(queries, query);
@@ -49,11 +52,12 @@ function unmetRequirement(
     });
   }
   if (!writes && maxMs === Infinity) return null;
-  if (queries.bootstrap.state.name !== "completed") return "this host is in no cluster";
+  if (queries.bootstrap.state.name !== "completed") return "this host is not in a cluster";
   const { quorum, diskFull, ageMs } = queries.status();
-  if (writes && !quorum) return "writes are refused: no majority of the voters can be reached";
+  if (writes && !quorum) return "writes are refused: a quorum of voters cannot be reached";
   if (writes && diskFull !== undefined) return "writes are refused: the disk is full";
-  if (ageMs !== null && ageMs > maxMs) return `what is served here is ${Math.round(ageMs / 1000)} s old`;
+  if (ageMs !== null && ageMs > maxMs)
+    return `this agent's copy of the registry is ${Math.round(ageMs / 1000)} s old`;
   return null;
 }
 
@@ -65,7 +69,7 @@ function notReadyReason(queries: Queries): string | null {
   const { state } = queries.bootstrap;
   const { halted, ageMs } = queries.status();
   if (halted !== null) return halted;
-  if (state.name === "initiated" || state.name === "running") return "the bootstrap is under way";
+  if (state.name === "initiated" || state.name === "running") return "the bootstrap is in progress";
   if (state.name !== "completed") return null;
   if (queries.registry.cluster === null || ageMs === null) return "the registry has not caught up yet";
   return null;

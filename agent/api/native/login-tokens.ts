@@ -24,13 +24,16 @@ const Params = Type.Object({ id: Type.String({ maxLength: 64 }) });
 /** Routes for the tokens that scripts use to log in as a user. */
 export const loginTokenRoutes = defineRoutes("Access", (route, { commands, queries, clock }) => {
   route("POST /login-tokens", CHANGE_OWN, { body: LoginTokenRequest, response: { 201: NewLoginToken } })
-    .describe("createLoginToken", "Make a token with which a script logs in as you")
-    .about("It takes your password, not another token. The token has your role, and ends with your password.")
+    .describe("createLoginToken", "Create a login token that lets a script authenticate as you")
+    .about(
+      "Authenticate this request with your password, not another token. The token has your role and becomes invalid when your password changes.",
+    )
     .handle(async (request, reply) => {
       const { note, ttl_s = TTL_S_DEFAULT, user: name } = request.body;
       const context = writeContext(request);
       if (context.key !== undefined) {
-        const rule = "has no meaning for a token, whose text is told once; repeat the request without it";
+        const rule =
+          "is not supported for login tokens, which are shown only once; repeat the request without this header";
         throw new AppError("bad_request", { field: "Idempotency-Key", rule });
       }
       const { user, login } = ownerOf(request, queries, context.by, name);
@@ -40,7 +43,7 @@ export const loginTokenRoutes = defineRoutes("Access", (route, { commands, queri
     });
 
   route("GET /login-tokens", READ_CLUSTER, { response: { 200: LoginTokenList } })
-    .describe("listLoginTokens", "List your valid login tokens; for administrators, everybody's")
+    .describe("listLoginTokens", "List your valid login tokens; administrators see those of all users")
     .handle(async ({ principal }) => {
       const { loginTokens, users, at } = queries.registry;
       const now = Math.max(at, clock.now());
@@ -70,7 +73,7 @@ export const loginTokenRoutes = defineRoutes("Access", (route, { commands, queri
       const context = writeContext(request);
       const token = queries.registry.loginTokens.get(id);
       if (token === undefined || !isVisibleTo(token, context.by))
-        throw new AppError("not_found", { what: "that login token" });
+        throw new AppError("not_found", { what: "the login token" });
       // Owners may revoke their tokens regardless of role.
       const { login: _login, ...owner } = context.by;
       const by = token.user === owner.name ? owner : context.by;
@@ -98,6 +101,7 @@ function ownerOf(request: FastifyRequest, { registry }: Queries, by: Principal, 
   }
   if (by.login !== undefined && (by.token ?? by.session) === undefined && (name ?? by.name) === by.name)
     return { user: by.name, login: by.login };
-  const why = "a login token is made with its user's own password, or on the unix socket of a host";
+  const why =
+    "a login token can be created only with its user's own password, or through an agent's unix socket";
   throw new AppError("forbidden", { needs: "make a login token" }, why);
 }

@@ -22,12 +22,12 @@ type LogSource = {
 };
 
 /** Serves database, instance and agent logs through any agent. Administrators only: logs may hold secrets. */
-export const logRoutes = defineRoutes("Troubles", (route, { queries, diagnostics, agentLogs }) => {
+export const logRoutes = defineRoutes("Diagnostics", (route, { queries, diagnostics, agentLogs }) => {
   route("GET /logs/:name", READ_LOGS, { params: Params, querystring: LogQuery, response: { 200: LogPiece } })
-    .describe("readLog", "What a database, an instance or an agent has printed")
-    .with({ pathParams: { name: "Name or uuid of a database, an instance or a host." } })
+    .describe("readLog", "Get the log of a database, an instance or an agent")
+    .with({ pathParams: { name: "Name or UUID of a database, an instance or a host." } })
     .about(
-      "The last `lines`; with the `cursor` of an answer, what has come since. `host` chooses a copy. A host is meant where no program has the name, or with `kind=agent`.",
+      "Returns the last `lines` lines. Pass the `cursor` of an earlier response to get only newer lines. `host` selects a replica. The name refers to a host if no database or instance has that name, or with `kind=agent`.",
     )
     .handle(async ({ params, query }) => {
       const { kind, uuid, member } = resolveLogSource(queries, params.name, query);
@@ -54,13 +54,13 @@ function resolveLogSource(
   const all = [...matchingInstances(queries, name), ...matchingDatabaseNodes(queries, name)].filter(matches);
   // The name refers to a host only if no instance or database has it.
   const first = all[0] ?? matchingAgents(queries, name).find(matches);
-  const what = `${kind === undefined ? "a database, an instance or a host" : `the ${kind}`} ${name}`;
+  const what = `${kind === undefined ? "a database, instance or host named" : `the ${kind}`} ${name}`;
   if (first === undefined)
     throw new AppError("not_found", { what: on === undefined ? what : `${what} on ${on.name}` });
   if (all.every((one) => one.kind === first.kind)) return first;
   throw new AppError("bad_request", {
     field: "kind",
-    rule: `must be given: ${name} is a database and an instance`,
+    rule: `is required, because ${name} is both a database and an instance`,
   });
 }
 

@@ -35,7 +35,7 @@ export const memberRoutes = defineRoutes("Hosts", (route, { commands, queries },
 
   /** `:name` is a member's name, peer id, UUID or uid. */
   route("PATCH /members/:name", WRITE, { params: Params, body: MemberPatch, response: { 200: Member } })
-    .describe("changeMember", "Put a host into a node group, or with null into none")
+    .describe("changeMember", "Assign a host to a host group; null removes it from its group")
     .handle(async (request) => {
       const { peer } = requireMember(queries, request.params.name);
       const { group } = request.body;
@@ -47,9 +47,14 @@ export const memberRoutes = defineRoutes("Hosts", (route, { commands, queries },
 
   /** Removes a host permanently; its identity can never rejoin. Accepts a name, peer id, UUID or uid. */
   route("DELETE /members/:name", WRITE_CLUSTER, { params: Params, querystring: Removal })
-    .describe("removeMember", "Remove a host for good", {
+    .describe("removeMember", "Remove a host permanently", {
       ...NO_CONTENT,
-      query: { force: described(Flag, "Also one that is alive, or alone has disks of instances.") },
+      query: {
+        force: described(
+          Flag,
+          "Remove the host even if it is alive, or is the only host that stores an instance's disks.",
+        ),
+      },
     })
     .handle(async (request, reply) => {
       const member = requireMember(queries, request.params.name);

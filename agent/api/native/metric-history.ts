@@ -23,26 +23,26 @@ export const metricHistoryRoutes = defineRoutes("Dashboard", (route, { queries, 
   route("GET /hosts/:name/curves", config, { params, response: { 200: Curves } })
     .describe(
       "getCurves",
-      "Load, memory and disk of a host by the minute, for a day or since its agent's start",
+      "Get a host's load, memory and disk usage per minute, for the last day or since its agent started",
     )
     .handle((request) => metricHistory.curves(peerOf(request.params.name)));
 
   route("GET /hosts/:name/changes", config, { params, response: { 200: HostChanges } })
-    .describe("listHostChanges", "What the asked agent has seen change in a host")
+    .describe("listHostChanges", "List the changes to a host that this agent has observed")
     .handle(async (request) => metricHistory.changes(peerOf(request.params.name)));
 
   route("GET /hosts/:name/round-trips", config, { params, response: { 200: RoundTrips } })
     .describe(
       "getRoundTrips",
-      "Round trips between a host and some others; `rtt_ms[a][b]` is from `hosts[a]` to `hosts[b]`",
+      "Get round-trip times between a host and some of its peers; `rtt_ms[a][b]` is from `hosts[a]` to `hosts[b]`",
     )
     .handle((request) => metricHistory.roundTrips(peerOf(request.params.name)));
 
   const sizes = { params: Type.Object({ id: Name }), response: { 200: Sizes } };
   route("GET /elastic-clusters/:id/sizes", config, sizes)
-    .describe("listSizes", "The sizes of an elastic cluster in the last day")
+    .describe("listSizes", "Get the size history of a scaling group for the last day")
     .handle(async ({ params: { id } }) => {
       if (queries.registry.elasticClusters.has(id)) return metricHistory.sizes(id);
-      throw new AppError("not_found", { what: `the elastic cluster ${id}` });
+      throw new AppError("not_found", { what: `the scaling group ${id}` });
     });
 });

@@ -17,11 +17,14 @@ export const backupRoutes = defineRoutes("Agent", (route, { packBackup }, app) =
         200: {
           media: "application/octet-stream",
           body: Type.String({ format: "binary" }),
-          headers: { "Content-Disposition": "Names the file.", "Repr-Digest": "Its SHA-256 (RFC 9530)." },
+          headers: {
+            "Content-Disposition": "File name of the backup.",
+            "Repr-Digest": "SHA-256 digest of the backup (RFC 9530).",
+          },
         },
       },
     })
-    .about("It holds password verifiers: keep it secret.")
+    .about("The backup contains password hashes. Keep it secret.")
     .handle(async (request, reply) => {
       const { head, bytes } = await packBackup();
       app.accessAudit.secretRead(request);

@@ -38,7 +38,7 @@ const ClusterParams = Type.Object({ id: Type.Integer({ minimum: 0 }) });
 const LocalParams = Type.Object({ name: Type.String({ minLength: 1, maxLength: 63 }) });
 const ServiceDefinition = Type.Record(Type.String(), Type.Unknown());
 
-const SERVICE_PATH = { pathParams: { name: "Name of a service of this host." } };
+const SERVICE_PATH = { pathParams: { name: "Name of a service on this host." } };
 
 /** Routes for all hosts' services, service clusters, and the services that this host monitors. */
 export const serviceRoutes = defineRoutes("Services", (route, deps, app) => {
@@ -49,7 +49,7 @@ export const serviceRoutes = defineRoutes("Services", (route, deps, app) => {
     .handle(async () => ({ services: allServices(deps) }));
 
   route("GET /service-clusters", READ_SERVICES, { response: { 200: ServiceClusterList } })
-    .describe("listServiceClusters", "List clusters of services")
+    .describe("listServiceClusters", "List service groups")
     .handle(async () => ({
       clusters: serviceClusters(queries.registry, queries.membership, clock.now()).map((cluster) =>
         toCluster(queries, app.history, cluster),
@@ -58,7 +58,7 @@ export const serviceRoutes = defineRoutes("Services", (route, deps, app) => {
 
   const change = { params: ClusterParams, body: ServiceClusterPatch, response: { 200: ServiceCluster } };
   route("PATCH /service-clusters/:id", OPERATE, change)
-    .describe("changeServiceCluster", "Take a cluster of services out of use, or back into it")
+    .describe("changeServiceCluster", "Disable or enable a service group")
     .handle(async (request) => {
       const { id } = request.params;
       const context = writeContext(request, { topic: "serviceClusters", id: String(id) });
@@ -71,33 +71,33 @@ export const serviceRoutes = defineRoutes("Services", (route, deps, app) => {
     });
 
   route("GET /local/services", ON_SOCKET, { response: { 200: LocalServiceList } })
-    .describe("listLocalServices", "List what the asked host watches")
+    .describe("listLocalServices", "List the services that this host monitors")
     .handle(async () => ({ services: services.reports().map(toLocal) }));
 
   const register = { params: LocalParams, body: ServiceDefinition, response: { 200: LocalService } };
   route("PUT /local/services/:name", ON_SOCKET, register)
-    .describe("registerService", "Have the asked host watch a service", {
+    .describe("registerService", "Register a service for this host to monitor", {
       ...SERVICE_PATH,
       body: partial({
-        binary: described(Text, "What the service is."),
-        cluster: described(Text, "The cluster that it belongs to."),
+        binary: described(Text, "The type of service."),
+        cluster: described(Text, "The service group that the service belongs to."),
         backend: Text,
-        check: described(AnyObject, 'How it is looked at, such as `{"http": "http://127.0.0.1/health"}`.'),
+        check: described(AnyObject, 'The health check, such as `{"http": "http://127.0.0.1/health"}`.'),
         interval_s: Type.Number(),
       }),
     })
-    .about("The body is what an entry of the setting `services` is.")
+    .about("The body has the same format as an entry of the `services` setting.")
     .handle(async ({ params, body }) => toLocal(await services.register(params.name, body)));
 
   const beat = { params: LocalParams, body: ServiceHeartbeat, response: { 200: LocalService } };
   route("PUT /local/services/:name/heartbeat", ON_SOCKET, beat)
-    .describe("sendHeartbeat", "Say how a service is; without a body, well", SERVICE_PATH)
+    .describe("sendHeartbeat", "Report the health of a service; an empty body means healthy", SERVICE_PATH)
     .handle(async ({ params, body }) =>
       toLocal(services.heartbeat(params.name, { state: body?.state ?? "pass", output: body?.output ?? "" })),
     );
 
   route("DELETE /local/services/:name", ON_SOCKET, { params: LocalParams, response: { 204: Type.Null() } })
-    .describe("unregisterService", "Stop watching a registered service", SERVICE_PATH)
+    .describe("unregisterService", "Stop monitoring a registered service", SERVICE_PATH)
     .handle(async ({ params }, reply) => {
       await services.deregister(params.name);
       reply.code(204);
@@ -153,9 +153,10 @@ function commandOf(id: number, { disabled, disabled_reason: reason, ...replicati
   const type = "servicecluster.set";
   if (disabled === undefined && reason === undefined) return { type, id, ...replication };
   const refused = (field: string, rule: string) => new AppError("bad_request", { field, rule });
-  if (Object.keys(replication).length > 0) throw refused("disabled", "is changed by itself");
+  if (Object.keys(replication).length > 0)
+    throw refused("disabled", "cannot be changed together with replication fields; send separate requests");
   if (disabled === true) return { type: "servicecluster.disable", id, reason: reason ?? null };
   if (disabled === undefined || (reason ?? null) !== null)
-    throw refused("disabled_reason", "is for `disabled`: true");
+    throw refused("disabled_reason", "requires `disabled` to be true");
   return { type: "servicecluster.enable", id };
 }

@@ -42,14 +42,22 @@ export const revocationRoutes = defineRoutes("Access", (route, { commands, queri
 
   const listRoute = { params: Params, querystring: UserArtifactsQuery, response: { 200: Deeds } };
   route("GET /users/:name/made", ADMIN_READ, listRoute)
-    .describe("listMadeByUser", "What a user, and those they let in, made since a time", USER_PATH)
+    .describe(
+      "listMadeByUser",
+      "List what a user, and anyone they gave access to, has created since a given time",
+      USER_PATH,
+    )
     .handle(async ({ params, query }) => {
       const { user, name, activity } = findActivity(params.name, epochMs(query.since_ms));
       return { user: name, role: user?.role ?? null, made: activity };
     });
 
   route("POST /users/:name/revoke", WRITE, { params: Params, body: Revocation, response: { 200: Revoked } })
-    .describe("revokeUser", "Take back what was made with a stolen password, and set another", USER_PATH)
+    .describe(
+      "revokeUser",
+      "Revoke what was created with a stolen password, and set a new password",
+      USER_PATH,
+    )
     .handle(async (request) => {
       const { since_ms: since, password } = request.body;
       const { name, activity } = findActivity(request.params.name, epochMs(since));

@@ -57,7 +57,7 @@ export function documentOf(description: ApiDescription, routes: readonly Route[]
   const byChapter = Map.groupBy(routes, ({ config: { operation } }) =>
     operation !== undefined && operation.chapter in chapters ? operation.chapter : FALLBACK_CHAPTER,
   );
-  for (const [chapter, text] of Object.entries({ ...chapters, [FALLBACK_CHAPTER]: "Further operations." })) {
+  for (const [chapter, text] of Object.entries({ ...chapters, [FALLBACK_CHAPTER]: "Other operations." })) {
     for (const route of byChapter.get(chapter) ?? []) {
       const path = templateOf(description, route);
       const method = route.method.toLowerCase();
@@ -76,7 +76,9 @@ export function documentOf(description: ApiDescription, routes: readonly Route[]
       description: `${about}\n\n${COMMON_TEXT}`,
       license: { name: "Apache-2.0", identifier: "Apache-2.0" },
     },
-    servers: [{ url: "/", description: "The agent that serves this document, or any other of its cluster." }],
+    servers: [
+      { url: "/", description: "The agent that serves this document, or any other agent in its cluster." },
+    ],
     tags: [...tags].map(([name, text]) => ({ name, description: text })),
     paths,
     components: writer.components(),
@@ -170,7 +172,7 @@ class OperationWriter {
       responses,
       ({ means, body, media, headers = {} }, status) => ({
         description:
-          means ?? STATUS_DESCRIPTIONS[status] ?? (body === undefined ? "Done; no body." : "The answer."),
+          means ?? STATUS_DESCRIPTIONS[status] ?? (body === undefined ? "Done; no body." : "Success."),
         headers: {
           ...(Object.fromEntries(common) as Json),
           ...mapValues(headers, (description) => ({ description, schema: { type: "string" } })),

@@ -50,7 +50,7 @@ export function renderPage(
   const types = entriesOf(components["schemas"]).map(
     ([type, schema]) => `<h3 id="type-${escapeHtml(type)}">${escapeHtml(type)}</h3>${renderSchema(schema)}`,
   );
-  const titles = ["Logins", ...tags.map((tag) => tag.name), "Headers of answers", "Types"];
+  const titles = ["Authentication", ...tags.map((tag) => tag.name), "Response headers", "Types"];
   return `<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width,initial-scale=1">
 <title>${escapeHtml(info.title)}</title><style>${STYLE}</style></head><body>
@@ -58,8 +58,8 @@ export function renderPage(
 <main><h1>${escapeHtml(info.title)}</h1>
 <p>muster ${escapeHtml(info.version)} · ${link(`${directory}/${name}.json`, "OpenAPI 3.1 document")}</p>${renderMarkdown(info.description)}
 <nav aria-label="Chapters">${titles.map((title) => link(`#${anchorOf(title)}`, title)).join("")}</nav>
-${heading("Logins")}${fields(logins)}${chapters.join("\n")}
-${heading("Headers of answers")}${fields(headers)}${heading("Types")}${types.join("\n")}</main></body></html>
+${heading("Authentication")}${fields(logins)}${chapters.join("\n")}
+${heading("Response headers")}${fields(headers)}${heading("Types")}${types.join("\n")}</main></body></html>
 `;
 }
 
@@ -84,7 +84,7 @@ function renderOperation(document: Document, method: string, path: string, opera
       ? `<h4>Body${body["required"] === true ? "" : " (optional)"}</h4><div>${renderContent(body["content"])}</div>`
       : "",
     parameters.length > 0 ? `<h4>Parameters</h4>${fields(parameters)}` : "",
-    `<h4>Answers</h4>${fields(responses)}</details>\n`,
+    `<h4>Responses</h4>${fields(responses)}</details>\n`,
   ].join("");
 }
 

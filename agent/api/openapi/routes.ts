@@ -29,7 +29,11 @@ export const openApiRoutes = routePlugin<OpenApiDeps>("Agent", (route, { names, 
   const send = async (reply: FastifyReply, requested: string): Promise<FastifyReply> => {
     const name = names.find((one) => requested === one || requested === `${one}.json`);
     if (name === undefined)
-      throw new AppError("not_found", { what: `the API ${requested}` }, `the APIs are ${names.join(", ")}`);
+      throw new AppError(
+        "not_found",
+        { what: `the API ${requested}` },
+        `unknown API; the APIs are ${names.join(", ")}`,
+      );
     const published = cache.get(name) ?? build(name);
     cache.set(name, published);
     const { json, page, policy } = await published;
@@ -38,12 +42,12 @@ export const openApiRoutes = routePlugin<OpenApiDeps>("Agent", (route, { names, 
   };
 
   route(`GET ${BASE_PATH}`, OPEN)
-    .describe("getApiPage", "This API's page for people", returnsText("text/html"))
+    .describe("getApiPage", "Get this API's reference as an HTML page", returnsText("text/html"))
     .handle((_request, reply) => send(reply, "native"));
   route(`GET ${BASE_PATH}/:api`, OPEN)
-    .describe("getApiDocument", "The OpenAPI document of an API", {
+    .describe("getApiDocument", "Get the OpenAPI document of an API", {
       pathParams: {
-        api: "`native.json`, `redis.json`, `orchestrator.json`, `ganeti.json`, `senlin.json` or `cinder.json`. Without `.json` the answer is a page of HTML.",
+        api: "`native.json`, `redis.json`, `orchestrator.json`, `ganeti.json`, `senlin.json` or `cinder.json`. Without `.json`, the response is an HTML page.",
       },
       responses: { 200: { body: AnyObject } },
     })

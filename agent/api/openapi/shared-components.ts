@@ -5,27 +5,27 @@ import type { Json } from "./schema-converter.ts";
 
 // OpenAPI components shared by all APIs. A route's `gate` and `shows` config determine which apply.
 
-export const COMMON_TEXT = `Every agent answers for the whole cluster. Reads come from its own copy of the registry, also without a majority; writes are answered once a majority holds them.
+export const COMMON_TEXT = `Every agent serves requests for the whole cluster. Reads come from the agent's own copy of the registry and work without quorum. Writes are acknowledged once a quorum of voters has stored them.
 
-Bodies are JSON in UTF-8, at most 1 MiB. Answers may get more fields in later versions: ignore those you do not know. Every GET can be asked with HEAD. Every answer has an \`X-Request-Id\`, yours if you sent one.
+Bodies are JSON in UTF-8, at most 1 MiB. Later versions may add fields to responses, so ignore unknown fields. Every GET path also supports HEAD. Every response has an \`X-Request-Id\` header, which echoes yours if you sent one.
 
-Operations list their usual refusals. Rarer ones have the same body: 413 for a request that is too large, 500 for a defect, 502 when another agent failed, 507 or 503 for a full disk.
+Each operation lists its common errors. Other errors use the same body format: 413 for a request that is too large, 500 for an internal error, 502 when another agent failed, 507 or 503 for a full disk.
 
-Callers on the agent's unix socket are administrators and send no login.`;
+Callers on the agent's unix socket are administrators and need no credentials.`;
 
 export const SECURITY_SCHEMES = {
   basic: { type: "http", scheme: "basic", description: "Name and password of a user of the cluster." },
   token: {
     type: "http",
     scheme: "bearer",
-    description: "A login token of `POST /muster/v1/login-tokens`, which stands for its user.",
+    description: "A login token from `POST /muster/v1/login-tokens`, which authenticates as its user.",
   },
   openstackToken: {
     type: "apiKey",
     in: "header",
     name: "X-Auth-Token",
     description:
-      "A token of `POST /v3/auth/tokens`, which hosts with the setting `openstack.identity` serve.",
+      "A token from `POST /v3/auth/tokens`, which is available on hosts with the setting `openstack.identity`.",
   },
 };
 
@@ -40,8 +40,8 @@ export function securityOf({ config: { gate, dialect } }: Route): readonly Json[
 }
 
 const AUDIENCES: Readonly<Record<Gate["auth"], string>> = {
-  open: "anybody, without a login",
-  once_member: "anybody while this host is in no cluster, then any user",
+  open: "any caller, without credentials",
+  once_member: "any caller until this host is in a cluster, then to any user",
   read: "any user",
   ask: "any user of the cluster",
   operate: "operators and administrators",
@@ -53,11 +53,11 @@ export function accessOf({ auth, callers, before, needs, confirmsLogin }: Gate):
   const who = {
     socket: "callers on the unix socket only",
     bootstrap:
-      "callers on this host or in `bootstrap.allow_from` while it is in no cluster, then administrators",
+      "callers on this host or in `bootstrap.allow_from` until the host is in a cluster, then to administrators",
     any: AUDIENCES[auth],
   }[callers ?? "any"];
-  const when = needs === "quorum" || confirmsLogin ? " Needs a majority." : "";
-  return `For ${who}.${when || (before === "member" ? " Needs a cluster." : "")}`;
+  const when = needs === "quorum" || confirmsLogin ? " Requires quorum." : "";
+  return `Available to ${who}.${when || (before === "member" ? " The host must be in a cluster." : "")}`;
 }
 
 const text = { type: "string" };
@@ -74,19 +74,19 @@ export const PARAMETERS = {
     "query",
     "consistency",
     { ...text, enum: ["default", "stale", "linearizable"] },
-    "`linearizable` shows all that was committed anywhere before the request, and needs a majority.",
+    "A `linearizable` read reflects every write committed before the request, and requires quorum.",
   ),
   min_index: parameter(
     "query",
     "min_index",
     index,
-    "Waits until this agent has applied that index: pass the `X-Muster-Index` of a write to read it through another agent.",
+    "Waits until this agent has applied the given log index. Pass the `X-Muster-Index` of a write to read that write through another agent.",
   ),
   index: parameter(
     "query",
     "index",
     index,
-    "A blocking read: waits for a change after that index. Pass the `X-Muster-Index` of the answer before.",
+    "A blocking read: waits for a change after the given log index. Pass the `X-Muster-Index` of the previous response.",
   ),
   wait: parameter(
     "query",
@@ -98,19 +98,19 @@ export const PARAMETERS = {
     "header",
     "If-None-Match",
     text,
-    "The `ETag` of an earlier answer: 304 while nothing has changed.",
+    "The `ETag` of an earlier response. The request returns 304 if nothing has changed.",
   ),
   "If-Match": parameter(
     "header",
     "If-Match",
     text,
-    "The `ETag` that a GET of the target gave: 412 if it has changed since, 400 where the target has no version.",
+    "The `ETag` from a GET of the target. The request returns 412 if the target has changed since, or 400 if the target has no `ETag`.",
   ),
   "Idempotency-Key": parameter(
     "header",
     "Idempotency-Key",
     { ...text, minLength: 1, maxLength: 128 },
-    "A write that is repeated with the same key within an hour, through any agent, takes effect once. Not with a new password or login token.",
+    "A write that is repeated with the same key within an hour, through any agent, takes effect once. Does not apply to requests that set a password or create a login token.",
   ),
 };
 
@@ -138,16 +138,17 @@ export function hasEtag({ shows }: Route["config"]): boolean {
 
 export const HEADERS = {
   "X-Muster-Index": {
-    description: "The index of the log that a read shows at least, or from which on a write can be read.",
+    description:
+      "For a read, the response includes all changes up to this log index. For a write, the change is visible from this index on.",
     schema: index,
   },
-  "X-Muster-Leader": { description: "The name of the host that leads, if one is known.", schema: text },
+  "X-Muster-Leader": { description: "The name of the leader host, if known.", schema: text },
   "X-Muster-Age-Ms": {
-    description: "How long ago this agent last knew that it had all that was committed.",
+    description: "Milliseconds since this agent last confirmed that its copy of the registry was up to date.",
     schema: index,
   },
-  ETag: { description: "The version of what is shown.", schema: text },
-  "Retry-After": { description: "Seconds after which to try again.", schema: index },
+  ETag: { description: "Identifies the revision of the returned resource.", schema: text },
+  "Retry-After": { description: "Seconds to wait before retrying.", schema: index },
 };
 
 export function headersOf({ method, config }: Route): readonly (keyof typeof HEADERS)[] {
@@ -162,22 +163,28 @@ export function headersOf({ method, config }: Route): readonly (keyof typeof HEA
 }
 
 export const ERROR_RESPONSES = {
-  400: ["BadRequest", "A value is missing or wrong."],
-  401: ["Unauthorized", "The login is missing or wrong."],
-  403: ["Forbidden", "This caller may not do that."],
-  404: ["NotFound", "What the request names does not exist."],
+  400: ["BadRequest", "A value is missing or invalid."],
+  401: ["Unauthorized", "The credentials are missing or invalid."],
+  403: ["Forbidden", "The caller does not have permission for this operation."],
+  404: ["NotFound", "The requested object does not exist."],
   406: [
     "NotAcceptable",
-    "The request is well-formed and cannot be done, or asks for an unknown microversion.",
+    "The request is well-formed but cannot be carried out, or specifies an unknown microversion.",
   ],
-  409: ["Conflict", "The name is taken, the object is in use, or the present state stands against it."],
-  412: ["PreconditionFailed", "The target has changed since the version in `If-Match`."],
+  409: [
+    "Conflict",
+    "The name is taken, the object is in use, or the request conflicts with the current state.",
+  ],
+  412: ["PreconditionFailed", "The target no longer matches the `ETag` in `If-Match`."],
   422: ["KeyReused", "The `Idempotency-Key` was used for another request."],
-  429: ["TooManyAttempts", "Too many wrong logins have come from this address, or for this user."],
-  503: ["Unavailable", "No cluster, no majority, or too much load. Nothing was changed: try again."],
+  429: ["TooManyAttempts", "Too many failed logins from this address or for this user."],
+  503: [
+    "Unavailable",
+    "The host is not in a cluster, has no quorum, or is overloaded. Nothing was changed; try again.",
+  ],
   504: [
     "OutcomeUnknown",
-    "The write may or may not have taken effect. Repeat it with its `Idempotency-Key`, or look first.",
+    "The write may or may not have taken effect. Retry with the same `Idempotency-Key`, or check the result before retrying.",
   ],
 } as const;
 

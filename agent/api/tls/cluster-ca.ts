@@ -155,13 +155,13 @@ function validateCa(given: TlsIdentity, now: number): TlsIdentity {
     orNull(() => (given.certificate.match(PEM) ?? []).map((one) => new X509Certificate(one))) ?? [];
   if (chain.length === 0) throw invalid("certificate", "must be one or more certificates in PEM");
   const own = chain.find((one) => one.checkPrivateKey(key));
-  if (own === undefined) throw invalid("key", "is not that of the certificate");
-  if (!own.ca) throw invalid("certificate", "is none of an authority: it may not sign others");
+  if (own === undefined) throw invalid("key", "does not match the certificate");
+  if (!own.ca) throw invalid("certificate", "is not a CA certificate, so it cannot sign other certificates");
   if (own.validToDate.getTime() < now) throw invalid("certificate", "has expired");
   if (own.validFromDate.getTime() > now) throw invalid("certificate", "is not valid yet");
   const uses = own.keyUsage as readonly string[] | undefined;
   if (uses?.some((use) => SERVER_KEY_USAGES.has(use)) === false)
-    throw invalid("certificate", "may not sign for servers: its extended key usage lacks serverAuth");
+    throw invalid("certificate", "cannot sign server certificates: its extended key usage lacks serverAuth");
   const certificate = [own, ...chain.filter((one) => one !== own)].join("");
   const pem = key.export({ type: "pkcs8", format: "pem" }).toString();
   // Reject a CA chain that TLS refuses: every agent would save a certificate with it, and none could start.

@@ -164,19 +164,19 @@ function validatePair(pair: TlsIdentity, paths: TlsIdentity, apiNames: readonly 
     throw unreadable(paths);
   }
   if (!matches) {
-    const cause = `it is not the key of ${paths.certificate}; remove both to have new ones made`;
+    const cause = `the key does not match ${paths.certificate}; remove both files to generate a new pair`;
     throw new AppError("path_error", { path: paths.key, cause });
   }
   return inspectStored(pair.certificate, paths, apiNames);
 }
 
 function unreadable(paths: TlsIdentity): AppError {
-  const cause = `it or ${paths.key} cannot be read; remove both to have new ones made`;
+  const cause = `the certificate or its key ${paths.key} cannot be read; remove both files to generate a new pair`;
   return new AppError("path_error", { path: paths.certificate, cause });
 }
 
 function missing(path: string, other: string): AppError {
-  const cause = `it is missing beside ${other}; put it there, or remove both to have new ones made`;
+  const cause = `the file is missing, but ${other} exists; restore the missing file, or remove the other to generate a new pair`;
   return new AppError("path_error", { path, cause });
 }
 
@@ -210,8 +210,8 @@ export async function generateInChildProcess(subject: CertificateSubject): Promi
   const { stdout } = await running.catch(
     ({ killed, stderr }: { readonly killed: boolean; readonly stderr: string }) => {
       // Leave stdout out of the error: it may contain the key.
-      const late = killed ? `not within ${CHILD_TIMEOUT_MS} ms; ` : "";
-      throw new Error(`the certificate could not be made: ${late}${stderr.slice(-STDERR_CHARS_MAX)}`);
+      const late = killed ? `timed out after ${CHILD_TIMEOUT_MS} ms; ` : "";
+      throw new Error(`the certificate could not be generated: ${late}${stderr.slice(-STDERR_CHARS_MAX)}`);
     },
   );
   return JSON.parse(stdout) as GeneratedCertificate;
@@ -229,6 +229,6 @@ async function readIfExists(path: string): Promise<string | null> {
     if (error instanceof TextEncodingError) throw new AppError("path_error", { path, cause: error.message });
     if (errorCode(error) !== "ENOENT") throw error;
     if ((await lstat(path).catch(() => null)) === null) return null;
-    throw new AppError("path_error", { path, cause: "it is a link to a file that is not there" });
+    throw new AppError("path_error", { path, cause: "the target of this symbolic link does not exist" });
   }
 }

@@ -12,18 +12,22 @@ const STUB_ROUTES = /\/(?:clusters\/:name|os-services\/:action)$/;
 
 export const CINDER: ApiDescription = {
   title: "muster's Cinder clusters API",
-  about: `Clusters of services, as clients of OpenStack's volume service expect. A service is a program that a host watches.
+  about: `Manages service groups for clients of OpenStack's volume service. In this API, a cluster is a service group. A service is a program that a host monitors.
 
-Send \`OpenStack-API-Version: volume 3.7\` or later, up to 3.70: earlier versions have no clusters and answer 404. The paths are also served below \`/volume\`, and without a project.`,
+Send \`OpenStack-API-Version: volume 3.7\` or later, up to 3.70: earlier versions have no clusters and return 404. The paths are also served under \`/volume\`, and without a project.`,
   base: "",
   pathOf: (method, url) => {
     if (method === "PUT" && STUB_ROUTES.test(url)) return null;
     return url.replace(/^\/volume\/v3/, "/v3").replace(/^\/v3\/(clusters|os-services)/, "/v3/:project/$1");
   },
-  headers: { "OpenStack-API-Version": Type.String({ description: "Such as `volume 3.70`. Default: 3.0." }) },
+  headers: {
+    "OpenStack-API-Version": Type.String({
+      description: "The microversion, such as `volume 3.70`. Default: 3.0.",
+    }),
+  },
   error: described(
     Type.Record(Text, object({ code: Integer, message: Text })),
-    "Has one key, such as `badRequest` or `itemNotFound`; `error` in the Identity API.",
+    "An object with one key that names the error, such as `badRequest` or `itemNotFound`. In the Identity API the key is `error`.",
   ),
   named: {
     ClusterSummary,
@@ -35,14 +39,15 @@ Send \`OpenStack-API-Version: volume 3.7\` or later, up to 3.70: earlier version
     Project: ProjectView,
   },
   pathParams: {
-    project: "Any text: there are no projects.",
+    project: "Any string; muster has no projects.",
     name: "Name of a cluster, with its backend (`storage@lvm`) or without.",
     user: "Name of a user.",
   },
   chapters: {
-    Clusters: "Services with the same cluster name and binary. One is up while any of its services is.",
-    Versions: "What clients look for before they log in.",
+    Clusters:
+      "A cluster consists of the services with the same cluster name and binary. It is up while any of its services is up.",
+    Versions: "API version discovery, which clients use before they log in.",
     Identity:
-      "Logins for OpenStack's clients, on hosts with the setting `openstack.identity`. A token lasts an hour, and counts in this API and Senlin's.",
+      "Authentication for OpenStack clients, on hosts with the setting `openstack.identity`. A token is valid for an hour, in both the Cinder and Senlin APIs.",
   },
 };

@@ -15,13 +15,13 @@ import { InstancePolicy } from "#shared/registry/records/instance-policy.ts";
 
 export const GANETI: ApiDescription = {
   title: "muster's Ganeti remote API",
-  about: `Instances, nodes, node groups, networks and jobs, as clients of Ganeti 3.0 expect. A node is a host; an instance is a program, a container or a virtual machine.
+  about: `Manages instances, nodes, node groups, networks and jobs for clients of Ganeti 3.0. In this API, a node is a host; an instance is a program, a container or a virtual machine.
 
-Nearly every change is answered with the id of a job, also one that will fail. Read \`GET /2/jobs/{job}\` until its \`status\` is \`success\`, \`error\` or \`canceled\`; \`opresult\` has the result or the reason.
+Nearly every change returns a job ID, even if the job will fail. Poll \`GET /2/jobs/{job}\` until its \`status\` is \`success\`, \`error\` or \`canceled\`; \`opresult\` has the result or the reason.
 
-A body needs \`Content-Type: application/json\`. Parameters that an opcode does not know are refused, and null counts as left out. Sizes are MiB. Users of the file that the setting \`ganeti.users\` names may log in here, too.`,
+A body needs \`Content-Type: application/json\`. Unknown opcode parameters are rejected, and null is treated as omitted. Sizes are in MiB. This API also accepts the users in the file named by the setting \`ganeti.users\`.`,
   base: "",
-  error: object({ code: described(Integer, "The status."), message: Text, explain: Text }),
+  error: object({ code: described(Integer, "The HTTP status code."), message: Text, explain: Text }),
   named: {
     Reference,
     Info: InfoView,
@@ -38,23 +38,23 @@ A body needs \`Content-Type: application/json\`. Parameters that an opcode does 
     FilterRule,
   },
   pathParams: {
-    instance: "Name or uuid of an instance.",
-    node: "Name or uuid of a node.",
-    group: "Name or uuid of a node group.",
-    network: "Name or uuid of a network.",
+    instance: "Name or UUID of an instance.",
+    node: "Name or UUID of a node.",
+    group: "Name or UUID of a node group.",
+    network: "Name or UUID of a network.",
     disk: "Index of a disk, from 0.",
-    job: "Id of a job.",
-    filter: "Uuid of a filter.",
+    job: "ID of a job.",
+    filter: "UUID of a filter.",
     resource: `One of ${Object.keys(RESOURCES)
       .map((name) => `\`${name}\``)
       .join(", ")}.`,
   },
   chapters: {
-    Instances: "What the cluster runs.",
+    Instances: "The programs, containers and virtual machines that the cluster runs.",
     Nodes: "The hosts of the cluster.",
-    Groups: "Nodes that belong together.",
+    Groups: "Node groups, which muster calls host groups.",
     Networks: "Pools of addresses for instances.",
     Jobs: "The jobs of all APIs, and filters that decide which of them run.",
-    Cluster: "The cluster as a whole, and queries over all that is in it.",
+    Cluster: "Cluster-wide operations and resource queries.",
   },
 };

@@ -15,11 +15,11 @@ const { NativeError, ...contract } = native;
 
 export const NATIVE: ApiDescription = {
   title: "muster's native API",
-  about: `muster's own API: hosts, databases, services, jobs and backups. Instances are made through the Ganeti API, users through the Redis Enterprise API.
+  about: `muster's own API: hosts, databases, services, jobs and backups. Instances are created through the Ganeti API, users through the Redis Enterprise API.
 
-Fields that end in \`_ms\` are milliseconds, points in time since the epoch; sizes are bytes. What cannot be known is null. In a body, null counts as left out where it has no meaning of its own.
+Fields that end in \`_ms\` are in milliseconds, and timestamps count from the Unix epoch. Sizes are in bytes. Unknown values are null. In a request body, null is treated as omitted unless the field defines a meaning for it.
 
-In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`quorum_lost\`, \`error.facts\` has its data, and \`error.message\` is for people.`,
+In an error response, \`error.code\` is a stable name such as \`member_not_found\` or \`quorum_lost\`, \`error.facts\` contains the details, and \`error.message\` is human-readable.`,
   base: "/muster/v1",
   error: NativeError,
   named: {
@@ -36,24 +36,25 @@ In a refusal, \`error.code\` is a stable name such as \`member_not_found\` or \`
     ...services,
   },
   pathParams: {
-    name: "Name, peer id, uuid or uid of a host.",
-    id: "Its id, as the list has it.",
-    set: "Name of a database, or uuid of its replica set.",
-    node: "Uuid of one copy of a database, or the database's name.",
-    instance: "Name or uuid of an instance.",
-    session: "As it was answered when the console was opened.",
+    name: "Name, peer ID, UUID or uid of a host.",
+    id: "ID of the object, as returned when listing.",
+    set: "Name of a database, or UUID of its replica set.",
+    node: "UUID of one replica of a database, or the database's name.",
+    instance: "Name or UUID of an instance.",
+    session: "The session ID returned when the console was opened.",
   },
   chapters: {
-    Agent: "The agent that is asked.",
-    Troubles: "What is wrong, and what to do. None of it needs a majority.",
+    Agent: "The agent that receives the request.",
+    Diagnostics: "Issues, suggested fixes, events and logs. These operations work without quorum.",
     Cluster: "The cluster as a whole. It is created and joined through the Redis Enterprise API.",
-    Hosts: "Members are what the registry holds of hosts; hosts are what they say of themselves.",
-    Access: "Who gets in.",
-    Jobs: "Work of all APIs that continues in the background.",
+    Hosts:
+      "The `members` paths show the registry's record of each host. The `hosts` paths show what each host reports about itself.",
+    Access: "Authentication and access control.",
+    Jobs: "Background jobs started through any API.",
     Databases: "Replica sets of Redis, Valkey or Tarantool, and their backups.",
-    Services: "Programs that hosts watch, and the clusters that they form.",
-    Dashboard: "What the dashboard needs beside the rest. None of it needs a majority.",
+    Services: "Programs that hosts monitor, and their service groups.",
+    Dashboard: "Additional operations that the dashboard uses. They work without quorum.",
     Instances:
-      "What instances use, and their consoles, through any agent. The data of consoles is in base64.",
+      "Resource usage and consoles of instances, available through any agent. Console data is base64-encoded.",
   },
 };

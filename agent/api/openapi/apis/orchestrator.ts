@@ -13,15 +13,15 @@ import { NewZone, ZoneWeights } from "#shared/contract/tarantool-orchestrator.ts
 
 export const ORCHESTRATOR: ApiDescription = {
   title: "muster's orchestrator API",
-  about: `Zones, nodes, routers and replica sets, as clients of the Tarantool orchestrator expect. A node is one database on a host.
+  about: `Manages zones, nodes, routers and replica sets for clients of the Tarantool orchestrator. A node is one database process on a host.
 
-Changes are staged: databases follow them once \`POST /api/v1/version\` has applied them. Every answer is an envelope with \`status\`, \`error\` and \`data\`.`,
+Topology changes are staged: they take effect once \`POST /api/v1/version\` has applied them. Every response is an envelope with \`status\`, \`error\` and \`data\`.`,
   base: "/api/v1",
   error: object({
     error: object({
-      code: described(Integer, "A stable number."),
-      message: described(Text, "A stable name, such as `zone_not_found`."),
-      details: described(Text, "For people."),
+      code: described(Integer, "A stable error number."),
+      message: described(Text, "A stable error name, such as `zone_not_found`."),
+      details: described(Text, "A human-readable explanation."),
     }),
     data: object({}),
     status: Type.Literal(false),
@@ -37,16 +37,16 @@ Changes are staged: databases follow them once \`POST /api/v1/version\` has appl
     Sharding: ShardingView,
   },
   pathParams: {
-    zone: "Id of a zone.",
-    node: "Uuid of a node.",
-    replicaset: "Uuid of a replica set.",
-    version: "Number of a version.",
+    zone: "ID of a zone.",
+    node: "UUID of a node.",
+    replicaset: "UUID of a replica set.",
+    version: "Number of a topology version.",
   },
   chapters: {
-    Zones: "Where nodes are, and how far from each other.",
-    Nodes: "Hosts announce their databases; one is used once it is registered.",
+    Zones: "The locations of nodes, and the distances between them.",
+    Nodes: "Hosts announce their database nodes. A node must be registered before it can be used.",
     "Replica sets":
-      "Nodes with the same data, of which one takes writes. With the `promise` `safe` a write is answered once a majority has it.",
-    Configuration: "Numbered versions of all of the above.",
+      "Nodes with the same data, one of which is the primary. With durability `safe` (the field `promise`), a write is acknowledged once a quorum of replicas has it.",
+    Configuration: "Numbered versions of the topology: zones, nodes and replica sets.",
   },
 };

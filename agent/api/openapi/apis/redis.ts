@@ -16,9 +16,9 @@ import { RecoveryOutline } from "#shared/contract/bootstrap.ts";
 
 export const REDIS: ApiDescription = {
   title: "muster's Redis Enterprise API",
-  about: `Creates, joins and recovers a cluster, and manages its nodes, users and Redis databases, as clients of Redis Enterprise expect. A node is a host.
+  about: `Creates, joins and recovers a cluster, and manages its nodes, users and Redis databases, for clients of Redis Enterprise. In this API, a node is a host.
 
-A request that is well-formed and cannot be done is refused with 406. In a body, null counts as left out. The bootstrap paths are also served without \`/v1\`.`,
+A well-formed request that cannot be carried out is rejected with 406. In a request body, null is treated as omitted. The bootstrap paths are also served without \`/v1\`.`,
   base: "/v1",
   pathOf: (method, url) =>
     url === "/v1/users/password" && method !== "PUT"
@@ -40,13 +40,16 @@ A request that is well-formed and cannot be done is refused with 406. In a body,
     Role: RoleView,
     User: UserView,
   },
-  pathParams: { uid: "Its number, as the list has it.", action: "`remove`; there is no other." },
+  pathParams: {
+    uid: "Numeric ID of the object, as returned when listing.",
+    action: "Only `remove` is supported.",
+  },
   chapters: {
-    Bootstrap: "How the asked host gets into a cluster.",
+    Bootstrap: "Create, join or recover a cluster on this host.",
     Nodes: "The hosts of the cluster.",
     Cluster: "Settings of the whole cluster.",
-    Users: "Who may log in, at every API. `email` is the login name, and need not be an address.",
+    Users: "User accounts, valid for every API. `email` is the user name and need not be an email address.",
     Databases:
-      "Replica sets of Redis. A change is answered at once; `action_uid` names the action that carries it out.",
+      "Redis replica sets. A change request returns immediately; `action_uid` identifies the action that carries it out.",
   },
 };

@@ -20,17 +20,19 @@ const BASE = "/clustering/v1";
 
 export const SENLIN: ApiDescription = {
   title: "muster's Senlin clusters API",
-  about: `Elastic clusters, as clients of OpenStack's clustering service expect. A node is an instance that is made from a profile; a cluster keeps as many as are wanted.
+  about: `Manages scaling groups for clients of OpenStack's clustering service. In this API, a node is an instance created from a profile, and a cluster is a scaling group that maintains the desired number of nodes.
 
-Changes of clusters and nodes are answered with 202 and an action: read it until its \`status\` is \`SUCCEEDED\`, \`FAILED\` or \`CANCELLED\`. While one is at work on a cluster, most others get 409 with \`Retry-After\`.
+Changes to clusters and nodes return 202 and an action. Poll the action until its \`status\` is \`SUCCEEDED\`, \`FAILED\` or \`CANCELLED\`. While an action is running on a cluster, most other actions are rejected with 409 and \`Retry-After\`.
 
-Send \`OpenStack-API-Version: clustering 1.14\` for all that is described here. With that header the paths are also served below \`/v1\`. Numbers and flags may be sent as texts, and null counts as left out.`,
+Send \`OpenStack-API-Version: clustering 1.14\` to use everything described here. With that header the paths are also served under \`/v1\`. Numbers and booleans may be sent as strings, and null is treated as omitted.`,
   base: "/clustering",
   pathOf: (method, url) => {
     if (method === "POST" && url === `${BASE}/actions`) return null;
     return url.endsWith("/versions") ? "/clustering" : url.replace(/^\/v1/, BASE);
   },
-  headers: { "OpenStack-API-Version": described(Text, "Such as `clustering 1.14`. Default: 1.0.") },
+  headers: {
+    "OpenStack-API-Version": described(Text, "The microversion, such as `clustering 1.14`. Default: 1.0."),
+  },
   error: object({
     code: Integer,
     title: Text,
@@ -38,7 +40,7 @@ Send \`OpenStack-API-Version: clustering 1.14\` for all that is described here. 
     error: object({
       code: Integer,
       message: Text,
-      type: described(Text, "Such as `ResourceNotFound` or `ResourceIsLocked`."),
+      type: described(Text, "The error type, such as `ResourceNotFound` or `ResourceIsLocked`."),
     }),
   }),
   named: {
@@ -58,20 +60,20 @@ Send \`OpenStack-API-Version: clustering 1.14\` for all that is described here. 
     NodeOperation: NodeOperationBody,
   },
   pathParams: {
-    id: "Its uuid, the beginning of that, or its name.",
-    policy: "Uuid or name of a policy.",
+    id: "UUID, UUID prefix or name of the object.",
+    policy: "UUID or name of a policy.",
     type: "Name and version, such as `muster.instance-1.0`.",
     path: "A JSONPath into a node, such as `details.addresses`.",
   },
   chapters: {
-    Clusters: "Nodes of one profile, whose number follows `desired_capacity`.",
-    Nodes: "Instances in a cluster, or by themselves.",
+    Clusters: "Scaling groups. Each maintains `desired_capacity` nodes created from one profile.",
+    Nodes: "Instances, either in a cluster or standalone.",
     Profiles:
-      'What nodes are made from, such as the spec `{"type": "muster.instance", "version": "1.0", "properties": {"system": "web", "memory": 64}}`. A spec never changes.',
-    Policies: "How the clusters that they are attached to scale, heal, and place their nodes.",
-    Actions: "What is done with clusters and nodes, for as long as its job is kept.",
+      'Templates for nodes, such as the spec `{"type": "muster.instance", "version": "1.0", "properties": {"system": "web", "memory": 64}}`. A spec never changes.',
+    Policies: "Rules for how a cluster scales, heals and places its nodes.",
+    Actions: "Operations on clusters and nodes. An action is available for as long as its job is retained.",
     Receivers:
-      "URLs that make a cluster act. The `type` is `webhook`, which needs `cluster_id` and `action`, or `message`.",
-    Service: "What serves this API.",
+      "URLs that trigger an action on a cluster. The `type` is `webhook`, which needs `cluster_id` and `action`, or `message`.",
+    Service: "Information about the service that provides this API.",
   },
 };
