@@ -84,7 +84,7 @@ export class BackupManager implements Disposable {
     } catch (error) {
       signal.throwIfAborted();
       if (error instanceof AppError) throw error;
-      throw new AppError("change_refused", { what: "back it up", reason: errorMessage(error) });
+      throw new AppError("change_refused", { what: "back up the database", reason: errorMessage(error) });
     }
   }
 
@@ -94,7 +94,7 @@ export class BackupManager implements Disposable {
 
   sourceAt(peer: MemberId): BackupSource {
     const { backups } = this.#deps;
-    if (backups === undefined) throw new AppError("not_found", { what: "a place for backups on this host" });
+    if (backups === undefined) throw new AppError("not_found", { what: "a backup location on this host" });
     return backups.sourceAt(peer);
   }
 

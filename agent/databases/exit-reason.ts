@@ -1,7 +1,10 @@
 import { readOutputTail } from "#agent/host/supervision/output-log.ts";
+import type { Log } from "#agent/ports/log.ts";
 
 const LINES_MAX = 8;
 const CHARS_MAX = 300;
+/** A database that exits this often without responding in between is crash-looping. */
+const CRASH_LOOP_EXITS = 3;
 
 /** Redis: `PID:ROLE DAY TIME LEVEL text`; `#` is a warning. Tarantool: `DAY TIME [PID] FIBER [FILE] LEVEL> text`; E, C and F are errors. */
 const LINE =
@@ -9,6 +12,21 @@ const LINE =
 /** Log lines to ignore: Redis's startup messages, and quoted config lines, which may contain secrets. */
 const IGNORED =
   /^(?:oO0OoO|Redis version=|Configuration loaded|Server initialized|WARNING.*(?:overcommit|TCP backlog|Huge Pages)|>>>|\[info\]|---|$)/;
+
+/** Known errors in an engine's log, and how status words them. The first match wins. */
+const DIAGNOSES: readonly (readonly [RegExp, string])[] = [
+  [/Address already in use/i, "the port is in use"],
+  [/No space left on device|Disk quota exceeded/, "the disk is full"],
+  [/Permission denied/, "access to a file or port was denied"],
+  [/Out of memory|Failed to allocate|Cannot allocate memory/i, "out of memory"],
+  [/FATAL CONFIG FILE ERROR|Incorrect value for option/, "the configuration is invalid"],
+  [/Can't handle RDB format version/, "a data file is from a newer engine version"],
+  [
+    /Bad file format|Wrong signature|Unexpected (?:EOF|end of file)|RDB (?:CRC error|checksum)|error in RDB reading|\[offset \d+\]/,
+    "a data file is corrupt",
+  ],
+  [/checksum mismatch|XlogError|invalid (?:xlog|magic)|has no EOF marker/i, "a data file is corrupt"],
+];
 
 /** Returns the errors at the end of an engine's log as one line; empty if there are none. */
 export function extractLogErrors(output: string): string {
@@ -22,26 +40,57 @@ export function extractLogErrors(output: string): string {
   return errors.join("; ").slice(0, CHARS_MAX);
 }
 
+/** Words the supervisor's exit reason: a signal, an exit code, `ended` if unknown, or the error of a failed start. */
+function describeCause(reason: string): string {
+  if (/^SIG[A-Z\d]+$/.test(reason)) return `killed by ${reason}`;
+  return reason === "ended" ? "the process exited" : reason.replace(/^exit code /, "exited with code ");
+}
+
 /** Holds the reason why a database process exited, until the database responds again. */
 export class ExitReason {
   readonly #directory: string;
+  readonly #log: Log;
   #reason: string | null = null;
+  #exits = 0;
 
-  constructor(directory: string) {
+  constructor(directory: string, log: Log) {
     this.#directory = directory;
+    this.#log = log;
   }
 
   record(reason: string): void {
     this.#reason = reason;
+    this.#exits += 1;
+    void this.#logOutput(reason);
   }
 
   clear(): void {
     this.#reason = null;
+    this.#exits = 0;
   }
 
+  /** Describes the exit for a status line, which never quotes the engine's log. */
   async describe(): Promise<string | null> {
-    if (this.#reason === null) return null;
-    const errors = extractLogErrors(await readOutputTail(this.#directory));
-    return `its process ends (${this.#reason})${errors === "" ? "" : `: ${errors}`}`;
+    const reason = this.#reason;
+    if (reason === null) return null;
+    // A process that was killed from outside logged nothing about the cause.
+    const errors = reason === "SIGKILL" ? "" : await this.#readErrors();
+    const diagnosis = DIAGNOSES.find(([pattern]) => pattern.test(errors))?.[1];
+    const cause = describeCause(reason);
+    const state = this.#exits >= CRASH_LOOP_EXITS ? `crash-looping, ${cause}` : cause;
+    return diagnosis === undefined ? state : `${state} (${diagnosis})`;
+  }
+
+  async #logOutput(reason: string): Promise<void> {
+    const output = await this.#readErrors();
+    if (output !== "")
+      this.#log.warn(
+        { workDir: this.#directory, reason, output },
+        "last output of a database process that exited",
+      );
+  }
+
+  async #readErrors(): Promise<string> {
+    return extractLogErrors(await readOutputTail(this.#directory));
   }
 }

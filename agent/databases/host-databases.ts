@@ -157,7 +157,7 @@ export class Databases implements AsyncDisposable {
         const names = `${duplicate.setting.name} and ${setting.name}`;
         throw new AppError("config_error", {
           field: "engines",
-          rule: `${names} have the same uuid: ${DUPLICATE_UUID_HINT}`,
+          rule: `${names} have the same uuid; ${DUPLICATE_UUID_HINT}`,
         });
       }
       entries.push({ setting, localState, directory });
@@ -410,8 +410,8 @@ export class Databases implements AsyncDisposable {
     const change = Value.Parse(SetChange, task.params);
     if (change.promise === "safe" && (await database.parts.report())?.tls === true) {
       const reason =
-        "it speaks TLS, so that the hosts at its port cannot ask it which copies have a write; let the application send WAIT";
-      throw new AppError("change_refused", { what: `make ${name} promise safe`, reason });
+        "muster cannot confirm that writes are replicated when Redis uses TLS; send WAIT from the application instead";
+      throw new AppError("change_refused", { what: `set the durability of ${name} to safe`, reason });
     }
     const reason = await database.validateOptions(cfgAfter(cfg, change, kind));
     if (reason !== null) throw new AppError("cfg_error", { where: `the options of ${name}`, reason });

@@ -192,7 +192,7 @@ export class Database implements AsyncDisposable {
     const { setting, directory, locate } = options;
     // Process events can arrive before the components that handle them are constructed.
     const ready = Promise.withResolvers<Database>();
-    const exitReason = new ExitReason(setting.workDir);
+    const exitReason = new ExitReason(setting.workDir, deps.log);
     const hosted = await DRIVERS[setting.engine].host(deps, setting, {
       uuid: deps.localState.current.uuid,
       directory,

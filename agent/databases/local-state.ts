@@ -57,7 +57,7 @@ export async function openLocalState(path: string, givenUuid: string | null): Pr
   const file = new StateFile(path, { schema: LocalState, defaults: DEFAULTS });
   const before = await file.read().catch((error: unknown) => {
     const cause = errorMessage(error);
-    throw new StoreDamaged(cause, "remove it, and give the database its uuid in the configuration");
+    throw new StoreDamaged(cause, "remove the file, and set the database's `uuid` in the configuration");
   });
   const isNew = givenUuid === null && before.uuid === "";
   const uuid = givenUuid ?? (isNew ? randomUUID() : before.uuid);

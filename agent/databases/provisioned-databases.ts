@@ -49,7 +49,7 @@ export class ProvisionedDatabases {
     for (let i = 0; i < POLLS_MAX && (await this.#isPortStillHeld(desired)); i += 1)
       await setTimeout(POLL_INTERVAL_MS);
     if ((await portBindError(port, address)) !== null) {
-      const reason = `another program has the port ${port} there; the next try gets another one`;
+      const reason = `port ${port} is in use by another program on the host; try again to get a different port`;
       throw new AppError("change_refused", { what: `start the database ${name}`, reason });
     }
     const entry: Provisioned = { uuid, name, engine, port, address };

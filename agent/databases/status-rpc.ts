@@ -18,14 +18,14 @@ const RESPONSE_MS_MAX = 4000;
 const PER_HOST = { maxItems: ENGINES_PER_HOST_MAX };
 const REPORT = defineRpc("engines.report", "bulk", {
   response: Type.Object({ engines: Type.Array(EngineStatus, PER_HOST) }),
-  onBadResponse: peerRefused("it describes its databases in an unknown form"),
+  onBadResponse: peerRefused("the host reported its databases in an unknown format"),
 });
 const Cfg = Type.Object({ uuid: Type.String(), cfg: Type.Record(Type.String(), Type.Unknown()) });
 const Fault = Type.Object({ uuid: Type.String(), reason: Type.String() });
 const VALIDATE = defineRpc("engines.judge", "bulk", {
   request: Type.Object({ cfgs: Type.Array(Cfg, PER_HOST) }),
   response: Type.Object({ faults: Type.Array(Fault, PER_HOST) }),
-  onBadRequest: badRequest("cfgs", "has an unknown form"),
+  onBadRequest: badRequest("cfgs", "has an unknown format"),
   onBadResponse: () => ({ faults: [] }),
 });
 

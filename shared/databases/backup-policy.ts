@@ -97,15 +97,16 @@ export function whyNotRestorable(
   { engine, engineVersion, memoryBytes }: Pick<DatabaseBackup, "engine" | "engineVersion" | "memoryBytes">,
   target: RestoreTarget,
 ): string | null {
-  if (engine !== target.engine) return `it is a backup of ${engine}, and this database is a ${target.engine}`;
+  if (engine !== target.engine)
+    return `the backup is from ${engine}, but this database runs ${target.engine}`;
   const series = (version: string): string => /\d+\.\d+/.exec(version)?.[0] ?? "0.0";
   if (target.version !== null && isOlder(`${series(target.version)}.0`, `${series(engineVersion)}.0`))
-    return `${engine} ${series(engineVersion)} has written it, and this database runs ${series(target.version)}: upgrade that first`;
+    return `the backup is from ${engine} ${series(engineVersion)}, but this database runs ${series(target.version)}; upgrade the database first`;
   const { option, defaultBytes } = ENGINES[engine].memory;
   const given = parseMemorySize(target.cfg[option]) ?? defaultBytes;
   if (given === null || given === 0 || given >= memoryBytes) return null;
   const needed = `${Math.ceil(memoryBytes / 2 ** 20)} MiB`;
-  return `its data takes ${needed} of memory, more than ${option} lets this database have: raise that first`;
+  return `the backup needs ${needed} of memory, but ${option} limits this database to ${Math.floor(given / 2 ** 20)} MiB; raise the limit first`;
 }
 
 /** Parses a byte count, with optional Redis-style units. Returns null if it is unset or invalid. */

@@ -51,7 +51,7 @@ export function taskLosses(
 
 export function versionLosses(facts: DatabaseFacts, next: ConfigVersion): Loss[] {
   const { replicaSets = [], buckets = next.buckets } = appliedConfiguration(facts.registry) ?? {};
-  const resharding = `The bucket count changes from ${buckets} to ${next.buckets}: the sharded data is given up on all storages.`;
+  const resharding = `The bucket count changes from ${buckets} to ${next.buckets}: the sharded data is abandoned on all storage replica sets.`;
   return [
     ...replicaSets.flatMap((set) => removalLosses(facts, set, next)),
     ...next.replicaSets.flatMap((set) => memoryLosses(facts, set, next.nodes)),
@@ -113,7 +113,7 @@ function memoryLosses(facts: DatabaseFacts, set: ReplicaSet, nodes: readonly Reg
   if (reports.length === 0 && isManaged(set))
     return [
       sideEffectLoss(
-        `Database ${nameOf(set)} does not answer, so its data may not fit in ${formatBytes(limit)}.`,
+        `Database ${nameOf(set)} is not responding, so muster cannot check that its data fits in ${formatBytes(limit)}.`,
       ),
     ];
   const used = Math.max(0, ...reports.filter(({ counts }) => counts?.keys !== 0).map(memoryInUse));
@@ -132,7 +132,7 @@ function bypassLosses(
   // Skip Redis servers with TLS, for which the `safe` durability mode never takes effect.
   const reports = set.nodes.flatMap(({ uuid }) => statusOf(uuid)?.report ?? []).filter(({ tls }) => !tls);
   const users = new Set(reports.flatMap(({ otherWriters = [] }) => otherWriters));
-  const text = `Writes as ${formatNameList([...users])} can bypass the port of database ${nameOf(set)}, and a failover can lose them. Let applications use the database's login, and make other users read-only.`;
+  const text = `Writes as ${formatNameList([...users])} can bypass the port of database ${nameOf(set)}, and a failover can lose them. Let applications use the database's credentials, and make other users read-only.`;
   return users.size > 0 ? [sideEffectLoss(text)] : [];
 }
 
@@ -178,7 +178,9 @@ function membershipLosses(
   const set = facts.registry.replicaSets.get(replicaset);
   if (set === undefined) return [];
   const gone = without(set.nodes, nodes);
-  const files = isManaged(set) ? "with its files" : "but files that the hosts' settings declare stay";
+  const files = isManaged(set)
+    ? "with its files"
+    : "but the files of replicas declared in host settings are kept";
   if (nodes.length === 0) {
     const backup = hasBackup ? "A final backup is kept." : "No final backup is taken.";
     const text = `Database ${nameOf(set)}${sizeOf(facts, set)} is deleted on ${hostsOf(facts, gone)}, ${files}. ${backup}`;
@@ -203,7 +205,7 @@ function upgradeLosses(
 function restoreLosses(facts: DatabaseFacts, { node, backup }: Params): Loss[] {
   const set = appliedSetOf(facts.registry, String(node));
   if (set === undefined) return [];
-  const text = `The data of database ${nameOf(set)}${sizeOf(facts, set)} is replaced by backup ${String(backup)}, and writes stop meanwhile. Each replica keeps its former files.`;
+  const text = `The data of database ${nameOf(set)}${sizeOf(facts, set)} is replaced by backup ${String(backup)}, and writes stop during the restore. Each replica keeps its former files.`;
   return [requestedLoss("data", text)];
 }
 

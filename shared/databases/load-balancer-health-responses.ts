@@ -53,7 +53,8 @@ export function checkHealth(
   // Responding at all proves that the agent is alive.
   if (path.at(-1) === "liveness") return { status: 200, body: { state: "running" } };
   const params = parseCheckParams(query);
-  if (params === null) return errorResponse(400, "lag is a number, or one with kB, MB, GB or TB");
+  if (params === null)
+    return errorResponse(400, "lag must be a number, optionally followed by kB, MB, GB or TB");
   const [first, second] = path;
   const isSetNameOnly = first !== undefined && second === undefined && !Object.hasOwn(CHECKS, first);
   const [set, word = "primary"] = path.length === 2 || isSetNameOnly ? [first, second] : [undefined, first];
@@ -61,17 +62,17 @@ export function checkHealth(
   if (check === undefined || path.length > 2)
     return errorResponse(
       404,
-      `there is no such check; there are ${Object.keys(CHECKS).join(", ")} and liveness`,
+      `unknown health check; valid checks are ${Object.keys(CHECKS).join(", ")} and liveness`,
     );
   const matching = databases.filter(
     ({ replicaset, setName }) => set === undefined || set === setName || set === replicaset,
   );
   const [database] = matching;
-  if (database === undefined) return errorResponse(503, "this host has no such database in a replica set");
+  if (database === undefined) return errorResponse(503, "this host has no replica of the requested database");
   if (matching.length > 1)
     return errorResponse(
       404,
-      `name the replica set, as in /${database.setName}/${word}: this host has several`,
+      `this host has several replica sets; specify one, as in /${database.setName}/${word}`,
     );
   return { status: check(database, params) ? 200 : 503, body: bodyOf(database) };
 }

@@ -48,7 +48,7 @@ export function settingDifferences(
 ): readonly string[] {
   if (saved === undefined)
     return [
-      "The backup was made before 0.4 and records no settings: check the promise, the memory limit and the options.",
+      "The backup was created before muster 0.4 and records no settings. Check the durability mode, the memory limit and the options.",
     ];
   const [before, after] = [labelled(saved), labelled(now)];
   const changed = [...new Set([...before.keys(), ...after.keys()])].filter(
@@ -63,8 +63,8 @@ export function settingDifferences(
 function labelled(settings: BackupSettings): ReadonlyMap<string, string> {
   const { promise, copies, memory, port, readPort, options, omitted } = settings;
   const values: (readonly [string, unknown])[] = [
-    ["promise", promise],
-    ["copies", copies],
+    ["durability", promise],
+    ["replicas", copies],
     ["memory limit", memory && (memory % MIB === 0 ? `${memory / MIB}M` : `${memory} bytes`)],
     ["port", port],
     ["read port", readPort],

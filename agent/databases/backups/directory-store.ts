@@ -67,7 +67,7 @@ export class DirectoryStore implements BackupStore {
       // Read the files back to verify what was actually stored.
       for (const { name, sha256 } of saved)
         if ((await hashOf(join(unfinished, name), signal)) !== sha256)
-          throw new Error(`${this.location} does not keep what is written to it`);
+          throw new Error(`a backup file read back from ${this.location} differs from what was written`);
       const backup = completeManifest(manifest, saved);
       await writeFileAtomic(join(unfinished, MANIFEST_FILE), `${JSON.stringify(backup, null, 2)}\n`, 0o600);
       await rename(unfinished, join(this.location, manifest.id));
@@ -82,7 +82,7 @@ export class DirectoryStore implements BackupStore {
   async readChunk(id: string, name: string, at: number): Promise<Uint8Array> {
     await using file = await open(join(this.location, id, name)).catch((error: unknown) => {
       if (errorCode(error) !== "ENOENT") throw error;
-      throw new AppError("not_found", { what: `${name} of the backup ${id}` });
+      throw new AppError("not_found", { what: `file ${name} of backup ${id}` });
     });
     const { buffer, bytesRead } = await file.read(Buffer.alloc(CHUNK_BYTES), 0, CHUNK_BYTES, at);
     return buffer.subarray(0, bytesRead);

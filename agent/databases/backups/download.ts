@@ -27,7 +27,8 @@ export async function fetchBackup(
       await file.writeFile(chunk);
       at += chunk.length;
     }
-    if (hash.digest("hex") !== sha256) throw new Error(`the backup ${id} is damaged: ${name} has changed`);
+    if (hash.digest("hex") !== sha256)
+      throw new Error(`backup ${id} is damaged: ${name} does not match its checksum`);
     await file.sync();
   }
 }

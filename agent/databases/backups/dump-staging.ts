@@ -30,7 +30,8 @@ export async function chooseStagingDirectory(
   const root = managed || (await protectsAgentEntries(workDir)) ? workDir : agentDir;
   for (const directory of new Set([workDir, root])) {
     const missing = bytes + SPARE_BYTES - (await readDiskSpace(directory)).freeBytes;
-    if (missing > 0) throw new Error(`${directory} lacks ${Math.ceil(missing / 2 ** 20)} MiB of free space`);
+    if (missing > 0)
+      throw new Error(`${directory} needs another ${Math.ceil(missing / 2 ** 20)} MiB of free space`);
   }
   return new WorkloadPath(root).below(STAGE);
 }

@@ -18,7 +18,7 @@ const FILE_MS_MAX = 7_200_000;
 
 /** Reads the encryption keys. Called for each backup and restore, so a new key needs no restart. */
 export async function readKeys(keyFile: string | undefined): Promise<readonly string[]> {
-  if (keyFile === undefined) throw new Error(`the backup is encrypted: set ${SETTING} on this host`);
+  if (keyFile === undefined) throw new Error(`the backup is encrypted; set ${SETTING} on this host`);
   const keys = await readFile(keyFile).then(
     parseBackupKeys,
     (error: unknown) => `cannot be read (${errorCode(error)})`,
@@ -64,7 +64,7 @@ async function runAge(args: readonly string[], keys: readonly string[], signal: 
   running.child.stdin?.on("error", () => {}).end(`${keys.join("\n")}\n`);
   await running.catch((error: unknown) => {
     if (errorCode(error) === "ENOENT")
-      throw new Error("encrypted backups need the program age: apt install age");
+      throw new Error("encrypted backups need the `age` tool; run `apt install age`");
     const [reason = ""] = toolErrorMessage(error).split("\n");
     throw new Error(
       reason.includes("no identity matched") ? `the backup's key is not in ${SETTING}` : reason,

@@ -23,9 +23,9 @@ const READ_CHUNK = defineRpc("databases.backups.piece", "bulk", {
   request: Type.Object({ id: BackupId, file: Files.items.properties.name, at: Type.Integer({ minimum: 0 }) }),
   /** A chunk of a backup file, Base64-encoded. */
   response: Type.Object({ piece: Type.String() }),
-  onBadRequest: badRequest("id", "must name a piece of a backup"),
+  onBadRequest: badRequest("id", "must name a chunk of a backup file"),
   onBadResponse: () => {
-    throw new TypeError("a host sends a backup in an unknown form");
+    throw new TypeError("a host sent backup data in an unknown format");
   },
 });
 
@@ -74,8 +74,7 @@ export class MeshDatabaseBackups implements DatabaseBackups {
   }
 
   #source(): BackupSource {
-    if (this.#provider === null)
-      throw new AppError("not_found", { what: "a place for backups on this host" });
+    if (this.#provider === null) throw new AppError("not_found", { what: "a backup location on this host" });
     return this.#provider.source;
   }
 

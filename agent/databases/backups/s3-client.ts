@@ -124,14 +124,15 @@ export class BucketClient {
       timeout: IDLE_MS_MAX,
       signal: AbortSignal.any([signal, deadline]),
     });
-    request.once("timeout", () => request.destroy(new Error(`${host} is silent`)));
+    request.once("timeout", () => request.destroy(new Error(`the request to ${host} timed out`)));
     request.end(options.body);
     const [response] = (await once(request, "response")) as [IncomingMessage];
     const chunks: Buffer[] = [];
     let bytes = 0;
     for await (const chunk of response) {
       bytes += (chunk as Buffer).length;
-      if (bytes > RESPONSE_BYTES_MAX) throw new BucketError(`${host} answers too much`, 400);
+      if (bytes > RESPONSE_BYTES_MAX)
+        throw new BucketError(`the response from ${host} exceeds ${RESPONSE_BYTES_MAX} bytes`, 400);
       chunks.push(chunk as Buffer);
     }
     const body = Buffer.concat(chunks);
@@ -148,7 +149,7 @@ export class BucketClient {
     const [code] = xmlTexts(text, "Code");
     const [message = ""] = xmlTexts(text, "Message");
     const { endpoint, bucket } = this.#setting;
-    const reason = `the bucket ${bucket} at ${endpoint.host} answers ${code ?? `status ${status}`}: ${message}`;
+    const reason = `bucket ${bucket} at ${endpoint.host} returned ${code ?? `status ${status}`}: ${message}`;
     return new BucketError(reason.slice(0, TEXT_CHARS_MAX), status, code);
   }
 

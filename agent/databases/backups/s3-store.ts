@@ -93,7 +93,7 @@ export class S3Store implements BackupStore {
     } catch (error) {
       const status = error instanceof BucketError ? error.status : null;
       if (status === 416) return Buffer.alloc(0);
-      if (status === 404) throw new AppError("not_found", { what: `${name} of the backup ${id}` });
+      if (status === 404) throw new AppError("not_found", { what: `file ${name} of backup ${id}` });
       throw error;
     }
   }
@@ -215,7 +215,7 @@ export class S3Store implements BackupStore {
     const sha256 = hash.digest("hex");
     // With server-side encryption the ETag may not be the MD5 hash, so verify by reading the object back.
     if (!etagMatches && (await this.#hashOf(name, bytes, signal)) !== sha256)
-      throw new Error(`${this.location} does not keep what is sent there`);
+      throw new Error(`a backup file read back from ${this.location} differs from what was uploaded`);
     return { bytes, sha256 };
   }
 
@@ -280,7 +280,7 @@ async function readRange(file: FileHandle, at: number, bytes: number): Promise<B
   const chunk = Buffer.alloc(bytes);
   for (let read = 0; read < bytes;) {
     const { bytesRead } = await file.read(chunk, read, bytes - read, at + read);
-    if (bytesRead === 0) throw new Error("a file of the backup has become shorter");
+    if (bytesRead === 0) throw new Error("a backup file was truncated during the upload");
     read += bytesRead;
   }
   return chunk;

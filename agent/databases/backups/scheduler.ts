@@ -145,7 +145,10 @@ export class BackupScheduler implements AsyncDisposable {
       const source = this.#sources.find(({ uuid }) => uuid === node);
       const set = source === undefined ? undefined : appliedSetOf(this.#deps.registry.state, node);
       if (source === undefined || set === undefined)
-        throw new AppError("change_refused", { what: "back it up", reason: "it is in no replica set" });
+        throw new AppError("change_refused", {
+          what: "back up the database",
+          reason: "the database is not in a replica set",
+        });
       const existing = job === null ? [] : this.#ownBackups(await this.list(), set.uuid);
       const done = existing.find((one) => one.job === job);
       if (done !== undefined) return done;
@@ -290,7 +293,8 @@ export class BackupScheduler implements AsyncDisposable {
     if (!primaryReport) return;
     const deadlineMs = clock.monotonicMs() + CATCH_UP_MS_MAX;
     while (!hasCaughtUp(kind, await engine.report(), primaryReport)) {
-      if (clock.monotonicMs() >= deadlineMs) throw new Error("it does not get the data of its master");
+      if (clock.monotonicMs() >= deadlineMs)
+        throw new Error("the replica did not catch up with the primary in time");
       await clock.sleep(DUMP_POLL_INTERVAL_MS, signal);
     }
   }
@@ -318,7 +322,7 @@ export class BackupScheduler implements AsyncDisposable {
       const dump = await engine.dump();
       if (dump !== null) return dump;
       if (clock.monotonicMs() >= deadlineMs)
-        throw new Error("it does not write its data to the disk in time");
+        throw new Error("the database did not save its data to disk in time");
       await clock.sleep(DUMP_POLL_INTERVAL_MS, signal);
     }
   }
@@ -339,7 +343,9 @@ export class BackupScheduler implements AsyncDisposable {
     await this.list();
     const missingBytes = bytes === 0 ? 0 : await store.missingBytesFor(bytes);
     if (missingBytes > 0)
-      throw new Error(`${store.location} lacks ${Math.ceil(missingBytes / 2 ** 20)} MiB of free space`);
+      throw new Error(
+        `${store.location} needs another ${Math.ceil(missingBytes / 2 ** 20)} MiB of free space`,
+      );
   }
 }
 

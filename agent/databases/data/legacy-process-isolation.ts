@@ -12,7 +12,7 @@ const CHECK_INTERVAL_MS = 2000;
 const IDLE_MS = 3_600_000;
 
 const STANDALONE_WARNING =
-  "it runs as the agent's user until its next start, so whoever gets into it can read what the agent keeps: end its process when its clients can wait for a moment, and it starts again";
+  "the database runs as the agent's user until it restarts, so an intruder could read the agent's files; stop its process when a brief outage is acceptable, and the agent restarts it isolated";
 
 interface Deps {
   readonly registry: Pick<Registry, "state">;
@@ -49,7 +49,8 @@ export class LegacyIsolator implements AsyncDisposable {
 
   get warning(): string | null {
     const why = this.#deps.whyNotIsolated();
-    if (why !== null) return `it runs as the agent's user, and can do all that the agent can: ${why}`;
+    if (why !== null)
+      return `the database is not isolated and runs as the agent's user, with all of the agent's permissions: ${why}`;
     return this.needsIsolation && this.#isAlone ? STANDALONE_WARNING : null;
   }
 
@@ -73,7 +74,7 @@ export class LegacyIsolator implements AsyncDisposable {
       if ((await this.#nextToRestart()) !== this.#uuid || signal.aborted) return CHECK_INTERVAL_MS;
       const own = await this.#deps.statusOf(this.#uuid);
       if (own?.report?.takesWrites === true) {
-        await switchOver("it is to run apart from the agent", signal);
+        await switchOver("the primary must restart to be isolated from the agent", signal);
         return CHECK_INTERVAL_MS;
       }
       log.info({}, "restarting a database to isolate it from the agent");

@@ -74,7 +74,8 @@ export class OrphanCleaner implements Disposable {
       const reason = reasonOf(localState);
       if (reason === null) continue;
       const kept = await this.#host.drop(localState.current.uuid, { keeps: reason !== "unused" });
-      const why = reason === "deleted" ? "its replica set is no more" : "its replica set goes on without it";
+      const why =
+        reason === "deleted" ? "the replica set was deleted" : "the replica was removed from its replica set";
       if (kept !== null)
         log.warn({ database: name, kept, why }, "stopped an orphaned database and retained its data");
     }

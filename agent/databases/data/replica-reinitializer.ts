@@ -149,7 +149,7 @@ export class Reinitializer implements AsyncDisposable {
       await clock.sleep(RELEASE_POLL_INTERVAL_MS, signal);
     const staged = await this.staged.readMetadata();
     if (staged?.job !== job)
-      throw new Error("the files of the backup are not beside its data any more: restore it once more");
+      throw new Error("the downloaded backup files are missing; run the restore again");
     await this.#flush(signal, true);
     await localState.change({ follows: null, promoted: null });
     await this.staged.commit(staged, generation);
@@ -197,19 +197,20 @@ export class Reinitializer implements AsyncDisposable {
         .data()
         .catch(() => ({ directory: { text: "its directory" }, names: [] }));
       const files = names.length === 0 ? "its data files" : names.join(", ");
-      return `muster does not run it: end it, move ${files} out of ${directory.text}, and start it; it then joins with the data of its master`;
+      return `muster does not manage this replica's process; to resync it from the primary, stop it, move ${files} out of ${directory.text}, and start it again`;
     }
     const { whyNotReplaceable } = await this.#deps.data();
     if (whyNotReplaceable !== undefined) return whyNotReplaceable;
     // The local registry may be stale.
     await registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS, signal });
     if (primaryRoleOf(registry.state, uuid, self).type !== "none")
-      return "it is the master of its set; appoint another one first";
-    if (primary === null || primary === uuid) return "it follows nobody whose data it could take";
-    if (report?.takesWrites !== true) return "its data stays until its master takes writes";
+      return "this replica is the primary; switch over to another replica first";
+    if (primary === null || primary === uuid) return "the replica has no primary to resync from";
+    if (report?.takesWrites !== true) return "the replica cannot resync until the primary accepts writes";
     // After a restore, even an empty primary is authoritative.
     const isRestored = (report.generation?.index ?? 0) > (localState.current.generation?.index ?? 0);
-    if ((report.history ?? []).length === 0 && !isRestored) return "its data stays, as its master has none";
+    if ((report.history ?? []).length === 0 && !isRestored)
+      return "the replica keeps its data because the primary is empty";
     return this.#checkResyncSpace(report.dataBytes ?? 0);
   }
 
@@ -222,14 +223,15 @@ export class Reinitializer implements AsyncDisposable {
     );
     return (
       shortage &&
-      `its data stays, as ${shortage} to keep a copy of it: make room, or do without (muster databases renew NODE --discard)`
+      `${shortage} to retain the old data during a resync; free up space, or discard the old data with \`muster databases resync NODE --discard\``
     );
   }
 
   /** Rejects if the disk cannot hold a backup in addition to the current data. */
   async requireSpaceFor(backupBytes: number): Promise<void> {
     const shortage = await this.#checkSpace(backupBytes * (await this.#deps.data()).spaceFactor);
-    if (shortage !== null) throw new Error(`${shortage} for it beside the data that it has: make room`);
+    if (shortage !== null)
+      throw new Error(`${shortage} to hold the backup in addition to the current data; free up space`);
   }
 
   /** Frees space by deleting old retained copies if that helps. Returns a message if space is still short. */
@@ -242,7 +244,7 @@ export class Reinitializer implements AsyncDisposable {
     await this.#pruneCopies(await missingBytes());
     if ((await missingBytes()) <= 0) return null;
     const [free, needed] = [(await readDiskSpace(directory)).freeBytes, neededBytes].map(mib);
-    return `${directory} has ${free} left and needs ${needed}`;
+    return `${directory} has ${free} free but needs ${needed}`;
   }
 
   async #restartEmpty(
@@ -292,7 +294,7 @@ export class Reinitializer implements AsyncDisposable {
       await engine.fenceWrites();
       while (!(await engine.flush())) {
         if (clock.monotonicMs() >= deadlineMs)
-          throw new Error("it does not write its data to the disk in time");
+          throw new Error("the database did not save its data to disk in time");
         await clock.sleep(FLUSH_POLL_INTERVAL_MS, signal);
       }
     } catch (error) {

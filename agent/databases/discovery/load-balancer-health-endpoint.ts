@@ -115,9 +115,9 @@ export class HealthChecks implements AsyncDisposable {
     const { status, body } = isRead
       ? await this.#evaluate(url).catch((): HealthResponse => ({
           status: 503,
-          body: { error: "nothing is known yet" },
+          body: { error: "the database status is not available yet" },
         }))
-      : { status: 405, body: { error: "only GET, HEAD and OPTIONS" } };
+      : { status: 405, body: { error: "the method must be GET, HEAD or OPTIONS" } };
     const text = method === "GET" ? `${JSON.stringify(body)}\n` : "";
     response.writeHead(status, {
       "content-type": "application/json",
@@ -130,7 +130,7 @@ export class HealthChecks implements AsyncDisposable {
 
   async #evaluate(url: string): Promise<HealthResponse> {
     const parsed = URL.parse(url, "http://host");
-    if (parsed === null) return { status: 400, body: { error: "the path cannot be read" } };
+    if (parsed === null) return { status: 400, body: { error: "the request path is not valid" } };
     const path = parsed.pathname
       .split("/")
       .filter((part) => part !== "")
@@ -150,7 +150,10 @@ export class HealthChecks implements AsyncDisposable {
     const sets = advertisedSets(registry.state, (peer) => membership.isAlive(peer), EngineKind.enum);
     const set = name === undefined ? (sets.length === 1 ? sets[0] : undefined) : findSetByName(sets, name);
     if (set === undefined || more.length > 0)
-      return { status: 404, body: { error: "there is no such replica set; ask for /SET/endpoints" } };
+      return {
+        status: 404,
+        body: { error: "the path does not name an existing replica set; request /SET/endpoints" },
+      };
     const { uuid, host, port } = set.master;
     const uri = `${hostInUrl(host)}:${port}`;
     const endpoints = set.takesWrites ? [[uuid, { uuid, uri, status: "healthy" }]] : [];

@@ -86,7 +86,7 @@ export class DiscoveryListener {
       const lacksIPv6 = at.address === "::" && (code === "EAFNOSUPPORT" || code === "EADDRNOTAVAIL");
       if (!lacksIPv6 && !this.#failed.has(at)) {
         const endpoint = `${hostInUrl(at.address)}:${at.port}`;
-        const cause = code === "EADDRINUSE" ? "another program has the port" : String(code ?? error);
+        const cause = code === "EADDRINUSE" ? "the port is in use by another program" : String(code ?? error);
         log.warn({ listen: endpoint, cause }, this.#options.bindFailureMessage);
       }
       this.#failed.add(at);

@@ -31,10 +31,10 @@ export function isolationOf(
     folders: [{ path: workDir }, ...shared],
     lowPorts: listen.port < FIRST_UNPRIVILEGED_PORT,
   };
-  if (!isolated) return { isolated: unitSpec, exempt: "`isolated` is false in its settings" };
+  if (!isolated) return { isolated: unitSpec, exempt: "`isolated` is false in the database's settings" };
   if (command === null) return { isolated: unitSpec };
   if (isUnder(directory, workDir))
-    return { isolated: unitSpec, exempt: "its `work_dir` contains the agent's files" };
+    return { isolated: unitSpec, exempt: "the database's `work_dir` contains the agent's files" };
   return {
     isolated: unitSpec,
     trial: new IsolationTrial(deps, { marker: join(directory, "isolated"), endpoint, obstacle }),

@@ -5,5 +5,5 @@ export async function runEngine(command: readonly string[], options: SandboxOpti
   const { succeeded, output } = await runInSandbox(command, options);
   if (succeeded) return output.trim();
   const reason = output.trim().split(/\n+/).slice(-3).join("; ").slice(-300);
-  throw new Error(`it cannot be opened: ${reason || "the engine failed without a message"}`);
+  throw new Error(`the backup cannot be opened: ${reason || "the engine failed without a message"}`);
 }

@@ -36,7 +36,9 @@ export function locatorOf(
       AGENT_SECRETS.test(real) || AGENT_ENTRIES.test(relative(await realpath(dataDir), real));
     const isForbidden = (await Promise.all(forbidden.map(resolved))).some((other) => isUnder(real, other));
     if (isAgentPath || isForbidden || (managed && command === null && purpose !== "include"))
-      throw new UnsafePath(`${JSON.stringify(path)} leads outside the database's directory ${workDir}`);
+      throw new UnsafePath(
+        `${JSON.stringify(path)} resolves to a path outside the database's directory ${workDir}`,
+      );
     return new WorkloadPath("/").below(real.slice(1));
   };
 }

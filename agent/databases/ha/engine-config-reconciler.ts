@@ -104,7 +104,7 @@ export class Configurator implements AsyncDisposable {
       // The new database process may accept the options that the previous one rejected.
       this.#rejectedVersion = null;
       this.error = null;
-      this.#replaced.abort(new EngineUnreachable("it has started anew"));
+      this.#replaced.abort(new EngineUnreachable("the database process restarted"));
       this.#replaced = new AbortController();
     }
     this.wake();
@@ -182,14 +182,14 @@ export class Configurator implements AsyncDisposable {
       if (!isChosen) return null;
       // The node cannot be promoted until it has loaded its data and can report on it.
       await engine.load(own);
-      this.error = "it has the data of a backup, and takes writes in a moment";
+      this.error = "the replica has loaded the backup and will accept writes shortly";
       return PRIMARY_POLL_INTERVAL_MS;
     }
     const needed = { replicaset, index: restore.index };
     if (isChosen) {
-      this.error = "it gets the data of a backup";
+      this.error = "the replica is restoring a backup";
       const obstacle = await reinitializer.restore(restore.job, needed, signal);
-      if (obstacle !== null) throw new Error(`it cannot get the data of a backup: ${obstacle}`);
+      if (obstacle !== null) throw new Error(`the replica cannot restore the backup: ${obstacle}`);
       return 0;
     }
     if (await reinitializer.isEmpty()) {
@@ -199,12 +199,12 @@ export class Configurator implements AsyncDisposable {
     // Load the database before reinitializing it, so that data held only in memory is retained too.
     if (reinitializer.pendingRequest === null) await engine.load(own);
     if (primary.node !== null && (await this.#deps.isPrimary(primary.node)))
-      throw new Diverged("it has the data from before a backup was restored");
+      throw new Diverged("the replica's data predates the last restore from a backup");
     await engine.configure({ ...own, replicaSet: { ...set, peers: [], exists: true, isOff: true } });
     const applied = appliedConfiguration(registry.state);
     const appliedSet = appliedSetOf(registry.state, uuid);
     const name = applied === null ? restore.node : nodeDisplayName(applied, appliedSet, restore.node);
-    this.error = `its set waits for ${name}, which got a backup; if that is gone for good, restore the backup to another one: muster databases restore`;
+    this.error = `the replica set waits for ${name}, where a backup was restored; if that replica is permanently lost, restore the backup to another one with \`muster databases restore\``;
     return PRIMARY_POLL_INTERVAL_MS;
   }
 
@@ -216,7 +216,7 @@ export class Configurator implements AsyncDisposable {
     const master = await this.#chooseUpstream(assignment);
     const desired = master === null ? null : assignment.desiredState(master);
     if (master === null || desired === null || desired.replicaSet === null) {
-      this.error = "its replica set has no master that takes writes yet";
+      this.error = "the replica set has no writable primary yet";
       // The primary is chosen among nodes with data, so load the data to report on it. The node may have been
       // reinitialized just before a power loss.
       const needsReport =

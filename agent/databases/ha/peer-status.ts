@@ -10,7 +10,7 @@ import { detectedNode } from "#shared/registry/queries/database-nodes.ts";
 import type { MeshEngineReports } from "#agent/databases/status-rpc.ts";
 
 export const DUPLICATE_UUID_HINT =
-  "if its folder was copied, empty the copy, and give that a `uuid` of its own in the configuration";
+  "if the data directory was copied, empty the duplicate and configure a different `uuid` for it";
 
 interface Deps {
   readonly registry: Pick<Registry, "state">;
@@ -40,14 +40,14 @@ export class PeerDatabases {
     const first = firstPrimary(await Promise.all(candidates), set?.master ?? "");
     if (first.type !== "rivals") return null;
     const [one, other] = first.nodes.map((node) => applied && nodeDisplayName(applied, set, node));
-    return `${one} and ${other} have different data: take one of them out of the set, or end it and empty its folder`;
+    return `${one} and ${other} have different data; remove one of them from the replica set, or stop it and empty its data directory`;
   }
 
   describeOtherOwner(uuid: string): string | null {
     const { registry, self } = this.#deps;
     const found = detectedNode(registry.state, uuid);
     if (found === undefined || found.peer === self) return null;
-    return `${found.hostname} has a database with the same uuid: ${DUPLICATE_UUID_HINT}; if that host is gone for good, remove it`;
+    return `${found.hostname} has a database with the same uuid; ${DUPLICATE_UUID_HINT}; if that host is permanently lost, remove it from the cluster`;
   }
 
   /** Returns a node's report from its host's agent, or null if there is no response. */

@@ -58,11 +58,15 @@ export class PrimaryLease {
     const fromMs = uptimeMs();
     const announced = reportedReplicas();
     const others = failsafeGrantorsOf(registry.state, { replicaset, node: this.#node, announced });
-    if (others === null) throw new Error("it is not known who has to agree");
+    if (others === null)
+      throw new Error(
+        "the primary lease cannot be extended without quorum because the list of replicas is uncertain",
+      );
     const responses = await Promise.all(
       others.map(({ peer, node }) => failsafeLeases.request(peer, { node, replicaset, term })),
     );
-    if (responses.includes(false)) throw new Error("not all others of the set agree");
+    if (responses.includes(false))
+      throw new Error("not all replicas agreed to extend the primary lease without quorum");
     return fromMs + ENGINE_LEASE_MS - ENGINE_FENCE_MS;
   }
 }

@@ -116,7 +116,9 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
     const { willRestart } = this.#deps;
     const hasSwitchedOver =
       !(await willRestart()) &&
-      (await this.switchOver("its agent stops", cancellation, CANDIDATE_WAIT_MS).catch(() => false));
+      (await this.switchOver("the primary's agent is stopping", cancellation, CANDIDATE_WAIT_MS).catch(
+        () => false,
+      ));
     if (!hasSwitchedOver && !cancellation.aborted) await this.#takeShutdownLease(cancellation);
   }
 
@@ -164,7 +166,7 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
       return IDLE_MS;
     } catch (err) {
       const failure = errorMessage(err);
-      if (primaryRole.type === "holds") this.error = `it may not take writes: ${failure}`;
+      if (primaryRole.type === "holds") this.error = `the primary cannot accept writes: ${failure}`;
       if (!signal.aborted && failure !== this.#failure) {
         log.warn({ err, mastership: primaryRole.type }, "failed to reconcile the primary role");
       }
@@ -204,7 +206,7 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
     const wasPromoted = promoted?.replicaset === replicaset && promoted.term === term;
     if (isRenewed) {
       if (held.hasOthers && (await this.#switchOverOnWriteError(signal))) return 0;
-      this.error = this.#writeError && `it refuses writes: ${this.#writeError.reason}`;
+      this.error = this.#writeError && `the primary refuses writes: ${this.#writeError.reason}`;
       this.#attempt = null;
       if (!wasPromoted) await this.#recordPromotion(held);
       this.#record.announceWritable(held, signal);
@@ -214,11 +216,11 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
       return leaseManager.nextRenewalInMs(fromMs);
     }
     // The primary has restarted since its promotion, and may have lost writes that replicas have.
-    if (wasPromoted && held.hasOthers) return this.#stepDown(held, null, "it has restarted", signal);
+    if (wasPromoted && held.hasOthers) return this.#stepDown(held, null, "the primary restarted", signal);
     const mayHaveLostData =
       held.hasBegun && held.position === null && !wasPromoted && !this.#isPromoting(held);
     if (mayHaveLostData && held.hasOthers)
-      return this.#stepDown(held, null, "it may have lost its data", signal);
+      return this.#stepDown(held, null, "the primary may have lost its data", signal);
     const after = wasPromoted ? null : held.position;
     return this.#promote(held, { after, lease }, signal);
   }
@@ -232,9 +234,10 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
     if (this.#attempt?.held.term !== held.term)
       this.#attempt = { held, sinceMs: uptimeMs(), mayHaveSucceeded: false };
     const attempt = this.#attempt;
-    let reason = "it is not configured yet";
+    let reason = "the replica is not configured yet";
     if (this.#deps.hasGrantedFailsafeLease()) {
-      this.error = "it does not take writes yet: its host has agreed that the former master goes on for now";
+      this.error =
+        "the new primary does not accept writes yet: the former primary's lease may still be valid";
       return RETRY_MS;
     }
     if (localState.current.follows?.replicaset === held.replicaset) {
@@ -252,7 +255,7 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
         reason = errorMessage(error);
       }
     }
-    this.error = `it does not take writes yet: ${reason}`;
+    this.error = `the new primary does not accept writes yet: ${reason}`;
     const isLate = uptimeMs() - attempt.sinceMs >= PROMOTION_MS_MAX;
     // Keep retrying the promotion while the replica set has no data, as no other node could initialize it.
     if (!isLate || !held.hasOthers || !held.hasBegun) return RETRY_MS;
@@ -306,12 +309,12 @@ export class PrimaryRoleReconciler implements AsyncDisposable {
     const { promoted } = this.#deps.localState.current;
     const takesWrites = promoted?.replicaset === held.replicaset && promoted.term === held.term;
     const verdict = await this.#unresponsiveness.classify(held, { fromMs, takesWrites });
-    if (verdict === "ended") return this.#stepDown(held, null, "it has ended", signal);
+    if (verdict === "ended") return this.#stepDown(held, null, "the primary's process exited", signal);
     if (verdict === "busy")
-      this.error = `it has not answered for ${this.#unresponsiveness.durationS} s, but it works`;
+      this.error = `the primary is busy: its process is active but has not responded for ${this.#unresponsiveness.durationS} s`;
     if (verdict !== "hangs") return RETRY_MS;
     await this.#fence();
-    return this.#stepDown(held, takesWrites ? null : held.position, "it does not answer", signal);
+    return this.#stepDown(held, takesWrites ? null : held.position, "the primary is not responding", signal);
   }
 
   async #stepDown(held: Held, position: string | null, reason: string, signal: AbortSignal): Promise<number> {

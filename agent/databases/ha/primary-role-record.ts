@@ -34,7 +34,7 @@ export class PrimaryRoleRecord {
   async serve({ replicaset, term }: SetTerm, leaseMs: number | null, signal: AbortSignal): Promise<void> {
     const command = { type: "master.serve", replicaset, term, lease_ms: leaseMs } as const;
     const { result } = await this.#deps.registry.submit(command, this.#options(signal));
-    if (!result.ok) throw new Error("its set has another master by now");
+    if (!result.ok) throw new Error("this replica is no longer the primary");
   }
 
   /** Records that the primary accepts writes, so that clients are routed to it. Not awaited; the next call retries. */

@@ -39,8 +39,8 @@ const STOP_TIMEOUT_MS = 2000;
 const GONE: readonly Liveness[] = ["dead", "left"];
 const START_MS_MAX = 20_000;
 const OUTPUT_CHARS_MAX = 500;
-const NO_PROCESS = "the process that has it does not answer; the log of the agent says why";
-const SWITCHED_OFF = "database.port_listen of this host is empty";
+const NO_PROCESS = "the proxy process is not responding; see the agent's log";
+const SWITCHED_OFF = "the proxy is disabled because database.port_listen is empty on this host";
 
 interface Deps {
   readonly registry: Pick<Registry, "state" | "watch" | "readBarrier">;

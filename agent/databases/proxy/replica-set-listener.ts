@@ -118,7 +118,7 @@ export class ReplicaSetPort {
         if (performance.now() - this.#failingSinceMs > REPORT_FAILURE_AFTER_MS)
           this.#setError(
             PRIMARY_ERROR_KEY,
-            `its master cannot be asked whether others have its writes: ${reason}`,
+            `the proxy cannot query the primary to confirm that writes are replicated: ${reason}`,
           );
         this.#retry = setTimeout(() => this.#reroute(), RECONNECT_DELAY_MS);
       },
@@ -142,7 +142,7 @@ export class ReplicaSetPort {
         if (this.#servers.get(address) === server) this.#servers.delete(address);
         if (isIPv6(address) && NO_IPV6_ERRORS.includes(code)) return;
       }
-      const cause = code === "EADDRINUSE" ? "another program has the port" : code;
+      const cause = code === "EADDRINUSE" ? "the port is in use by another program" : code;
       this.#setError(address, `${hostInUrl(address)}:${port}: ${cause}`);
     });
     server.listen({ host: address, port, ipv6Only: isIPv6(address) }, () => this.#setError(address, null));

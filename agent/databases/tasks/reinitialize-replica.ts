@@ -26,12 +26,13 @@ export async function runReinitializeTask(
   const { clock, localState, configurator, reinitializer, report } = parts;
   const { keeps } = params as unknown as ReinitializeParams;
   if (localState.current.renewedBy !== job) {
-    const spec = { job, keeps, reason: "somebody has asked for it" };
+    const spec = { job, keeps, reason: "an operator asked for a resync" };
     const obstacle = await requestReinitialize(spec, signal, parts);
-    if (obstacle !== null) throw new AppError("change_refused", { what: "make it anew", reason: obstacle });
+    if (obstacle !== null)
+      throw new AppError("change_refused", { what: "resync the replica", reason: obstacle });
   }
   const copy = keeps ? (reinitializer.copies.at(-1) ?? null) : null;
-  if (copy !== null) appendLog(`The data that it had is kept in ${copy.path}.`);
+  if (copy !== null) appendLog(`The replica's previous data is retained in ${copy.path}.`);
   const hasData = async (): Promise<boolean> => ((await report())?.history ?? []).length > 0;
   while (configurator.applied === null || !(await hasData())) await clock.sleep(POLL_INTERVAL_MS, signal);
   return { copy: copy?.path ?? null };
@@ -49,7 +50,7 @@ async function requestReinitialize(
   const timeout = async (): Promise<string> => {
     do await clock.sleep(FIND_PRIMARY_TIMEOUT_MS, AbortSignal.any([signal, cancelTimeout.signal]));
     while (reinitializer.isBusy);
-    return configurator.error ?? "it follows no master";
+    return configurator.error ?? "the replica has no primary to resync from";
   };
   reinitializer.pendingRequest = request;
   configurator.wake();

@@ -57,7 +57,7 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
   // A previous run of this agent may have submitted the restore already.
   await registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS, signal });
   const replicaset = appliedSetOf(registry.state, uuid)?.uuid;
-  if (replicaset === undefined) throw refused("the database replicates in no applied replica set");
+  if (replicaset === undefined) throw refused("the database is not in a replica set of the applied topology");
   const restore = () => registry.state.masters.get(replicaset)?.restore;
   if (restore()?.job !== job) {
     await stageBackup(task, replicaset, parts).catch(async (error: unknown) => {
@@ -66,7 +66,7 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
       if (error instanceof AppError) throw error;
       throw refused(errorMessage(error));
     });
-    appendLog("The backup is whole and can be opened. It takes the place of the data now.");
+    appendLog("The backup is verified. Replacing the database's data with it.");
     const { result } = await registry.submit(
       { type: "master.restore", replicaset, node: uuid, job },
       { by: "agent", timeoutMs: SUBMIT_MS, signal },
@@ -78,7 +78,7 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
   }
   for (;;) {
     const now = restore();
-    if (now?.job !== job) throw refused("another backup is restored to the set since");
+    if (now?.job !== job) throw refused("a later restore of this replica set superseded this one");
     if (now.awaited !== true && (await report())?.takesWrites === true) break;
     // After an early failover, another replica serves the restored data.
     const { writer } = registry.state.masters.get(replicaset) ?? {};
@@ -86,7 +86,7 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
     await clock.sleep(POLL_INTERVAL_MS, signal);
   }
   const copy = reinitializer.copies.findLast(({ reason }) => reason === RESTORE_REASON) ?? null;
-  if (copy !== null) appendLog(`The data that it had is kept in ${copy.path}.`);
+  if (copy !== null) appendLog(`The replica's previous data is retained in ${copy.path}.`);
   return { backup: id, copy: copy?.path ?? null };
 }
 
@@ -99,7 +99,7 @@ async function stageBackup(
   const { backup: id } = params as unknown as RestoreParams;
   if (!reinitializer.isManaged)
     throw new Error(
-      "muster does not run this database, and cannot change its files: name another one of the set",
+      "muster does not manage this replica's process and cannot replace its files; specify another replica",
     );
   const backup = await readManifest(source, id, signal);
   const cfg = appliedConfiguration(registry.state)?.nodes.find((node) => node.uuid === uuid)?.cfg ?? {};
@@ -113,7 +113,7 @@ async function stageBackup(
   await reinitializer.staged.remove();
   await reinitializer.requireSpaceFor(backup.bytes * (keys === null ? 1 : 2));
   const directory = await reinitializer.staged.begin();
-  appendLog(`The files of ${id} are brought here.`);
+  appendLog(`Fetching the files of backup ${id}.`);
   await fetchBackup(source, backup, directory, signal);
   const files =
     keys === null ? backup.files.map(({ name }) => name) : await decrypt(backup, { keys, directory }, signal);
@@ -141,6 +141,6 @@ async function readManifest(source: BackupSource, id: string, signal: AbortSigna
   try {
     return Value.Parse(DatabaseBackup, JSON.parse(Buffer.concat(chunks).toString("utf8")));
   } catch (error) {
-    throw new Error(`${id} is no backup that this version can read`, { cause: error });
+    throw new Error(`${id} is not a backup that this version of muster can read`, { cause: error });
   }
 }

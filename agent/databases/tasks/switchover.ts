@@ -45,7 +45,7 @@ export async function switchOver(
   const primary = (): Primary | undefined => registry.state.masters.get(replicaset);
   const nameOf = (uuid: string): string => registry.state.nodes.get(uuid)?.hostname ?? uuid;
   const refused = (reason: string): AppError =>
-    new AppError("change_refused", { what: "hand the writes on", reason });
+    new AppError("change_refused", { what: "switch over", reason });
   let next: string | null = null;
   // A previous run of this agent may have started the switchover already.
   if (primary()?.node === node) {
@@ -75,7 +75,7 @@ export async function switchOver(
   });
   const writer = primary()?.node ?? "";
   if (writer === node || !(next === null ? to : [next]).includes(writer))
-    throw refused(`${nameOf(next ?? "")} could not take them after all; ${nameOf(writer)} does`);
+    throw refused(`${nameOf(next ?? "")} could not be promoted; the primary is on ${nameOf(writer)}`);
   return { host: nameOf(writer) };
 }
 
@@ -88,10 +88,10 @@ async function findCandidate(
   const deadlineMs = clock.monotonicMs() + SEARCH_TIMEOUT_MS;
   for (;;) {
     const primary = { node, report: await report() };
-    if (primary.report === null) throw new Error("the one that takes them does not answer");
+    if (primary.report === null) throw new Error("the primary is not responding");
     const set = appliedSetMembers(registry.state, replicaset);
     const members = set.setMembers.filter((member) => to.includes(member.node));
-    if (members.length === 0) throw new Error("no such copy replicates in the applied configuration");
+    if (members.length === 0) throw new Error("the target is not an active replica in the applied topology");
     const untilMs = clock.monotonicMs() + CATCH_UP_MS;
     let choices: ReturnType<typeof handoverChoices>;
     do {
@@ -104,7 +104,7 @@ async function findCandidate(
     if (clock.monotonicMs() < deadlineMs) continue;
     const reasons = choices.map(
       ({ node: uuid, obstacle }) =>
-        `the copy on ${registry.state.nodes.get(uuid)?.hostname ?? uuid} ${obstacle?.reason}`,
+        `the replica on ${registry.state.nodes.get(uuid)?.hostname ?? uuid} ${obstacle?.reason}`,
     );
     throw new Error(reasons.join("; "));
   }

@@ -54,12 +54,13 @@ async function upgradeReplica(
   const isNewest = before !== null && (version === null || before.version === version);
   if (isNewest && !restart) return { restarted: false, version: before.version };
   const refused = (reason: string): AppError =>
-    new AppError("change_refused", { what: `upgrade the copy on ${host}`, reason });
-  if (!reinitializer.isManaged) throw refused("muster does not run it: restart it yourself");
+    new AppError("change_refused", { what: `upgrade the replica on ${host}`, reason });
+  if (!reinitializer.isManaged)
+    throw refused("muster does not manage this replica's process; restart it manually");
   if (warning !== undefined) appendLog(warning);
   if (before?.takesWrites === true && to.length > 0) {
     const next = await switchOver({ replicaset, node, to: [...to] }, signal, parts);
-    appendLog(`${next.host} takes the writes now.`);
+    appendLog(`The primary is now on ${next.host}.`);
   }
   const fromMs = clock.monotonicMs();
   await reinitializer.restart();
@@ -69,12 +70,12 @@ async function upgradeReplica(
     const isNew = now !== null && now.uptimeS * 1000 <= clock.monotonicMs() - fromMs + STALE_MS;
     if (!isNew || !(await hasRejoined(node, now, parts))) continue;
     if (version !== null && now.version !== version)
-      throw refused(`it runs ${now.version} after its restart, and not ${version}`);
+      throw refused(`the replica runs version ${now.version} after its restart instead of ${version}`);
     const former = before?.version ?? now.version;
     appendLog(
       former === now.version
-        ? `${host} has restarted with ${now.version}.`
-        : `${host} runs ${now.version} now, and ran ${former} before.`,
+        ? `The replica on ${host} restarted with version ${now.version}.`
+        : `The replica on ${host} now runs version ${now.version} (previously ${former}).`,
     );
     return { restarted: true, version: now.version };
   }

@@ -33,11 +33,11 @@ export async function waitForConfig(
       const name = applied?.replicaSets.find(({ nodes }) => nodes.some(({ uuid }) => uuid === node))?.name;
       // The options were validated earlier, so a rejection now suggests that they need a restart.
       const advice = isRefused
-        ? `; where that takes a restart, muster databases upgrade ${name ?? "NAME"} --restart brings it about, one copy after the other`
+        ? `; if the change needs a restart, run \`muster databases upgrade ${name ?? "NAME"} --restart\` for a rolling restart`
         : "; the change is stored, and this replica applies it when it can";
       throw new AppError("change_refused", {
-        what: "follow the change",
-        reason: `${error ?? "the database does not answer"}${advice}`,
+        what: "apply the change",
+        reason: `${error ?? "the database is not responding"}${advice}`,
       });
     }
     await clock.sleep(POLL_INTERVAL_MS, signal);

@@ -18,7 +18,7 @@ const CHILD = fileURLToPath(new URL("./slow-child.ts", import.meta.url));
 export async function readSlowFacts(clock: Clock, deadlineMs: number): Promise<SlowFacts> {
   const timeout = new AbortController();
   using _timer = startTimer(clock, deadlineMs, () =>
-    timeout.abort(new Error(`the inventory's child took longer than ${deadlineMs} ms`)),
+    timeout.abort(new Error(`collecting the host inventory took longer than ${deadlineMs} ms`)),
   );
   return JSON.parse(await runChild(timeout.signal)) as SlowFacts;
 }

@@ -15,10 +15,12 @@ export async function findRuntimes(hasRootHelper: boolean): Promise<readonly Con
   for (const [name, program] of Object.entries(REQUIRED_PROGRAMS))
     if (!(await hasProgram(program))) missing.push(name);
   if (missing.length > 0)
-    throw new Error(`containers need more programs: apt-get install ${missing.join(" ")}`);
+    throw new Error(`containers need additional packages; run \`apt-get install ${missing.join(" ")}\``);
   if (hasRootHelper && (await lstat(CONTAINERS_OPT_IN_FILE).catch(() => null))?.uid !== 0)
-    throw new Error(`root has to allow containers on this host: touch ${CONTAINERS_OPT_IN_FILE}`);
+    throw new Error(
+      `containers are not enabled on this host; run \`touch ${CONTAINERS_OPT_IN_FILE}\` as root`,
+    );
   if (!hasRootHelper && process.getuid?.() !== 0)
-    throw new Error("containers need the package's service, or an agent that runs as root");
+    throw new Error("containers need an agent that runs as the packaged systemd service or as root");
   return runtimes;
 }

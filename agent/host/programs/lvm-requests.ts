@@ -31,8 +31,8 @@ export function createVolumeRequester(
 /** Throws if this host cannot keep disks in the volume group, as far as an unprivileged check can determine. */
 export function requireVolumeSupport(group: string, hasRootHelper: boolean): void {
   if (!SEARCH_PATH.some((directory) => existsSync(`${directory}/lvm`)))
-    throw new Error("volumes need LVM: apt-get install lvm2");
+    throw new Error("volumes need LVM; run `apt-get install lvm2`");
   if (hasRootHelper) requireAllowedGroup(group);
   else if (process.getuid?.() !== 0)
-    throw new Error("volumes need the package's service, or an agent that runs as root");
+    throw new Error("volumes need an agent that runs as the packaged systemd service or as root");
 }

@@ -21,12 +21,12 @@ export async function requireRunnableDefinition(
   const { variants } = readDefinition(directory);
   const [, named] = system.split(/\+(.*)/);
   if (named !== undefined && variants.length > 0 && !variants.includes(named))
-    throw new Error(`${directory} has no variant ${named}, but ${variants.join(", ")}`);
+    throw new Error(`${directory} has no variant ${named}; available variants: ${variants.join(", ")}`);
   for (const [name, program] of Object.entries(REQUIRED_PROGRAMS))
     if (!(await hasProgram(program)))
-      throw new Error(`OS definitions need more programs: apt-get install ${name}`);
+      throw new Error(`OS definitions need an additional package; run \`apt-get install ${name}\``);
   if (!hasRootHelper && process.getuid?.() !== 0)
-    throw new Error("OS definitions need the package's service, or an agent that runs as root");
+    throw new Error("OS definitions need an agent that runs as the packaged systemd service or as root");
   try {
     if (hasRootHelper) requireAllowedDefinition(directory);
     requireRootOwnedTree(directory);

@@ -10,12 +10,14 @@ export async function findQemu(): Promise<{
   readonly types: readonly string[];
   readonly exitsOnPanic: boolean;
 }> {
-  if (process.arch !== "x64") throw new Error("virtual machines need a host with x86-64 processors");
+  if (process.arch !== "x64") throw new Error("virtual machines need a host with x86-64 CPUs");
   const outputOf = (program: string, ...args: string[]): Promise<string> =>
     runTool([program, ...args], { timeout: COMMAND_TIMEOUT_MS }).then(
       ({ stdout }) => stdout,
       () => {
-        throw new Error(`virtual machines need ${program}: apt-get install qemu-system-x86 qemu-utils`);
+        throw new Error(
+          `virtual machines need ${program}; run \`apt-get install qemu-system-x86 qemu-utils\``,
+        );
       },
     );
   const [version, machines] = await Promise.all([
@@ -45,14 +47,14 @@ export async function findQemu(): Promise<{
 export async function whyEmulated(hasRootHelper: boolean): Promise<string | null> {
   const processors = await readFile("/proc/cpuinfo", "utf8").catch(() => "");
   if (!/^flags\b.*\b(?:vmx|svm)\b/m.test(processors))
-    return "this host's processors offer no virtualization: turn it on in the firmware, or for the machine that this host is";
+    return "hardware virtualization is not available on this host; enable it in the firmware, or enable nested virtualization if the host is a VM";
   const canAccess = (path: string, mode: number): Promise<boolean> =>
     access(path, mode).then(
       () => true,
       () => false,
     );
   if (!(await canAccess("/sys/class/misc/kvm", constants.F_OK)))
-    return "KVM is not loaded: modprobe kvm_intel, or kvm_amd";
+    return "KVM is not loaded; run `modprobe kvm_intel` or `modprobe kvm_amd`";
   const isOpen = hasRootHelper || (await canAccess("/dev/kvm", constants.R_OK | constants.W_OK));
-  return isOpen ? null : "the agent may not open /dev/kvm: add its user to the group kvm";
+  return isOpen ? null : "the agent has no permission to open /dev/kvm; add its user to the group kvm";
 }

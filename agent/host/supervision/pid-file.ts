@@ -35,7 +35,7 @@ export async function readOwnPidFile(directory: string): Promise<ProcessIdentity
   if (identity === null || agent === undefined || agent.pid === process.pid) return identity;
   if (isAlive(identity) && isAlive({ ...agent, bootId: identity.bootId }))
     throw new Error(
-      `another agent (process ${agent.pid}) runs a process in ${directory}: each needs its own`,
+      `another agent (process ${agent.pid}) runs a process in ${directory}; use a separate directory for each agent`,
     );
   return identity;
 }

@@ -41,13 +41,13 @@ export function privilegedClient(socket: string): Privileged {
   const queues: Partial<Record<ReturnType<typeof queueOf>, PQueue>> = {};
   return async (request) => {
     const queue = (queues[queueOf(request)] ??= new PQueue({ concurrency: RUNNING_MAX }));
-    if (queue.size >= WAITING_MAX) throw new Error("too many orders are waiting for the root helper");
+    if (queue.size >= WAITING_MAX) throw new Error("too many requests are waiting for the root helper");
     const deadlineMs = performance.now() + WAIT_MS_MAX;
     const reply = await queue.add(async () => {
-      if (performance.now() > deadlineMs) throw new Error("the order waited too long for the root helper");
+      if (performance.now() > deadlineMs) throw new Error("the request waited too long for the root helper");
       return deliver(socket, request);
     });
-    if (reply === "") throw new Error("the root helper ended without an answer");
+    if (reply === "") throw new Error("the root helper exited without responding");
     const response = JSON.parse(reply) as PrivilegedResponse;
     if (response.error !== undefined) throw new Error(response.error);
     return response;
@@ -77,7 +77,7 @@ async function deliver(socket: string, request: PrivilegedRequest): Promise<stri
   for (;;) {
     const connection = sendPrivileged(request, socket);
     connection.setTimeout(RESPONSE_MS_MAX, () =>
-      connection.destroy(new Error("the root helper does not answer")),
+      connection.destroy(new Error("the root helper is not responding")),
     );
     try {
       return await text(connection);

@@ -22,9 +22,11 @@ export async function userOf(
   const own = userInfo();
   if (own.username === name) return null;
   if (own.uid !== 0)
-    throw new Error(`only an agent that runs as root can run it as ${name}; this one is ${own.username}`);
+    throw new Error(
+      `the agent must run as root to start a process as user ${name}, but it runs as ${own.username}`,
+    );
   const [, uid, gid] = /^uid=(\d+)\S* gid=(\d+)/.exec(await runCommand(["id", name])) ?? [];
-  if (uid === undefined) throw new Error(`there is no user ${name}`);
+  if (uid === undefined) throw new Error(`user ${name} does not exist`);
   return { uid: Number(uid), gid: Number(gid) };
 }
 

@@ -67,7 +67,7 @@ async function runAsUnit(
   const stop = async (): Promise<void> => {
     const deadline = AbortSignal.timeout(STOP_MS_MAX);
     while ((await privileged({ do: "take", unit, folders: directories, forget: true })).pid !== undefined) {
-      if (deadline.aborted) throw new Error(`the unit muster-${unit} does not stop`);
+      if (deadline.aborted) throw new Error(`the unit muster-${unit} did not stop in time`);
       // Killing the sandbox fails if its systemd unit has just ended.
       await privileged({ do: "signal", unit, signal: "SIGKILL" }).catch(() => {});
     }

@@ -18,7 +18,7 @@ interface SupervisorDeps {
 }
 
 const NOT_YET_TRIED =
-  "isolating its command is tried at its next start: end its process when its clients can wait";
+  "the agent will try to isolate the process at its next start; stop the process when a brief outage is acceptable";
 const OUTPUT_CHECK_MS = 10_000;
 const EXIT_POLL_MS = 20;
 
@@ -243,7 +243,7 @@ async function hasEnded(identity: ProcessIdentity, timeoutMs: number, clock: Clo
 }
 
 function stopTimeoutError({ pid }: ProcessIdentity): Error {
-  return new Error(`process ${pid} does not end`);
+  return new Error(`process ${pid} did not exit after SIGKILL`);
 }
 
 function signalGroup(pid: number, signal: NodeJS.Signals): void {

@@ -50,8 +50,8 @@ export class IsolationTrial {
   /** Returns why the program's next start must skip isolation, or null to isolate it. */
   async obstacle(): Promise<string | null> {
     if (existsSync(this.#options.marker)) return null;
-    if (this.#isUnreachable) return "the agent could not connect to it in a unit of its own";
-    if (this.#exit !== null) return `its command failed in a unit of its own (${this.#exit})`;
+    if (this.#isUnreachable) return "the agent could not connect to the process in an isolated systemd unit";
+    if (this.#exit !== null) return `the command failed in an isolated systemd unit (${this.#exit})`;
     return this.#options.obstacle();
   }
 

@@ -7,9 +7,9 @@ export function systemdStatusLine(
   { role, quorum, halted, diskFull }: Pick<RegistryStatus, "role" | "quorum" | "halted" | "diskFull">,
 ): string {
   const where = urls.join(" ");
-  if (cluster === null) return `in no cluster; ${where}`;
+  if (cluster === null) return `not in a cluster; ${where}`;
   const refused = diskFull === undefined ? null : "the disk is full, so writes are refused";
-  const problem = halted ?? (quorum ? refused : "no majority, so writes are refused");
-  const how = problem ?? (role === "leader" ? "leads" : "member");
+  const problem = halted ?? (quorum ? refused : "no quorum, so writes are refused");
+  const how = problem ?? (role === "leader" ? "leader" : "member");
   return `${cluster}: ${how}; ${where}`;
 }

@@ -31,7 +31,7 @@ export class CommandReader {
     for (;;) {
       const read = this.#rest.startsWith("*") ? parseArray(this.#rest) : parseInline(this.#rest);
       if (read === null) {
-        if (this.#rest.length > COMMAND_BYTES_MAX) throw new RespProtocolError("too big a command");
+        if (this.#rest.length > COMMAND_BYTES_MAX) throw new RespProtocolError("command too large");
         return null;
       }
       this.#rest = this.#rest.slice(read.end);
@@ -48,7 +48,7 @@ interface ParsedCommand {
 function parseInline(text: string): ParsedCommand | null {
   const end = text.indexOf("\n");
   if (end === -1) return null;
-  if (end > COMMAND_BYTES_MAX) throw new RespProtocolError("too big a command");
+  if (end > COMMAND_BYTES_MAX) throw new RespProtocolError("command too large");
   const parts = text
     .slice(0, end)
     .split(/[ \t\r]+/)
@@ -68,7 +68,7 @@ function parseArray(text: string): ParsedCommand | null {
     const length = countAt(text, at);
     if (length === null) return null;
     const end = length.end + length.count;
-    if (end > COMMAND_BYTES_MAX) throw new RespProtocolError("too big a command");
+    if (end > COMMAND_BYTES_MAX) throw new RespProtocolError("command too large");
     if (text.length < end + 2) return null;
     parts.push(text.slice(length.end, end));
     at = end + 2;
@@ -87,7 +87,7 @@ function countAt(text: string, at: number): { readonly count: number; readonly e
 }
 
 function limited(parts: number): number {
-  if (parts > PARTS_MAX) throw new RespProtocolError("too many parts in a command");
+  if (parts > PARTS_MAX) throw new RespProtocolError("too many arguments in a command");
   return parts;
 }
 

@@ -54,7 +54,7 @@ export function sentinelCommand([word = "", name]: readonly string[], view: Sent
   if (subcommand === "myid") return view.self.id;
   const known = Object.hasOwn(SET_SUBCOMMANDS, subcommand) ? SET_SUBCOMMANDS[subcommand] : undefined;
   if (known === undefined)
-    return { error: `ERR unknown subcommand '${word}': replica sets are changed with muster replicasets` };
+    return { error: `ERR unknown subcommand '${word}': change replica sets with \`muster replicasets\`` };
   if (name === undefined)
     return { error: `ERR wrong number of arguments for 'sentinel|${subcommand}' command` };
   const set = findSetByName(view.sets, name);

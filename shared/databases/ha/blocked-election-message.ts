@@ -33,19 +33,19 @@ export function describeBlockedElection(
   if (set === undefined || primary === undefined || primary.node !== null) return null;
   if (primary.restore?.awaited === true || predatesRestore(primary, generation)) return null;
   const nameOf = (node: string): string => nodeDisplayName(applied, set, node);
-  const command = `muster databases switch ${set.name ?? set.uuid} --to ${nameOf(uuid)} --force`;
+  const command = `muster databases switchover ${set.name ?? set.uuid} --to ${nameOf(uuid)} --force`;
   const engine = nodeLocationsOf(state).get(uuid)?.engine;
   const quorum = supportsWriteQuorum(engine, set) ? quorumOf(applied, set) : null;
   if (quorum !== null && primary.begun === true && primary.position === null) {
     const present = set.nodes.filter(({ off }) => !off).length;
-    const enough = `${present - quorum + 1} of its ${present} nodes`;
+    const enough = `${present - quorum + 1} of its ${present} replicas`;
     const last = primary.writer?.node ?? primary.former;
     const losesPositionOnCrash =
       engine !== undefined && !ENGINES[engine].comparator.survivesCrash && last !== null;
     const awaited = losesPositionOnCrash
       ? `for ${nameOf(last)}, or until ${enough} that have not restarted`
       : `until ${enough}`;
-    return `its set waits ${awaited} tell what they have, as each write is on ${quorum} of them; to go on with what this one has instead: ${command}`;
+    return `the replica set waits ${awaited} report their position, because each write is stored on ${quorum} replicas; to promote this replica and lose any writes it lacks, run \`${command}\``;
   }
   if (primary.synced === undefined) return null;
   const newer = [...new Set([...(primary.former === null ? [] : [primary.former]), ...primary.synced])];
@@ -56,5 +56,5 @@ export function describeBlockedElection(
   ];
   const own = facts.length === 0 ? "" : ` (${facts.join(", ")})`;
   const last = newer.map(nameOf).join(" and ");
-  return `its set waits for ${last}, with newer data; to go on with what this one has${own} instead: ${command}`;
+  return `the replica set waits for the newer data on ${last}; to promote this replica${own} and lose the newer writes, run \`${command}\``;
 }

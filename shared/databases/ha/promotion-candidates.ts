@@ -40,10 +40,11 @@ interface Ineligible {
  */
 export function whyIneligible(candidate: Candidate, change: PrimaryChange): Ineligible | null {
   const { report } = candidate;
-  if (report === null) return { reason: "does not answer" };
-  if (report.stuck === true) return { reason: "cannot take writes before another copy has" };
+  if (report === null) return { reason: "is not responding" };
+  if (report.stuck === true)
+    return { reason: "stopped with unconfirmed writes, so another replica must become primary first" };
   const isForced = change.type === "failover" && change.isForced;
-  if (report.diverged === true && !isForced) return { reason: "has diverged from its master" };
+  if (report.diverged === true && !isForced) return { reason: "has diverged from the primary" };
   if (change.type === "failover") return null;
   const excluded = change.type === "version" ? null : whyExcluded(candidate);
   if (excluded !== null) return { reason: excluded };
@@ -55,7 +56,7 @@ export function whyIneligible(candidate: Candidate, change: PrimaryChange): Inel
   const behind =
     comparator.progress((change.primary.report ?? report).position) - comparator.progress(report.position);
   return {
-    reason: behind > 0 ? `lags ${behind} ${unit} behind` : "does not have its master's data",
+    reason: behind > 0 ? `lags ${behind} ${unit} behind` : "does not have the primary's data",
     isBehind: true,
   };
 }
@@ -65,7 +66,7 @@ export function whyExcluded({
   priority,
   inService,
 }: Pick<SetMember, "priority" | "inService">): string | null {
-  if (priority === 0) return "may not lead: its replica-priority is 0";
+  if (priority === 0) return "cannot be promoted: its replica-priority is 0";
   return inService ? null : "is on a host that is out of service";
 }
 

@@ -48,7 +48,10 @@ function memoryFor({ engine, memory: requested }: SetSpec, backup: Backup): numb
   const unfit = whyNotRestorable(backup, { engine, version: null, cfg });
   if (unfit === null) return memory;
   if (engine !== backup.engine || requested !== null)
-    throw new AppError("bad_request", { field: "from", rule: `names a backup that does not fit: ${unfit}` });
+    throw new AppError("bad_request", {
+      field: "from",
+      rule: `names a backup that cannot be restored to this database: ${unfit}`,
+    });
   return Math.ceil((backup.memoryBytes * HEADROOM) / MIB) * MIB;
 }
 

@@ -106,5 +106,5 @@ function restoreSteps(
   const node = registry.masters.get(set.uuid)?.node ?? set.master;
   const location = places.get(node);
   const steps = location === undefined ? [] : [restoreStep(location.peer, { node, backup, from })];
-  return steps.length > 0 ? { steps, log: [] } : refused(`restore ${backup}`, "no host has the database");
+  return steps.length > 0 ? { steps, log: [] } : refused(`restore ${backup}`, "no host runs the database");
 }

@@ -95,11 +95,15 @@ export function createDatabaseSteps(
   restore?: StepSpec,
 ): Plan {
   const { name, engine, replicaset } = spec;
-  const what = `make the database ${name}`;
+  const what = `create the database ${name}`;
   if (view.registry.shardings.size > 0 && ENGINES[engine].shards)
-    return refused(what, "data is spread over all sets of this engine, and it would become a part of that");
+    return refused(
+      what,
+      "sharding is configured across all replica sets of this engine, so the new database would become a shard",
+    );
   const used = usedPorts(view.registry);
-  if (spec.port !== null && used.has(spec.port)) return refused(what, `the port ${spec.port} is in use`);
+  if (spec.port !== null && used.has(spec.port))
+    return refused(what, `port ${spec.port} is in use; choose another port`);
   const port = spec.port ?? portFor(view, SET_PORTS);
   const own = portFor(view, NODE_PORTS);
   if (port === null || own === null || own === port) return refused(what, "no port is free");
@@ -109,7 +113,7 @@ export function createDatabaseSteps(
   if (distinctRacks && racks < copies.length)
     return refused(
       what,
-      `hosts in ${copies.length} racks are needed, and those that can take a copy are in ${racks}`,
+      `the replicas need ${copies.length} different racks, but the eligible hosts span only ${racks}; add hosts in other racks or request fewer replicas`,
     );
   const nodes = found.hosts.map(({ peer }, i) => ({ uuid: copies[i] ?? "", peer, port: own }));
   const steps: StepSpec[] = [
@@ -129,7 +133,10 @@ export function createDatabaseSteps(
     const drop = dropStep(nodes, { keeps: abandon.from_backup });
     steps.push({ do: "commands", commands: [abandon], only: "rollback" }, { ...drop, only: "rollback" });
   }
-  return { steps, log: [`${name} gets ${found.hosts.map((host) => host.name).join(", ")}`] };
+  return {
+    steps,
+    log: [`placing replicas of ${name} on ${found.hosts.map((host) => host.name).join(", ")}`],
+  };
 }
 
 export interface PlacedSet {
@@ -158,7 +165,7 @@ export function scaleSteps(
   const name = set.name ?? first?.node.name ?? replicaset;
   const engine = nodes.flatMap(({ place }) => place?.engine ?? [])[0];
   const what = `scale the database ${name}`;
-  if (engine === undefined) return refused(what, "no host has it");
+  if (engine === undefined) return refused(what, "no host runs the database");
   const primary = registry.masters.get(replicaset)?.node ?? set.master;
   const rankOf = ({ uuid, place }: (typeof nodes)[number]): number => {
     if (uuid === primary) return 0;
@@ -185,7 +192,7 @@ export function scaleSteps(
   const added = found.hosts.map(({ peer }, i) => ({ uuid: uuids[i] ?? "", peer, port: own }));
   const stay = retained.map(({ uuid, place }) => ({ uuid, peer: place?.peer ?? "-", port: own }));
   const [at] = [...stay, ...added].filter(({ peer }) => liveReportOf(view, peer) !== null);
-  if (at === undefined) return refused(what, "none of its hosts answers");
+  if (at === undefined) return refused(what, "none of the database's hosts is responding");
   const left = gone.filter(({ place }) => liveReportOf(view, place?.peer ?? "") !== null);
   return {
     steps: [
@@ -196,8 +203,8 @@ export function scaleSteps(
         : [dropStep(left.map(({ uuid, place }) => ({ uuid, peer: place?.peer ?? "" })))]),
     ],
     log: [
-      ...found.hosts.map((host) => `${host.name} gets a copy of ${name}`),
-      ...gone.map(({ node }) => `${node.hostname} gives its copy of ${name} up`),
+      ...found.hosts.map((host) => `adding a replica of ${name} on ${host.name}`),
+      ...gone.map(({ node }) => `removing the replica of ${name} from ${node.hostname}`),
     ],
   };
 }
@@ -209,7 +216,8 @@ export function deleteDatabaseSteps(view: ClusterView, { set, places }: PlacedSe
   });
   const [first] = nodes;
   const name = set.name ?? set.uuid;
-  if (first === undefined) return refused(`delete the database ${name}`, "none of its hosts answers");
+  if (first === undefined)
+    return refused(`delete the database ${name}`, "none of the database's hosts is responding");
   const of = { replicaset: set.uuid, name, engine: first.engine, promise: "fast" } as const;
   const none = { ...of, memory: null, port: null, nodes: [] };
   const keeps = hasFinalBackupFailed(view.registry, set);
@@ -272,7 +280,9 @@ function hostsFor(
   if (fit.length >= count) return { hosts: spread(view, fit, count, [...without]) };
   const why = checkedHosts.flatMap(({ host, reason }) => (reason === null ? [] : [`${host.name} ${reason}`]));
   const more = without.size === 0 ? "" : " more";
-  return { reasons: [`${count}${more} hosts are needed, and ${fit.length} can take a copy`, ...why] };
+  return {
+    reasons: [`too few hosts can run a replica (${count}${more} needed, ${fit.length} eligible)`, ...why],
+  };
 }
 
 /** Returns why a host cannot take a replica, phrased to follow its name, or null if it can. */
@@ -285,11 +295,12 @@ function whyHostIneligible(
   if (unfit !== null) return unfit;
   const report = liveReportOf(view, host.peer);
   if (report?.engines?.includes(engine) !== true)
-    return `has no ${engine}: install ${ENGINES[engine].package}`;
-  if (host.engines?.some((one) => one.name === name) === true) return `has a database ${name} already`;
+    return `does not have ${engine} (install ${ENGINES[engine].package})`;
+  if (host.engines?.some((one) => one.name === name) === true) return `already has a database named ${name}`;
   const free = report.facts.live.memory_free;
   if (memory === null) return null;
-  if (free < memory * MEMORY_FACTOR) return `has too little memory: ${Math.floor(free / MIB)} MiB are free`;
+  if (free < memory * MEMORY_FACTOR)
+    return `has too little memory: ${Math.floor(free / MIB)} MiB free, ${Math.ceil((memory * MEMORY_FACTOR) / MIB)} MiB needed`;
   return whyOverbooked(view, host.peer, memory);
 }
 
@@ -310,7 +321,7 @@ export function whyOverbooked(view: ClusterView, peer: MemberId, more: number): 
   const reserved = [...limits, ...pending].reduce((sum, bytes) => sum + bytes, 0);
   const total = liveReportOf(view, peer)?.facts.static.memory_total ?? Infinity;
   return reserved > 0 && reserved + more > total
-    ? `has too little memory: its databases may take ${Math.ceil(reserved / MIB)} of ${Math.floor(total / MIB)} MiB`
+    ? `has too little memory: its databases already reserve ${Math.ceil(reserved / MIB)} of ${Math.floor(total / MIB)} MiB`
     : null;
 }
 

@@ -61,7 +61,7 @@ export function switchoverSteps(
 ): Plan {
   const { set } = placed;
   const name = set.name ?? set.uuid;
-  const what = `switch ${name} to another copy`;
+  const what = `switch over ${name}`;
   const replicas = placedReplicasOf(view, placed);
   const writer = view.registry.masters.get(set.uuid)?.node ?? null;
   const primary = replicas.find(({ uuid }) => uuid === writer);
@@ -70,32 +70,32 @@ export function switchoverSteps(
   if (named?.length === 0)
     return refused(
       what,
-      `${to} has no copy; ${replicas.map(({ node }) => node.hostname).join(", ")} have one`,
+      `${to} has no replica; choose one of ${replicas.map(({ node }) => node.hostname).join(", ")}`,
     );
   if (primary === undefined) {
     const [chosen] = named ?? [];
     if (chosen !== undefined && force === true) return forcedPromotionSteps(view, set.uuid, chosen);
     return refused(
       what,
-      `nobody takes its writes now; to go on with what one copy has, and lose what it lacks: muster databases switch ${name} --to HOST --force`,
+      `the database has no primary; to promote a replica and lose any writes it lacks, run \`muster databases switchover ${name} --to HOST --force\``,
     );
   }
   if (named?.includes(primary) === true)
-    return { steps: [{ do: "answer", result: { host } }], log: [`${host} takes the writes already`] };
+    return { steps: [{ do: "answer", result: { host } }], log: [`the primary is already on ${host}`] };
   const candidates = (named ?? replicas.filter((replica) => replica !== primary)).map((replica) => ({
     replica,
     reason: whyNotPromotable(view, replica),
   }));
-  if (candidates.length === 0) return refused(what, "it has no other copy");
+  if (candidates.length === 0) return refused(what, "the database has no other replica; add one first");
   const eligible = candidates.flatMap(({ replica, reason }) => (reason === null ? [replica] : []));
   if (eligible.length === 0)
     return refused(
       what,
-      candidates.map(({ replica, reason }) => `the copy on ${replica.node.hostname} ${reason}`).join("; "),
+      candidates.map(({ replica, reason }) => `the replica on ${replica.node.hostname} ${reason}`).join("; "),
     );
   const peer = primary.place?.peer ?? "";
   if (liveReportOf(view, peer) === null)
-    return refused(what, `${host}, which takes the writes, does not answer: ${failoverHint(view)}`);
+    return refused(what, `the primary's host ${host} is not responding; ${failoverHint(view)}`);
   // Rank the switchover candidates. The primary's agent reranks by status reports; older ones keep this order.
   const applied = appliedSetMembers(view.registry, set.uuid);
   const order = rank(
@@ -111,8 +111,8 @@ export function switchoverSteps(
 
 function failoverHint({ registry }: ClusterView): string {
   return registry.cluster?.settings.automaticFailover === false
-    ? "let the copy with most data take them: muster cluster set --automatic-failover on"
-    : "another copy takes them soon by itself";
+    ? "to promote the most up-to-date replica, run `muster cluster set --automatic-failover on`"
+    : "automatic failover will promote another replica shortly";
 }
 
 export function isPromotable(view: ClusterView, replica: PlacedReplica): boolean {
@@ -127,7 +127,7 @@ function forcedPromotionSteps(
 ): Plan {
   const { hostname: host } = node;
   if (liveReportOf(view, place?.peer ?? "") === null)
-    return refused(`let the copy on ${host} take the writes`, "its host does not answer");
+    return refused(`promote the replica on ${host}`, "the host is not responding");
   const commands = [
     { type: "replicaset.set_master", uuid: replicaset, node: uuid } as const,
     { type: "config.apply_set", uuid: replicaset } as const,
@@ -139,15 +139,15 @@ function forcedPromotionSteps(
       { do: "until", conditions: [condition], timeout_ms: SWITCH_MS_MAX },
       { do: "answer", result: { host } },
     ],
-    log: [`${host} goes on with what it has`],
+    log: [`promoting the replica on ${host} with its current data`],
   };
 }
 
 /** Returns why a replica cannot be promoted, phrased to follow its name, or null if it can. */
 function whyNotPromotable(view: ClusterView, { off, node, place }: PlacedReplica): string | null {
-  if (off) return "is off";
+  if (off) return "is disabled";
   const host = view.registry.members.get(place?.peer ?? "");
-  if (place === undefined || host === undefined) return "is on no host";
+  if (place === undefined || host === undefined) return "is not reported by any cluster member";
   return whyUnschedulable(view, host) ?? whyExcluded({ ...place, priority: priorityOf(node.cfg) });
 }
 

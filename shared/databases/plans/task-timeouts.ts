@@ -53,7 +53,7 @@ export function overdueOutcome(
     }
     case CHANGE_TASK:
       if (state.level < ROLLBACK_SINCE)
-        return unconfirmed("part of the change may be stored: repeat the command");
+        return unconfirmed("part of the change may be stored; repeat the command");
       return isCommitted(state, job, params as SetChange) ? { ok: true, result: null } : null;
     case FOLLOW_TASK:
       return unconfirmed("the change is stored, and that replica applies it when it can");

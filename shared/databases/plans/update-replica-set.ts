@@ -88,35 +88,40 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
   const [first] = replicas;
   const name = set.name ?? set.uuid;
   const what = `change the database ${name}`;
-  if (first === undefined) return refused(what, "no host has it");
+  if (first === undefined) return refused(what, "no host runs the database");
   const { engine } = first.place;
   const others = [...registry.replicaSets.values()].filter((one) => one !== set);
   if (others.some((one) => one.name === requested.name && requested.name !== undefined))
-    return refused(what, `another one is called ${requested.name}`);
+    return refused(what, `a database named ${requested.name} already exists; choose another name`);
   const used = usedPorts(registry);
   if (requested.port !== undefined && requested.port !== set.port && used.has(requested.port))
-    return refused(what, `the port ${requested.port} is in use`);
+    return refused(what, `port ${requested.port} is in use; choose another port`);
   const { read_port: reads = null } = requested;
   if (reads !== null && reads !== set.readPort && (used.has(reads) || reads === requested.port))
-    return refused(what, `the port ${reads} is in use`);
+    return refused(what, `port ${reads} is in use; choose another read port`);
   // A set that is named for the first time gets a proxy port, like other named databases.
   const isAdopted = requested.name !== undefined && set.port === undefined;
   const port = requested.port ?? (isAdopted ? portFor(view, SET_PORTS) : null);
   if (requested.promise === "safe" && !supportsWriteQuorum(engine, port === null ? set : { port }))
-    return refused(what, `writes to ${engine} are safe only at the port of a database: give it one as well`);
+    return refused(
+      what,
+      `durability mode safe needs a database port with ${engine}; also specify \`--port\``,
+    );
   const unsafe = whyUnsafe(set, requested, { engine, cfg: first.node.cfg });
   if (unsafe !== null) return refused(what, unsafe);
   const reachable = replicas.filter(({ place }) => liveReportOf(view, place.peer) !== null);
   const unreachable = replicas.filter((replica) => !reachable.includes(replica));
   const [at] = reachable;
-  if (at === undefined) return refused(what, "none of its hosts answers");
+  if (at === undefined) return refused(what, "none of the database's hosts is responding");
   for (const { node, place } of reachable) {
     const before = memoryOf(node.cfg, engine);
     const more = typeof requested.memory === "number" && before !== null ? requested.memory - before : 0;
     if (more <= 0) continue;
     const free = liveReportOf(view, place.peer)?.facts.live.memory_free ?? 0;
     const why =
-      free < more * MEMORY_FACTOR ? "has too little free memory" : whyOverbooked(view, place.peer, more);
+      free < more * MEMORY_FACTOR
+        ? `has too little free memory: ${Math.floor(free / 2 ** 20)} MiB free, ${Math.ceil((more * MEMORY_FACTOR) / 2 ** 20)} MiB needed`
+        : whyOverbooked(view, place.peer, more);
     if (why !== null) return refused(what, `${node.hostname} ${why}`);
   }
   const change: SetChange = { ...requested, ...(port === null ? {} : { port }) };
@@ -138,7 +143,10 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
       hostsStep(FOLLOW_TASK, tasks({})),
       { do: "answer", result: { replicaset, name: requested.name ?? name } },
     ],
-    log: unreachable.map(({ node }) => `${node.hostname} does not answer: its copy follows when it is back`),
+    log: unreachable.map(
+      ({ node }) =>
+        `${node.hostname} is not responding; its replica will apply the change when the host is back`,
+    ),
   };
 }
 
@@ -152,7 +160,7 @@ function whyUnsafe(
   const options = set.promise === "safe" ? (change.options ?? {}) : cfgAfter(cfg, change, engine);
   const [option] = optionsThatVoidSafe(engine, options, majorityOf(set.nodes.length));
   if (option === undefined) return null;
-  return `with this value of ${option}, a safe database could lose acknowledged writes; use --promise fast, or the default: --option ${option}=`;
+  return `this value of ${option} could lose acknowledged writes in durability mode safe; use \`--durability fast\`, or reset the option with \`--option ${option}=\``;
 }
 
 function hostsStep(work: string, tasks: { peer: MemberId; params: Record<string, unknown> }[]): StepSpec {

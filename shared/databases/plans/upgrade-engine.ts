@@ -52,7 +52,8 @@ export function upgradeSteps(
     const peer = replica.place?.peer ?? "";
     return liveReportOf(view, peer) === null ? [] : [{ ...replica, peer }];
   });
-  if (reachable.length === 0) return refused(`upgrade the database ${name}`, "none of its hosts answers");
+  if (reachable.length === 0)
+    return refused(`upgrade the database ${name}`, "none of the database's hosts is responding");
   const left = reachable.filter(({ uuid }) => !done.includes(uuid));
   const replicas = left.filter(({ uuid }) => uuid !== writer);
   const next = replicas.length > 0 ? replicas : left;
@@ -73,7 +74,7 @@ export function upgradeSteps(
   });
   const unreachable =
     done.length > 0 ? [] : all.filter((replica) => !reachable.some(({ uuid }) => uuid === replica.uuid));
-  const log = unreachable.map(({ node }) => `${node.hostname} does not answer: its copy stays as it is`);
+  const log = unreachable.map(({ node }) => `${node.hostname} is not responding; skipping its replica`);
   if (left.length > next.length) {
     // Plan the rest of the upgrade later, since the primary may have changed by then.
     const order = {
@@ -101,12 +102,12 @@ function whyWritesStop(
   { set }: PlacedSet,
   reachable: ReturnType<typeof placedReplicasOf>,
 ): string | null {
-  const head = `Database ${set.name ?? set.uuid} takes no writes while`;
+  const head = `Database ${set.name ?? set.uuid} accepts no writes while`;
   const primary = view.registry.masters.get(set.uuid)?.node ?? set.master;
   const available = reachable.filter(({ off }) => !off).length;
   const quorum = majorityOf(set.nodes.filter(({ off }) => !off).length);
   if (set.promise === "safe" && quorum > 1 && available <= quorum)
-    return `${head} a replica restarts and loads its data: safe needs ${quorum} replicas, and ${available} are available. Add a replica first to avoid this.`;
+    return `${head} a replica restarts and loads its data: durability mode safe needs ${quorum} replicas, and ${available} are available. Add a replica first to avoid this.`;
   if (reachable.some((replica) => replica.uuid !== primary && isPromotable(view, replica))) return null;
   return `${head} its primary restarts and loads its data: no replica can take over.`;
 }

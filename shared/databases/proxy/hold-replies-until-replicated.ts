@@ -16,8 +16,7 @@ interface Segment {
 }
 
 /** Error sent to the client instead of the reply to a write whose replication was not confirmed. */
-export const UNKNOWN =
-  "-UNKNOWN whether this write lasts: too few databases of the set have confirmed it in time\r\n";
+export const UNKNOWN = "-UNKNOWN whether this write lasts: too few replicas confirmed it in time\r\n";
 
 /** Completed Redis commands are dropped from the proxy's queue in batches of this size. */
 const QUEUE_TRIM_THRESHOLD = 1024;

@@ -30,15 +30,21 @@ export function usersOf(
   for (const [option, login] of Object.entries({ user, replUser })) {
     const taken = option === "user" ? [ownUser] : [...new Set([DEFAULT_USER, ownUser])];
     if (login !== null && (taken.includes(login.name) || !/^[^\s\0]+$/.test(login.name))) {
-      throw new CfgRefused(option, `the name must have no spaces, and not be "${taken.join('" or "')}"`);
+      throw new CfgRefused(option, `the user name must not contain spaces or be "${taken.join('" or "')}"`);
     }
   }
   if (user !== null && replUser === null && (replicaSet?.peers.length ?? 0) > 0) {
-    throw new CfgRefused("replUser", "with a user, the databases of a replica set need a login of their own");
+    throw new CfgRefused(
+      "replUser",
+      "replication credentials are required when the replicas have an application user",
+    );
   }
   const isShared = user !== null && user.name === replUser?.name;
   if (isShared && user.password !== replUser.password)
-    throw new CfgRefused("replUser", "one user has two passwords");
+    throw new CfgRefused(
+      "replUser",
+      "has the same name as the application user but a different password; use the same password or another name",
+    );
   const replication =
     replUser === null || isShared ? [] : [aclUser(replUser.name, replUser.password, REPLICATION_RULES)];
   if (user === null) return replication;

@@ -52,7 +52,7 @@ export class AppendOnlyFile {
       return "complete";
     }
     if (!hasFailed(info)) return "none";
-    this.#fail("Redis could not write it: its log says why");
+    this.#fail("Redis could not write the file; see the Redis log");
     return turnOff(redis);
   }
 
@@ -61,13 +61,13 @@ export class AppendOnlyFile {
     const { dir = "", dbfilename = "" } = await redis.options(["dir", "dbfilename"]);
     const missing = await missingBytes(dir, dbfilename, info);
     if (missing > 0)
-      return this.#fail(`${dir} lacks ${Math.ceil(missing / 2 ** 20)} MiB of free space for it`);
+      return this.#fail(`${dir} needs another ${Math.ceil(missing / 2 ** 20)} MiB of free space`);
     await localState.change({ firstAppending: info.get("run_id") ?? "" });
     try {
       await redis.setOption(APPEND_ONLY, "yes");
     } catch (error) {
       if (!(error instanceof CfgRefused)) throw error;
-      return this.#fail("Redis could not begin it: its log says why");
+      return this.#fail("Redis could not create the file; see the Redis log");
     }
     return "on";
   }
@@ -78,13 +78,13 @@ export class AppendOnlyFile {
       if (!(await pollBackgroundSave(redis, this.#dump))) return "none";
     } catch (error) {
       if (error instanceof EngineUnreachable) throw error;
-      return this.#fail("it is kept, because Redis could not save its data otherwise: its log says why");
+      return this.#fail("still enabled because Redis could not save a snapshot; see the Redis log");
     }
     return turnOff(redis);
   }
 
   #fail(reason: string): Step {
-    this.problem = `the append-only file: ${reason}`;
+    this.problem = `append-only file: ${reason}`;
     this.#retryMs = this.#clock.monotonicMs() + RETRY_MS;
     return "none";
   }

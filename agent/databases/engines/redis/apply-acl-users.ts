@@ -40,7 +40,7 @@ export async function requirePeerAccess(
   if (isUnprotected(user, options)) return;
   if ((await localState.read()).isClosed) {
     if (replUser === null && (replicaSet?.peers.length ?? 0) > 0)
-      throw new CfgRefused("replUser", "without one, the others of its set cannot log in to get its data");
+      throw new CfgRefused("replUser", "is required so that the other replicas can log in and replicate");
     return;
   }
   const hasRemotePeers = replicaSet?.peers.some(({ address }) => !isLoopback(splitAddress(address).host));
@@ -49,7 +49,7 @@ export async function requirePeerAccess(
   if (mode === "yes")
     throw new CfgRefused(
       "user",
-      `without one, Redis takes connections from its own host only (${PROTECTED})`,
+      `is required, because without a user Redis accepts only local connections (${PROTECTED})`,
     );
 }
 
@@ -114,16 +114,16 @@ export async function missingLoginWarning(
   options: Options,
 ): Promise<string | null> {
   if (isOpen(user))
-    return "whoever reaches it can change all its data, as it asks for no login: muster databases change NAME --new-password";
+    return "the database requires no password, so any client that can connect can change all its data; run `muster databases change NAME --new-password`";
   if (user !== null) return null;
-  const advice = "muster nodes change NODE --login-file FILE, then muster version apply";
+  const advice = "run `muster nodes change NODE --login-file FILE`, then `muster topology apply`";
   const own = (await redis.users()).find(({ name }) => name === DEFAULT_USER);
   if (own?.on === true && own.rules.includes("nopass")) {
-    const who = isUnprotected(user, options) ? "reaches it" : "is on its host";
-    return `whoever ${who} can change all its data, as it asks for no login: ${advice}`;
+    const who = isUnprotected(user, options) ? "that can connect" : "on its host";
+    return `the database requires no password, so any client ${who} can change all its data; ${advice}`;
   }
   return (await localState.read()).isClosed
-    ? `no application can log in, as it has no login for one: ${advice}`
+    ? `no application can log in because the database has no application credentials; ${advice}`
     : null;
 }
 
@@ -156,7 +156,7 @@ export async function redirectOtherWriters(
     for (const name of names) if (name !== agent?.name) await redis.disconnect(name);
   await localState.change({ sentToPort: isSafe });
   if (!isSafe || names.length === 0) return null;
-  return `writes as ${names.join(", ")} at its own address are not safe: let applications use the database's login`;
+  return `a failover can lose writes sent directly to this replica as ${names.join(", ")}; use the database's credentials in applications`;
 }
 
 /**

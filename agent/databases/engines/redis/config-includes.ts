@@ -57,10 +57,11 @@ export async function checkIncludes(path: string, locate: Locate): Promise<strin
   for (const line of text.split("\n")) {
     for (const file of await includedBy(line, base.workDir)) {
       const names = new Set((await linesOf(file, base).catch(() => [])).map(directiveOf));
-      const where = `in ${file}: move that to ${path}, which includes it`;
-      if (names.has(USER)) throw new CfgRefused("include", `Redis would not start again with users ${where}`);
+      const where = `in the included file ${file}; move those lines to ${path}`;
+      if (names.has(USER))
+        throw new CfgRefused("include", `Redis would fail to restart with users defined ${where}`);
       if (names.has(REPLICAOF))
-        warning = `it follows another master after a restart, which is named ${where}`;
+        warning = `after a restart, Redis would replicate from the server set by \`replicaof\` ${where}`;
     }
   }
   return warning;

@@ -54,12 +54,15 @@ const CONNECT_RETRY_MS = 10;
 
 function connectErrorHint(message: string, { tls }: Access): string | null {
   if (/^(?:NOAUTH|WRONGPASS)/.test(message))
-    return "`login_file` has to name a file with a login that it takes";
-  if (message.startsWith("Unknown RESP type")) return "what answers there is no Redis";
-  if (/wrong version number|packet length/.test(message)) return "it speaks no TLS there";
+    return "authentication failed; set `login_file` to a file with valid credentials";
+  if (message.startsWith("Unknown RESP type")) return "the server at this address is not Redis";
+  if (/wrong version number|packet length/.test(message)) return "the server does not use TLS on this port";
   if (!/^Socket closed|ECONNRESET|alert/.test(message)) return null;
-  if (tls === null) return "it hangs up; if it speaks TLS, `tls_ca_file` has to name its authority";
-  return tls.cert === undefined ? "it hangs up; it may want `tls_cert_file` and `tls_key_file`" : null;
+  if (tls === null)
+    return "the server closed the connection; if it uses TLS, set `tls_ca_file` to its CA certificate";
+  return tls.cert === undefined
+    ? "the server closed the connection; it may require `tls_cert_file` and `tls_key_file`"
+    : null;
 }
 
 /** A lazily opened Redis connection that runs one operation at a time. */
@@ -91,7 +94,7 @@ export class RedisConnection implements AsyncDisposable {
       this.#open(signal).then((opened) => work((command) => this.#send(opened, command)));
     try {
       return await raceTimeout(this.#clock, deadlineMs, run, () => {
-        throw this.#unreachable("no answer in time");
+        throw this.#unreachable("the request timed out");
       });
     } catch (error) {
       if (error instanceof EngineUnreachable) this.#drop();

@@ -40,7 +40,7 @@ export async function redisFiles(
   // With the agent's default command, startup-config.ts makes Redis load a restored dump.
   const ignoresDump = !isOwn && options.get("appendonly")?.toLowerCase() === "yes";
   const obstacle = ignoresDump
-    ? "its command starts Redis with `appendonly yes`, which would not read a backup: set that to no first"
+    ? "the database's command starts Redis with `appendonly yes`, so Redis would ignore the restored backup; set `appendonly no` first"
     : null;
   const dump = { name: options.get("dbfilename") ?? DEFAULT_FILE_NAMES.dbfilename, obstacle };
   // A full sync is stored twice: as the received dump, and then in the new append-only file.

@@ -28,11 +28,11 @@ export async function describeUnreplicatedWrites(
   isIdleAfter: (position: Position) => Promise<boolean>,
 ): Promise<string | null> {
   if (historiesOf(info).length === 0) return null;
-  if (start !== null && !start.isAll) return "it has restarted, and may have writes";
+  if (start !== null && !start.isAll) return "the replica restarted and may have writes";
   const wasFencedInThisRun = fencedAt?.runId === info.get("run_id");
   const end = start?.position ?? (wasFencedInThisRun ? (fencedAt?.position ?? "") : positionOf(info));
   const isWithin = isAtOrAfter(from, inFormerHistory(end, info)) || isAtOrAfter(from, end);
-  return isWithin || (start === null && (await isIdleAfter(from))) ? null : "it has writes";
+  return isWithin || (start === null && (await isIdleAfter(from))) ? null : "the replica has writes";
 }
 
 /** Maps the position of a promoted Redis without new writes into its previous replication history. */

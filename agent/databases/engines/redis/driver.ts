@@ -76,7 +76,7 @@ export { configFileOf, prepareStart, clearUpstream, prepareCustomStart } from ".
 const POSITION_POLL_INTERVAL_MS = 10;
 
 const NOT_SAFE_OVER_TLS =
-  "it speaks TLS, so its writes cannot be confirmed and are not safe: muster databases change NAME --promise fast";
+  "durability mode safe has no effect because muster cannot confirm writes to a Redis that uses TLS; run `muster databases change NAME --durability fast`";
 
 interface RedisEngineOptions {
   /** The database's uuid. Assigned by the agent, because Redis has none of its own. */
@@ -176,7 +176,10 @@ export class RedisEngine implements Engine {
       const users = adaptRulesToVersion(version, usersOf(effective, ownUser ?? undefined));
       const file = info.get("config_file") ?? "";
       if (file === "")
-        throw new CfgRefused("config_file", "Redis was started without one and would forget everything");
+        throw new CfgRefused(
+          "config_file",
+          "Redis was started without a configuration file and would lose its settings on restart; start it with one",
+        );
       const included = managesConfigFile ? null : await checkIncludes(file, locate);
       await requirePeerAccess(database, effective, options);
       const changed = [...(await setOptions(database, options, this.#appendOnlyFile))];
@@ -314,7 +317,8 @@ export class RedisEngine implements Engine {
       this.#leaseExpiry.send(lease).then(() => this.#leaseExpiry.isArmed(database.redis, lease)),
       database.localState.change({ promotion, ...WRITABLE_STATE }),
     ]);
-    if (!isArmed) throw new EngineUnreachable("this Redis could not be told when its lease ends");
+    if (!isArmed)
+      throw new EngineUnreachable("the expiry time of the primary lease could not be set for this Redis");
   }
 
   /** Fences Redis if the watchdog is unreachable, because nothing would stop writes if the agent died. */
@@ -408,7 +412,9 @@ export class RedisEngine implements Engine {
       const info = await redis.info();
       if (hasReached(info, position)) return;
       if (this.#clock.monotonicMs() >= endMs) {
-        throw new NotCaughtUp(`the data goes to ${positionOf(info)}, not to ${position}`);
+        throw new NotCaughtUp(
+          `the replica is at position ${positionOf(info)} and has not reached ${position}`,
+        );
       }
       await this.#clock.sleep(POSITION_POLL_INTERVAL_MS);
     }

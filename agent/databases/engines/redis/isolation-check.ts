@@ -16,20 +16,23 @@ export async function whyNotIsolable(
   command: readonly [string, ...string[]],
 ): Promise<string | null> {
   if (!ENGINES.redis.programs.some((program) => basename(command[0]).startsWith(program)))
-    return "its command does not start Redis directly, so its files are unknown";
+    return "the database's command does not start Redis directly, so its files are unknown";
   const options = await startOptions({ workDir, locate }, command).catch(() => null);
-  if (options === null) return "its configuration file cannot be read";
-  if (resolve(workDir, options.get("dir") ?? ".") !== workDir) return "its `dir` is not its `work_dir`";
-  if (options.get("unixsocket")) return "other programs could not reach its `unixsocket`";
+  if (options === null) return "the Redis configuration file cannot be read";
+  if (resolve(workDir, options.get("dir") ?? ".") !== workDir)
+    return "the Redis option `dir` differs from the database's `work_dir`";
+  if (options.get("unixsocket"))
+    return "other programs could not reach the `unixsocket` of an isolated Redis";
   for (const name of [configFileOf(command, workDir), options.get("aclfile")]) {
     if (!name) continue;
     const path = resolve(workDir, name);
-    if (!isUnder(path, workDir)) return `it rewrites ${path}, which is outside its \`work_dir\``;
+    if (!isUnder(path, workDir)) return `Redis rewrites ${path}, which is outside its \`work_dir\``;
     const found = await WorkloadPath.entry(path)
       .stat()
       .catch(() => null);
-    if (found?.uid === 0 || /^muster[.-]/.test(basename(path))) return `its user could not rewrite ${path}`;
+    if (found?.uid === 0 || /^muster[.-]/.test(basename(path)))
+      return `an isolated Redis could not rewrite ${path}`;
   }
   const secret = Object.values(files).find((path) => isUnder(path, workDir));
-  return secret === undefined ? null : `the agent's file ${secret} is in its \`work_dir\``;
+  return secret === undefined ? null : `the agent's file ${secret} is in the database's \`work_dir\``;
 }

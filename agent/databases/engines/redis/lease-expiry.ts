@@ -20,9 +20,10 @@ export class LeaseExpiry {
 
   /** Sends the watchdog the lease expiry, retrying until then: a dead watchdog restarts with its previous lease. */
   async send({ untilMs }: Lease): Promise<void> {
-    if (this.#watchdogDirectory === null) throw new EngineUnreachable("this Redis has no guard");
+    if (this.#watchdogDirectory === null) throw new EngineUnreachable("this Redis has no lease watchdog");
     while (!notifyWatchdog(this.#watchdogDirectory, untilMs)) {
-      if (uptimeMs() >= untilMs - ENGINE_FENCE_MS) throw new Error("the guard of this Redis does not run");
+      if (uptimeMs() >= untilMs - ENGINE_FENCE_MS)
+        throw new Error("the lease watchdog of this Redis is not running");
       await this.#clock.sleep(WATCHDOG_RETRY_MS);
     }
   }

@@ -8,7 +8,7 @@ trap 'kill -KILL $server 2>/dev/null; wait' EXIT
 while :; do
 	keys=$("$2" -s open.sock DBSIZE 2>/dev/null)
 	# Give up if the database was deleted: the socket is gone too, and the host's other backups are waiting.
-	[ -e "$3" ] || { echo "its file was removed" >&2 && exit 1; }
+	[ -e "$3" ] || { echo "the dump file was removed" >&2 && exit 1; }
 	case $keys in [0-9]*) exit 0 ;; esac
 	kill -0 $server 2>/dev/null || exit 1
 	sleep 0.1

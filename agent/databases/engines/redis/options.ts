@@ -16,15 +16,15 @@ export const APPEND_ONLY = "appendonly";
 
 /** Redis options that the operator cannot change, with the reasons. Specifying the current value is allowed. */
 const IMMUTABLE_OPTIONS: Options = {
-  port: "a database keeps its address while it runs",
-  "tls-port": "a database keeps its address while it runs",
-  bind: "a database keeps its address while it runs",
-  requirepass: "it follows from the user",
-  masteruser: "it follows from the replication user",
-  masterauth: "it follows from the replication user",
-  "replica-read-only": "replicas take no writes",
-  dir: "its files are where its agent looks for them",
-  dbfilename: "its files are where its agent looks for them",
+  port: "the address of a running database is fixed",
+  "tls-port": "the address of a running database is fixed",
+  bind: "the address of a running database is fixed",
+  requirepass: "muster sets this option from the application credentials",
+  masteruser: "muster sets this option from the replication credentials",
+  masterauth: "muster sets this option from the replication credentials",
+  "replica-read-only": "only the primary may accept writes",
+  dir: "the agent depends on the location of the data files",
+  dbfilename: "the agent depends on the location of the data files",
 };
 
 /** Redis file path options that older agents let the operator set. */
@@ -85,7 +85,7 @@ function textOf(name: string, value: unknown): string {
   if (typeof value === "boolean") return value ? "yes" : "no";
   if (typeof value === "string" || typeof value === "number") return String(value);
   if (Array.isArray(value)) return value.map((part) => textOf(name, part)).join(" ");
-  throw new CfgRefused(name, "must be a text, a number, true, false or a list of these");
+  throw new CfgRefused(name, "must be a string, a number, true, false or a list of these");
 }
 
 /**

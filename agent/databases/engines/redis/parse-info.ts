@@ -156,7 +156,7 @@ function linkToPrimary(info: Info, address: string): Link {
 /** Describes why the replication link is down. Returns null during the initial sync. */
 function whyDown(info: Info): string | null {
   if (!hasNeverConnected(info)) return `down for ${info.get("master_link_down_since_seconds")} s`;
-  return info.get("master_sync_in_progress") === "1" ? null : "it was not reached yet";
+  return info.get("master_sync_in_progress") === "1" ? null : "not connected yet";
 }
 
 /** Parses `INFO` lines like `slave0:ip=10.0.0.2,port=6379,state=online,offset=14,lag=0`. */

@@ -84,13 +84,14 @@ export class ManagedOwnership implements Ownership {
       const runsForS =
         started === null ? 0 : uptimeMs() / 1000 - Number(started.startTicks) / TICKS_PER_SECOND;
       const isYounger = Number(info.get("uptime_in_seconds")) <= runsForS + SLACK_S;
-      if (isYounger && runsForS < SETTLED_S) throw new EngineUnreachable("its command has only just started");
+      if (isYounger && runsForS < SETTLED_S)
+        throw new EngineUnreachable("the database process is still starting");
       if (isYounger) return;
     }
     const responder = listenerFor(await listenersOn(port), host);
     if (responder !== null) throw await this.#portConflictError(responder);
     throw foreignRedisError(
-      `${joinAddress(host, String(port))} has a Redis that the command of this database has not started`,
+      `${joinAddress(host, String(port))} is in use by a Redis that this database's command did not start`,
     );
   }
 
@@ -101,23 +102,24 @@ export class ManagedOwnership implements Ownership {
     const reply = await probeServer(host, port);
     const { program, pid } = (await holderOf(listener)) ?? reply ?? {};
     const user = await nameOfUser(listener.uid);
-    const holder = program === undefined ? `a program of ${user}` : `${program} (process ${pid} of ${user})`;
-    const conflict = `${address}:${port} is taken by ${holder}`;
+    const holder =
+      program === undefined ? `a process of user ${user}` : `${program} (process ${pid} of ${user})`;
+    const conflict = `${address}:${port} is in use by ${holder}`;
     // A TLS-only Redis can be recognized only by its program name.
     const isRedis = reply !== null || /redis|valkey/i.test(program ?? "");
-    const error = isRedis ? foreignRedisError(conflict) : conflictError(`${conflict}, which is no Redis`);
+    const error = isRedis ? foreignRedisError(conflict) : conflictError(`${conflict}, which is not Redis`);
     this.#lastConflict = { inode, error };
     return error;
   }
 }
 
 function conflictError(what: string, alternative = ""): EngineUnreachable {
-  const message = `${what}: end it, or give this database another port${alternative}`;
+  const message = `${what}; stop that process, or use another port for this database${alternative}`;
   return new EngineUnreachable(message, { needsOperator: true });
 }
 
 function foreignRedisError(what: string): EngineUnreachable {
-  return conflictError(what, '; or have it adopted, with "managed": false in `engines`');
+  return conflictError(what, '; to adopt the running Redis instead, set "managed": false in `engines`');
 }
 
 async function startedIn(workDir: string): Promise<ProcessIdentity | null> {

@@ -29,7 +29,7 @@ export async function pollBackgroundSave(redis: RedisCommands, state: DumpState)
   if (info.get("rdb_bgsave_in_progress") !== "0") return false;
   state.started = false;
   if (info.get("rdb_last_bgsave_status") === "ok") return true;
-  throw new Error("Redis cannot write its data to the disk; its log says why");
+  throw new Error("Redis cannot save its data to disk; see the Redis log");
 }
 
 /** Returns a fresh RDB dump, or null while it is still being written. */

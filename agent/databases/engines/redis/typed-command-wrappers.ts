@@ -51,7 +51,7 @@ export class RedisCommands {
     } catch (error) {
       if (!(error instanceof ErrorReply)) throw error;
       const [, named, reason] = /argument '([^']+)'\) - (.*)$/.exec(error.message) ?? [];
-      if (named === name) throw new CfgRefused(name, reason ?? "Redis refuses the value");
+      if (named === name) throw new CfgRefused(name, reason ?? "Redis rejected the value");
     }
   }
 
@@ -61,7 +61,7 @@ export class RedisCommands {
     } catch (error) {
       if (!(error instanceof ErrorReply)) throw error;
       // Use only Redis's error text after the dash: the rest may quote the option's value, which may be a secret.
-      throw new CfgRefused(name, / - (.*)$/.exec(error.message)?.[1] ?? "Redis refuses the value");
+      throw new CfgRefused(name, / - (.*)$/.exec(error.message)?.[1] ?? "Redis rejected the value");
     }
   }
 

@@ -44,7 +44,7 @@ export class AdminConsole {
     const line = `local decode = require('digest').base64_decode return loadstring(${code}, '=muster')(${values.join()})`;
     const document = await sendLine(await this.#connect(), line, timeoutMs);
     const [, response] = RESPONSE.exec(document) ?? [];
-    if (response === undefined) throw new Error(`the database could not do "${call}": ${document}`);
+    if (response === undefined) throw new Error(`the Tarantool admin call "${call}" failed: ${document}`);
     return JSON.parse(Buffer.from(response, "base64").toString());
   }
 
@@ -67,7 +67,7 @@ async function connectTo(path: WorkloadPath): Promise<Socket> {
     return socket;
   } catch (error) {
     throw new EngineUnreachable(
-      errorMessage(error).replace(/\/proc\/self\/fd\/\d+$/, "at its admin console"),
+      errorMessage(error).replace(/\/proc\/self\/fd\/\d+$/, "at the Tarantool admin console"),
     );
   }
 }
@@ -79,16 +79,17 @@ function sendLine(connection: Socket, line: string, timeoutMs: number): Promise<
       connection.destroy();
       reject(new EngineUnreachable(why));
     };
-    const deadline = setTimeout(() => fail(`no answer within ${timeoutMs} ms`), timeoutMs);
+    const deadline = setTimeout(() => fail(`Tarantool did not respond within ${timeoutMs} ms`), timeoutMs);
     connection.setEncoding("utf8");
     connection.on("error", (error) => fail(error.message));
     connection.on("close", () => {
       clearTimeout(deadline);
-      fail("it ended the connection without an answer");
+      fail("Tarantool closed the connection without responding");
     });
     connection.on("data", (text: string) => {
       received += text;
-      if (received.length > ENGINE_RESPONSE_BYTES_MAX) fail("its answer is too long");
+      if (received.length > ENGINE_RESPONSE_BYTES_MAX)
+        fail(`the response from Tarantool exceeds ${ENGINE_RESPONSE_BYTES_MAX} bytes`);
       if (!received.endsWith(DOCUMENT_END)) return;
       resolve(received.split("\n").slice(GREETING_LINES).join("\n"));
       connection.destroy();

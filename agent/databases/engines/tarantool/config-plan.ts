@@ -96,7 +96,7 @@ export function planChange(
   desired: DesiredEngineState,
 ): { readonly change: ChangeRequest; readonly names: readonly string[] } {
   if (current.uuid !== self.uuid)
-    throw new CfgRefused("instance_uuid", `its folder has the data of another database, ${current.uuid}`);
+    throw new CfgRefused("instance_uuid", `the data directory belongs to another database, ${current.uuid}`);
   const { options, logins, sources, isMaster } = targetOf(self, desired);
   const { replicaSet } = desired;
   const needsFence = replicaSet !== null && !isMaster && !current.read_only;
@@ -108,7 +108,7 @@ export function planChange(
   if (isMoved && !createsSet && !(isMaster && takesWrites))
     throw new CfgRefused(
       "replicaset_uuid",
-      `it has data of the replica set ${current.set_uuid}; empty its folder and restart it, and it joins the other one`,
+      `the replica has data of replica set ${current.set_uuid}; to join the new set, empty its data directory and restart it`,
     );
 
   const names = options.map(({ name }) => name);
@@ -201,9 +201,9 @@ function targetOf(self: TarantoolInstance, desired: DesiredEngineState): Target 
   if (replicaSet === null) return { options, logins, sources: [], isMaster: false };
   const others = othersOf(self, replicaSet);
   if (others.length > 0 && replUser === null)
-    throw new CfgRefused("repl_user", "is needed by databases that replicate");
+    throw new CfgRefused("repl_user", "is required for replication");
   if (others.length > 0 && cfg["wal_mode"] === "none")
-    throw new CfgRefused("wal_mode", "a database that replicates needs its journal");
+    throw new CfgRefused("wal_mode", "must not be `none`, because replication needs the write-ahead log");
   const sources =
     replUser === null
       ? []

@@ -38,11 +38,11 @@ export class ConsoleOwnership {
       const cwd = await readlink(`/proc/${pid}/cwd`).catch(() => "");
       if (cwd !== directory || !(await ownsAnySocket(pid, consoles))) continue;
       throw new EngineUnreachable(
-        `${directory} is taken by a Tarantool (process ${pid}) that the agent has not started: end it`,
+        `${directory} is in use by a Tarantool (process ${pid}) that the agent did not start; stop that process`,
         { needsOperator: true },
       );
     }
-    throw new EngineUnreachable("its process has not opened its admin console");
+    throw new EngineUnreachable("Tarantool has not opened its admin console");
   }
 }
 

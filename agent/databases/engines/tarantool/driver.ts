@@ -175,7 +175,7 @@ export class TarantoolEngine implements Engine {
       await this.#execute("start", planStart(self, desired), ENGINE_CHANGE_MS_MAX);
       state = await this.#inspect();
     }
-    if (!isRunning(state)) throw new EngineUnreachable(`it is not ready yet: ${state.status}`);
+    if (!isRunning(state)) throw new EngineUnreachable(`Tarantool is not ready yet: ${state.status}`);
     const { change, names } = planChange(self, state, desired);
     if (names.length > 0 || change.master !== state.master) {
       await this.#execute("change", change, ENGINE_CHANGE_MS_MAX);
@@ -187,7 +187,7 @@ export class TarantoolEngine implements Engine {
 
   async #inspect(): Promise<InstanceState> {
     const state = await this.#request("look", {}, ENGINE_RESPONSE_MS_MAX);
-    if (!stateChecker.Check(state)) throw new TypeError("the database describes itself in an unknown form");
+    if (!stateChecker.Check(state)) throw new TypeError("Tarantool reported its state in an unknown format");
     if (isRunning(state)) this.isSelfConfigured = state.own_start !== undefined;
     return state;
   }
@@ -195,7 +195,7 @@ export class TarantoolEngine implements Engine {
   async #execute(call: string, request: object, timeoutMs = ENGINE_RESPONSE_MS_MAX): Promise<Outcome> {
     const outcome = await this.#request(call, request, timeoutMs);
     if (!outcomeChecker.Check(outcome))
-      throw new TypeError(`the database answers ${call} in an unknown form`);
+      throw new TypeError(`Tarantool responded to "${call}" in an unknown format`);
     const { refused, unavailable, behind } = outcome;
     if (refused !== undefined) {
       const { option, reason } = parseCfgError(refused);

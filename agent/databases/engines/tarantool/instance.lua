@@ -98,12 +98,12 @@ end
 -- Checks that the address can be bound, because Tarantool exits at startup otherwise.
 local function refuse_listen(listen)
     local address = uri.parse(listen)
-    if address == nil then return 'is no address' end
+    if address == nil then return 'is not a valid address' end
     if address.unix ~= nil then return nil end
     local host = address.host
     if host == nil or host == '*' then host = '0.0.0.0' end
     local server = socket.tcp_server(host, tonumber(address.service) or address.service, function() end)
-    if server == nil then return 'cannot listen there: is the address taken?' end
+    if server == nil then return 'cannot listen on this address; check whether it is in use' end
     server:close()
 end
 
@@ -287,7 +287,7 @@ function calls.change(change)
     return DONE
 end
 
-local UNLOADED = {unavailable = 'its data is not loaded: configure it first'}
+local UNLOADED = {unavailable = 'the replica has not loaded its data because it is not configured yet'}
 
 -- Validates option names and types. `box.cfg` checks all options before setting any, so adding unknown ones prevents
 -- any change. The check order depends on the names and their count, hence several attempts.
@@ -317,12 +317,12 @@ function calls.promote(promotion)
     local order = kept.orders
     local ends = fiber.clock() + promotion.timeout
     while not reaches(promotion.after) do
-        if fiber.clock() >= ends then return {behind = 'its data goes to ' .. json.encode(position())} end
+        if fiber.clock() >= ends then return {behind = 'the replica has only reached position ' .. json.encode(position())} end
         fiber.sleep(0.002)
-        if kept.orders ~= order then return {behind = 'it was told otherwise meanwhile'} end
+        if kept.orders ~= order then return {behind = 'a newer request canceled the promotion'} end
     end
     local lease = promotion.lease
-    if lease ~= nil and uptime_ms() >= lease.ends then return {behind = 'its lease has run out'} end
+    if lease ~= nil and uptime_ms() >= lease.ends then return {behind = 'the primary lease has expired'} end
     kept.lease = lease
     if lease ~= nil then
         lease.is_pending = true
@@ -335,7 +335,7 @@ function calls.promote(promotion)
         return kept.orders == order and (lease == nil or uptime_ms() < lease.ends)
     end)
     -- Do not undo a newer fence or promotion.
-    if kept.orders ~= order then return {behind = 'it was told otherwise meanwhile'} end
+    if kept.orders ~= order then return {behind = 'a newer request canceled the promotion'} end
     if ok and not box.info.ro then
         if lease ~= nil then lease.is_pending = nil end
         watch_lease()
@@ -346,7 +346,7 @@ function calls.promote(promotion)
     if not ok or box.info.ro then
         kept.lease = nil
         box.cfg({read_only = true})
-        return {behind = ok and 'it is ' .. (box.info.ro_reason or box.info.status) or reason(err)}
+        return {behind = ok and 'Tarantool is still read-only: ' .. (box.info.ro_reason or box.info.status) or reason(err)}
     end
     make_barrier()
     return DONE
@@ -447,7 +447,7 @@ end
 function calls.shard(sharding)
     local vshard = package.loaded.vshard
     if vshard ~= nil and not is_loaded() then
-        return {unavailable = 'its data is not loaded yet'}
+        return {unavailable = 'the replica has not loaded its data yet'}
     end
     local hook = rawget(_G, 'muster_apply')
     local taken = table.concat({request, tostring(vshard), tostring(hook), tostring(vshard and box.info.ro)}, ' ')
@@ -470,7 +470,7 @@ local ONE_AT_A_TIME = {start = true, change = true, shard = true}
 local function carry_out()
     local params = json.decode(request)
     if not ONE_AT_A_TIME[call] then return calls[call](params) end
-    if not kept.turn:put(true, 0) then return {unavailable = 'it still carries out an earlier change'} end
+    if not kept.turn:put(true, 0) then return {unavailable = 'Tarantool is still applying an earlier change'} end
     local ok, result = pcall(calls[call], params)
     kept.turn:get()
     if not ok then error(result, 0) end

@@ -87,7 +87,7 @@ local function keep_journal()
             pcall(settle_journal)
             local ok, err = pcall(function() return is_left_to_kernel() and sync_journal(synced) or nil end)
             if err ~= nil and tostring(err) ~= kept.journal_error then
-                log.error('the journal does not get to the disk: %s', err)
+                log.error('cannot sync the write-ahead log to disk: %s', err)
             end
             kept.journal_error = err ~= nil and tostring(err) or nil
         end

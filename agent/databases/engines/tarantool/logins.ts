@@ -33,15 +33,22 @@ export function desiredLogins({
     ["repl_user", replUser],
   ] as const) {
     if (login === null) continue;
-    if (!PRINTABLE.test(login.name)) throw new CfgRefused(purpose, "a name consists of printable characters");
+    if (!PRINTABLE.test(login.name))
+      throw new CfgRefused(purpose, "the user name must consist of printable characters");
     if (RESERVED.has(login.name))
-      throw new CfgRefused(purpose, "the engine has a user or a role of this name; choose another one");
+      throw new CfgRefused(
+        purpose,
+        "Tarantool reserves this name for a built-in user or role; choose another name",
+      );
     logins.push({ name: login.name, purpose, hash: hashPassword(login.password) });
   }
   if (replUser !== null && !(URI_SAFE.test(replUser.name) && URI_SAFE.test(replUser.password)))
     throw new CfgRefused("repl_user", "may consist of letters, digits and !$&'()*+,-.;=_~ only");
   if (user !== null && user.name === replUser?.name && user.password !== replUser.password)
-    throw new CfgRefused("repl_user", "is the same user with another password");
+    throw new CfgRefused(
+      "repl_user",
+      "has the same name as the application user but a different password; use the same password or another name",
+    );
   if (user !== null && replicaSet?.hasReadPort === true)
     logins.push({
       name: portUser(user.name, "read"),

@@ -103,9 +103,9 @@ export function checkOptions(
     .filter(([name, value]) => value !== null && value !== "" && !isPriority(name))
     .map(([name, value]) => ({ name, value: name === "listen" ? String(value) : value }));
   for (const { name, value } of options) {
-    if (RESERVED_OPTIONS.has(name)) throw new CfgRefused(name, "muster sets this itself; leave it out");
+    if (RESERVED_OPTIONS.has(name)) throw new CfgRefused(name, "muster manages this option; remove it");
     const currentName = FORMER_NAMES[name];
-    if (currentName !== undefined) throw new CfgRefused(name, `is called ${currentName} today`);
+    if (currentName !== undefined) throw new CfgRefused(name, `was renamed; use ${currentName}`);
     const range = ranges[name];
     if (range !== undefined && !(typeof value === "number" && value >= range.min && value <= range.max))
       throw new CfgRefused(name, `must be a number from ${range.min} to ${range.max}`);

@@ -32,7 +32,7 @@ export const TARANTOOL: EngineDriver = {
     const runFiles = files.filter((name) => /\.(?:run|index)$/.test(name));
     for (const name of fitsInMemory ? runFiles : [...snapshots, ...runFiles])
       if (!(await isIntact(new WorkloadPath(cwd).below(name), signal)))
-        throw new Error(`it cannot be opened: ${name} is damaged`);
+        throw new Error(`the backup cannot be opened: ${name} is damaged`);
     const args = fitsInMemory
       ? [pathOf("open.lua"), String(memoryBytes)]
       : [pathOf("read.lua"), ...snapshots];
@@ -43,7 +43,7 @@ export const TARANTOOL: EngineDriver = {
 };
 
 const SELF_CONFIGURED_REASON =
-  "its program calls box.cfg itself, and would not begin with other data: have it leave that to muster";
+  "the Tarantool application calls box.cfg itself and would not start with restored data; remove that call so that muster configures Tarantool";
 
 function pathOf(file: string): string {
   return fileURLToPath(new URL(`./${file}`, import.meta.url));

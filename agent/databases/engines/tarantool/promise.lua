@@ -53,7 +53,7 @@ local function refuse_while_short()
     local function refuse(_, new)
         -- Never reject writes that arrive by replication, because another node may be the primary by now.
         if short_since == nil or not kept.is_safe or box.info.ro then return new end
-        error('too few nodes of the replica set are there to have each write', 0)
+        error('too few replicas are available for a write quorum', 0)
     end
     local function look()
         local is_short = kept.is_safe and not box.info.ro and not has_quorum()

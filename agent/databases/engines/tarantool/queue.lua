@@ -125,7 +125,7 @@ local function release_queue()
     end
     if kept.probe:get(QUEUE_S) == nil then
         kept.has_probed = true
-        error('it ended while writes waited for replicas, and another one has to take them over', 0)
+        error('the replica stopped with unconfirmed writes, so another replica must become primary first', 0)
     end
     box.cfg({replication_synchro_quorum = kept.quorum})
     kept.quorum, kept.probe, kept.has_probed = nil, nil, nil
@@ -203,7 +203,7 @@ end
 local function open_writes(still_counts)
     release_queue()
     claim_queue()
-    if still_counts ~= nil and not still_counts() then error('it was told otherwise meanwhile, or its lease has run out', 0) end
+    if still_counts ~= nil and not still_counts() then error('the promotion was canceled, or the primary lease has expired', 0) end
     box.cfg({read_only = false})
     settle_quorum()
 end

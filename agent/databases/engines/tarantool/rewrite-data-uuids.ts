@@ -33,7 +33,7 @@ export async function rewriteIdentity(
   await writeFile(join(directory, PROGRAM), (await Promise.all(parts)).join(""), { mode: 0o600 });
   const output = await runInDirectory(["tarantool", PROGRAM, uuid, replicaset, String(memoryBytes)]);
   const result: unknown = JSON.parse(output.split("\n").findLast((line) => line.startsWith("{")) ?? "");
-  if (!resultChecker.Check(result)) throw new TypeError("Tarantool answers in an unknown form");
+  if (!resultChecker.Check(result)) throw new TypeError("Tarantool responded in an unknown format");
   // Remove non-data files, which code in the dump may have created, before they reach the database.
   for (const name of await readdir(directory))
     if (!DATA_FILE_PATTERN.test(name)) await rm(join(directory, name), { recursive: true });

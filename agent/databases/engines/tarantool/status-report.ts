@@ -12,15 +12,15 @@ const EMPTY_REPORT = {
 };
 
 const WRITE_ERRORS = {
-  memory: "its memory is full; raise memtx_memory, or delete data",
-  disk: "its journal cannot be written, as on a full disk",
+  memory: "the memory limit is reached; raise memtx_memory, or delete data",
+  disk: "the write-ahead log cannot be written; check whether the disk is full",
 };
 
 const NO_FSYNC_WARNING =
-  "when the power of several hosts fails at once, writes that were answered in the last second may be lost: set wal_mode to fsync, and restart it";
+  "if several hosts lose power simultaneously, writes acknowledged in the last second may be lost; set wal_mode to fsync and restart the database";
 
 const NO_QUORUM_WARNING =
-  "it refuses writes, as too few nodes of its set are there to have each: bring them back, or do without until then: muster databases change NAME --promise fast";
+  "the primary refuses writes because too few replicas are available for a write quorum; bring them back, or lower durability with `muster databases change NAME --durability fast`";
 
 export function reportOf(state: InstanceState): EngineReport {
   const { version, uptime } = state;
@@ -48,7 +48,7 @@ export function reportOf(state: InstanceState): EngineReport {
 }
 
 const SELF_CONFIGURED_WARNING =
-  "its program calls box.cfg itself, and lets in writes at each start that another master may lack: have it call that with read_only = true and without replication";
+  "the Tarantool application calls box.cfg itself, so after each start it accepts writes that the primary may lack; call box.cfg with read_only = true and without replication";
 
 function warningOf(state: RunningState): Pick<EngineReport, "warning"> {
   if (state.own_start === "open") return { warning: SELF_CONFIGURED_WARNING };
@@ -66,12 +66,12 @@ const GAP = "Missing .xlog file";
 export function conflictOf({ replication }: RunningState): string | null {
   // Check for a WAL gap whatever the replication status, because some Tarantool versions retry forever.
   const gap = replication.find(({ upstream }) => upstream?.message?.startsWith(GAP))?.upstream?.message;
-  if (gap !== undefined) return `its master no longer has the changes that it lacks: ${gap}`;
+  if (gap !== undefined) return `the primary no longer has the changes that this replica needs: ${gap}`;
   const messages = replication.flatMap(({ upstream }) =>
     upstream?.status === "stopped" ? (upstream.message ?? []) : [],
   );
   const conflict = messages.find((message) => CONFLICT.test(message));
-  return conflict === undefined ? null : `it cannot take a change of its master: ${conflict}`;
+  return conflict === undefined ? null : `the replica cannot apply a change from the primary: ${conflict}`;
 }
 
 function linksOf({ uuid, replication, sources, diverged }: RunningState): ReplicationLink[] {
@@ -95,7 +95,7 @@ function linksOf({ uuid, replication, sources, diverged }: RunningState): Replic
       address,
       state: "disconnected",
       lagS: null,
-      error: diverged ?? "it was not reached yet",
+      error: diverged ?? "not connected yet",
     })),
   ];
 }

@@ -39,7 +39,7 @@ local function surplus_over(turn, but)
     for id, lsn in pairs(position()) do
         if id ~= tostring(but) then surplus = surplus + math.max(0, lsn - (turn[2][id] or 0)) end
     end
-    return surplus > 0 and ('it has %d %s that its master lacks'):format(surplus, surplus == 1 and 'change' or 'changes')
+    return surplus > 0 and ('the replica has %d %s that the primary lacks'):format(surplus, surplus == 1 and 'change' or 'changes')
         or nil
 end
 
@@ -61,7 +61,7 @@ end
 local function find_surplus(turns)
     local after, is_known = compare_turns(turns)
     if after ~= nil then return surplus_over(after) end
-    return not is_known and 'it has taken writes that its master does not know' or nil
+    return not is_known and 'the replica accepted writes that the primary lacks' or nil
 end
 
 local function connect_to(master)
@@ -120,7 +120,7 @@ local function refuse_foreign_turn(old, new)
     local own, turns = old ~= nil and old[2] or {}, new[2]
     local last, before, turn = own[#own], turns[#turns - 1], turns[#turns]
     local has_missed = (last and last[1]) ~= (before and before[1])
-    local wrong = has_missed and 'it has changes that its master lacks' or turn[4] ~= nil and surplus_over(turn, turn[4])
+    local wrong = has_missed and 'the replica has changes that the primary lacks' or turn[4] ~= nil and surplus_over(turn, turn[4])
     if not wrong then return end
     master.diverged = wrong
     error(wrong, 0)

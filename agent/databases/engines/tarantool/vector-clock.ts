@@ -9,6 +9,7 @@ export function formatPosition(vclock: Vclock): Position {
 
 export function parsePosition(position: Position): Vclock {
   const vclock: unknown = JSON.parse(position);
-  if (!vclockChecker.Check(vclock)) throw new TypeError("this is not the position of a Tarantool");
+  if (!vclockChecker.Check(vclock))
+    throw new TypeError("the replication position is not a valid Tarantool vclock");
   return vclock;
 }

@@ -52,7 +52,7 @@ local function watch(instance)
         if lease[0] > 0 and lease[0] + LATE_MS - uptime_ms() < CHECK_MS then left = last_end() + LATE_MS - uptime_ms() end
         late = left <= 0 and late + 1 or 0
         if late > LATE_CHECKS and lease[0] > 0 then
-            io.stderr:write('it was busy when its lease ended, and is ended: another one may take its place\n')
+            io.stderr:write('killing Tarantool: it was busy when its primary lease expired, and another replica may be promoted\n')
             ffi.C.kill(instance, SIGKILL)
         end
         ffi.C.usleep(math.max(LATE_CHECK_MS, math.min(left, CHECK_MS)) * 1000)
