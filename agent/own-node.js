@@ -12,7 +12,7 @@ export function nodeComplaint(version) {
   return (
     "muster needs Node 24.12 or newer, but this is Node " +
     version +
-    ", and the Node 24 that npm installs with it is not there; install muster anew, or run it with a newer Node."
+    ", and the Node 24 that npm installs with it is missing; reinstall muster, or run it with a newer Node."
   );
 }
 

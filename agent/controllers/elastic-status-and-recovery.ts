@@ -106,7 +106,10 @@ export class ElasticClusterController implements Controller {
     { node, recovery: operation }: RecoveryCandidate,
   ): Command {
     const { membership, clock, log } = this.#deps;
-    log.warn({ node: node.name, instance: node.instance, operation }, "recovering a failed node");
+    log.warn(
+      { node: node.name, instance: node.instance, operation },
+      "recovering a failed instance of a scaling group",
+    );
     const desired = {
       action: crypto.randomUUID(),
       cause: "Health Policy",

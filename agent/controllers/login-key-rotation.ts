@@ -91,7 +91,7 @@ export class LoginEncryption implements Controller {
       const pauseMs = backoffMs(this.#failures, BACKOFF_INITIAL_MS, BACKOFF_MS_MAX);
       this.#failures += 1;
       this.#notBeforeMs = nowMs + pauseMs;
-      this.#deps.log.warn({ err: error, pauseMs }, "failed to encrypt node logins");
+      this.#deps.log.warn({ err: error, pauseMs }, "failed to encrypt database credentials");
     }
   }
 
@@ -104,10 +104,12 @@ export class LoginEncryption implements Controller {
       const missing = deciding.filter((peer) => !holders.has(peer));
       const isMinority = missing.length > 0 && 2 * missing.length >= deciding.length;
       if (isMinority || missing.some((peer) => alive.has(peer))) {
-        throw new Error(`voters do not have the key for logins yet: ${missing.join(", ")}`);
+        throw new Error(
+          `voters do not have the encryption key for database credentials yet: ${missing.join(", ")}`,
+        );
       }
     }
-    if (former === null) log.info({ keyId: id }, "enabling encryption of node logins");
+    if (former === null) log.info({ keyId: id }, "enabling encryption of database credentials");
     else if (keys.isLost(former.id)) {
       log.error({ keyId: id, lost: former.id }, "no member holds the login key; switching to a new key");
     } else log.info({ keyId: id, former: former.id }, "rotating the login key after a host was removed");

@@ -70,8 +70,8 @@ export function deletionHookHandler(
       task.signal.throwIfAborted();
       task.appendLog(
         failure === undefined
-          ? `The webhook was told of ${waiting.length} node(s).`
-          : "The webhook is not called: hosts may not call its address (senlin.webhooks_to).",
+          ? `The webhook was notified about ${waiting.length} instance(s).`
+          : "The webhook was not called: the setting senlin.webhooks_to does not allow its address.",
       );
       return null;
     },

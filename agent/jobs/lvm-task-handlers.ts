@@ -47,7 +47,7 @@ export function lvmTaskHandlers({ paths = PATHS, privileged = null }: Options = 
   const run = async (program: string, args: readonly string[], { signal }: HostTask): Promise<string> => {
     const what = `run ${program}`;
     if (!(await isInstalled(paths, program)))
-      throw new AppError("change_refused", { what, reason: "lvm2 is not installed there" });
+      throw new AppError("change_refused", { what, reason: "lvm2 is not installed on the host" });
     try {
       if (privileged !== null)
         return (await privileged({ do: "lvm", command: [program, ...args] })).output ?? "";

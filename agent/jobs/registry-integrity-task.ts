@@ -18,7 +18,7 @@ export function registryCheckHandler({ registry }: { readonly registry: Registry
       let checked = 0;
       for (const corrupt of scrubRecords(registry.state)) {
         if (corrupt !== null) {
-          const reason = `its record ${corrupt} is not what was written; it is fetched from the others`;
+          const reason = `the record ${corrupt} is corrupt; the registry will be fetched from other members`;
           throw new AppError("peer_refused", { peer: "this copy of the registry", reason });
         }
         checked += 1;

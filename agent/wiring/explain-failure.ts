@@ -2,9 +2,9 @@ import { StoreDamaged, WriteFailed } from "#agent/ports/cluster-stores.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 
 const NOT_PERMITTED =
-  "permission denied; run as the user muster or as root, or give other --data-dir, --api-listen and --mesh-listen";
+  "permission denied; run as the user muster or as root, or change --data-dir, --api-listen and --mesh-listen";
 /** Hint for permission errors: the agent's systemd unit can forbid more than its user's permissions do. */
-const SERVICE_PERMISSION_HINT = "muster config check tells what the service has to be allowed";
+const SERVICE_PERMISSION_HINT = "`muster config check` lists the permissions that the service needs";
 
 /**
  * Returns a one-sentence explanation of an error that an operator can fix, or null for a bug, which needs a stack
@@ -28,7 +28,7 @@ function explain(error: unknown): string | null {
     }
     if (cause instanceof AppError || cause instanceof StoreDamaged) return cause.message;
     if (cause instanceof WriteFailed) {
-      return `the store cannot be written (${cause.message}); make room or mend the disk, then start the agent again`;
+      return `the registry store cannot be written (${cause.message}); free up space or fix the disk, then start the agent again`;
     }
     const explanation = explainSystemError(cause);
     if (explanation !== null) return explanation;
@@ -50,14 +50,14 @@ function explainSystemError(
   if (where === undefined) return null;
   switch (error.code ?? "") {
     case "EADDRINUSE":
-      return `${where} is in use by another process; give this agent other addresses (--api-listen, --mesh-listen)`;
+      return `${where} is in use by another process; choose a different address with --api-listen or --mesh-listen`;
     case "EADDRNOTAVAIL":
-      return `${where} is no address of this host; check --api-listen and --mesh-listen`;
+      return `${where} is not an address of this host; check --api-listen and --mesh-listen`;
     case "EACCES":
     case "EPERM":
       return `${where}: ${NOT_PERMITTED}`;
     case "ENOENT":
-      return `${where}: no such file or folder`;
+      return `${where}: no such file or directory`;
     case "EROFS":
       return `${where}: the file system is read-only`;
     case "ENOSPC":

@@ -86,7 +86,7 @@ export function loginKeysIn({ dataDir }: Config): string {
 const MISSING_STORAGE = "a storage directory is missing; mount its disk or create the directory";
 
 const UNWRITABLE_STORAGE =
-  "a storage directory is not writable; muster config check lists the permissions that the service needs";
+  "a storage directory is not writable; `muster config check` lists the permissions that the service needs";
 
 /** Fails early if another user owns the agent's files. Later errors would not mention the owner. */
 async function requireOwnership(dataDir: string): Promise<void> {
@@ -99,7 +99,7 @@ async function requireOwnership(dataDir: string): Promise<void> {
   ]);
   if (foreign === null) return;
   const { username } = userInfo();
-  const cause = `${foreign}, and this agent runs as ${username}; give it back: chown -R ${username} ${dataDir}`;
+  const cause = `${foreign}, but this agent runs as ${username}; run \`chown -R ${username} ${dataDir}\``;
   throw new AppError("path_error", { path: dataDir, cause });
 }
 

@@ -11,7 +11,7 @@ export function parseBackupKeys(bytes: Uint8Array): readonly string[] | string {
       .filter((line) => line !== "" && !line.startsWith("#"));
     return keys.length > 0 && keys.every((key) => KEY.test(key))
       ? keys
-      : "must hold keys from age-keygen (AGE-SECRET-KEY-1…), one per line, without a passphrase";
+      : "must contain keys from age-keygen (AGE-SECRET-KEY-1…), one per line, without a passphrase";
   } catch (error) {
     if (error instanceof TextEncodingError) return error.message;
     throw error;

@@ -14,7 +14,7 @@ export function filterBudget(comparisonsMax: number): ChargeCost {
     left -= comparisons;
     if (left < 0)
       throw new FilterError(
-        `it needs more than ${comparisonsMax} comparisons; simplify its patterns, or split the query`,
+        `the filter needs more than ${comparisonsMax} comparisons; simplify its patterns, or split the query`,
       );
   };
 }

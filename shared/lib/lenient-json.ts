@@ -59,7 +59,9 @@ export function parseLenientJson(text: string): { readonly value: unknown } | { 
   const lost = findLossyNumber(json)?.slice(0, 40);
   return lost === undefined
     ? { value: JSON.parse(json) as unknown }
-    : { fault: `holds the number ${lost}, which cannot be kept as it is; write it as a text, or shorter` };
+    : {
+        fault: `contains the number ${lost}, which cannot be stored exactly; quote it as a string, or use fewer digits`,
+      };
 }
 
 const COMMENT = /"(?:[^"\\\n]|\\.)*"|\/\/[^\n]*|#[^\n]*|\/\*[^]*?\*\//g;

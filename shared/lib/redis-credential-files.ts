@@ -18,14 +18,15 @@ const PARSERS: { readonly [File in RedisFile]: (text: string) => RedisFileConten
   login_file: (text) => {
     const [, name, password] = /^\s*([^:\s]+):([^\n]+)(?:\n\s*)?$/.exec(text) ?? [];
     if (name === undefined || password === undefined)
-      return "does not hold LOGIN:PASSWORD (default:PASSWORD for the one in `requirepass`)";
+      return "must contain LOGIN:PASSWORD (use default:PASSWORD for a `requirepass` password)";
     return { name, password };
   },
   tls_ca_file: parseCertificate,
   tls_cert_file: parseCertificate,
   tls_key_file: (pem) => {
-    if (/-----BEGIN ENCRYPTED |^Proc-Type: 4,ENCRYPTED/m.test(pem)) return "holds a key with a passphrase";
-    return /-----BEGIN [A-Z ]*PRIVATE KEY-----/.test(pem) ? { pem } : "holds no private key (PEM)";
+    if (/-----BEGIN ENCRYPTED |^Proc-Type: 4,ENCRYPTED/m.test(pem))
+      return "contains a key with a passphrase; use an unencrypted key";
+    return /-----BEGIN [A-Z ]*PRIVATE KEY-----/.test(pem) ? { pem } : "contains no private key (PEM)";
   },
   renamed_commands_file: (text) => {
     const lines = text.matchAll(/^[ \t]*rename-command[ \t]+(\S+)[ \t]+(\S+)[ \t]*$/gim);
@@ -36,7 +37,7 @@ const PARSERS: { readonly [File in RedisFile]: (text: string) => RedisFileConten
     const disabled = REQUIRED_COMMANDS.filter((command) => renamed.get(command) === "");
     return disabled.length === 0
       ? renamed
-      : `disables ${disabled.join(", ")}, which the agent needs: give it another name instead`;
+      : `disables ${disabled.join(", ")}, which the agent needs; rename required commands instead of disabling them`;
   },
 };
 
@@ -57,7 +58,7 @@ export function parseRedisFile<File extends RedisFile>(
 }
 
 function parseCertificate(pem: string): { readonly pem: string } | string {
-  return pem.includes("-----BEGIN CERTIFICATE-----") ? { pem } : "holds no certificate (PEM)";
+  return pem.includes("-----BEGIN CERTIFICATE-----") ? { pem } : "contains no certificate (PEM)";
 }
 
 function unquoted(word: string): string {

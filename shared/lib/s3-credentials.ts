@@ -15,7 +15,7 @@ export function parseS3Credentials(bytes: Uint8Array): S3Credentials | string {
   try {
     const [, accessKeyId, secretAccessKey, sessionToken] = KEY_FILE.exec(decodeTextFile(bytes).trim()) ?? [];
     return accessKeyId === undefined || secretAccessKey === undefined
-      ? "does not hold ACCESS_KEY:SECRET_KEY, with an optional session token on the next line"
+      ? "must contain ACCESS_KEY:SECRET_KEY, with an optional session token on the next line"
       : { accessKeyId, secretAccessKey, ...(sessionToken !== undefined && { sessionToken }) };
   } catch (error) {
     if (error instanceof TextEncodingError) return error.message;

@@ -21,7 +21,7 @@ const oneOf = (defaultValue: string, ...others: readonly string[]): Parameter =>
 const HOST_PATH: Parameter = {
   defaultValue: "",
   pattern: /^$/,
-  rule: "empty: files of a host are named in its `systems`",
+  rule: "empty; configure host files in the host's `images` setting",
 };
 const flag = (defaultValue: boolean): Parameter => ({
   defaultValue,
@@ -36,19 +36,27 @@ const PARAMETERS = {
   cpu_type: {
     defaultValue: "Nehalem",
     pattern: /^\w[\w.-]{0,63}$/,
-    rule: "a name that qemu -cpu help lists",
+    rule: "a CPU model listed by `qemu -cpu help`",
   },
   /** The QEMU machine version. If empty, the VM uses its host's newest at startup. */
-  machine_version: { defaultValue: "", pattern: /^(?:pc-i440fx-[\w.-]{1,32})?$/, rule: "like pc-i440fx-7.2" },
+  machine_version: {
+    defaultValue: "",
+    pattern: /^(?:pc-i440fx-[\w.-]{1,32})?$/,
+    rule: "a QEMU machine type such as pc-i440fx-7.2",
+  },
   /** Extra kernel arguments, appended to those of the VM's system if it boots a kernel directly. */
   kernel_args: { defaultValue: "", pattern: /^[ -~]*$/, rule: "one line of ASCII" },
-  root_path: { defaultValue: "", pattern: /^[\w/=.:-]*$/, rule: "a device of the guest" },
+  root_path: { defaultValue: "", pattern: /^[\w/=.:-]*$/, rule: "a device in the guest, such as /dev/vda1" },
   nic_type: oneOf("paravirtual", "e1000", "rtl8139"),
   use_localtime: flag(false),
   /** Maximum pause during live migration, in milliseconds. */
-  migration_downtime: { defaultValue: 100, pattern: /^[1-9]\d{0,5}$/, rule: "milliseconds" },
+  migration_downtime: {
+    defaultValue: 100,
+    pattern: /^[1-9]\d{0,5}$/,
+    rule: "a number of milliseconds from 1 to 999999",
+  },
   /** Migration bandwidth in MiB/s. 0 is unlimited. */
-  migration_bandwidth: { defaultValue: 0, pattern: /^\d{1,6}$/, rule: "MiB a second" },
+  migration_bandwidth: { defaultValue: 0, pattern: /^\d{1,6}$/, rule: "a rate in MiB/s from 0 to 999999" },
   // These VM parameters have fixed values; Ganeti clients send them regardless of the cluster's settings.
   disk_type: oneOf("paravirtual"),
   boot_order: oneOf("disk"),

@@ -28,9 +28,10 @@ import type { RegistryState } from "#shared/registry/state.ts";
 /** Backup directory, relative to the persistent storage path, which survives the loss of the host. */
 const DIRECTORY = "backups";
 const FIELD = "recovery_filename";
-const READ_ADVICE = "name a backup that the agent's user can read";
-const WRITE_ADVICE = "give the agent's user a folder there that it can write, with room";
-const READ_ONLY_ADVICE = "mount it for writing; muster config check tells what the service has to be allowed";
+const READ_ADVICE = "specify a backup that the agent's user can read";
+const WRITE_ADVICE = "make sure that the directory is writable by the agent's user and has free space";
+const READ_ONLY_ADVICE =
+  "mount the file system read-write; `muster config check` lists the permissions that the service needs";
 
 interface Deps {
   readonly inventory: Pick<Inventory, "paths">;
@@ -141,8 +142,9 @@ export class BackupDirectory implements Backups, BackupHealth {
   /** Reads the temporary file back before the rename, so a file with a backup name is always complete. */
   async #verifyWritten(path: string, head: BackupHeader): Promise<void> {
     const verdict = await verifyBackup(path, head.bytes, this.#deps);
-    if ("problem" in verdict) throw new Error(`what was written, read back, ${verdict.problem}`);
-    if (verdict.head.sha256 !== head.sha256) throw new Error("what was read back is not what was written");
+    if ("problem" in verdict) throw new Error(`backup verification failed: the file ${verdict.problem}`);
+    if (verdict.head.sha256 !== head.sha256)
+      throw new Error("backup verification failed: the file differs from the data that was written");
   }
 
   /**
@@ -186,7 +188,7 @@ export class BackupDirectory implements Backups, BackupHealth {
     for (const one of tried) {
       if (await exists(one)) return one;
     }
-    const cause = `is none of ${tried.join(", ")}`;
+    const cause = `backup file not found; tried ${tried.join(", ")}`;
     throw new AppError("path_error", { path, cause, errno: "ENOENT" }, `${path}: ${cause}; ${READ_ADVICE}`);
   }
 }
@@ -242,7 +244,11 @@ async function readWhole(path: string): Promise<Buffer> {
   try {
     await using file = await openRegularFile(path);
     const { size } = await file.stat();
-    if (size > BACKUP_BYTES_MAX) throw unusableBackupError(path, `is larger than any backup: ${size} bytes`);
+    if (size > BACKUP_BYTES_MAX)
+      throw unusableBackupError(
+        path,
+        `is too large for a backup: ${size} bytes, and the limit is ${BACKUP_BYTES_MAX}`,
+      );
     return await file.readFile();
   } catch (error) {
     throw error instanceof AppError ? error : pathError(path, error, READ_ADVICE);
@@ -254,7 +260,7 @@ async function openRegularFile(path: string): Promise<FileHandle> {
   const file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK);
   if ((await file.stat()).isFile()) return file;
   await file.close();
-  throw unusableBackupError(path, "is no file");
+  throw unusableBackupError(path, "is not a regular file");
 }
 
 async function exists(path: string): Promise<boolean> {

@@ -30,9 +30,9 @@ function verifyInWorker(path: string, clock: Clock): Promise<BackupValidation> {
   const validation = new Promise<BackupValidation>((resolve, reject) => {
     worker.once("message", resolve);
     worker.once("error", reject);
-    worker.once("exit", () => reject(new Error("reading the backup back ended without an answer")));
+    worker.once("exit", () => reject(new Error("backup verification exited without a result")));
   });
   return raceTimeout(clock, VERIFY_TIMEOUT_MS, validation, () => {
-    throw new Error(`reading the backup back took longer than ${VERIFY_TIMEOUT_MS / 1000} s`);
+    throw new Error(`backup verification timed out after ${VERIFY_TIMEOUT_MS / 1000} s`);
   }).finally(() => void worker.terminate());
 }

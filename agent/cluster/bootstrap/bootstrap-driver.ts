@@ -119,7 +119,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
     if (this.#closing.signal.aborted)
       throw new AppError("overloaded", { what: "this agent" }, "this agent is stopping");
     if (this.#state.name === "idle" && this.#state.retired === this.#deps.host.peer) {
-      const text = "this agent is out of its cluster and starts anew with another key; try again in a moment";
+      const text = "this agent has left its cluster and is restarting with a new key; try again in a moment";
       throw new AppError("overloaded", { what: "this agent" }, text);
     }
     await this.#send(await this.#requestedEvent(action), request);
@@ -148,7 +148,7 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#closing.abort();
     await this.#eventQueue;
-    const message = "the agent was stopped during the attempt; what it had begun is undone, try again";
+    const message = "the agent was stopped during bootstrap, and the changes were rolled back; try again";
     this.#attempt?.stop.abort(new AttemptFailed({ code: "internal_error", details: { message } }));
     await this.#attempt?.done;
   }
@@ -156,11 +156,11 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
   #refusal(kind: "already_in_cluster" | "bootstrap_in_progress"): AppError {
     if (kind === "bootstrap_in_progress") return new AppError(kind, {});
     const { cluster, members } = this.#deps.runtime.registry.state;
-    const where = `this node is already part of a cluster${cluster === null ? "" : `, ${cluster.name}`}`;
+    const where = `this host is already part of a cluster${cluster === null ? "" : ` (${cluster.name})`}`;
     const out =
       members.size === 1
-        ? `, as its only member; ${DISSOLVE_CLUSTER_ADVICE}`
-        : "; to take it out, run `muster leave` here";
+        ? ` and is its only member; ${DISSOLVE_CLUSTER_ADVICE}`
+        : "; to leave that cluster, run `muster leave` on this host";
     return new AppError(kind, {}, where + out);
   }
 

@@ -15,13 +15,13 @@ export function peerUnreachableError(peer: MemberId, error: unknown): AppError<"
     : new AppError("peer_unreachable", { peer }, `${peer} cannot be reached: ${reason}`);
 }
 
-const WRONG_PEER = "another agent answers there";
+const WRONG_PEER = "a different agent is listening at that address";
 
 function describeDialError(error: unknown): string | null {
   if (!(error instanceof Error)) return null;
   if (OTHER_KEY.test(error.message)) return WRONG_PEER;
   if (errorCode(error) === "ECONNREFUSED") return "the connection was refused";
-  return isTimeout(error) ? "no answer in time" : null;
+  return isTimeout(error) ? "the connection timed out" : null;
 }
 
 export function isTimeout(error: unknown): boolean {

@@ -56,7 +56,7 @@ export class Dialer {
   ): Promise<Connection> {
     for (;;) {
       const timeout = new AbortController();
-      const giveUp = (): void => timeout.abort(new Error("no machine answers there"));
+      const giveUp = (): void => timeout.abort(new Error("no host responds at that address"));
       const timer = setTimeout(giveUp, CONNECT_TIMEOUT_MS).unref();
       try {
         const connection = await node.dial(target, {

@@ -28,10 +28,10 @@ export class InboundLimiter {
   track(connection: Connection, isNonMember: boolean): void {
     const release = isNonMember ? this.#nonMemberSlots.take(sourceOfConnection(connection)) : null;
     if (isNonMember && release === null) {
-      connection.abort(new Error("too many strangers"));
+      connection.abort(new Error("too many connections from non-members"));
       return;
     }
-    const timer = this.#deadline(connection, FIRST_STREAM_TIMEOUT_MS, "nothing was asked for");
+    const timer = this.#deadline(connection, FIRST_STREAM_TIMEOUT_MS, "no request was received in time");
     this.#tracked.set(connection, { release, timer });
   }
 
@@ -41,7 +41,7 @@ export class InboundLimiter {
     if (tracked === undefined || tracked.isJoining) return;
     tracked.isJoining = true;
     clearTimeout(tracked.timer);
-    tracked.timer = this.#deadline(connection, JOIN_EXCHANGE_MS_MAX, "the conversation took too long");
+    tracked.timer = this.#deadline(connection, JOIN_EXCHANGE_MS_MAX, "the join exchange timed out");
   }
 
   /** Stops tracking a connection that has closed or become a member link. */

@@ -89,7 +89,7 @@ export class JoinChannel implements NonMemberChannel {
   }
 
   #enqueue(value: Wire): void {
-    if (this.#unread.length >= UNREAD_MAX) throw new Error("too much at once");
+    if (this.#unread.length >= UNREAD_MAX) throw new Error("too many unread messages");
     this.#unread.push(value);
     this.#reader?.();
   }

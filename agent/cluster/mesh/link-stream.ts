@@ -95,7 +95,7 @@ export class LinkStream {
   #receive(value: unknown): void {
     if (this.#ended) return;
     const envelope = readEnvelope(value);
-    if (envelope === null) throw new FrameViolation("the frame is none of the known envelopes");
+    if (envelope === null) throw new FrameViolation("the frame has an unknown envelope type");
     this.#events.onEnvelope(envelope);
   }
 

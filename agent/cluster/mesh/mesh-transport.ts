@@ -120,7 +120,7 @@ export class Mesh implements Transport, JoinTransport {
     const missing = notListening(this.#bound, node.services.listening());
     if (missing.length > 0) {
       await node.stop();
-      const rule = `cannot listen on ${missing.join(", ")}: that is no address of this host, or its port is taken`;
+      const rule = `cannot listen on ${missing.join(", ")}: the address does not belong to this host, or the port is in use`;
       throw new AppError("config_error", { field: "mesh_listen", rule });
     }
     this.#node = node;
@@ -327,7 +327,7 @@ export class Mesh implements Transport, JoinTransport {
   async #joinStream(stream: Stream, connection: Connection): Promise<void> {
     const handler = this.#joinHandler;
     if (handler === null) {
-      connection.abort(new Error("nobody may join here now"));
+      connection.abort(new Error("this agent is not accepting join requests"));
       return;
     }
     this.#inbound.startJoin(connection);

@@ -54,7 +54,7 @@ export class MeshHandlers {
   ): Promise<{ readonly b: Wire } | { readonly e: Refusal }> {
     const handler = this.#methods.get(method);
     if (handler === undefined) {
-      const reason = `it does not know the method ${method}`;
+      const reason = `the agent does not know the method ${method}`;
       return { e: new AppError("peer_refused", { peer: this.#self, reason }).toRefusal() };
     }
     try {

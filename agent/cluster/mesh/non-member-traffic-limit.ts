@@ -25,7 +25,7 @@ export function limitNonMemberTraffic(connection: MultiaddrConnection, isMember:
     if (left >= 0) return;
     // Lift the traffic limit first, because closing the connection may also write.
     left = Infinity;
-    if (!isMember()) connection.abort(new Error("a stranger has used up its budget"));
+    if (!isMember()) connection.abort(new Error("a non-member exceeded its traffic limit"));
   };
   connection.send = (data) => {
     const canSendMore = send(data);

@@ -299,7 +299,7 @@ export class Peer implements LinkOwner {
     try {
       const signal = AbortSignal.timeout(DUPLICATE_CHECK_TIMEOUT_MS);
       const connection = await this.#deps.dial(this.id, addresses, signal);
-      connection.abort(new Error("only asked who is there"));
+      connection.abort(new Error("identity probe finished"));
       return true;
     } catch {
       return false;
@@ -340,8 +340,8 @@ export class Peer implements LinkOwner {
     const connection = await this.#deps.dial(this.id, addresses, signal, () => slot.markConnected());
     const hello = this.#deps.hello();
     if (signal.aborted || hello === null) {
-      connection.abort(new Error("no longer wanted"));
-      return "no longer wanted";
+      connection.abort(new Error("no longer needed"));
+      return "no longer needed";
     }
     const link = this.#candidate(connection, true);
     try {

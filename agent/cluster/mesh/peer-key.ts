@@ -20,7 +20,7 @@ const FILE = "peer-key.json";
 /** File that receives the key of a peer permanently removed from its cluster; that key grants no access. */
 const RETIRED_FILE = "peer-key.retired.json";
 /** Never advise replacing only the key: the rest of the data directory is tied to its peer id. */
-const REJOIN_ADVICE = "or move the whole data folder away and join anew";
+const REJOIN_ADVICE = "or move the whole data directory away and join the cluster again";
 const MODE = 0o600;
 const GROUP_OTHER_BITS = 0o077;
 
@@ -49,15 +49,16 @@ export async function loadIdentity(
     await rename(path, join(dir, RETIRED_FILE));
     found = null;
   }
-  if (found === null && owner !== null) throw wrongKeyError(path, owner, "missing");
+  if (found === null && owner !== null) throw wrongKeyError(path, owner, "the key file is missing");
   const privateKey = found ?? (await createKey(path));
   const peerId = peerIdFromPrivateKey(privateKey).toString();
-  if (owner !== null && peerId !== owner) throw wrongKeyError(path, owner, `the key of peer ${peerId}`);
+  if (owner !== null && peerId !== owner)
+    throw wrongKeyError(path, owner, `the file contains the key of peer ${peerId}`);
   return { peerId, privateKey };
 }
 
 function wrongKeyError(path: string, owner: MemberId, what: string): AppError {
-  const cause = `${what}, but this data folder belongs to peer ${owner}; restore its peer-key.json, ${REJOIN_ADVICE}`;
+  const cause = `${what}, but this data directory belongs to peer ${owner}; restore its peer-key.json, ${REJOIN_ADVICE}`;
   return new AppError("path_error", { path, cause });
 }
 
@@ -73,7 +74,7 @@ async function readKey(path: string): Promise<PrivateKey | null> {
     const { mode } = await file.stat();
     if ((mode & GROUP_OTHER_BITS) !== 0) {
       const octal = (mode & 0o777).toString(8).padStart(4, "0");
-      const cause = `others may read this agent's private key (mode ${octal}); if nobody has copied it, run chmod 600 on it`;
+      const cause = `other users can read this agent's private key (mode ${octal}); if the key has not been compromised, run \`chmod 600\` on the file`;
       throw new AppError("path_error", { path, cause });
     }
     return decodeKey(path, await file.readFile("utf8"));
@@ -90,7 +91,7 @@ function decodeKey(path: string, text: string): PrivateKey {
   } catch {
     // Throw a generic error below; the parser's message could quote the private key.
   }
-  const cause = `not a key file of this version; restore it from a backup, ${REJOIN_ADVICE}`;
+  const cause = `not a valid key file for this version of muster; restore it from a backup, ${REJOIN_ADVICE}`;
   throw new AppError("path_error", { path, cause });
 }
 

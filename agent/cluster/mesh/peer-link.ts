@@ -91,7 +91,7 @@ export class Link {
     this.#sinceMs = deps.clock.monotonicMs();
     this.#usedMs = this.#sinceMs;
     this.#requests = new PendingRequests({ peer: options.peer });
-    this.#deadline = setTimeout(() => this.abort("no hello in time"), HANDSHAKE_MS_MAX).unref();
+    this.#deadline = setTimeout(() => this.abort("handshake timed out"), HANDSHAKE_MS_MAX).unref();
     this.#deps.connection.addEventListener("close", () => this.abort("connection lost"));
   }
 
@@ -254,7 +254,7 @@ export class Link {
       if ("c" in envelope) return this.#serving.get(envelope.c)?.abort();
     }
     if (kind === "control") return this.#handshake(lane, envelope);
-    this.#onViolation(kind, "this frame does not belong here");
+    this.#onViolation(kind, "unexpected frame");
   }
 
   /**
@@ -286,7 +286,7 @@ export class Link {
       this.#early.push(envelope);
       lane.pause();
     } else {
-      this.#onViolation("control", "this frame does not belong here");
+      this.#onViolation("control", "unexpected frame");
     }
   }
 
@@ -308,7 +308,7 @@ export class Link {
       }
     } catch (error) {
       log.error({ peer: this.peer, method, err: error }, "response is too large for a frame");
-      const what = "the answer";
+      const what = "the response";
       const refusal = new AppError("too_large", { what, limit_bytes: MESH_FRAME_BYTES_MAX }).toRefusal();
       lane.send({ a: id, e: refusal });
     }

@@ -62,7 +62,7 @@ export class SeedDiscovery implements DiscoveryMethod {
     try {
       const connection = await this.#deps.dial(multiaddr(address), AbortSignal.timeout(DIAL_TIMEOUT_MS));
       const peer = connection.remotePeer.toString();
-      connection.abort(new Error("only asked who is there"));
+      connection.abort(new Error("identity probe finished"));
       this.#deps.onFound(peer, address);
     } catch (error) {
       this.#deps.log.debug({ address, err: error }, "mesh seed is unreachable");

@@ -118,5 +118,8 @@ export function readRefusal(peer: string, value: object): AppError {
       // The error's fields have an unexpected shape; fall back to `peer_refused`.
     }
   }
-  return new AppError("peer_refused", { peer, reason: "an error this version does not know" });
+  return new AppError("peer_refused", {
+    peer,
+    reason: "an error that this version of muster does not recognize",
+  });
 }

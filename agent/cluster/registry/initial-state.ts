@@ -104,11 +104,17 @@ function decode(body: Uint8Array, meta: SnapshotMeta): RegistryState {
   try {
     state = decodeState(Buffer.from(body.buffer, body.byteOffset, body.byteLength).toString("utf8"));
   } catch (error) {
-    if (error instanceof SnapshotTooNewError) throw new StoreDamaged(error.message, "nothing is lost");
-    throw new StoreDamaged(`the snapshot at ${meta.index} cannot be read (${errorMessage(error)})`, ADVICE);
+    if (error instanceof SnapshotTooNewError) throw new StoreDamaged(error.message, "no data is lost");
+    throw new StoreDamaged(
+      `the snapshot at index ${meta.index} cannot be read (${errorMessage(error)})`,
+      ADVICE,
+    );
   }
   if (state.index !== meta.index || state.term !== meta.term) {
-    throw new StoreDamaged(`the snapshot at ${meta.index} holds the state at ${state.index}`, ADVICE);
+    throw new StoreDamaged(
+      `the snapshot at index ${meta.index} contains the state at index ${state.index}`,
+      ADVICE,
+    );
   }
   return state;
 }

@@ -23,7 +23,7 @@ export async function readStoredCopy(stores: Pick<Stores, "held">): Promise<Loca
     const { halted } = applyEntry(state, entry);
     if (halted !== null) {
       throw new StoreDamaged(
-        `the log entry ${entry.index} is of a newer version`,
+        `the log entry ${entry.index} was written by a newer version of muster`,
         "upgrade this agent, then try again",
       );
     }

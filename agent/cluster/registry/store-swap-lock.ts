@@ -37,6 +37,6 @@ export class StoreSwapLock {
     const stored = await this.#stores.identity.cluster();
     if (stored?.incarnation === cluster?.incarnation && stored?.lineage === cluster?.lineage) return;
     this.#needsRestart = true;
-    throw new StoreDamaged("a recovery that failed is on the disk all the same", "restart this agent");
+    throw new StoreDamaged("a cluster recovery failed after it was written to disk", "restart this agent");
   }
 }

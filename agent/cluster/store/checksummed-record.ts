@@ -45,7 +45,7 @@ export function decodeJsonRecord<T>(record: Uint8Array, checker: Checker<T>, wha
   if (text === null) throw new StoreDamaged(`the record of ${what} fails its checksum`, REJOIN_ADVICE);
   const value: unknown = JSON.parse(text);
   if (!checker.Check(value))
-    throw new StoreDamaged(`the record of ${what} has an unknown form`, REJOIN_ADVICE);
+    throw new StoreDamaged(`the record of ${what} has an unknown format`, REJOIN_ADVICE);
   return value;
 }
 

@@ -116,5 +116,8 @@ export class FileScrub {
 }
 
 function fileChangedError(name: string): StoreDamaged {
-  return new StoreDamaged(`the file ${name} of the database has changed since it was written`, REJOIN_ADVICE);
+  return new StoreDamaged(
+    `the file ${name} of the registry store has changed since it was written`,
+    REJOIN_ADVICE,
+  );
 }

@@ -46,7 +46,7 @@ export async function migrateFormat(db: Database, dir: string, log: Log): Promis
   }
   const { format } = decodeJsonRecord(record, FormatRecord, "the format version");
   if (format > FORMAT) {
-    const cause = `written by a newer muster (data format ${format}, this one knows ${FORMAT}); install that version again`;
+    const cause = `written by a newer muster (data format ${format}, but this version supports up to ${FORMAT}); reinstall the newer version`;
     throw new AppError("path_error", { path: dir, cause });
   }
   for (const migration of MIGRATIONS) {

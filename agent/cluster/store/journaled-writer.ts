@@ -296,14 +296,15 @@ export async function readBatchCount(db: Database): Promise<number> {
 
 /** Creates the error for write batches that the store lost. `of` is the expected count, or null if unknown. */
 export function lostWritesError(flushedCount: number, of: number | null): StoreDamaged {
-  const counted =
-    of === null ? `${flushedCount} are there` : `${flushedCount} of ${of} are there without a gap`;
-  return new StoreDamaged(`the database lost writes that were on disk (${counted})`, REJOIN_ADVICE);
+  const counted = of === null ? `${flushedCount} remain` : `${flushedCount} of ${of} remain without a gap`;
+  return new StoreDamaged(`the registry store lost writes that were on disk (${counted})`, REJOIN_ADVICE);
 }
 
 async function readGeneration(db: Database): Promise<JournalGeneration | null> {
   const record = await db.get(KEYS.life);
-  return record === undefined ? null : decodeJsonRecord(record, GenerationRecord, "the store's openings");
+  return record === undefined
+    ? null
+    : decodeJsonRecord(record, GenerationRecord, "the store's journal generation");
 }
 
 async function openJournal(path: string, generation: JournalGeneration | null): Promise<Journal> {

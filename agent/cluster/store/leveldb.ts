@@ -84,7 +84,7 @@ export function asStoreDamage(error: unknown): StoreDamaged | null {
     error.message,
   );
   if (code !== "LEVEL_CORRUPTION" && !(code === "LEVEL_IO_ERROR" && isUnreadable)) return null;
-  return new StoreDamaged(`the database cannot be read (${error.message})`, REJOIN_ADVICE);
+  return new StoreDamaged(`the registry store cannot be read (${error.message})`, REJOIN_ADVICE);
 }
 
 function rethrowAsDamage(error: unknown): never {

@@ -50,7 +50,7 @@ export function checkLink(
   }
   if (before !== last.hash) {
     throw new StoreDamaged(
-      `the log entry ${entry.index} does not follow the one before it, one of the two was replaced`,
+      `the log entry ${entry.index} does not match the hash of the previous entry, so one of the two was replaced`,
       REJOIN_ADVICE,
     );
   }
@@ -58,6 +58,6 @@ export function checkLink(
 
 export function indexOf(key: string): number {
   const index = parseKeyNumber(KEYS.entry, key);
-  if (index === null) throw new StoreDamaged(`${key} is no key of a log entry`, REJOIN_ADVICE);
+  if (index === null) throw new StoreDamaged(`${key} is not a valid log entry key`, REJOIN_ADVICE);
   return index;
 }

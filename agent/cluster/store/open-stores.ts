@@ -130,7 +130,7 @@ async function requireCurrentFile(dir: string): Promise<void> {
   const left = files.find((file) => /^(?:\d+\.(?:ldb|sst|log)|MANIFEST-(?!0*1$)\d+)$/.test(file));
   if (left === undefined) return;
   throw new StoreDamaged(
-    `the database in ${dir} has lost its file CURRENT (${left} is there)`,
+    `the registry store in ${dir} is missing its CURRENT file (although ${left} exists)`,
     REJOIN_ADVICE,
   );
 }
@@ -159,10 +159,10 @@ async function checkReadable(dir: string): Promise<void> {
 function openError(dir: string, error: unknown): Error {
   const cause = error instanceof Error ? (error.cause as (Error & { code?: string }) | undefined) : undefined;
   if (cause?.code === "LEVEL_LOCKED") {
-    return new AppError("path_error", { path: dir, cause: "another agent runs on this data directory" });
+    return new AppError("path_error", { path: dir, cause: "another agent is using this data directory" });
   }
   if (cause?.code === "LEVEL_CORRUPTION") {
-    return new StoreDamaged(`the database in ${dir} is damaged (${cause.message})`, REJOIN_ADVICE);
+    return new StoreDamaged(`the registry store in ${dir} is damaged (${cause.message})`, REJOIN_ADVICE);
   }
   return new AppError("path_error", { path: dir, cause: cause?.message ?? String(error) });
 }

@@ -201,14 +201,14 @@ export class LevelSnapshotStore implements SnapshotStore {
 
   async #head(generation: number, view: ReadView = {}): Promise<Head> {
     const record = await this.#db.get(headKey(generation), view);
-    if (record === undefined) throw new StoreDamaged(`snapshot ${generation} has vanished`, REJOIN_ADVICE);
+    if (record === undefined) throw new StoreDamaged(`snapshot ${generation} is missing`, REJOIN_ADVICE);
     return decodeJsonRecord(record, HeadRecord, `snapshot ${generation}`);
   }
 
   async #part(generation: number, part: number, view: ReadView = {}): Promise<Uint8Array> {
     const chunk = await this.#db.get(partKey(generation, part), view);
     if (chunk === undefined) {
-      throw new StoreDamaged(`snapshot ${generation} lacks its part ${part}`, REJOIN_ADVICE);
+      throw new StoreDamaged(`snapshot ${generation} is missing part ${part}`, REJOIN_ADVICE);
     }
     return chunk;
   }

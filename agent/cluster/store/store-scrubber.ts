@@ -81,7 +81,7 @@ export class Scrub {
     } catch (error) {
       if (error instanceof StoreDamaged) return error;
       if (this.#db.status !== "open") return null;
-      return new StoreDamaged(`the database cannot be read (${errorMessage(error)})`, REJOIN_ADVICE);
+      return new StoreDamaged(`the registry store cannot be read (${errorMessage(error)})`, REJOIN_ADVICE);
     }
   }
 

@@ -159,7 +159,8 @@ export class Journal implements AsyncDisposable {
     return new Promise((resolve, reject) => {
       write(this.#file.fd, record, 0, record.length, at, (error, written) => {
         if (error !== null) reject(error);
-        else if (written < record.length) reject(new Error("the disk took only a part of a record"));
+        else if (written < record.length)
+          reject(new Error("a journal record was only partially written to disk"));
         else resolve();
       });
     });

@@ -36,7 +36,7 @@ export class BackupDirectory {
       const isAbove = contains(point, real) || contains(point, this.#path);
       if (!isAbove || (await this.#holdsData(point))) continue;
       if ((await mountPointOf(point)) !== (await resolvePath(point)).real)
-        return `${point} is not mounted, so ${this.#path} is on the wrong disk: mount it, or ${remedy} if it is gone for good`;
+        return `${point} is not mounted, so ${this.#path} is on the wrong disk; mount ${point}, or ${remedy} if the disk was removed permanently`;
     }
     return null;
   }

@@ -96,7 +96,7 @@ export class WorkloadPath {
     const socket = await this.#withPinnedParent((path) => open(path, O_PATH | O_NOFOLLOW));
     if ((await socket.stat()).isSocket()) return socket;
     await socket.close();
-    throw new UnsafePath(`${this.text} is no socket`);
+    throw new UnsafePath(`${this.text} is not a socket`);
   }
 
   /** Connects to a unix socket without Node's thread pool, which a hung share can fill. */
@@ -108,7 +108,7 @@ export class WorkloadPath {
       const fd = opened.adopt(openSync(`${path}/${name}`, flags), closeSync);
       [path, isSocket] = [pathOf({ fd }), fstatSync(fd).isSocket()];
     }
-    if (!isSocket) throw new UnsafePath(`${this.text} is no socket`);
+    if (!isSocket) throw new UnsafePath(`${this.text} is not a socket`);
     // The descriptors can be closed afterwards, because Node calls connect(2) synchronously.
     return connect(path);
   }

@@ -36,7 +36,7 @@ export async function download(source: string, signal: AbortSignal): Promise<Dow
   const isAllowed = outboundAddressFilter([]);
   for (let count = 0; REDIRECTS.has(response.statusCode ?? 0); count += 1) {
     response.destroy();
-    if (count === REDIRECTS_MAX) throw new Error(`its server redirects more than ${REDIRECTS_MAX} times`);
+    if (count === REDIRECTS_MAX) throw new Error(`the server redirects more than ${REDIRECTS_MAX} times`);
     url = new URL(response.headers.location ?? "", url);
     try {
       response = await get(url, {
@@ -45,8 +45,8 @@ export async function download(source: string, signal: AbortSignal): Promise<Dow
       });
     } catch (error) {
       if (!(error instanceof BlockedAddressError)) throw error;
-      const remedy = "if that is intended, name the final URL in the settings";
-      throw new Error(`its server redirects to ${url.host}, a local or reserved address; ${remedy}`, {
+      const remedy = "if that is intended, use the final URL in the settings";
+      throw new Error(`the server redirects to ${url.host}, a local or reserved address; ${remedy}`, {
         cause: error,
       });
     }
@@ -54,7 +54,7 @@ export async function download(source: string, signal: AbortSignal): Promise<Dow
   const { statusCode = 0, headers } = response;
   if (statusCode >= 300) {
     response.destroy();
-    throw new Error(`its server answers ${statusCode}`);
+    throw new Error(`the server responded with HTTP ${statusCode}`);
   }
   const decoder = DECODERS.get(headers["content-encoding"]?.toLowerCase() ?? "");
   if (decoder !== undefined) return { body: pipeline(response, decoder(), () => undefined), bytes: null };

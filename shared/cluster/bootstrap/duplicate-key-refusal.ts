@@ -24,18 +24,20 @@ export function knownKeyRefusal({ owner, isResponsive, votes }: KnownKey): AppEr
     new AppError("config_error", { field: "node.identity.uid", rule });
   if (owner === null) {
     return votes
-      ? refuse(`this host has the key of a voter, but not its log; ${NEW_KEY_ADVICE}, then join`)
+      ? refuse(
+          `this host has the key of a voter, but not that voter's registry log; ${NEW_KEY_ADVICE}, then join`,
+        )
       : null;
   }
   const { uid, name, addr, status, failedAt } = owner;
   if (isResponsive) {
     return refuse(
-      `another host, ${name} (node ${uid}) at ${addr}, is alive and has the same key: the data folder of this host is a copy of that one's; ${NEW_KEY_ADVICE}, then join under a name of its own`,
+      `another host, ${name} (uid ${uid}) at ${addr}, is alive and has the same key: this host's data directory was cloned from it; ${NEW_KEY_ADVICE}, then join under a unique name`,
     );
   }
   if (status !== "active" && !votes) return null;
-  const when = failedAt === null ? `, once \`muster members\` calls ${name} failed` : "";
+  const when = failedAt === null ? `, once \`muster members\` shows ${name} as failed` : "";
   return refuse(
-    `this host has the key of ${name} (node ${uid}), but not what ${name} had stored; ${NEW_KEY_ADVICE}, then take the place of ${name}: \`muster join HOST --uid ${uid}\` (node.identity.uid)${when}`,
+    `this host has the key of ${name} (uid ${uid}), but not its data; ${NEW_KEY_ADVICE}, then replace ${name} by running \`muster join HOST --uid ${uid}\` (node.identity.uid)${when}`,
   );
 }

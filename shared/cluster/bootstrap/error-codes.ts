@@ -51,7 +51,7 @@ export function toFailure(error: AppError): BootstrapFailure {
     return { code, details: { ...error.facts, message: error.message } };
   // The registry's error does not name the offending request field, so add it.
   const field = "node.identity.name";
-  const rule = `another member is already called ${error.facts.name}; give this host another name`;
+  const rule = `another member is already called ${error.facts.name}; choose a different name for this host`;
   return { code, details: { ...error.facts, field, rule, message: `${field}: ${rule}` } };
 }
 

@@ -2,7 +2,7 @@
 
 /** Advice for replacing a host's key. The stored data is tied to the key, so both must go. */
 export const NEW_KEY_ADVICE =
-  "stop the agent here, move its data folder away (data_dir; /var/lib/muster unless set otherwise) and start it again";
+  "stop the agent on this host, move its data directory away (data_dir, default: /var/lib/muster) and start the agent again";
 
 export const DISSOLVE_CLUSTER_ADVICE =
-  "to give the cluster up, run `muster leave --force` here, which leaves a backup in its data folder";
+  "to dissolve the cluster, run `muster leave --force` on this host (a registry backup is saved first)";

@@ -104,12 +104,12 @@ export function chooseCopy(
   const copies = survey.copies.toSorted(byNewestCopy);
   const file = copies.find(({ source }) => source === "file");
   if (file !== undefined && own !== null && file.clusterId !== own.clusterId) {
-    const rule = `${file.where} is of the cluster ${file.clusterId}, but this host is a member of ${own.clusterId}`;
+    const rule = `${file.where} is a backup of the cluster ${file.clusterId}, but this host is a member of ${own.clusterId}`;
     throw new AppError("config_error", { field: "recovery_filename", rule });
   }
   const clusterId = file?.clusterId ?? own?.clusterId ?? onlyCluster(copies);
   const members = witnesses.filter((witness) => clusterId === null || witness.clusterId === clusterId);
-  if (own?.leader === true) throw refused("this host's own cluster has a leader; it is not lost");
+  if (own?.leader === true) throw refused("this host's cluster has a leader and does not need recovery");
   refuseWhileAlive(members);
   const first = file ?? copies.find((copy) => copy.clusterId === clusterId);
   if (first === undefined) throw nothingFound(survey, request);
@@ -147,7 +147,7 @@ function onlyCluster(copies: readonly CopyInfo[]): string | null {
   const [first] = copies;
   const other = copies.find(({ clusterId }) => clusterId !== first?.clusterId);
   if (first === undefined || other === undefined) return first?.clusterId ?? null;
-  const rule = `names agents of different clusters: ${first.where} has a copy of ${first.clusterName}, ${other.where} one of ${other.clusterName}`;
+  const rule = `lists hosts of different clusters: ${first.where} belongs to ${first.clusterName} and ${other.where} to ${other.clusterName}; list hosts of one cluster only`;
   throw new AppError("config_error", { field: "cluster.nodes", rule });
 }
 
@@ -162,13 +162,14 @@ function filterByLineage(
   const anchor = own ?? first;
   const divergent = same.filter((copy) => hasOtherLineage(copy, anchor));
   if (divergent[0] !== undefined && anchor.source === "agent") {
-    const rule = `${anchor.where} and ${divergent[0].where} hold copies of two recoveries that were made apart; name only one of them`;
+    const rule = `${anchor.where} and ${divergent[0].where} have copies of the registry from two independent recoveries; list only one of these hosts`;
     throw new AppError("config_error", { field: "cluster.nodes", rule });
   }
   const compatible = same.filter((copy) => !hasOtherLineage(copy, anchor));
   const chosen = first.source === "file" ? first : (compatible[0] ?? first);
   const leftOut = divergent.map(
-    ({ where }) => `${where} holds a copy of a recovery that was made apart; what only it has is lost`,
+    ({ where }) =>
+      `${where} has a copy of the registry from an independent recovery; changes that exist only there are lost`,
   );
   return { chosen, others: compatible.filter((copy) => copy !== chosen), leftOut };
 }
@@ -181,8 +182,14 @@ function hasOtherLineage(a: CopyInfo, b: CopyInfo): boolean {
 /** Refuses recovery early if an agent has a leader or is recovering: its withheld copy would seem missing. */
 function refuseWhileAlive(members: readonly AgentClusterStatus[]): void {
   for (const { where, leader, recovering } of members) {
-    if (leader) throw refused(`${where} knows a leader of the cluster; it is not lost: join it`);
-    if (recovering) throw refused(`${where} is recovering the cluster at this moment; join it once it has`);
+    if (leader)
+      throw refused(
+        `${where} reports that the cluster has a leader; join the cluster instead of recovering it`,
+      );
+    if (recovering)
+      throw refused(
+        `${where} is already recovering the cluster; join the cluster when that recovery has finished`,
+      );
   }
 }
 
@@ -191,14 +198,14 @@ function refuseRecovered(chosen: CopyInfo, members: readonly AgentClusterStatus[
   if (later === undefined) return;
   const { where, incarnation } = later;
   throw refused(
-    `the cluster was recovered already, as ${where} of its incarnation ${incarnation} says; join it with node.identity.uid`,
+    `the cluster was already recovered (${where} reports incarnation ${incarnation}); rejoin it with \`muster join HOST --uid UID\` (node.identity.uid)`,
   );
 }
 
 /** A request may name the cluster, so that no other one is recovered by mistake. */
 function refuseOtherName({ where, clusterName }: CopyInfo, expected: string | undefined): void {
   if (expected === undefined || isSameClusterName(expected, clusterName)) return;
-  const rule = `the copy at ${where} is of the cluster ${clusterName}`;
+  const rule = `the copy of the registry at ${where} belongs to the cluster ${clusterName}`;
   throw new AppError("config_error", { field: "cluster.name", rule });
 }
 
@@ -207,7 +214,7 @@ function nothingFound(
   { nodes }: { readonly nodes: readonly string[] },
 ): AppError<"config_error" | "access_denied"> {
   if (unseen.some(({ denied }) => denied)) {
-    const text = `no copy of the cluster was given out: ${listed(unseen.map(({ address, cause }) => `${address}: ${cause}`))}`;
+    const text = `no host provided a copy of the registry: ${listed(unseen.map(({ address, cause }) => `${address}: ${cause}`))}`;
     return new AppError("access_denied", {}, text);
   }
   const foreign = witnesses.flatMap(({ where, clusterId }) =>
@@ -215,8 +222,10 @@ function nothingFound(
   );
   const seen = [...foreign, ...unseen.map(({ address, cause }) => `${address}: ${cause}`)];
   const found =
-    seen.length === 0 ? "this host has no copy of a cluster" : `no copy was found (${listed(seen)})`;
-  const rule = `${found}; run this on a host that was a member, name a backup in recovery_filename, or addresses of former members in cluster.nodes`;
+    seen.length === 0
+      ? "this host has no copy of the registry"
+      : `no copy of the registry was found (${listed(seen)})`;
+  const rule = `${found}; run the recovery on a former member, specify a backup in recovery_filename, or list former members in cluster.nodes`;
   return new AppError("config_error", {
     field: nodes.length > 0 ? "cluster.nodes" : "recovery_filename",
     rule,
@@ -228,9 +237,10 @@ function backupLosses(chosen: CopyInfo, candidates: readonly CopyInfo[]): string
   if (chosen.source !== "file") return [];
   const newer = candidates.filter((copy) => byNewestCopy(copy, chosen) < 0);
   return [
-    `the backup has nothing that was written after ${isoSeconds(chosen.at)}`,
+    `the backup does not contain changes made after ${isoSeconds(chosen.at)}`,
     ...newer.map(
-      ({ where, at }) => `${where} holds a newer copy, up to ${isoSeconds(at)}: what only it has is lost`,
+      ({ where, at }) =>
+        `${where} has a newer copy of the registry (up to ${isoSeconds(at)}); changes that exist only there are lost`,
     ),
   ];
 }
@@ -238,7 +248,9 @@ function backupLosses(chosen: CopyInfo, candidates: readonly CopyInfo[]): string
 function unavailableLosses(unseen: readonly UnavailableCopy[]): string[] {
   if (unseen.length === 0) return [];
   const who = listed(unseen.map(({ address }) => address));
-  return [`whatever only these had is lost, for their copies were not seen: ${who}`];
+  return [
+    `the registry could not be read from these hosts, so changes that exist only there are lost: ${who}`,
+  ];
 }
 
 function listed(names: readonly string[]): string {

@@ -14,7 +14,8 @@ export function yieldLosses(state: Readonly<RegistryState>, split: Split | null)
 }
 
 function lostChanges(state: Readonly<RegistryState>, { partedAt }: Split): string {
-  if (partedAt === null) return "Registry changes since the split are lost. When the split began is unknown.";
+  if (partedAt === null)
+    return "Registry changes since the split are lost. The start time of the split is unknown.";
   const { entries, records, more } = changesSince(state, partedAt);
   const changed = [...records, ...(more > 0 ? [`${more} more`] : [])].join(", ");
   return `Log entries since the split are lost: ${entries}. They changed ${changed || "no existing record"}.`;

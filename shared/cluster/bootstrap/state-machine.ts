@@ -234,7 +234,8 @@ function restarted(state: BootstrapState, incarnation: number | null, at: EpochM
       return interrupted(state, incarnation, at);
     case "completed": {
       if (incarnation !== null) return unchanged(state);
-      const message = "this host was in a cluster, but the record of it is gone from its disk; join it again";
+      const message =
+        "this host was in a cluster, but the membership record is missing from its disk; join the cluster again";
       const { recovery: _recovery, ...fields } = state;
       return {
         state: {
@@ -253,8 +254,9 @@ function restarted(state: BootstrapState, incarnation: number | null, at: EpochM
 /** Resolves a bootstrap attempt that was interrupted by an agent restart. */
 function interrupted(state: InProgress, incarnation: number | null, at: EpochMs): BootstrapStep {
   const { action, member } = state;
-  const undone = member === undefined ? "what it had begun is undone" : "this host is the member that it was";
-  const message = `the agent was restarted while it worked on ${action}; ${undone}, try again`;
+  const undone =
+    member === undefined ? "the changes were rolled back" : "this host's membership is unchanged";
+  const message = `the agent was restarted during ${action}, and ${undone}; try again`;
   const failure: BootstrapFailure = { code: "internal_error", details: { message } };
   if (hasRecovered(state, incarnation)) {
     return { state: ended(state, { failure: null, at }), effects: [] };
@@ -295,6 +297,6 @@ function ended(
 }
 
 function timeoutFailure(state: InProgress, limitMs: number): BootstrapFailure {
-  const message = `${state.action} was not done after ${Math.round(limitMs / 1000)} s and was stopped`;
+  const message = `${state.action} did not finish within ${Math.round(limitMs / 1000)} s and was stopped`;
   return { code: state.action === "join_cluster" ? "connect_error" : "internal_error", details: { message } };
 }

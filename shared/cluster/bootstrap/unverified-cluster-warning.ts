@@ -10,5 +10,5 @@ export function unverifiedClusterWarning(
   { clientCert = "", trustedCa = "" }: JoinCredentials,
 ): string | null {
   if (action !== "join_cluster" || clientCert === "" || trustedCa !== "") return null;
-  return "nobody has proven that this is the cluster that was meant: the request had a client certificate and no trusted_ca";
+  return "the cluster's identity was not verified: the join request had a client certificate but no trusted_ca";
 }

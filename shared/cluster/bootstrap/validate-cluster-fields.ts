@@ -23,14 +23,14 @@ export function rulesOfCluster({ clusterName, dnsSuffixes }: BootstrapRequest): 
       "cluster.name",
       `must be a DNS name of at most ${CLUSTER_NAME_CHARS_MAX} characters`,
     ],
-    [dnsSuffixes.length > DNS_SUFFIXES_MAX, "dns_suffixes", `may be at most ${DNS_SUFFIXES_MAX}`],
+    [dnsSuffixes.length > DNS_SUFFIXES_MAX, "dns_suffixes", `must have at most ${DNS_SUFFIXES_MAX} entries`],
     [!names.every(isDnsName), "dns_suffixes.name", "must be a DNS name"],
-    [new Set(names).size < names.length, "dns_suffixes.name", "must be given once"],
+    [new Set(names).size < names.length, "dns_suffixes.name", "must be unique"],
     [defaults.length > 1, "dns_suffixes.cluster_default", "may be true for one suffix only"],
     [
       dnsSuffixes.some((suffix) => (suffix.slaves?.length ?? 0) > SLAVES_MAX),
       "dns_suffixes.slaves",
-      `may be at most ${SLAVES_MAX}`,
+      `must have at most ${SLAVES_MAX} entries`,
     ],
     [
       slaves.some((slave) => slave === "" || slave.length > SLAVE_CHARS_MAX),

@@ -33,19 +33,19 @@ export function rulesOfCredentials(action: BootstrapAction, request: BootstrapRe
     [
       !joins && byToken,
       "credentials.token",
-      "is for join_cluster alone; give credentials.username and password",
+      "is valid only for join_cluster; specify credentials.username and password",
     ],
     [
       !joins && byCertificate,
       isGiven(clientCert) ? "credentials.client_cert" : "credentials.client_key",
-      "is for join_cluster alone; give credentials.username and password",
+      "is valid only for join_cluster; specify credentials.username and password",
     ],
-    [byToken && byPassword, "credentials.token", "must stand alone, without username and password"],
-    [byToken && byCertificate, "credentials.token", "must stand alone, without a client certificate"],
+    [byToken && byPassword, "credentials.token", "cannot be combined with username and password"],
+    [byToken && byCertificate, "credentials.token", "cannot be combined with a client certificate"],
     [
       byCertificate && byPassword,
       isGiven(clientCert) ? "credentials.client_cert" : "credentials.client_key",
-      "must stand alone, without username and password",
+      "cannot be combined with username and password",
     ],
     [needed && userNameRule(username) !== null, "credentials.username", USERNAME_RULE],
     [needed && passwordRule(password) !== null, "credentials.password", PASSWORD_RULE],
@@ -70,15 +70,15 @@ function rulesOfCertificates({
   readonly trustedCa: string | undefined;
 }): Rule[] {
   const rule = (what: string): string =>
-    `must be ${what} in PEM, of at most ${CERTIFICATE_CHARS_MAX} characters`;
+    `must be ${what} in PEM format, of at most ${CERTIFICATE_CHARS_MAX} characters`;
   return [
     [byCertificate && !isPem(clientCert, CERTIFICATE), "credentials.client_cert", rule("a certificate")],
-    [byCertificate && !isPem(clientKey, PRIVATE_KEY), "credentials.client_key", rule("its private key")],
     [
-      trustedCa !== "" && !isPem(trustedCa, CERTIFICATE),
-      "credentials.trusted_ca",
-      rule("an authority's certificate"),
+      byCertificate && !isPem(clientKey, PRIVATE_KEY),
+      "credentials.client_key",
+      rule("the certificate's private key"),
     ],
+    [trustedCa !== "" && !isPem(trustedCa, CERTIFICATE), "credentials.trusted_ca", rule("a CA certificate")],
   ];
 }
 

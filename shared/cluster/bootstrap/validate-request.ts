@@ -62,7 +62,7 @@ function rules(action: BootstrapAction, request: BootstrapRequest, host: TargetH
     [
       uid !== undefined && !(Number.isSafeInteger(uid) && uid >= 1),
       "node.identity.uid",
-      "must be a whole number from 1",
+      "must be a positive integer",
     ],
     [rackId !== undefined && rackRule(rackId) !== null, "node.identity.rack_id", RACK_RULE],
     [
@@ -90,11 +90,11 @@ function rules(action: BootstrapAction, request: BootstrapRequest, host: TargetH
     [
       !isIntegerUpTo(retryTimeS, RETRY_TIME_S_MAX),
       "retry_time",
-      `must be whole seconds from 0 to ${RETRY_TIME_S_MAX}`,
+      `must be a whole number of seconds from 0 to ${RETRY_TIME_S_MAX}`,
     ],
     [apiPort === 0 || !isIntegerUpTo(apiPort, 65_535), "cnm_https_port", "must be a port number"],
     ...rulesOfAction(action, request),
-    [nodes.length > JOIN_NODES_MAX, "cluster.nodes", `may name at most ${JOIN_NODES_MAX} addresses`],
+    [nodes.length > JOIN_NODES_MAX, "cluster.nodes", `must list at most ${JOIN_NODES_MAX} addresses`],
   ];
 }
 
@@ -105,7 +105,7 @@ function rulesOfSource({ nodes, recoveryFilename }: BootstrapRequest, { member }
     [
       none,
       "recovery_filename",
-      "is required, or cluster.nodes: this host is in no cluster, so it holds nothing to recover from itself",
+      "is required unless cluster.nodes is set, because this host is not in a cluster and has no copy of the registry",
     ],
   ];
 }
@@ -133,7 +133,7 @@ function rulesOfAction(action: BootstrapAction, request: BootstrapRequest): read
     return [[file !== undefined && !isPath(file), "recovery_filename", rule]];
   }
   return [
-    [file !== undefined, "recovery_filename", "is for recover_cluster alone"],
+    [file !== undefined, "recovery_filename", "is valid only for recover_cluster"],
     ...(action === "create_cluster" ? rulesOfCreate(request) : rulesOfJoin(request)),
   ];
 }
@@ -142,7 +142,7 @@ function rulesOfCreate({ clusterName, nodes, identity, rackAware }: BootstrapReq
   return [
     [clusterName === undefined, "cluster.name", "is required to create a cluster"],
     [nodes.length > 0, "cluster.nodes", "must be empty to create a cluster; to join one use join_cluster"],
-    [(identity.uid ?? 1) !== 1, "node.identity.uid", "the first node of a cluster has the uid 1"],
+    [(identity.uid ?? 1) !== 1, "node.identity.uid", "must be 1 for the first host of a cluster"],
     [
       rackAware && identity.rackId === undefined,
       "node.identity.rack_id",
@@ -157,7 +157,7 @@ function rulesOfJoin({ clusterName, nodes, credentials }: BootstrapRequest): Rul
     [
       nowhere,
       "cluster.nodes",
-      "must name at least one node of the cluster, or cluster.name must resolve to one",
+      "must list at least one host of the cluster, or cluster.name must resolve to one",
     ],
   ];
 }

@@ -16,7 +16,7 @@ const DRY_RUN_TIMEOUT_MS = 60_000;
 const TIMEOUT_ERROR = new AttemptFailed({
   code: "connect_error",
   details: {
-    message: `the agents that were asked gave no answer within ${DRY_RUN_TIMEOUT_MS / 1000} s; name fewer of them, or others`,
+    message: `the queried agents did not respond within ${DRY_RUN_TIMEOUT_MS / 1000} s; specify fewer or different hosts`,
   },
 });
 

@@ -127,7 +127,8 @@ async function refuseWrongCredentials(
   if (username === "") return;
   const user = users.get(username) ?? null;
   if ((await passwords.verify(password, user?.verifier ?? null)) && user?.role === "admin") return;
-  const text = "the credentials are not those of an administrator in the copy that would be recovered from";
+  const text =
+    "the credentials do not match an administrator in the copy of the registry chosen for recovery";
   throw new AppError("access_denied", {}, text);
 }
 
@@ -141,7 +142,7 @@ function refuseToReplaceAlive(
   const former = [...state.members.values()].find((member) => member.uid === uid);
   const where = former === undefined ? undefined : responders.get(former.peer);
   if (former === undefined || former.peer === self || where === undefined) return;
-  const rule = `the node ${uid} (${former.name}) answers at ${where}; recover the cluster on that host, or name a node that is lost`;
+  const rule = `host ${former.name} (uid ${uid}) is still responding at ${where}; recover the cluster on that host, or specify the uid of a lost host`;
   throw new AppError("config_error", { field: "node.identity.uid", rule });
 }
 
@@ -178,7 +179,7 @@ async function refuseIfResumed(
   const now = own === null ? null : ((await runtime.copy())?.state ?? null);
   const unchanged = own === null || (now !== null && isCovered(now, own, { choice, state }));
   if (unchanged && runtime.registry.status().leader === null) return;
-  const rule = "this host's own cluster has gone on meanwhile; it is not lost";
+  const rule = "this host's cluster has become active again and does not need recovery";
   throw new AppError("config_error", { field: "action", rule });
 }
 

@@ -25,7 +25,7 @@ export function refuseIneligible(
 ): void {
   const name = state.cluster?.name ?? "";
   if (cluster_name !== undefined && !isSameClusterName(cluster_name, name)) {
-    const rule = `the cluster there is called ${name}`;
+    const rule = `does not match the cluster being joined, which is named ${name}`;
     throw new AppError("config_error", { field: "cluster.name", rule });
   }
   if (required_version !== undefined && !isRedisEnterpriseVersion(required_version))
@@ -35,11 +35,11 @@ export function refuseIneligible(
   const isSameHost = replaced?.uuid === member.uuid;
   if (replaced !== undefined && replaced.failedAt === null && !state.members.has(member.peer)) {
     const silentS = Math.ceil((state.cluster?.settings.failedAfterMs ?? 0) / 1000);
-    const rule = `the node ${replaced.uid} (${replaced.name}) has not failed; only a failed one is replaced, and a host counts as failed after ${silentS} s of silence`;
+    const rule = `host ${replaced.name} (uid ${replaced.uid}) has not failed; a host can be replaced only after it has been unreachable for ${silentS} s`;
     throw new AppError("config_error", { field: "node.identity.uid", rule });
   }
   if (replaced !== undefined && !isSameHost && replaced.failedAt !== null && isAlive(replaced.peer)) {
-    const rule = `the node ${replaced.uid} (${replaced.name}) answers again; its mark as failed goes in a moment`;
+    const rule = `host ${replaced.name} (uid ${replaced.uid}) is responding again and cannot be replaced; its failed status will be cleared shortly`;
     throw new AppError("config_error", { field: "node.identity.uid", rule });
   }
 }
@@ -49,7 +49,7 @@ export function unresponsiveNameHolderError({
   name,
   uid,
 }: Pick<Member, "name" | "uid">): AppError<"config_error"> {
-  const rule = `${name} is the node ${uid} of the cluster, which does not answer; if this host takes its place, as after it was installed anew, join with node.identity.uid ${uid} (\`muster join HOST --uid ${uid}\`) once \`muster members\` calls it failed, or take it out first (\`muster remove ${name}\`)`;
+  const rule = `${name} is already a member (uid ${uid}) and is not responding; to replace it with this host, for example after a reinstall, run \`muster join HOST --uid ${uid}\` (node.identity.uid ${uid}) once \`muster members\` shows it as failed, or run \`muster remove ${name}\` first`;
   return new AppError("config_error", { field: "node.identity.uid", rule });
 }
 
@@ -61,14 +61,14 @@ export function tokenRefusal(
 ): AppError | null {
   const denied = (text: string): AppError => new AppError("access_denied", {}, text);
   if (token === undefined)
-    return denied("this join token was revoked; an administrator can make another one");
+    return denied("this join token was revoked; an administrator can create a new one");
   if (token.usedBy === peer) return null;
   if (token.usedBy !== null) {
     const name = nameOf(state, token.usedBy);
-    return denied(`this join token was used by ${name} already; each host needs its own`);
+    return denied(`this join token was already used by ${name}; each host needs its own token`);
   }
   return tokenStateOf(token, logTime(state, at)) === "expired"
-    ? denied("this join token has expired; an administrator can make another one")
+    ? denied("this join token has expired; an administrator can create a new one")
     : null;
 }
 
@@ -82,6 +82,6 @@ function refuseOldMembers(state: Readonly<RegistryState>, required: string): voi
   if (old === undefined) return;
   const { name, software_version: actual } = old;
   const facts = { setting: "required_version", expected: required, actual };
-  const text = `required_version is ${required}, and ${name} of the cluster runs ${actual}; upgrade the cluster first, or ask for less`;
+  const text = `required_version is ${required}, but cluster member ${name} runs ${actual}; upgrade the cluster first, or lower required_version`;
   throw new AppError("node_config_mismatch", facts, text);
 }

@@ -231,7 +231,7 @@ function parseHello(channel: NonMemberChannel, opening: unknown): JoinHello {
     });
   }
   if (opening.member.peer !== channel.remote) {
-    throw new AppError("access_denied", {}, "the joiner does not have the peer id that it claims");
+    throw new AppError("access_denied", {}, "the joining host does not have the peer id that it claims");
   }
   return opening;
 }

@@ -15,7 +15,7 @@ export async function requireServingCluster(deps: ServedClusterDeps): Promise<Cl
   const cluster = isMember() ? await identity.cluster() : null;
   if (cluster === null || registry.state.cluster === null) throw new AppError("not_in_cluster", {});
   if (registry.status().quarantined) {
-    const text = "this agent's copy of the registry is being replaced; another agent may answer now";
+    const text = "this agent's copy of the registry is being replaced; try another agent";
     throw new AppError("overloaded", { what: "this agent" }, text);
   }
   return cluster;

@@ -106,13 +106,16 @@ function certificateChecker({ proofs, registry }: Deps, chain: string): ProofChe
       const trustedCa = state.cluster?.trustedCa ?? "";
       if (trustedCa === "") {
         const text =
-          "this cluster trusts no certificate authority yet: an administrator sets its mtls_trusted_ca (PUT /v1/cluster), or join with a password or a token";
+          "this cluster has no trusted CA for client certificates; set mtls_trusted_ca (PUT /v1/cluster), or join with a password or a join token";
         throw new AppError("access_denied", {}, text);
       }
       const name = await countDenialAsWrongProof(() =>
         proofs.certificates.holderOf({ chain, signature, binding, trustedCa }),
       );
-      const user = requireAdministrator(state.users.get(name) ?? null, `the certificate is ${name}'s; `);
+      const user = requireAdministrator(
+        state.users.get(name) ?? null,
+        `the certificate belongs to ${name}; `,
+      );
       return { by: name, login: loginOf(user) };
     },
   };
@@ -129,7 +132,7 @@ async function countDenialAsWrongProof(work: () => Promise<string>): Promise<str
 
 function requireAdministrator(user: User | null, prefix = ""): User {
   if (user?.role === "admin") return user;
-  throw new AppError("access_denied", {}, `${prefix}only an administrator may let a host join`);
+  throw new AppError("access_denied", {}, `${prefix}only an administrator may add a host to the cluster`);
 }
 
 /** Refreshes the local registry, as the token may be brand new. Without quorum the local state is used as is. */

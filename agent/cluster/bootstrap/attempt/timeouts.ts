@@ -9,7 +9,7 @@ export function withResponseTimeout<T>(
   work: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
   const late = (): never => {
-    throw new Error(`it did not answer within ${ms / 1000} s`);
+    throw new Error(`no response within ${ms / 1000} s`);
   };
   return raceTimeout(clock, ms, work, late, signal);
 }

@@ -10,7 +10,7 @@ export interface Discovered {
   readonly found: PeerAddresses | Error;
 }
 
-export const IS_SELF = "that is this host itself";
+export const IS_SELF = "the address belongs to this host";
 
 const CONCURRENCY_MAX = 8;
 

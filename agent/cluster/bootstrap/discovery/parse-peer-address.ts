@@ -16,10 +16,11 @@ export function parseNodeAddress(text: string, defaultPort: number): NodeAddress
   if (isIPv6(text)) return { host: text, port: defaultPort };
   const [, bracketed, plain, port] = /^(?:\[([^\]]*)\]|([^:[\]/@\s]+))(?::(\d{1,5}))?$/.exec(text) ?? [];
   const host = bracketed ?? plain;
-  if (host === undefined) throw new Error("is neither an address nor a name, with or without a port");
-  if (bracketed !== undefined && !isIPv6(bracketed)) throw new Error("has no IPv6 address in its brackets");
+  if (host === undefined) throw new Error("is not a valid address; use HOST or HOST:PORT");
+  if (bracketed !== undefined && !isIPv6(bracketed))
+    throw new Error("does not have a valid IPv6 address between the brackets");
   if (bracketed === undefined && (isMistypedAddress(host) || (/^[\d.]+$/.test(host) && !isIPv4(host)))) {
-    throw new Error("is no IP address; write its four numbers without zeros in front");
+    throw new Error("is not a valid IP address; use four numbers from 0 to 255 without leading zeros");
   }
   const number = port === undefined ? defaultPort : Number(port);
   if (number < 1 || number > 65_535) throw new Error("has a port outside 1 to 65535");

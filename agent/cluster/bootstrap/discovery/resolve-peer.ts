@@ -62,7 +62,7 @@ export const resolvePeer: ResolvePeer = async (address, apiPort, signal, how = {
   const { host, port } = parseNodeAddress(address, apiPort);
   const timeout = new AbortController();
   let limitMs = CONNECT_MS_MAX;
-  const giveUp = (): void => timeout.abort(new Error(`no answer within ${limitMs / 1000} s`));
+  const giveUp = (): void => timeout.abort(new Error(`no response within ${limitMs / 1000} s`));
   let timer = setTimeout(giveUp, limitMs);
   const onConnect = (): void => {
     clearTimeout(timer);
@@ -72,9 +72,9 @@ export const resolvePeer: ResolvePeer = async (address, apiPort, signal, how = {
   try {
     const body = await get({ host, port }, how, onConnect, AbortSignal.any([signal, timeout.signal]));
     const identity: unknown = JSON.parse(body);
-    if (!Value.Check(Identity, identity)) throw new Error("what answers there is no muster agent");
+    if (!Value.Check(Identity, identity)) throw new Error("the remote server is not a muster agent");
     if (identity.cluster_id === null)
-      throw new NoClusterYet("the agent there is not in a cluster", identity.peer_id);
+      throw new NoClusterYet("the remote agent is not in a cluster", identity.peer_id);
     return { peer: identity.peer_id, meshAddrs: identity.mesh_addrs };
   } catch (error) {
     if (signal.aborted) throw signal.reason;
@@ -116,34 +116,34 @@ function get(
 async function read(response: IncomingMessage): Promise<string> {
   if (response.statusCode !== 200) {
     response.destroy();
-    throw new Error(`what answers there is no muster agent (status ${response.statusCode})`);
+    throw new Error(`the remote server is not a muster agent (status ${response.statusCode})`);
   }
   const chunks: Buffer[] = [];
   let bytes = 0;
   for await (const chunk of response as AsyncIterable<Buffer>) {
     bytes += chunk.length;
     if (bytes > CONTACT_BYTES_MAX)
-      throw new Error("what answers there is no muster agent (its answer has no end)");
+      throw new Error("the remote server is not a muster agent (the response is too large)");
     chunks.push(chunk);
   }
   return Buffer.concat(chunks).toString("utf8");
 }
 
-const UNTRUSTED = "its certificate does not come from credentials.trusted_ca";
+const UNTRUSTED = "the server's certificate is not signed by credentials.trusted_ca";
 
 const CAUSES: Readonly<Record<string, string>> = {
   ENOTFOUND: "the name cannot be resolved",
   EAI_AGAIN: "the name cannot be resolved at the moment",
   ECONNREFUSED: "the connection was refused",
-  ECONNRESET: "the connection was cut",
-  EHOSTUNREACH: "there is no route to it",
-  ENETUNREACH: "there is no route to it",
+  ECONNRESET: "the connection was reset",
+  EHOSTUNREACH: "no route to host",
+  ENETUNREACH: "no route to host",
   ETIMEDOUT: "the connection timed out",
-  EPROTO: "what answers there does not speak TLS",
+  EPROTO: "the remote server does not speak TLS",
   ERR_TLS_CERT_ALTNAME_INVALID:
-    "its certificate is for other names and addresses; name the host as its certificate does",
-  CERT_HAS_EXPIRED: "its certificate has expired",
-  CERT_NOT_YET_VALID: "its certificate is not valid yet",
+    "the server's certificate does not match this address; use a name or address that the certificate lists",
+  CERT_HAS_EXPIRED: "the server's certificate has expired",
+  CERT_NOT_YET_VALID: "the server's certificate is not valid yet",
   DEPTH_ZERO_SELF_SIGNED_CERT: UNTRUSTED,
   SELF_SIGNED_CERT_IN_CHAIN: UNTRUSTED,
   UNABLE_TO_GET_ISSUER_CERT: UNTRUSTED,
@@ -154,9 +154,9 @@ const CAUSES: Readonly<Record<string, string>> = {
 function causeOf(error: unknown): string {
   // If all addresses of a host name failed, report the first failure.
   const one: unknown = error instanceof AggregateError ? (error.errors[0] ?? error) : error;
-  if (one instanceof SyntaxError) return "what answers there is no muster agent (its answer is no JSON)";
+  if (one instanceof SyntaxError) return "the remote server is not a muster agent (the response is not JSON)";
   if (!(one instanceof Error)) return String(one);
   const code = errorCode(one) ?? "";
-  if (code.startsWith("ERR_SSL")) return "what answers there does not speak TLS";
+  if (code.startsWith("ERR_SSL")) return "the remote server does not speak TLS";
   return CAUSES[code] ?? one.message;
 }

@@ -70,7 +70,7 @@ function byToken(proofs: JoinProofs, token: TokenContent): JoinProver {
     challenge: JoinChallenge,
     prove: async (challenge, binding) => {
       if (challenge.cluster_id !== token.clusterId) {
-        const text = "the agent there is in another cluster than the token is for";
+        const text = "the join token was not issued by the remote agent's cluster";
         throw new AppError("access_denied", {}, text);
       }
       const { proof, confirmedBy } = proofs.tokens.prove(token.secret, binding);
@@ -83,7 +83,7 @@ function byToken(proofs: JoinProofs, token: TokenContent): JoinProver {
 function byCertificate(proofs: JoinProofs, certificate: string, key: string): JoinProver {
   const holder = proofs.certificates.holder({ certificate, key });
   if (holder.chain.length > CHAIN_CHARS_MAX) {
-    const rule = `may have at most ${CHAIN_CHARS_MAX} characters`;
+    const rule = `must have at most ${CHAIN_CHARS_MAX} characters`;
     throw new AppError("config_error", { field: "credentials.client_cert", rule });
   }
   const begin = (): Handshake => ({

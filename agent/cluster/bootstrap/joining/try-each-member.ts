@@ -19,7 +19,7 @@ const CONNECT_TIMEOUT_MS = 20_000;
 
 type FailedAddress = { readonly address: string; readonly cause: string };
 
-const CLONED_HOST_CAUSE = `the host there has the same key as this one: one data folder is a copy of the other; ${NEW_KEY_ADVICE}, then join again`;
+const CLONED_HOST_CAUSE = `the remote host has the same key as this host, because one data directory was cloned from the other; ${NEW_KEY_ADVICE}, then join again`;
 
 type Deps = Pick<BootstrapDeps, "transport" | "clock" | "log" | "host" | "resolvePeer" | "lookUp" | "step">;
 
@@ -97,7 +97,7 @@ async function connectToNext(
     if (found instanceof Error) tried.push({ address, cause: found.message });
     else if (found.peer === deps.host.peer) tried.push({ address, cause: ownKeyCause(deps, found) });
     else if (!mayContact(prover, found.peer)) {
-      tried.push({ address, cause: `the agent there (${found.peer}) is none of those that the token names` });
+      tried.push({ address, cause: `the remote agent (${found.peer}) is not listed in the join token` });
     } else {
       const channel = await openChannel(deps, found, signal);
       if (!(channel instanceof Error)) return { address, channel };
@@ -125,6 +125,6 @@ async function openChannel(
     signal.throwIfAborted();
     if (!isKind(error, "peer_unreachable")) throw error;
     const where = target.meshAddrs.length === 0 ? "no address" : target.meshAddrs.join(", ");
-    return new Error(`on the mesh (${where}): ${error.message}`);
+    return new Error(`mesh connection failed (${where}): ${error.message}`);
   }
 }

@@ -25,9 +25,9 @@ const LEAVE_DELAY_MS = 400;
 const COMMIT_TIMEOUT_MS = 10_000;
 
 const REASONS = {
-  left: "this host left its cluster; it can create or join one anew",
-  removed: "this host was removed from its cluster; it can create or join one anew",
-  away: "this host was removed from its cluster while it was away; it can create or join one anew",
+  left: "this host left its cluster; it can now create or join a cluster",
+  removed: "this host was removed from its cluster; it can now create or join a cluster",
+  away: "this host was removed from its cluster while it was offline; it can now create or join a cluster",
 } as const;
 
 export interface DepartureDeps {
@@ -102,9 +102,8 @@ export class Departure implements DeparturePort, AsyncDisposable {
     const refuse = (reason: string): AppError =>
       new AppError("change_refused", { what: "leave the cluster", reason });
     const isLast = registry.state.members.size === 1;
-    if (isLast && force !== true)
-      throw refuse(`this host is the last member of it; ${DISSOLVE_CLUSTER_ADVICE}`);
-    if (this.#leaving) throw refuse("it is leaving already");
+    if (isLast && force !== true) throw refuse(`this host is the last member; ${DISSOLVE_CLUSTER_ADVICE}`);
+    if (this.#leaving) throw refuse("this host is already leaving");
     if (force !== true) this.#requireNoUnreplicatedDisks(self, "leave the cluster");
     this.#leaving = true;
     try {
@@ -139,13 +138,13 @@ export class Departure implements DeparturePort, AsyncDisposable {
     const { members } = registry.state;
     const name = nameOf(registry.state, peer);
     if (members.size === 1 && members.has(peer)) {
-      const reason = `it is the last member of the cluster; ${DISSOLVE_CLUSTER_ADVICE}`;
+      const reason = `the host is the last member of the cluster; ${DISSOLVE_CLUSTER_ADVICE}`;
       throw new AppError("change_refused", { what: `remove ${name}`, reason });
     }
     if (members.size > 1) {
       // Removing a live member needs force even if it is this host, so that every agent responds alike.
       if ((peer === self || membership.isAlive(peer)) && !force) {
-        const reason = "it is alive; let it leave by itself, or force its removal";
+        const reason = "the host is alive; run `muster leave` on it, or use --force";
         throw new AppError("change_refused", { what: `remove ${name}`, reason });
       }
       if (!force) this.#requireNoUnreplicatedDisks(peer, `remove ${name}`);
@@ -170,8 +169,8 @@ export class Departure implements DeparturePort, AsyncDisposable {
     const more = bound.length > names.length ? ` and ${bound.length - names.length} more` : "";
     const ways = this.#deps.membership.isAlive(peer)
       ? "move or delete them first"
-      : "muster instances remake makes them anew elsewhere, and muster instances delete --force deletes them";
-    const reason = `it alone has the disks of the instances ${names.join(", ")}${more}; ${ways}, or force it`;
+      : "rebuild them on another host (`muster instances rebuild`), delete them (`muster instances delete --force`)";
+    const reason = `the host stores unreplicated disks of the instances ${names.join(", ")}${more}; ${ways}, or use --force`;
     throw new AppError("change_refused", { what, reason });
   }
 
@@ -180,7 +179,7 @@ export class Departure implements DeparturePort, AsyncDisposable {
     const { identity, path } = await stopAndBackUp(this.#deps);
     log.warn({ backup: path }, "dissolving the cluster; this host is its last member");
     try {
-      await bootstrap.removed(`this host gave its cluster up; what it held is in the backup ${path}`);
+      await bootstrap.removed(`this host dissolved its cluster; the registry is saved in the backup ${path}`);
     } catch (error) {
       await participation.resume(identity);
       throw error;

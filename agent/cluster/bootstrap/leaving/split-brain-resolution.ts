@@ -17,7 +17,7 @@ import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 const YIELD = defineRpc("split.yield", "control", {
   request: SplitMessage,
   response: Type.Union([YieldResponse, Type.Null()]),
-  onBadRequest: badRequest("", "is no request to give way"),
+  onBadRequest: badRequest("", "is not a valid yield request"),
   onBadResponse: () => null,
 });
 
@@ -65,11 +65,11 @@ export class ClusterYield implements AsyncDisposable {
   /** Shuts down this side of a split brain (`Departure.yieldIncarnation`). Resolves before this host is `idle`. */
   async yield(): Promise<YieldResult> {
     const { registry, split, self } = this.#deps;
-    if (split.isYielding) throw refused("it gives way already");
+    if (split.isYielding) throw refused("this side is already yielding");
     split.isYielding = true;
     try {
       const other = split.current;
-      if (other === null) throw refused("no other incarnation of it is known to live");
+      if (other === null) throw refused("no other running incarnation of the cluster is known");
       await this.#requireAlive(other);
       const members = membersByUid(registry.state).filter(({ peer }) => peer !== self && peer !== other.peer);
       const name = nameOf(registry.state, self);
@@ -101,10 +101,11 @@ export class ClusterYield implements AsyncDisposable {
     const reply = await queryMembership(this.#deps, { peer, meshAddrs }, query, this.#stop.signal);
     const where = `${nameOf(registry.state, peer)} of incarnation ${incarnation}`;
     if (reply?.cluster_id !== own.clusterId || reply.incarnation !== incarnation) {
-      throw refused(`${where} does not answer; make sure that it lives, and try again`);
+      throw refused(`${where} is not responding; make sure that it is running, then try again`);
     }
     // Agents of version 0.1.0 do not report whether their cluster is live, so `lives` may be absent.
-    if (reply.lives === false) throw refused(`${where} has no leader, or gives way itself; look there first`);
+    if (reply.lives === false)
+      throw refused(`${where} has no leader or is also yielding; run \`muster status\` on that host first`);
   }
 
   async #requestYield(peer: MemberId, other: Split): Promise<YieldResponse | null> {
@@ -146,5 +147,5 @@ export class ClusterYield implements AsyncDisposable {
 }
 
 function refused(reason: string): AppError {
-  return new AppError("change_refused", { what: "let the cluster give way", reason });
+  return new AppError("change_refused", { what: "yield to the other side of a split brain", reason });
 }

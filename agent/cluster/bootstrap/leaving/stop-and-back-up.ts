@@ -72,13 +72,16 @@ function reasonFor(
   { incarnation }: Split,
   { path, onlyHere }: { readonly path: string; readonly onlyHere: RecentChanges | null },
 ): string {
-  const gaveWay = incarnation < own ? "to the former one" : "to another recovery of it";
+  const gaveWay = incarnation < own ? "to the original cluster" : "to another recovery of the same cluster";
   const why =
     incarnation > own
       ? "the cluster was recovered without this host"
-      : `the recovered cluster gave way ${gaveWay}`;
-  const back = `join it again with node.identity.uid ${uid} to take this host's place in it`;
+      : `the recovered cluster yielded ${gaveWay}`;
+  const back = `to rejoin, run \`muster join HOST --uid ${uid}\` (node.identity.uid ${uid})`;
   const lacking = onlyHere?.entries ?? 0;
-  const what = lacking === 0 ? "what this host had is" : `${lacking} log entries that the cluster lacks are`;
+  const what =
+    lacking === 0
+      ? "this host's copy of the registry is"
+      : `${lacking} log entries that the cluster lacks are`;
   return `${why} (incarnation ${incarnation}); ${back}; ${what} in the backup ${path}`;
 }

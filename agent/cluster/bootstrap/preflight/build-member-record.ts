@@ -21,7 +21,7 @@ export function memberRecordOf(
   const external = identity.externalAddrs.map((text) => {
     const address = canonicalAddress(text);
     if (address !== null) return address;
-    const rule = `${text} is no IP address`;
+    const rule = `${text} is not a valid IP address`;
     throw new AppError("config_error", { field: "node.identity.external_addr", rule });
   });
   return {
@@ -63,7 +63,7 @@ function addrOf(
   const field = "node.identity.addr";
   const requested = requestedText === undefined ? null : canonicalAddress(requestedText);
   if (requestedText !== undefined && requested === null) {
-    throw new AppError("config_error", { field, rule: `${requestedText} is no IP address` });
+    throw new AppError("config_error", { field, rule: `${requestedText} is not a valid IP address` });
   }
   const host = hostCandidates(deps.inventory.current().static.addresses);
   const family = useInternalIpv6 ? "ipv6" : null;
@@ -71,12 +71,12 @@ function addrOf(
   if (chosen.ok) return chosen.address;
   const kind = useInternalIpv6 ? "IPv6 address" : "address";
   if (chosen.allowed.length > 0) {
-    const rule = `${requestedText} is no ${kind} of this host; it has ${chosen.allowed.join(", ")}`;
+    const rule = `${requestedText} is not an ${kind} of this host; use one of ${chosen.allowed.join(", ")}`;
     throw new AppError("config_error", { field, rule });
   }
   throw new AppError("config_error", {
     field: useInternalIpv6 ? "node.identity.use_internal_ipv6" : field,
-    rule: `this host has no ${kind} that others could reach`,
+    rule: `this host has no ${kind} that other hosts can reach`,
   });
 }
 

@@ -39,30 +39,30 @@ export const inspectDirectory: CheckDirectory = (path, { mayCreate }) =>
 
 /** Requires an existing directory: creating it while its disk is unmounted would fill the parent file system. */
 async function requireDirectory(path: string): Promise<void> {
-  if (!(await stat(path)).isDirectory()) throw new PathProblem("ENOTDIR", `${path} is no folder`);
+  if (!(await stat(path)).isDirectory()) throw new PathProblem("ENOTDIR", `${path} is not a directory`);
 }
 
 async function nearestDirectory(path: string): Promise<string> {
   try {
     const found = await stat(path);
     if (found.isDirectory()) return path;
-    throw new PathProblem("ENOTDIR", `${path} is no folder`);
+    throw new PathProblem("ENOTDIR", `${path} is not a directory`);
   } catch (error) {
     if (errorCode(error) !== "ENOENT" || dirname(path) === path) throw error;
     const dangling = await lstat(path).catch(() => null);
-    if (dangling !== null) throw new PathProblem("ENOENT", `${path} is a link that leads nowhere`);
+    if (dangling !== null) throw new PathProblem("ENOENT", `${path} is a broken symbolic link`);
     return nearestDirectory(dirname(path));
   }
 }
 
 async function checkSpace(directory: string): Promise<{ totalBytes: number }> {
   const { totalBytes, freeBytes, hasFreeFiles } = await readDiskSpace(directory);
-  if (totalBytes === 0) throw new PathProblem("ENOENT", "nothing can be stored on its file system");
+  if (totalBytes === 0) throw new PathProblem("ENOENT", "the file system has no storage capacity");
   if (freeBytes < FREE_BYTES_MIN) {
-    const text = `${freeBytes} bytes are free on its file system, and at least ${FREE_BYTES_MIN} are needed`;
+    const text = `the file system has ${freeBytes} bytes free, but at least ${FREE_BYTES_MIN} are needed`;
     throw new PathProblem("ENOSPC", text);
   }
-  if (!hasFreeFiles) throw new PathProblem("ENOSPC", "no more files can be made on its file system");
+  if (!hasFreeFiles) throw new PathProblem("ENOSPC", "the file system has no free inodes");
   return { totalBytes };
 }
 
@@ -93,15 +93,15 @@ function causeOf(error: unknown): string {
   return error.message.replace(/, \w+ '.*$/s, "");
 }
 
-const PERMISSION_ADVICE = "give it to the user that the agent runs as, or choose another path";
-const NO_SPACE_ADVICE = "make room there, or choose another path";
-const FILE_EXISTS_ADVICE = "a file is in the way: choose another path";
+const PERMISSION_ADVICE = "make the directory writable by the agent's user, or choose another path";
+const NO_SPACE_ADVICE = "free up disk space, or choose another path";
+const FILE_EXISTS_ADVICE = "remove the conflicting file, or choose another path";
 
 const ADVICE_BY_ERRNO: Readonly<Record<string, string>> = {
-  ENOENT: "mount its disk or make the folder, or choose another path",
+  ENOENT: "mount the disk, create the directory, or choose another path",
   EACCES: PERMISSION_ADVICE,
   EPERM: PERMISSION_ADVICE,
-  EROFS: "mount it for writing, or choose another path",
+  EROFS: "mount the file system read-write, or choose another path",
   ENOSPC: NO_SPACE_ADVICE,
   EDQUOT: NO_SPACE_ADVICE,
   EEXIST: FILE_EXISTS_ADVICE,

@@ -22,7 +22,7 @@ export function checkRequest(
     try {
       parseNodeAddress(node, request.apiPort);
     } catch (error) {
-      const rule = `${node} ${error instanceof Error ? error.message : "is no address"}`;
+      const rule = `${node} ${error instanceof Error ? error.message : "is not a valid address"}`;
       throw new AppError("config_error", { field: "cluster.nodes", rule });
     }
   }

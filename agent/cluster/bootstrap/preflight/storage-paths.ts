@@ -30,7 +30,7 @@ export function storagePathsOf(
     if (path === null) continue;
     const other = taken.get(resolve(path));
     if (other !== undefined) {
-      const rule = `must not be the ${other} path as well; choose a folder for each`;
+      const rule = `must differ from the ${other} path; use a separate directory for each`;
       throw new AppError("config_error", { field: `node.paths.${kind}_path`, rule });
     }
     taken.set(resolve(path), kind);
@@ -61,7 +61,7 @@ export async function checkStoragePaths(
     // A path that was neither configured nor requested cannot be a forgotten mount, so it may be created.
     const mayCreate = deps.dataDir === undefined || named[kind] === null || isSubpath(deps.dataDir, path);
     const late = (): never => {
-      const cause = `gave no answer within ${DIRECTORY_CHECK_TIMEOUT_MS / 1000} s; look at its mount`;
+      const cause = `the file system did not respond within ${DIRECTORY_CHECK_TIMEOUT_MS / 1000} s; check the mount`;
       throw new AppError("path_error", { path, cause, errno: "ETIMEDOUT" });
     };
     const probe = (deps.checkDirectory ?? probeDirectory)(path, { mayCreate });

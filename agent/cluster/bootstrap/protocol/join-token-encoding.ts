@@ -55,7 +55,7 @@ export function encodeToken({ id, secret, clusterId, peers }: TokenContent): str
 export function decodeToken(text: string): TokenContent {
   const content = validOrNull(Content, parsePayload(text.trim()));
   if (content === null) {
-    const rule = `is no join token: it must be the whole text that begins with ${JOIN_TOKEN_PREFIX}`;
+    const rule = `is not a valid join token; pass the whole string, which begins with ${JOIN_TOKEN_PREFIX}`;
     throw new AppError("config_error", { field: "credentials.token", rule });
   }
   return {

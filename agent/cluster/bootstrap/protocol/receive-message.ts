@@ -29,7 +29,7 @@ export async function receive<T extends TSchema>(
 }
 
 export function protocolViolation({ remote }: NonMemberChannel): AppError {
-  return new AppError("peer_refused", { peer: remote, reason: "it does not keep to the join protocol" });
+  return new AppError("peer_refused", { peer: remote, reason: "join protocol violation" });
 }
 
 /**

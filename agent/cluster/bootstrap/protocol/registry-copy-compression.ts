@@ -54,7 +54,7 @@ export async function unpackCopy(
   clock: Clock,
 ): Promise<RegistryState> {
   const text = await compression.unpack(packed, bytes);
-  if (text.length !== bytes || sha256(text) !== hash) throw new Error("it does not match its hash");
+  if (text.length !== bytes || sha256(text) !== hash) throw new Error("checksum mismatch");
   return stateFromBytes(text, clock);
 }
 

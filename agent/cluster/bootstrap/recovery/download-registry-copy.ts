@@ -55,11 +55,11 @@ export async function fetchCopy(
   try {
     state = await unpackCopy(chunks.packed(), deps.compression ?? ZSTD, deps.clock);
   } catch (error) {
-    throw badResponseError(holder.peer, `a damaged copy: ${errorMessage(error)}`);
+    throw badResponseError(holder.peer, `a damaged copy of the registry: ${errorMessage(error)}`);
   }
   const { term, index, cluster } = state;
   if (term !== info.term || index !== info.index || cluster?.id !== info.clusterId) {
-    throw badResponseError(holder.peer, "another copy than it had told of");
+    throw badResponseError(holder.peer, "a copy of the registry that differs from the one it announced");
   }
   return state;
 }
@@ -72,10 +72,13 @@ async function openCopy(
 ): Promise<void> {
   const reply = await queryCopyStatus(channel, signal);
   if (reply.leader || reply.recovering)
-    throw badResponseError(channel.remote, "word that the cluster is not lost");
+    throw badResponseError(
+      channel.remote,
+      "a report that the cluster has a leader or is already being recovered",
+    );
   const { term, index } = await authenticateForCopy(deps, channel, { credentials, reply }, signal);
   if (reply.cluster_id === info.clusterId && term === info.term && index === info.index) return;
-  throw badResponseError(channel.remote, "another copy than it had told of");
+  throw badResponseError(channel.remote, "a copy of the registry that differs from the one it announced");
 }
 
 class ChunkBuffer {
@@ -99,7 +102,7 @@ class ChunkBuffer {
     const data = Buffer.from(chunk.data, "base64");
     const expectedBytes = Math.min(COPY_CHUNK_BYTES, packed_bytes - this.bytes);
     if (chunk.sha256 !== sha256 || chunk.packed_bytes !== packed_bytes || data.length !== expectedBytes) {
-      throw badResponseError(this.#from, "a piece of another copy");
+      throw badResponseError(this.#from, "a chunk of a different copy of the registry");
     }
     this.#chunks.push(data);
     this.bytes += data.length;

@@ -20,7 +20,7 @@ const TOTAL_TIMEOUT_MS = 20_000;
 /** Time allowed for an election. A cluster that had a leader this recently may be about to elect another. */
 export const ELECTION_MS = 5000;
 
-const NO_CREDENTIALS = "it shows its copy only to an administrator of the cluster; give credentials";
+const NO_CREDENTIALS = "administrator credentials are required to read that host's copy of the registry";
 
 interface Deps {
   readonly transport: Pick<JoinTransport, "openJoin">;
@@ -72,7 +72,7 @@ export async function queryAgents(
 ): Promise<QueryResults> {
   const responses: AgentResponse[] = [];
   const unseen: UnavailableCopy[] = [];
-  const noTimeLeft = new Error("there was no time left to ask it");
+  const noTimeLeft = new Error("the search timed out before the agent could be queried");
   await using limit = timeLimit(deps.clock, TOTAL_TIMEOUT_MS, signal, noTimeLeft);
   const waiting = [...targets];
   const work = async (): Promise<void> => {
@@ -151,7 +151,7 @@ async function runQuery(
 }
 
 function causeOf(error: unknown): string {
-  if (isKind(error, "peer_unreachable")) return "it cannot be reached";
-  if (isKind(error, "peer_timeout")) return "it did not answer in time";
+  if (isKind(error, "peer_unreachable")) return "the agent cannot be reached";
+  if (isKind(error, "peer_timeout")) return "the agent did not respond in time";
   return errorMessage(error);
 }

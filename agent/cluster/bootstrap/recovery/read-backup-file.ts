@@ -17,7 +17,7 @@ export async function readRecoveryFile(
 ): Promise<{ readonly info: CopyInfo; readonly state: RegistryState }> {
   const { head, path, state } = await readFirst(backups, filename, paths);
   if (state.cluster === null || state.cluster.id !== head.cluster_id) {
-    const rule = `${path} does not hold the cluster that its first line names`;
+    const rule = `${path} does not contain the cluster named in its header`;
     throw new AppError("config_error", { field: "recovery_filename", rule });
   }
   const info: CopyInfo = {

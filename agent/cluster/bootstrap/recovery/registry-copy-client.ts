@@ -37,7 +37,7 @@ export async function authenticateForCopy(
   await channel.send(hello);
   const challenge = await receiveResponse(channel, CopyChallenge, signal);
   if (challenge.cluster_id !== reply.cluster_id || challenge.incarnation !== reply.incarnation) {
-    throw badResponseError(channel.remote, "two different clusters in one conversation");
+    throw badResponseError(channel.remote, "two different cluster identities on one connection");
   }
   const binding = copyBinding(deps.self, channel.remote, hello, challenge);
   const { proof, confirmedBy } = await client.prove(challenge, binding);
@@ -45,7 +45,7 @@ export async function authenticateForCopy(
   await channel.send({ proof });
   const head = await receiveResponse(channel, CopyHead, signal);
   if (!confirmedBy(head.server_signature)) {
-    const text = `${channel.remote} did not prove that it knows this user; it is not of the cluster, or the password is wrong`;
+    const text = `${channel.remote} did not prove that it knows this user; either the password is wrong or that host is not a cluster member`;
     throw new AppError("access_denied", {}, text);
   }
   return head;

@@ -68,7 +68,7 @@ export class RegistryCopyServer {
   async handle(channel: NonMemberChannel, query: CopyQuery): Promise<void> {
     if (query.v !== COPY_PROTOCOL_VERSION) {
       throw new AppError("node_config_mismatch", {
-        setting: "copy protocol version",
+        setting: "registry copy protocol version",
         expected: String(COPY_PROTOCOL_VERSION),
         actual: String(query.v),
       });
@@ -137,7 +137,7 @@ export class RegistryCopyServer {
     );
     if (signature === null) throw new AppError("access_denied", {});
     if (user?.role !== "admin") {
-      throw new AppError("access_denied", {}, "only an administrator may have a copy of the registry");
+      throw new AppError("access_denied", {}, "only an administrator may download a copy of the registry");
     }
     // Read the registry from disk, not the cache: a short-lived leader may have written entries since.
     const copy = await this.#read();
@@ -169,7 +169,7 @@ export class RegistryCopyServer {
       }
       packed ??= await packCopy(copy.state, compression, clock);
       const chunk = chunkAt(packed, offset);
-      if (chunk === null) throw new AppError("not_found", { what: "a piece of the copy beyond its end" });
+      if (chunk === null) throw new AppError("not_found", { what: "the requested chunk of the registry" });
       await channel.send(chunk);
       bytes += chunk.data.length;
     }
@@ -201,7 +201,7 @@ export class RegistryCopyServer {
 
   #requireNoLeader(): void {
     if (this.#deps.runtime.registry.status().leader === null) return;
-    const text = "the cluster has a leader again; nothing has to be recovered";
+    const text = "the cluster has a leader again and does not need recovery";
     throw new AppError("already_in_cluster", {}, text);
   }
 }

@@ -41,7 +41,9 @@ export class PullServer {
       return Promise.resolve(this.#buildResponse(from));
     }
     if (this.#waiting.size >= PULLS_WAITING_MAX) {
-      return Promise.reject(new AppError("overloaded", { what: "serving the log" }));
+      return Promise.reject(
+        new AppError("overloaded", { what: "the number of pending requests for the registry log" }),
+      );
     }
     return new Promise((resolve, reject) => {
       const waiting = { from, deadlineMs: this.#deps.clock.monotonicMs() + waitMs, resolve, reject };

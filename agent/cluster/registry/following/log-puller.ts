@@ -68,7 +68,7 @@ export class LogPuller {
   }
 
   stop(): void {
-    this.#stop?.abort(new Error("pulling is over"));
+    this.#stop?.abort(new Error("log replication has stopped"));
     this.#stop = null;
   }
 

@@ -83,7 +83,7 @@ export class StartupCatchUp {
   }
 
   stop(): void {
-    this.#stopped.abort(new Error("this agent takes part no more"));
+    this.#stopped.abort(new Error("this agent no longer participates in consensus"));
   }
 
   /**
@@ -147,7 +147,7 @@ export class StartupCatchUp {
 export function diskRolledBackError({ state }: Pick<StateMachine, "state">, peer: MemberId): StoreDamaged {
   const name = nameOf(state, peer);
   return new StoreDamaged(
-    `${name} holds changes that this host had acknowledged and lacks now; its disk was set back to an older state`,
-    `to go on with what ${name} has, run "muster recover" there, then join this host again`,
+    `this host's disk was rolled back to an older state: it lacks acknowledged changes that ${name} still has`,
+    `to continue with the registry on ${name}, run \`muster recover\` there, then join this host again`,
   );
 }

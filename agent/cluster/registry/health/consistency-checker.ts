@@ -110,14 +110,16 @@ export class ConsistencyChecker {
       this.#unverified -= 1;
       const { done, value: differs } = steps.next();
       if (done === true) [this.#scrub, this.#unverified] = [null, 0];
-      else if (differs !== null) return this.#quarantine(`the record ${differs} is not what was written`);
+      else if (differs !== null) return this.#quarantine(`the record ${differs} is corrupt`);
     }
     if (this.#unverified > 0) void clock.sleep(1).then(() => this.#verifySlice());
   }
 
   #quarantine(why: string): void {
     const { machine, clock } = this.#deps;
-    machine.quarantine(`the registry on this agent is damaged (${why}); it is being fetched from the others`);
+    machine.quarantine(
+      `the registry on this agent is damaged (${why}); it is being fetched from other members`,
+    );
     this.#compareAtMs = clock.monotonicMs();
   }
 
@@ -137,7 +139,8 @@ export class ConsistencyChecker {
   async #resolveMismatch(index: number): Promise<void> {
     const { machine, transport, leader, log } = this.#deps;
     const own = machine.hashAt(index);
-    if (own === null) throw new Error(`states differ, but ${index} is too long ago`);
+    if (own === null)
+      throw new Error(`copies of the registry differ, but index ${index} is too old to compare`);
     const referees = this.#referees();
     const responses = await Promise.all(
       referees.map((peer) => this.#queryHash(peer, [{ index, hash: own }])),
@@ -153,14 +156,19 @@ export class ConsistencyChecker {
       mostCommon.length === 1
         ? mostCommon[0]
         : mostCommon.find(([, peers]) => chosen !== null && peers.includes(chosen));
-    if (settled === undefined) throw new Error(`states differ at ${index}, and nobody can say who is right`);
+    if (settled === undefined)
+      throw new Error(
+        `copies of the registry differ at index ${index}, and the correct one cannot be determined`,
+      );
     const [hash, holders] = settled;
     if (hash === own) {
       const others = referees.filter((peer) => !holders.includes(peer));
-      log.warn({ index, peers: others }, "another agent's registry state differs from the majority's");
+      log.warn({ index, peers: others }, "another agent's registry state differs from that of most members");
       return;
     }
-    this.#quarantine(`at ${index} it differs from ${holders.length} others'`);
+    this.#quarantine(
+      `at index ${index} it differs from the registry on ${holders.length} of the other members`,
+    );
     await this.#repair(holders);
   }
 
@@ -168,7 +176,7 @@ export class ConsistencyChecker {
     const { repair, transport } = this.#deps;
     const connected = new Set(transport.connected());
     const peer = holders.find((one) => one !== null && connected.has(one)) ?? null;
-    if (peer === null) throw new Error("nobody is there to fetch the registry from");
+    if (peer === null) throw new Error("no member is available to fetch the registry from");
     await repair.restoreFrom(peer, this.#stopped.signal);
   }
 

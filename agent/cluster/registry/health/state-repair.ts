@@ -63,10 +63,10 @@ export class StateRepair {
       }
       for (const entry of response.entries) {
         if (applyEntry(state, entry).halted !== null)
-          throw invalidPeerDataError(peer, "an entry of a newer version");
+          throw invalidPeerDataError(peer, "a log entry written by a newer version of muster");
         if (entry.kind !== "config") continue;
         const decoded = decodeConfig(entry.data);
-        if (decoded === null) throw invalidPeerDataError(peer, "a configuration of an unknown shape");
+        if (decoded === null) throw invalidPeerDataError(peer, "a voter configuration in an unknown format");
         config = decoded;
       }
       if (state.index >= loop.status.applied) return { state, config };
@@ -82,7 +82,7 @@ export class StateRepair {
     if (loop.ended) swapped.reject(new Error("consensus has stopped on this agent"));
     loop.do((core) => {
       if (core.status().applied > state.index) {
-        swapped.reject(new Error("more was committed meanwhile"));
+        swapped.reject(new Error("more log entries were committed during the repair"));
         return;
       }
       machine.replace(state);

@@ -55,7 +55,7 @@ export class LeadershipTransfer {
     const transferee = await this.#choose(requested);
     const endMs = clock.monotonicMs() + timeoutMs;
     await this.#transfer(() => transferee, timeoutMs);
-    if (loop.status.role === "leader") throw this.#refused(transferee, "it did not take over in time");
+    if (loop.status.role === "leader") throw this.#refused(transferee, "the host did not take over in time");
     while (leadership().leader === null && clock.monotonicMs() < endMs) await clock.sleep(POLL_MS);
     const { leader } = leadership();
     if (leader !== null && requested !== null && leader !== requested) {
@@ -74,7 +74,8 @@ export class LeadershipTransfer {
     const endMs = clock.monotonicMs() + ELIGIBILITY_WAIT_MS;
     for (;;) {
       const transferee = requested ?? this.#best();
-      const reason = transferee === null ? "no other voter answers" : this.#ineligibleReason(transferee);
+      const reason =
+        transferee === null ? "no other voter is responding" : this.#ineligibleReason(transferee);
       if (transferee !== null && reason === null) return transferee;
       if (clock.monotonicMs() >= endMs) throw this.#refused(transferee, reason ?? "");
       await clock.sleep(POLL_MS);
@@ -83,11 +84,12 @@ export class LeadershipTransfer {
 
   #ineligibleReason(transferee: MemberId): string | null {
     const { config, progress, lastIndex } = this.#deps.loop.status;
-    if (!config.voters.includes(transferee)) return "it does not vote, and only a voter can lead";
+    if (!config.voters.includes(transferee))
+      return "the host is not a voter, and only a voter can be the leader";
     const known = progress.get(transferee);
-    if (known?.active !== true) return "it does not answer";
+    if (known?.active !== true) return "the host is not responding";
     const behind = lastIndex - known.match;
-    return behind > LAG_MAX ? `it is ${behind} entries behind` : null;
+    return behind > LAG_MAX ? `the host is ${behind} log entries behind` : null;
   }
 
   async #transfer(choose: () => MemberId | null, timeoutMs: number): Promise<void> {
@@ -107,6 +109,6 @@ export class LeadershipTransfer {
 
   #refused(transferee: MemberId | null, reason: string): AppError {
     const to = transferee === null ? "" : ` to ${this.#deps.nameOf(transferee)}`;
-    return new AppError("change_refused", { what: `hand leadership over${to}`, reason });
+    return new AppError("change_refused", { what: `transfer leadership${to}`, reason });
   }
 }

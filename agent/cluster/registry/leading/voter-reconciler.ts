@@ -91,7 +91,7 @@ export class VoterReconciler {
    */
   async voteOut(peer: MemberId, view: LeaderView, timeoutMs: number): Promise<"done" | "not_leader"> {
     if (view.status.role !== "leader") return "not_leader";
-    const what = `take the vote of ${nameOf(view.state, peer)}`;
+    const what = `demote voter ${nameOf(view.state, peer)}`;
     this.#leavingUntil.set(peer, view.nowMs + LEAVING_MS);
     const reason = this.#refusalReason(view);
     if (reason !== null) {
@@ -105,7 +105,10 @@ export class VoterReconciler {
       const outcome = await raceTimeout(this.#deps.clock, timeoutMs, promise, () => "late" as const);
       if (outcome !== "late") return outcome;
       this.#leavingUntil.delete(peer);
-      throw new AppError("change_refused", { what, reason: `it was not done after ${timeoutMs} ms` });
+      throw new AppError("change_refused", {
+        what,
+        reason: `the voter change timed out after ${timeoutMs} ms`,
+      });
     } finally {
       this.#waiting = this.#waiting.filter((other) => other !== waiting);
     }
@@ -113,11 +116,11 @@ export class VoterReconciler {
 
   #refusalReason(view: LeaderView): string | null {
     const { status, alive } = view;
-    if (!hasLiveMajority(status.config.voters, alive)) return "too few voters answer to agree on it";
+    if (!hasLiveMajority(status.config.voters, alive)) return "too few voters are reachable for a quorum";
     const next = chooseVoters(this.#view(view));
-    if (next.length === 0) return "no other member could vote in its place";
+    if (next.length === 0) return "no other member is eligible to replace it as a voter";
     if (hasLiveMajority(next, alive)) return null;
-    return `of those who would vote then (${next.map((one) => nameOf(view.state, one)).join(", ")}) too few answer`;
+    return `too few of the resulting voters (${next.map((one) => nameOf(view.state, one)).join(", ")}) are reachable for a quorum`;
   }
 
   #settle({ config, configIndex, commit }: CoreStatus): void {

@@ -306,11 +306,11 @@ export function runInLoop<T>(
 function reasonOf(error: unknown): string {
   const cause = errorMessage(error);
   if (error instanceof WriteFailed) {
-    return `consensus on this agent waits for its disk (${cause}); it goes on by itself once the disk takes writes again`;
+    return `consensus on this agent is paused because a disk write failed (${cause}); it resumes automatically once the disk is writable`;
   }
   // A `StoreDamaged` message already includes advice for the operator.
   if (error instanceof StoreDamaged) return `consensus has stopped on this agent: ${cause}`;
-  return `consensus has stopped on this agent (${cause}); check its disk, then restart it`;
+  return `consensus has stopped on this agent (${cause}); check the disk, then restart the agent`;
 }
 
 function streamOf(message: Message): StreamClass {

@@ -97,6 +97,6 @@ function registryRpc<Request extends TSchema, Response extends TSchema>(
   request: Request,
   response: Response,
 ) {
-  const refuse = badRequest(method, "has an unknown shape");
+  const refuse = badRequest(method, "has an unknown format");
   return defineRpc(method, stream, { request, response, onBadRequest: refuse, onBadResponse: refuse });
 }

@@ -58,7 +58,7 @@ export class ReadBarriers {
     const { signal } = options;
     if (signal?.aborted === true) return Promise.reject(signal.reason as Error);
     if (this.#readers.size >= INDEX_WAITERS_MAX) {
-      return Promise.reject(new AppError("overloaded", { what: "read barriers" }));
+      return Promise.reject(new AppError("overloaded", { what: "the number of pending consistent reads" }));
     }
     return new Promise((resolve, reject) => {
       const abort = (): void => {

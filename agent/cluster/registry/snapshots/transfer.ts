@@ -66,7 +66,9 @@ export class SnapshotServer {
     const packed =
       index === 0 ? await this.#newest() : this.#packed.find(({ head }) => head.meta.index === index);
     if (packed === null || packed === undefined || offset >= packed.bytes.length) {
-      throw new AppError("not_found", { what: index === 0 ? "a snapshot" : `the snapshot at ${index}` });
+      throw new AppError("not_found", {
+        what: index === 0 ? "a snapshot" : `the snapshot at index ${index}`,
+      });
     }
     packed.usedAtMs = this.#deps.clock.monotonicMs();
     const chunk = packed.bytes.subarray(offset, offset + SNAPSHOT_CHUNK_BYTES);
@@ -121,7 +123,7 @@ export async function fetchSnapshot(
     RPC.snapshot.call(transport, from, { index, offset }, { timeoutMs: CHUNK_TIMEOUT_MS, signal });
   const first = await requestChunk(0, 0);
   const head = Buffer.from(first.data, "base64");
-  if (head.length === 0) throw invalidPeerDataError(from, "an empty piece of a snapshot");
+  if (head.length === 0) throw invalidPeerDataError(from, "an empty snapshot chunk");
   const chunks: Uint8Array[] = [head];
   const inFlight: Promise<Uint8Array>[] = [];
   let offset = head.length;
@@ -147,12 +149,13 @@ async function unpack(
   compression: SnapshotCompression,
   clock: Clock,
 ): Promise<FetchedSnapshot> {
-  if (packed.length !== head.packedBytes) throw invalidPeerDataError(from, "a snapshot of another size");
+  if (packed.length !== head.packedBytes)
+    throw invalidPeerDataError(from, "a snapshot with an unexpected size");
   let body: Uint8Array;
   let state: RegistryState;
   try {
     body = await compression.unpack(packed, Math.max(1, head.bytes));
-    if ((await sha256(body, clock)) !== head.sha256) throw new Error("it does not match its hash");
+    if ((await sha256(body, clock)) !== head.sha256) throw new Error("checksum mismatch");
     state = await stateFromBytes(body, clock);
   } catch (error) {
     if (error instanceof SnapshotTooNewError) throw error;
@@ -160,7 +163,7 @@ async function unpack(
   }
   const { meta } = head;
   if (state.index !== meta.index || state.term !== meta.term)
-    throw invalidPeerDataError(from, "a snapshot of another index");
+    throw invalidPeerDataError(from, "a snapshot with an unexpected index");
   return { meta, body, state };
 }
 

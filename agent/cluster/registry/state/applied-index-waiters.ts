@@ -31,7 +31,9 @@ export class IndexWaiters {
     if (index <= applied) return Promise.resolve(applied);
     if (signal?.aborted === true) return Promise.reject(signal.reason as Error);
     if (this.#count >= INDEX_WAITERS_MAX) {
-      return Promise.reject(new AppError("overloaded", { what: "waiting for an index" }));
+      return Promise.reject(
+        new AppError("overloaded", { what: "the number of requests waiting for a registry index" }),
+      );
     }
     return new Promise((resolve, reject) => {
       const abort = (): void => {

@@ -84,7 +84,7 @@ export class StateMachine {
       applied = applyEntry(this.#state, entry);
     } catch (error) {
       this.#deps.log.error({ index: entry.index, err: error }, "applying an entry failed");
-      this.halt(`entry ${entry.index} could not be applied (a defect); see this agent's log`);
+      this.halt(`log entry ${entry.index} could not be applied (a bug in muster); see this agent's log`);
       return;
     }
     if (applied.halted !== null) {

@@ -83,7 +83,7 @@ export class Submitter {
         term: 0,
       };
       if (!this.#pending.add(submission)) {
-        reject(new AppError("overloaded", { what: "commands under way" }));
+        reject(new AppError("overloaded", { what: "the number of pending registry writes" }));
         return;
       }
       this.#waiting.push(submission);
