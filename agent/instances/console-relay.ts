@@ -59,7 +59,7 @@ class ConsoleConnection {
       this.#wake();
     });
     socket.on("error", () => socket.destroy());
-    socket.once("close", () => this.close("the instance has ended, or has moved to another host"));
+    socket.once("close", () => this.close("the instance stopped or moved to another host"));
   }
 
   /** Reads console output from an offset. Idempotent, because a response may be lost. */
@@ -133,7 +133,8 @@ export class MeshConsoles implements Consoles, Disposable {
 
   [Symbol.dispose](): void {
     this.#idleTimer?.[Symbol.dispose]();
-    for (const connection of this.#connections.values()) connection.close("the agent of its host stops");
+    for (const connection of this.#connections.values())
+      connection.close("the agent on the instance's host is shutting down");
   }
 
   #sendRequest(host: MemberId, request: ConsoleRequest): Promise<unknown> {
@@ -147,10 +148,10 @@ export class MeshConsoles implements Consoles, Disposable {
   ): Promise<ConsoleOutput | Static<typeof OpenedConsole> | null> {
     if (request.do === "open") return { session: await this.#open(request.uuid, request.kind) };
     const connection = this.#connections.get(request.session);
-    if (connection === undefined) throw new AppError("not_found", { what: "that session of a console" });
+    if (connection === undefined) throw new AppError("not_found", { what: "the console session" });
     connection.isActive = true;
     if (request.do === "close") {
-      connection.close("it was closed");
+      connection.close("the console session was closed");
       this.#connections.delete(request.session);
       return null;
     }
@@ -167,11 +168,14 @@ export class MeshConsoles implements Consoles, Disposable {
   /** Opens a console session and closes any earlier one, whose client may have disconnected silently. */
   async #open(uuid: string, kind: ConsoleKind): Promise<string> {
     const socket = await this.#deps.connect(uuid, kind).catch(() => {
-      throw new AppError("change_refused", { what: "open its console", reason: "it does not run" });
+      throw new AppError("change_refused", {
+        what: "open the console",
+        reason: "the instance is not running",
+      });
     });
     const of = `${uuid} ${kind}`;
     for (const connection of this.#connections.values())
-      if (connection.of === of) connection.close("somebody else has opened it");
+      if (connection.of === of) connection.close("another client opened the console");
     const session = randomUUID();
     this.#connections.set(session, new ConsoleConnection(socket, { of, isText: kind !== "vnc" }));
     this.#idleTimer ??= this.#deps.clock.every(IDLE_MS, () => this.#closeIdle());
@@ -181,7 +185,7 @@ export class MeshConsoles implements Consoles, Disposable {
   #closeIdle(): void {
     for (const [session, connection] of this.#connections) {
       if (!connection.isActive) {
-        connection.close("nobody has asked for it");
+        connection.close("the console session timed out");
         this.#connections.delete(session);
       }
       connection.isActive = false;

@@ -25,11 +25,11 @@ export async function untilCaughtUp(
     if (clock.monotonicMs() - reportedMs < PROGRESS_INTERVAL_MS) return;
     if (reconciler.report?.state === "failed") throw new Error(reconciler.report.why);
     reportedMs = clock.monotonicMs();
-    appendLog(`its replica: ${Math.floor(done * 100)} % compared`);
+    appendLog(`resyncing the disk replica: ${Math.floor(done * 100)} % compared`);
   };
   await reconciler.primary.untilCaughtUp(signal, onProgress).catch((error: unknown) => {
     signal.throwIfAborted();
-    throw new AppError("change_refused", { what: "have a replica", reason: errorMessage(error) });
+    throw new AppError("change_refused", { what: "resync the disk replica", reason: errorMessage(error) });
   });
   return null;
 }

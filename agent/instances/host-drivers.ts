@@ -66,7 +66,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
   const groups = isUsed && privileged === null ? await ControlGroups.open() : null;
   const end = async (uuid: string): Promise<void> => {
     await runTool(["bash", FENCE_FILE, directory, uuid], { timeout: KILL_TIMEOUT_MS }).catch(() => {
-      throw new Error("its processes do not end");
+      throw new Error("the instance's processes could not be killed");
     });
   };
   const ports = new InstancePortAllocator();

@@ -295,7 +295,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
           const slow = reconciler.startTimes === former ? null : reconciler.startTimes?.slowStartMessage;
           if (typeof slow === "string") appendLog(slow);
           const end = state === "up" || state === "failed" ? await reconciler.earlyExitReason(signal) : null;
-          if (end !== null) appendLog(`it was started, and runs no more: ${end}`);
+          if (end !== null) appendLog(`the instance started but is no longer running: ${end}`);
           return { state };
         },
       },
@@ -326,7 +326,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
 
   /** Stops reconciling and leaves the instances running. */
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#stopped.abort(new Error("the agent stops"));
+    this.#stopped.abort(new Error("the agent is shutting down"));
     this.#changes[Symbol.dispose]();
     await Promise.all([...this.#reconcilers.values()].map((reconciler) => reconciler[Symbol.asyncDispose]()));
     await this.#stack.disposeAsync();
@@ -344,7 +344,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const instance = requireInstance(this.#deps.registry, uuid);
     const recreated = await this.#storage.recreateLost(instance, disks);
     const indexes = instance.disks.flatMap((disk, index) => (recreated.includes(disk.uuid) ? [index] : []));
-    appendLog(indexes.length === 0 ? "no disk was lost" : `made anew, empty: disk ${indexes.join(", ")}`);
+    appendLog(indexes.length === 0 ? "no disk was lost" : `recreated empty: disk ${indexes.join(", ")}`);
     return null;
   }
 

@@ -62,7 +62,7 @@ export class InstanceReconciler implements AsyncDisposable {
   }
 
   wake(): void {
-    if (this.#instance?.deleting) this.#steps.abortInstall(new Error("it is being deleted"));
+    if (this.#instance?.deleting) this.#steps.abortInstall(new Error("the instance is being deleted"));
     this.#loop.wake();
   }
 
@@ -79,7 +79,7 @@ export class InstanceReconciler implements AsyncDisposable {
       if (!settled) continue;
       if (state === "failed" ? hasRun : why === "") return state;
       const name = this.#instance?.name ?? this.#uuid;
-      throw new AppError("change_refused", { what: `make ${name} as it is to be`, reason: why });
+      throw new AppError("change_refused", { what: `bring ${name} to its desired state`, reason: why });
     }
   }
 

@@ -93,7 +93,10 @@ export class InstanceLeases implements AsyncDisposable {
     if (!this.#untilMs.has(uuid)) this.#untilMs.set(uuid, 0);
     await this.#renew();
     if (!this.#isOwn(uuid))
-      throw new AppError("change_refused", { what: "start it", reason: "another host may run it" });
+      throw new AppError("change_refused", {
+        what: "start the instance",
+        reason: "another host may be running it",
+      });
     await this.#waitForFence();
     this.#loop.wake();
     const untilMs = this.#untilMs.get(uuid) ?? 0;
@@ -119,7 +122,7 @@ export class InstanceLeases implements AsyncDisposable {
     const deadlineMs = clock.monotonicMs() + FENCE_START_TIMEOUT_MS;
     while (supervisor.pidOf(this.#fenceDirectory) === null) {
       if (clock.monotonicMs() >= deadlineMs)
-        throw new Error(`${FENCE_FILE} does not run; see ${this.#fenceDirectory}/output.log`);
+        throw new Error(`${FENCE_FILE} is not running; see ${this.#fenceDirectory}/output.log`);
       await clock.sleep(FENCE_CHECK_MS);
     }
   }

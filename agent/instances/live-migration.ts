@@ -85,7 +85,7 @@ export class Migrations {
     // The previous agent run may already have completed or canceled the migration.
     if (migration === undefined && instance.cameBy !== undefined && instance.former === transport.self)
       return null;
-    if (migration === undefined) throw refused("it was broken off");
+    if (migration === undefined) throw refused("the migration was canceled");
     const failure = await this.#send({ ...instance, migration }, mode === "live", { signal, appendLog }).then(
       () => null,
       errorMessage,
@@ -94,7 +94,7 @@ export class Migrations {
     if (failure !== null) await this.#commitCancellation(uuid, migration.index, signal);
     if (failure === null || registry.state.instances.get(uuid)?.cameBy === migration.index) return null;
     await reconcilerOf(uuid).settled(signal);
-    throw refused(`${failure}; it stays on ${nameOf(registry.state, transport.self)}`);
+    throw refused(`${failure}; the instance stays on ${nameOf(registry.state, transport.self)}`);
   }
 
   async #send(instance: Migrating, isLive: boolean, task: Task): Promise<void> {
@@ -104,13 +104,14 @@ export class Migrations {
     const { signal, appendLog } = task;
     const onProgress = this.#progressReporter(instance, task);
     if (this.#sending >= CONCURRENT_MIGRATIONS_MAX)
-      appendLog(`waits for its turn: a host sends ${CONCURRENT_MIGRATIONS_MAX} at a time`);
+      appendLog(`migration queued: a host sends at most ${CONCURRENT_MIGRATIONS_MAX} VMs at a time`);
     while (this.#sending >= CONCURRENT_MIGRATIONS_MAX) await clock.sleep(RETRY_MS, signal);
     this.#sending += 1;
     try {
       const status = await driver.inspect(uuid);
-      if (status.state !== "up") throw new Error("it does not run");
-      if (status.migration !== undefined) throw new Error("the agent of its host was restarted meanwhile");
+      if (status.state !== "up") throw new Error("the instance is not running");
+      if (status.migration !== undefined)
+        throw new Error("the agent on the source host restarted during the migration");
       const desired = desiredInstanceOf(registry.state, transport.self, instance);
       const machine = await driver.machineOf(desired, disks);
       const key = randomBytes(32).toString("hex");
@@ -127,7 +128,7 @@ export class Migrations {
       const pausedMs = await driver.send(uuid, endpoint, session, options);
       await COMMIT.call(transport, to, { uuid, index }, { timeoutMs: 2 * QUORUM_TIMEOUT_MS });
       appendLog(
-        `all is on ${nameOf(registry.state, to)}${isLive ? `; the last of it took ${pausedMs} ms` : ""}`,
+        `migrated to ${nameOf(registry.state, to)}${isLive ? `; the final transfer took ${pausedMs} ms` : ""}`,
       );
     } finally {
       this.#sending -= 1;
@@ -143,10 +144,10 @@ export class Migrations {
     return (what, done) => {
       signal.throwIfAborted();
       if (registry.state.instances.get(uuid)?.migration?.index !== migration.index)
-        throw new Error("it was broken off, as one of the two hosts does not answer");
+        throw new Error("the migration was canceled because the source or target host is not responding");
       if (what === last.what && clock.monotonicMs() - last.atMs < PROGRESS_INTERVAL_MS) return;
       last = { what, atMs: clock.monotonicMs() };
-      appendLog(`its ${what}: ${Math.floor(done * 100)} % sent`);
+      appendLog(`migrating ${what}: ${Math.floor(done * 100)} % sent`);
     };
   }
 
@@ -171,7 +172,7 @@ export class Migrations {
     return reconcilerOf(request.uuid).runExclusive(async () => {
       const instance = this.#requireIncoming(from, request);
       return this.#startTargetVm(instance, request).catch((error: unknown) => {
-        const what = `await ${instance.name} on ${nameOf(registry.state, transport.self)}`;
+        const what = `prepare to receive ${instance.name} on ${nameOf(registry.state, transport.self)}`;
         throw new AppError("change_refused", { what, reason: errorMessage(error) });
       });
     });
@@ -182,7 +183,7 @@ export class Migrations {
     const { registry, driver } = this.#deps;
     const { uuid, name } = this.#requireIncoming(from, ref);
     await driver.waitForIncomingMigration(uuid).catch((error: unknown) => {
-      throw new AppError("change_refused", { what: `take ${name}`, reason: errorMessage(error) });
+      throw new AppError("change_refused", { what: `receive ${name}`, reason: errorMessage(error) });
     });
     const command = { type: "instance.migrated", uuid, migration: ref.index } as const;
     const { result } = await registry.submit(command, { by: "agent", timeoutMs: QUORUM_TIMEOUT_MS });
@@ -197,8 +198,8 @@ export class Migrations {
     if (instance && host === from && migration?.to === transport.self && migration.index === index)
       return instance;
     throw new AppError("change_refused", {
-      what: "await a machine",
-      reason: "the registry names another host",
+      what: "receive the VM",
+      reason: "the registry has no matching migration to this host",
     });
   }
 

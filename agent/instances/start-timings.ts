@@ -30,6 +30,6 @@ export class StartTimings {
     const total = this.#phases.values().reduce((sum, ms) => sum + ms, 0);
     if (total < SLOW_MS) return null;
     const parts = [...this.#phases].map(([phase, ms]) => `${phase} ${formatSeconds(ms)}`);
-    return `its start took ${formatSeconds(total)}: ${parts.join(", ")}`;
+    return `instance startup took ${formatSeconds(total)}: ${parts.join(", ")}`;
   }
 }

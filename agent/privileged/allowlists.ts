@@ -11,6 +11,8 @@ export const LVM_MAINTENANCE_ALLOWLIST = "/etc/muster/allow-lvm-maintenance";
 export function requireListed(kind: string, name: string, ...lists: readonly [string, ...string[]]): void {
   const list = lists.find((path) => linesOf(path).includes(name));
   if (list === undefined)
-    throw new Error(`root has to allow that ${kind} on this host: echo ${name} >>${lists[0]}`);
+    throw new Error(
+      `${kind} ${name} is not allowed on this host; as root, run \`echo ${name} >>${lists[0]}\``,
+    );
   requireRootOwned(list);
 }

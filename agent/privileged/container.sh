@@ -45,7 +45,7 @@ for disk; do
 	: >"$held"
 	mount --bind "$disk" "$held"
 	if [ ! -f "$held" ] || { [ "$owner" != - ] && [ "$(stat --format=%u "$held")" != "$owner" ]; }; then
-		echo "$disk is no disk of this container" >&2
+		echo "$disk is not a disk of this container" >&2
 		exit 125
 	fi
 	mkdir "disk$place"

@@ -99,13 +99,13 @@ step() {
 		code=${PIPESTATUS[0]}
 	fi
 	[ "$code" != 0 ] || return 0
-	[ $SECONDS -lt "$limit" ] || end error "$1 has not ended within $limit s"
-	end error "$1 has ended with exit code $code"
+	[ $SECONDS -lt "$limit" ] || end error "$1 did not finish within $limit s"
+	end error "$1 exited with code $code"
 }
 
 mkdir -m 700 "$scratch" || exit
 mkdir -m 1777 "$scratch/tmp"
-for ((n = 0; n < $# / 2; n++)); do truncate --size="${disks[2 * n]}M" "$scratch/disk$n" || end error "disk $n cannot be made"; done
+for ((n = 0; n < $# / 2; n++)); do truncate --size="${disks[2 * n]}M" "$scratch/disk$n" || end error "disk $n cannot be created"; done
 for script in ${scripts//,/ }; do step "$script" script "$directory" "$script"; done
 releaseAll || end error "a disk is still in use"
 for ((n = 0; n < $# / 2; n++)); do

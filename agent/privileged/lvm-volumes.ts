@@ -56,11 +56,11 @@ export function volumeCommand(
       return [...script, name, from, requireMatch(request.file, FILE), String(agent.uid), String(agent.gid)];
     }
     default:
-      throw new Error("not understood: that is not done with volumes");
+      throw new Error("invalid root helper request: unknown volume operation");
   }
 }
 
 function requireMatch(text: unknown, pattern: RegExp): string {
   if (typeof text === "string" && pattern.test(text)) return text;
-  throw new Error(`not understood: no volume has to do with ${JSON.stringify(text)}`);
+  throw new Error(`invalid root helper request: bad volume argument ${JSON.stringify(text)}`);
 }

@@ -95,7 +95,7 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
         request.container !== undefined &&
         lstatSync(CONTAINERS_OPT_IN_FILE, { throwIfNoEntry: false })?.uid !== 0
       )
-        throw new Error(`root has not allowed containers by ${CONTAINERS_OPT_IN_FILE}`);
+        throw new Error(`containers are not allowed on this host; as root, create ${CONTAINERS_OPT_IN_FILE}`);
       for (const { bridge } of request.container?.cards ?? [])
         requireListed("bridge", bridge, BRIDGE_ALLOWLIST);
       await run("systemctl", ["reset-failed", service]).catch(() => undefined);
@@ -179,7 +179,7 @@ async function groupChangedBy({ command }: LvmRequest): Promise<string | null> {
   const target = command.at(-1) ?? "";
   const query = [program === "pvchange" ? "pvs" : "vgs", "--noheadings", "-o", "vg_name", "--", target];
   const group = (await run("systemd-run", toolArguments(query))).stdout.trim();
-  if (group === "") throw new Error(`${target} is in no volume group`);
+  if (group === "") throw new Error(`${target} is not in a volume group`);
   return group;
 }
 
@@ -201,7 +201,7 @@ async function install(request: InstallOsRequest): Promise<void> {
     starter.kill("SIGKILL"); // Kill systemd-run, which would otherwise wait for the OS installation to finish.
     return;
   }
-  throw new Error(errorOutput.trim() || "its scripts were not started");
+  throw new Error(errorOutput.trim() || "the OS definition's scripts did not start");
 }
 
 /** Sets the user's quota on the file systems of its directories and temporary files, before its unit starts. */
@@ -216,7 +216,9 @@ async function applyQuota(
     const [type = "", disk = "", options = ""] = (await run("findmnt", args)).stdout.trim().split(" ");
     if (/(?:^|,)(?:usrj?quota|uquota)\b/.test(options)) disks.add(disk);
     else if (quotaMib > 0 && type !== "tmpfs")
-      throw new Error(`${disk} (${path}) has no quotas for users, which instances_home_mb needs`);
+      throw new Error(
+        `${disk} (${path}) does not have user quotas enabled, which instances_home_mb requires`,
+      );
   }
   for (const disk of disks) await run("systemd-run", toolArguments(quotaArguments(user, quotaMib, disk)));
 }
@@ -268,7 +270,7 @@ async function readLine(): Promise<string> {
     if (text.includes("\n")) return text;
     if (text.length > REQUEST_CHARS_MAX) break;
   }
-  throw new Error("not understood: no line");
+  throw new Error("invalid root helper request: incomplete or too long");
 }
 
 let response: PrivilegedResponse;

@@ -40,13 +40,13 @@ export function readDefinition(directory: string): Definition {
   const listed = (name: string): readonly string[] => linesOf(join(directory, name));
   const requireFile = (name: string): void => {
     if (!existsSync(join(directory, name)))
-      throw new Error(`${directory} is no OS definition: it has no ${name}`);
+      throw new Error(`${directory} is not a valid OS definition: the file ${name} is missing`);
   };
   for (const name of ["ganeti_api_version", "create"]) requireFile(name);
   const versions = listed("ganeti_api_version").map(Number);
   const apiVersion = API_VERSIONS.find((one) => versions.includes(one));
   if (apiVersion === undefined)
-    throw new Error(`${directory} has none of the versions ${API_VERSIONS.join(", ")} of Ganeti's interface`);
+    throw new Error(`${directory} must support one of the Ganeti OS API versions ${API_VERSIONS.join(", ")}`);
   if (apiVersion >= 20) requireFile("verify");
   return {
     apiVersion,
@@ -63,7 +63,9 @@ export function linesOf(path: string): readonly string[] {
 
 export function requireAllowedDefinition(directory: string, list = ALLOWLIST): void {
   if (!linesOf(list).some((line) => line.replace(/\/+$/, "") === directory))
-    throw new Error(`root has to allow that OS definition on this host: echo ${directory} >>${list}`);
+    throw new Error(
+      `the OS definition is not allowed on this host; as root, run \`echo ${directory} >>${list}\``,
+    );
   requireRootOwned(list);
 }
 
@@ -82,7 +84,7 @@ export function requireRootOwned(path: string): void {
     prefix += `/${name}`;
     const found = lstatSync(prefix);
     if (found.uid !== 0 || (!found.isSymbolicLink() && (found.mode & WRITTEN_BY_OTHERS) !== 0))
-      throw new Error(`${prefix} has to belong to root, and nobody else may write to it`);
+      throw new Error(`${prefix} must be owned by root and writable only by root`);
     if (!found.isSymbolicLink()) continue;
     const target = readlinkSync(prefix);
     requireRootOwned(target.startsWith("/") ? target : `${dirname(prefix)}/${target}`);
@@ -118,14 +120,14 @@ export function installationOf(
     throw new Error(`${basename(directory)} has no variant '${variant}'`);
   for (const [name, value] of Object.entries(parameters))
     if (known?.includes(name) !== true || !/^[\w-]+$/.test(name) || !isText(value))
-      throw new Error(`${basename(directory)} cannot be told the parameter '${name}'`);
+      throw new Error(`${basename(directory)} does not accept the parameter '${name}' or its value`);
   for (const [name, value] of Object.entries(facts))
     if (!isAllowedScriptVariable(name, value))
-      throw new Error(`no script is told ${JSON.stringify(value)} as ${name}`);
+      throw new Error(`${name}=${JSON.stringify(value)} cannot be passed to an OS definition's scripts`);
   const files = disks ?? [];
-  if (!isCount(seconds) || seconds > SECONDS_MAX) throw new Error("not understood: no time");
+  if (!isCount(seconds) || seconds > SECONDS_MAX) throw new Error("invalid root helper request: bad timeout");
   if (files.length > DISKS_MAX || !files.every(({ path, size }) => isText(path) && isCount(size)))
-    throw new Error("not understood: no disks");
+    throw new Error("invalid root helper request: bad disk list");
 
   const name = `install-${randomBytes(8).toString("hex")}`;
   const scratch = `/var/tmp/muster-${name}`;

@@ -58,13 +58,13 @@ export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsR
     signal = "SIGTERM",
     limits = { memory: 1, vcpus: 1 },
   } = request;
-  check(KINDS.includes(kind as string), "no such order");
+  check(KINDS.includes(kind as string), "unknown operation");
   if (kind === "lvm") {
     const { command } = request;
-    check(isStringArray(command) && command.every((one) => !/\s/.test(one)), "no command of LVM");
+    check(isStringArray(command) && command.every((one) => !/\s/.test(one)), "bad LVM command");
     check(
       LVM_COMMANDS.some((pattern) => pattern.test(command.join(" "))),
-      "LVM is not asked for that",
+      "this LVM command is not allowed",
     );
     return request as unknown as LvmRequest;
   }
@@ -74,41 +74,44 @@ export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsR
   if (kind === "fence") {
     check(
       unit === "fence-instances" && isSharedDirectory({ path: request["folder"] }, ANY_PATH),
-      "no folder",
+      "bad directory",
     );
     return request as unknown as PrivilegedRequest;
   }
-  check(typeof unit === "string" && UNIT.test(unit), "no name of a unit");
+  check(typeof unit === "string" && UNIT.test(unit), "bad unit name");
   // A sandbox's paths do not appear in its systemd unit settings, so they may contain any character.
   const pathPattern = isSandbox(unit) ? ANY_PATH : PATH;
-  check(SIGNALS.includes(signal as string), "no such signal");
+  check(SIGNALS.includes(signal as string), "unsupported signal");
   check(
     Array.isArray(directories) &&
       directories.every((one: UntrustedFields) => isSharedDirectory(one, pathPattern)),
-    "no list of folders",
+    "bad directory list",
   );
   check(
     Object.values(limits as object).every((one) => typeof one === "number" && one > 0),
-    "no limits",
+    "bad resource limits",
   );
   const { after = "", lines = 1 } = request;
-  check(/^[1-9]\d{0,4}$/.test(JSON.stringify(lines)), "no number of lines");
-  check(typeof after === "string" && /^[\w=;]{0,256}$/.test(after), "no place in the journal");
+  check(/^[1-9]\d{0,4}$/.test(JSON.stringify(lines)), "bad line count");
+  check(typeof after === "string" && /^[\w=;]{0,256}$/.test(after), "bad journal cursor");
   if (kind === "start") {
     const { command, workDir, variables = {}, room = 0, volumes = [] } = request;
-    check(isStringArray(volumes) && volumes.every((one) => isVolumeOf(unit, one)), "no volumes of its own");
-    check(Number.isSafeInteger(room) && (room as number) >= 0, "no size");
-    check(isStringArray(command) && command.length > 0, "no command");
+    check(
+      isStringArray(volumes) && volumes.every((one) => isVolumeOf(unit, one)),
+      "the volumes must belong to the unit",
+    );
+    check(Number.isSafeInteger(room) && (room as number) >= 0, "bad disk quota");
+    check(isStringArray(command) && command.length > 0, "bad command");
     check(
       typeof workDir === "string" &&
         pathPattern.test(workDir) &&
         directories.some(({ path }) => `${workDir}/`.startsWith(`${path}/`)),
-      "it starts in none of its folders",
+      "the working directory must be in one of the unit's directories",
     );
-    check(isStringArray(Object.values(variables as object)), "no variables");
+    check(isStringArray(Object.values(variables as object)), "bad environment variable value");
     check(
       Object.keys(variables as object).every((name) => VARIABLE.test(name)),
-      "no name of a variable",
+      "bad environment variable name",
     );
     if (request["container"] !== undefined)
       checkContainer(request["container"] as UntrustedFields, directories as StartUnitRequest["folders"]);
@@ -121,24 +124,24 @@ function readInstall(request: UntrustedFields): InstallOsRequest {
   const { folder: directory, disks } = request;
   const isDisk = (disk: UntrustedFields | null): boolean =>
     typeof disk?.["path"] === "string" && disk["path"].startsWith("/");
-  check(typeof directory === "string" && PATH.test(directory), "no folder");
-  check(disks === null || (Array.isArray(disks) && disks.every(isDisk)), "no disks");
+  check(typeof directory === "string" && PATH.test(directory), "bad directory");
+  check(disks === null || (Array.isArray(disks) && disks.every(isDisk)), "bad disk list");
   return request as unknown as InstallOsRequest;
 }
 
 function readTap({ name, to, unit }: UntrustedFields): TapRequest {
-  check(typeof name === "string" && TAP_NAME.test(name), "no name of a tap device");
-  check(unit === undefined || (typeof unit === "string" && UNIT.test(unit)), "no name of a unit");
+  check(typeof name === "string" && TAP_NAME.test(name), "bad tap device name");
+  check(unit === undefined || (typeof unit === "string" && UNIT.test(unit)), "bad unit name");
   const owner = unit === undefined ? {} : { unit };
   if (to === null) return { do: "tap", name, to, ...owner };
   return { do: "tap", name, to: readPort((to ?? {}) as UntrustedFields), ...owner };
 }
 
 function readPort({ bridge, vlan }: UntrustedFields): BridgePort {
-  check(typeof bridge === "string" && BRIDGE_NAME.test(bridge), "no name of a bridge");
+  check(typeof bridge === "string" && BRIDGE_NAME.test(bridge), "bad bridge name");
   check(
     vlan === null || (typeof vlan === "number" && Number.isInteger(vlan) && vlan > 0 && vlan < 4095),
-    "no VLAN",
+    "the VLAN ID must be between 1 and 4094",
   );
   return { bridge, vlan };
 }
@@ -152,19 +155,22 @@ function checkContainer(container: UntrustedFields, directories: StartUnitReques
     PATH.test(disk) && directories.some(({ path }) => path === dirname(disk));
   check(
     RUNTIMES.some((one) => one === runtime),
-    "no runtime",
+    "unknown container runtime",
   );
-  check(matches(hostname, /^[\w.-]{1,64}$/), "no name of a host");
-  check(isStringArray(disks) && disks.length > 0 && disks.every(isOwn), "no disks in its folders");
-  check(isStringArray(nameServers) && nameServers.every(isAddress), "no name servers");
-  check(untilS === null || Number.isSafeInteger(untilS), "no time");
-  check(Array.isArray(cards), "no cards");
+  check(matches(hostname, /^[\w.-]{1,64}$/), "bad hostname");
+  check(
+    isStringArray(disks) && disks.length > 0 && disks.every(isOwn),
+    "a container needs disks in its own directories",
+  );
+  check(isStringArray(nameServers) && nameServers.every(isAddress), "bad name server list");
+  check(untilS === null || Number.isSafeInteger(untilS), "bad lease deadline");
+  check(Array.isArray(cards), "bad NIC list");
   for (const nic of cards as readonly UntrustedFields[]) {
     const { name, mac, address, gateway } = nic;
     readPort(nic);
-    check(matches(name, TAP_NAME) && matches(mac, /^[\da-f:]{17}$/), "no card");
-    check(address === null || matches(address, /^[\da-f.:]+\/\d+$/i), "no address");
-    check(gateway === null || isAddress(gateway), "no gateway");
+    check(matches(name, TAP_NAME) && matches(mac, /^[\da-f:]{17}$/), "bad NIC name or MAC address");
+    check(address === null || matches(address, /^[\da-f.:]+\/\d+$/i), "bad IP address");
+    check(gateway === null || isAddress(gateway), "bad gateway");
   }
 }
 
@@ -177,5 +183,5 @@ function isStringArray(value: unknown): value is readonly string[] {
 }
 
 function check(condition: boolean, message: string): asserts condition {
-  if (!condition) throw new Error(`not understood: ${message}`);
+  if (!condition) throw new Error(`invalid root helper request: ${message}`);
 }

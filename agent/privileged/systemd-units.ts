@@ -223,7 +223,7 @@ export function toolArguments(
     "Environment=LC_ALL=C LVM_SUPPRESS_FD_WARNINGS=1",
   ];
   return runArguments(
-    ["--collect", "--wait", "--pipe", `--description=looks after ${needs} for muster`],
+    ["--collect", "--wait", "--pipe", `--description=manages ${needs} for muster`],
     properties,
     command,
   );
@@ -278,7 +278,7 @@ export function fenceArguments(directory: string): readonly string[] {
     [
       "--collect",
       `--unit=${serviceOf("fence-instances")}`,
-      "--description=ends instances of muster with their leases",
+      "--description=stops muster instances whose leases expire",
     ],
     properties,
     ["bash", FENCE, directory],

@@ -50,7 +50,7 @@ shield() {
 
 # Activates and locks the volume, since a request from a crashed agent may still be running.
 hold() {
-	look || fail "there is no volume $volume"
+	look || fail "volume $volume does not exist"
 	if [ ! -e "$device" ]; then
 		shield
 		lvm lvchange --activate y --ignoreactivationskip -- "$volume" >&2
@@ -91,10 +91,10 @@ offer() {
 case $verb in
 room)
 	[ "$(lvm lvmconfig --typeconfig full devices/scan_lvs)" = scan_lvs=0 ] ||
-		fail "LVM would take what guests write for volumes of this host: set scan_lvs = 0 in /etc/lvm/lvm.conf"
+		fail "LVM could mistake guest data for this host's volumes; set scan_lvs = 0 in /etc/lvm/lvm.conf"
 	output=$(lvm vgs --noheadings --units b --nosuffix -o vg_free,vg_extent_size -- "$group")
 	read -r room extent <<<"$output"
-	(((4 << 20) % extent == 0)) || fail "the extents of $group have to be of 4 MiB: vgchange --physicalextentsize 4m $group"
+	(((4 << 20) % extent == 0)) || fail "the extent size of volume group $group must divide 4 MiB; run \`vgchange --physicalextentsize 4m $group\`"
 	[[ $(lvm version 2>/dev/null) == *"Driver version"* ]] || fail "this host's kernel has no device-mapper, which volumes need"
 	lines=$(all)
 	while read -r _ bytes _; do room=$((room + ${bytes:-0})); done <<<"$lines"

@@ -29,6 +29,6 @@ export function liveReportOf({ membership }: ClusterView, peer: MemberId): HostV
 export function whyUnschedulable(view: ClusterView, { peer, status, outOfService }: Member): string | null {
   if (outOfService !== undefined) return `is ${outOfService}`;
   if (status === "joining") return "has not joined yet";
-  if (liveReportOf(view, peer) === null) return "does not answer";
+  if (liveReportOf(view, peer) === null) return "is not responding";
   return null;
 }

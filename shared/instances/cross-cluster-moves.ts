@@ -57,7 +57,7 @@ export function prepareInstance(view: ClusterView, instance: Instance): Instance
   if (!isHostResponsive(view, host)) return unreachableFailure(host);
   if (disks.length > 0)
     return instancePlan(uuid, host, [hostTaskStep(PREPARE_TRANSFER_TASK, host, {}, PREPARE_TIMEOUT_MS)]);
-  const reason = "it has no disks that could be sent; make it anew there";
+  const reason = "the instance has no disks to send; create a new instance in the other cluster instead";
   return refusedPlan(`prepare ${name} for another cluster`, reason);
 }
 

@@ -53,7 +53,7 @@ export function instanceTaskLosses(
     if (work !== EXPORT_TASK) return [];
     const overwrites = findExport(view, name, [host]) !== null;
     return [
-      ...(overwrites ? [dataLoss(`The former export of ${name} on ${host.name} is replaced.`)] : []),
+      ...(overwrites ? [dataLoss(`The previous export of ${name} on ${host.name} is replaced.`)] : []),
       ...(desired === "up" ? [uptimeLoss(`Instance ${name} is stopped during the export.`)] : []),
     ];
   });
@@ -76,7 +76,7 @@ function reinstallLoss(state: State, before: Instance, after: Instance): Loss {
   const { name, disks } = before;
   const host = nameOf(state, assignedHostOf(before) ?? "");
   if (assignedHostOf(after) !== assignedHostOf(before))
-    return dataLoss(`Instance ${name} gets empty disks, and gives up ${contentOf(disks)} on ${host}.`);
+    return dataLoss(`Instance ${name} gets empty disks, and loses ${contentOf(disks)} on ${host}.`);
   if (disks.length > 1 && !keepsFiles(state, before))
     return sideEffectLoss(
       `All disks of instance ${name} are erased, because ${host} runs a muster older than 0.4.0.`,
@@ -112,8 +112,8 @@ function contentOf(disks: Instance["disks"]): string {
 
 function retention(state: State, instance: Instance): string {
   return keepsFiles(state, instance) && !DISK_TEMPLATES[instance.diskTemplate].inVolumes
-    ? "The former files stay on the host for a day, if there is free space."
-    : "The former content is not kept.";
+    ? "The previous files stay on the host for a day, if there is free space."
+    : "The previous content is not kept.";
 }
 
 function keepsFiles({ members }: State, instance: Instance): boolean {

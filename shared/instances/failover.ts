@@ -44,7 +44,7 @@ export function nextFailoverStep(instance: Instance, view: HostsView): "release"
  */
 export function whyNoFailover(registry: RegistryState, instance: Instance): string | null {
   const host = instance.host ?? "";
-  if (isPinned(instance)) return `its disks are on ${nameOf(registry, host)}`;
+  if (isPinned(instance)) return `its disks are only on ${nameOf(registry, host)}`;
   if (hasUnreplicatedData(instance) && instance.made) {
     const { replica } = instance;
     return replica === undefined
@@ -55,7 +55,7 @@ export function whyNoFailover(registry: RegistryState, instance: Instance): stri
   const group = groupOf(registry, registry.members.get(host) ?? {});
   const tagged = [
     ["it", instance.tags],
-    [`the group ${group?.name}`, group?.tags],
+    [`host group ${group?.name}`, group?.tags],
     ["the cluster", registry.cluster?.tags],
   ] as const;
   for (const [who, tags = []] of tagged) {

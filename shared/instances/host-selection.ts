@@ -67,6 +67,21 @@ interface Candidate {
   readonly fullness: number;
 }
 
+/** A rejection by the instance policy. It is the same for all hosts of a group, so it names none. */
+interface PolicyRejection {
+  readonly violations: readonly string[];
+}
+
+/** The quantities that an instance policy bounds, with their wording in a refusal. */
+const POLICY_QUANTITIES = [
+  { key: "memory-size", label: "memory", unit: " MiB" },
+  { key: "cpu-count", label: "vCPU count", unit: "" },
+  { key: "nic-count", label: "NIC count", unit: "" },
+  { key: "spindle-use", label: "spindle use", unit: "" },
+  { key: "disk-count", label: "disk count", unit: "" },
+  { key: "disk-size", label: "disk size", unit: " MiB" },
+] as const;
+
 /**
  * Chooses a host for each instance, counting the earlier ones as already placed. Deterministic, so agents with the same
  * view choose the same hosts.
@@ -121,10 +136,14 @@ function withReplicaHost(
   const constraints = { ignorePolicy, ...(secondary !== undefined && { among: new Set([secondary]) }) };
   const second = choose(view, guest, replicaConstraintsOf(view, first.host, constraints), loads);
   if (second.host === null)
-    return { host: null, reasons: ["a second host has to take its replica", ...second.reasons] };
+    return { host: null, reasons: ["a second host is required for the disk replica", ...second.reasons] };
   const load = loads.get(second.host.peer) ?? NO_LOAD;
   loads.set(second.host.peer, { ...load, disk: load.disk + localDiskMibOf(guest) });
-  return { ...first, secondary: second.host, log: [...first.log, `${second.host.name} takes its replica`] };
+  return {
+    ...first,
+    secondary: second.host,
+    log: [...first.log, `selected ${second.host.name} for the disk replica`],
+  };
 }
 
 function replicaConstraintsOf({ registry }: ClusterView, host: Member, constraints: PlacementConstraints) {
@@ -142,59 +161,69 @@ function choose(
 ): Allocation | AllocationFailure {
   const candidates: Candidate[] = [];
   const reasons = new Map<string, string[]>();
+  const violations = new Set<string>();
   for (const host of membersByUid(view.registry)) {
     if (specs.among?.has(host.peer) === false) continue;
     const load = loads.get(host.peer) ?? NO_LOAD;
     const evaluation = specs.whyNot?.(host.peer) ?? evaluateHost(view, guest, host, load, specs);
-    if (typeof evaluation !== "string") candidates.push(evaluation);
-    else reasons.set(evaluation, [...(reasons.get(evaluation) ?? []), host.name]);
+    if (typeof evaluation === "string")
+      reasons.set(evaluation, [...(reasons.get(evaluation) ?? []), host.name]);
+    else if ("violations" in evaluation)
+      for (const violation of evaluation.violations) violations.add(violation);
+    else candidates.push(evaluation);
   }
-  const rejections = [...reasons].map(([reason, names]) => `${formatNames(names)} ${reason}`);
+  const rejections = [
+    ...violations,
+    ...[...reasons].map(([reason, names]) => `${formatNames(names)} ${reason}`),
+  ];
   const [best] = candidates.sort(byScore);
   if (best === undefined)
-    return { host: null, reasons: rejections.length === 0 ? ["there is no such host"] : rejections };
+    return { host: null, reasons: rejections.length === 0 ? ["no host matches the request"] : rejections };
   const { host, capacity } = best;
   const percent = Math.round(best.fullness * 100);
-  const chosen = `${host.name} takes ${guest.name}: of ${candidates.length} hosts that could it has most room, and is ${percent} % full with it`;
+  const chosen = `selected ${host.name} for ${guest.name} (eligible hosts: ${candidates.length}); the host will be ${percent} % full`;
   return { host, memoryCapacity: capacity.memory, log: [chosen, ...rejections] };
 }
 
-/** Scores a host for an instance, or returns why it is unsuitable as a phrase to follow the host's name. */
+/** Scores a host for an instance, or returns why it is unsuitable. A string is a phrase to follow the host's name. */
 function evaluateHost(
   view: ClusterView,
   guest: AllocationRequest,
   host: Member,
   load: HostLoad,
   specs: PlacementConstraints,
-): Candidate | string {
-  if (specs.without?.has(host.peer) === true) return "is to be left out";
+): Candidate | PolicyRejection | string {
+  if (specs.without?.has(host.peer) === true) return "is excluded from this placement";
   const unfit = whyUnschedulable(view, host);
   if (unfit !== null) return unfit;
   const offer = liveReportOf(view, host.peer)?.instances;
   const offered = offer?.systems.find(({ name, kind }) => name === guest.system && kind === guest.kind);
-  if (offered === undefined) return `does not offer ${guest.system} (${guest.kind})`;
+  if (offered === undefined) return `does not offer image ${guest.system} (${guest.kind})`;
   const kvm = guest.hvparams?.["kvm_flag"];
   if (offered.emulated && kvm === "enabled") return "has no KVM";
   if (DISK_TEMPLATES[guest.diskTemplate].isShared && !sharesDisks(view, guest, offer?.shared ?? null))
-    return "does not share the folder of its disks";
+    return "does not have the shared storage directory for the instance's disks";
   const capacity = hostCapacityOf(view, host);
-  if (capacity === null) return "does not answer";
+  if (capacity === null) return "is not responding";
   const { inVolumes } = DISK_TEMPLATES[guest.diskTemplate];
-  if (inVolumes && capacity.volumes === null) return "has no volume group (muster config check says why)";
+  if (inVolumes && capacity.volumes === null)
+    return "has no volume group (run `muster config check` there to see why)";
   const group = groupOf(view.registry, host);
   // An explicitly requested host may be in an unallocable group.
   if (group?.allocPolicy === "unallocable" && specs.among === undefined) return "is in an unallocable group";
   const policy = policyOf(view.registry, group);
-  const violation = specs.ignorePolicy === true ? null : policyViolation(policy, guest);
-  if (violation !== null) return violation;
+  const scope = group === undefined ? "this cluster" : `group ${group.name}`;
+  const violations = specs.ignorePolicy === true ? [] : policyViolations(policy, guest, scope);
+  if (violations.length > 0) return { violations };
   const others = load.instances.filter(({ uuid }) => uuid !== guest.uuid);
   const after = withGuest(
     others.length === load.instances.length ? load : loadOf(others, load.replicas),
     guest,
   );
-  if (inVolumes && after.volumes > (capacity.volumes ?? 0)) return "has too little room in its volume group";
+  if (inVolumes && after.volumes > (capacity.volumes ?? 0))
+    return "does not have enough free space in its volume group";
   const short = exhaustedResource(capacity, after, policy);
-  if (short !== null) return `has too little ${short}`;
+  if (short !== null) return `does not have enough ${short}`;
   const full = utilization(capacity, after, policy["vcpu-ratio"]);
   const near = (specs.spreadFrom ?? []).flatMap((peer) => view.registry.members.get(peer) ?? []);
   const score = [
@@ -223,17 +252,22 @@ function sharesDisks(
 
 function exhaustedResource(capacity: HostCapacity, after: HostLoad, policy: InstancePolicy): string | null {
   if (after.memory > capacity.memory) return "memory";
-  if (after.disk > capacity.disk) return "disk";
-  if (after.vcpus > capacity.cores * policy["vcpu-ratio"]) return "processors";
+  if (after.disk > capacity.disk) return "disk space";
+  if (after.vcpus > capacity.cores * policy["vcpu-ratio"]) return "CPUs";
   if (after.spindles > capacity.spindles * policy["spindle-ratio"]) return "spindles";
   return null;
 }
 
-/** Returns how an instance violates the policy, as a phrase to follow a host's name, or null if it complies. */
-function policyViolation(policy: InstancePolicy, guest: AllocationRequest): string | null {
+/** Describes each policy limit that an instance violates. Of several size ranges, uses the one with fewest violations. */
+function policyViolations(
+  policy: InstancePolicy,
+  guest: AllocationRequest,
+  scope: string,
+): readonly string[] {
   const { diskTemplate, disks } = guest;
-  if (!policy["disk-templates"].includes(diskTemplate))
-    return `allows no instances with the disk template ${diskTemplate}`;
+  const templates = policy["disk-templates"];
+  if (!templates.includes(diskTemplate))
+    return [`disk template must be ${templates.join(" or ")} in ${scope}; ${diskTemplate} was requested`];
   const values = {
     "memory-size": [guest.memory.min, guest.memory.max],
     "cpu-count": [guest.vcpus],
@@ -242,14 +276,17 @@ function policyViolation(policy: InstancePolicy, guest: AllocationRequest): stri
     "disk-count": DISK_TEMPLATES[diskTemplate].hasDisks ? [disks.length] : [],
     "disk-size": disks.map(({ size }) => size),
   };
-  const names = Object.keys(values) as (keyof typeof values)[];
-  const breaches = policy.minmax.map(({ min, max }) =>
-    names.find((name) => values[name].some((value) => value < min[name] || value > max[name])),
+  const ranges = policy.minmax;
+  const where = ranges.length === 1 ? scope : `${scope} (in one of its ${ranges.length} allowed size ranges)`;
+  const byRange = ranges.map(({ min, max }) =>
+    POLICY_QUANTITIES.flatMap(({ key, label, unit }) => {
+      const value = values[key].find((one) => one < min[key] || one > max[key]);
+      if (value === undefined) return [];
+      const limit = value < min[key] ? `at least ${min[key]}` : `at most ${max[key]}`;
+      return [`${label} must be ${limit}${unit} in ${where}; ${value}${unit} was requested`];
+    }),
   );
-  const [first] = breaches;
-  return breaches.includes(undefined)
-    ? null
-    : `allows no instances with the ${first} ${values[first ?? "disk-size"].join()}`;
+  return byRange.sort((a, b) => a.length - b.length)[0] ?? [];
 }
 
 /** Returns a host's failure domain: its registered zone, else its rack, else null. */

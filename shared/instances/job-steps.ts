@@ -83,7 +83,10 @@ export function refusedPlan(what: string, reason: string): InstancePlan {
 }
 
 export function noHostFailure({ name }: Instance): InstancePlan {
-  return failedPlan({ kind: "no_host_fits", facts: { instance: name, reasons: ["it is on no host"] } });
+  return failedPlan({
+    kind: "no_host_fits",
+    facts: { instance: name, reasons: ["the instance is not assigned to a host"] },
+  });
 }
 
 export function unreachableFailure({ name }: Member): InstancePlan {

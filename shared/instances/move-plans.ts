@@ -74,8 +74,9 @@ function moveAll(
     const { uuid, name, replica, made } = instance;
     const allocation = found[movable.indexOf(instance)];
     if (allocation === undefined) {
-      const where = from === null ? "a host that has left" : `${from.name}, which does not answer`;
-      const reason = `its disks are on ${where}; bring it back, or have them made anew (muster instances remake)`;
+      const where =
+        from === null ? "a host that has left the cluster" : `${from.name}, which is not responding`;
+      const reason = `the instance's disks are on ${where}; bring that host back, or create empty disks with \`muster instances rebuild\``;
       return refusedPlan(`move ${name}`, reason);
     }
     if (allocation.host === null) return noCapacityFailure(name, allocation);

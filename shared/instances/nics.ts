@@ -94,7 +94,7 @@ export function withAddresses(
     const sameNetwork = [...others, ...nics, ...assigned].filter((one) => one.network === network.uuid);
     const taken = sameNetwork.flatMap(({ ip }) => (ip === null || ip === POOL ? [] : [ip]));
     const ip = freeAddress(registry, network, taken);
-    if (ip === null) return `${network.subnet} is full`;
+    if (ip === null) return `subnet ${network.subnet} has no free IP address`;
     assigned.push({ ...nic, ip });
   }
   return assigned;

@@ -134,7 +134,12 @@ export function stopInstance(
   const stop: Command = { type: "instance.stop", uuid, grace_s: graceS, ...(offline && { offline }) };
   const host = hostOf(view, instance);
   if (host === null || !isHostResponsive(view, host))
-    return instancePlan(uuid, host, [commands(stop)], host === null ? [] : [`${host.name} does not answer`]);
+    return instancePlan(
+      uuid,
+      host,
+      [commands(stop)],
+      host === null ? [] : [`${host.name} is not responding`],
+    );
   return commandAndSettle(view, instance, stop, START_MS_MAX + graceS * 1000);
 }
 
@@ -189,8 +194,9 @@ export function changeInstance(
     const taken = hostLoads(view.registry).get(host.peer)?.volumes ?? 0;
     const free = Math.max(0, (liveReportOf(view, host.peer)?.instances?.volumes ?? 0) - taken);
     if (!isHostResponsive(view, host)) return unreachableFailure(host);
-    const reason = `the volume group of ${host.name} has ${free} MiB left`;
-    if (growthMib > free) return refusedPlan(`give ${instance.name} ${growthMib} MiB more`, reason);
+    const reason = `the volume group of ${host.name} has only ${free} MiB free`;
+    if (growthMib > free)
+      return refusedPlan(`add ${growthMib} MiB of disk space to ${instance.name}`, reason);
   }
   if (host === null || !isHostResponsive(view, host)) return instancePlan(uuid, host, [commands(change)]);
   return commandAndSettle(view, instance, change, DISK_TASK_TIMEOUT_MS);
@@ -263,8 +269,9 @@ export function recreateDisks(
     return failedPlan({ kind: "instance_marked", facts: { instance: name, wanted: desired, what } });
   }
   if (hasLocalDisks(instance) && !hasUnreplicatedData(instance)) {
-    const reason = "its replica has all of them; move it there (muster instances move)";
-    return refusedPlan(`make the disks of ${name} anew`, reason);
+    const reason =
+      "the instance has an up-to-date disk replica; move it to the replica's host with `muster instances move`";
+    return refusedPlan(`rebuild the disks of ${name}`, reason);
   }
   if (host !== null && constraints.among?.has(host.peer) !== false) {
     if (!isHostResponsive(view, host)) return unreachableFailure(host);
@@ -276,8 +283,8 @@ export function recreateDisks(
   const hostReport = host === null ? undefined : liveReportOf(view, host.peer);
   const report = hostReport?.instances?.instances.find((one) => one.uuid === uuid);
   if (host !== null && isHostResponsive(view, host) && (report?.lost?.length ?? 0) < disks.length) {
-    const reason = `its disks are on ${host.name}, which answers`;
-    return refusedPlan(`make the disks of ${name} anew`, reason);
+    const reason = `${host.name} is responding and still has disks of the instance; use \`muster instances move\` to change hosts`;
+    return refusedPlan(`rebuild the disks of ${name}`, reason);
   }
   const without = new Set(host === null ? [] : [host.peer]);
   const [place] = allocate(view, [instance], {

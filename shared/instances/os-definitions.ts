@@ -38,7 +38,7 @@ export function parametersFor(given: Texts, known: readonly string[] | null): Te
   if (unknown === undefined)
     return Object.fromEntries(Object.entries(given).filter(([name]) => known.includes(name)));
   const suggestion = closestMatch(unknown, [...known, ...COMMON_VM_PARAMS]);
-  return `it has no parameter '${unknown}'${suggestion === null ? "" : `; did you mean ${suggestion}?`}`;
+  return `the OS definition has no parameter '${unknown}'${suggestion === null ? "" : `; did you mean ${suggestion}?`}`;
 }
 
 /** Returns the steps that verify a system and its parameters before an instance's disks are erased. */

@@ -88,8 +88,10 @@ export function requireHypervisorSupport(
   { types, whyEmulated }: Hypervisor,
 ): void {
   if (!types.includes(type))
-    throw new Error(`this host's QEMU has no machine ${type}; its newest is ${types[0]}`);
-  if (accelerator === "kvm" && whyEmulated !== null) throw new Error(`it needs KVM, and ${whyEmulated}`);
+    throw new Error(
+      `this host's QEMU does not support machine type ${type}; the newest supported type is ${types[0]}`,
+    );
+  if (accelerator === "kvm" && whyEmulated !== null) throw new Error(`the VM needs KVM, but ${whyEmulated}`);
 }
 
 export function nicModelOf({ nic_type: type }: HypervisorParameters): string {
@@ -117,7 +119,7 @@ export function diffDevices(machine: VmHardware, desired: Devices): DeviceChange
     let slot = SLOTS.first;
     while (taken.has(slot)) slot += 1;
     if (slot > SLOTS.last)
-      throw new Error(`a machine has room for ${SLOTS.last - SLOTS.first + 1} disks and cards together`);
+      throw new Error(`a VM can have at most ${SLOTS.last - SLOTS.first + 1} disks and NICs in total`);
     taken.add(slot);
     return { ...device, slot };
   };

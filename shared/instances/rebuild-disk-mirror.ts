@@ -47,7 +47,7 @@ export function replaceDisks(
   }
   const secondary = view.registry.members.get(replica?.host ?? "");
   if (secondary === undefined) {
-    const reason = "no host has a replica of them; choose one (muster instances replica --to)";
+    const reason = `the instance has no disk replica; create one with \`muster instances replica ${name} --to HOST\``;
     return refusedPlan(`replace the disks of ${name}`, reason);
   }
   if (!isHostResponsive(view, secondary)) return unreachableFailure(secondary);
@@ -64,5 +64,7 @@ export function replaceDisks(
     ...moveSteps(secondary, host),
     catchUpStep(uuid, host),
   ];
-  return instancePlan(uuid, host, steps, [`it is on ${secondary.name} meanwhile`]);
+  return instancePlan(uuid, host, steps, [
+    `the instance moves to ${secondary.name} while its disks are replaced`,
+  ]);
 }

@@ -52,7 +52,7 @@ export function timingLogLines(state: State, job: Job): readonly Job["log"][numb
     if (serial === undefined) return [];
     const { op, text, endedAt, waited, ran, host, error } = timelineEntryOf(state, job, time);
     const on = host === null ? "" : ` on ${host}`;
-    const first = waited > 0 && ran > 0 ? `, after ${formatSeconds(waited)}` : "";
+    const first = waited > 0 && ran > 0 ? `, after waiting ${formatSeconds(waited)}` : "";
     const why = error === null ? "" : `: ${AppError.of(error).message}`;
     const line = `${text}: ${formatSeconds(ran > 0 ? ran : waited)}${on}${first}${why}`;
     return [{ serial, op, at: endedAt ?? job.receivedAt, text: line }];
@@ -103,15 +103,15 @@ function describeEntry(
     case "jobs":
       return `wait for job ${on}`;
     case "lock":
-      return `wait for the lock of ${subjectOf(names, on)}, behind job ${behind}`;
+      return `wait for the lock on ${subjectOf(names, on)}, behind job ${behind}`;
     case "place":
-      return `wait until fewer than ${JOBS_RUNNING_MAX} jobs are at work`;
+      return `wait until fewer than ${JOBS_RUNNING_MAX} jobs are running`;
     case "filter":
-      return `wait, as the filter ${on} wants it`;
+      return `wait while job filter ${on} holds the job`;
     case "pause":
       return "pause, as planned";
     case "plan":
-      return "wait for its turn and a plan";
+      return "wait for the job to be scheduled and planned";
     case "commands":
       return `change the registry (${on})`;
     case "until":
@@ -119,13 +119,13 @@ function describeEntry(
     case "hosts":
       return `${TASK_DESCRIPTIONS[on] ?? on}${hosts === 1 || open === true ? "" : ` (the last of ${hosts} hosts)`}`;
     case "node":
-      return `node ${on}${former === undefined ? "" : `, moved from ${former}`}`;
+      return `instance ${on}${former === undefined ? "" : `, moved from ${former}`}`;
   }
 }
 
 function describeCondition(names: Names, on: string, field: string | undefined): string {
   const subject = subjectOf(names, on);
-  if (field === undefined) return `until ${subject} is gone`;
+  if (field === undefined) return `until ${subject} is deleted`;
   const [topic] = on.split("/");
   const text = CONDITIONS[`${topic} ${field}`];
   return text === undefined ? `for the ${field} of ${subject}` : text.replace("$", () => subject);
@@ -133,34 +133,34 @@ function describeCondition(names: Names, on: string, field: string | undefined):
 
 /** Descriptions of the conditions that a job can wait for, by registry topic and field. */
 const CONDITIONS: Readonly<Record<string, string>> = {
-  "elasticClusters working": "for the nodes of $",
-  "elasticClusters waiting": "until the nodes that leave $ may go",
+  "elasticClusters working": "for the instances of $",
+  "elasticClusters waiting": "until the instances leaving $ can be removed",
   "elasticNodes work": "for $",
-  "instances host": "until $ has come to its new host",
+  "instances host": "until $ has moved to its new host",
 };
 
 export const TASK_DESCRIPTIONS: Readonly<Record<string, string>> = {
-  "instances.settle": "make, start or stop the instance",
-  "instances.migrate": "send the machine",
-  "instances.catch-up": "bring its replica up to date",
-  "instances.verify": "have the OS definition check the parameters",
+  "instances.settle": "create, start or stop the instance",
+  "instances.migrate": "migrate the VM",
+  "instances.catch-up": "resync the disk replica",
+  "instances.verify": "validate the OS parameters",
   "instances.export": "export the instance",
-  "instances.import": "take the disks from the export",
-  "instances.remake": "make lost disks anew",
+  "instances.import": "import the disks from the export",
+  "instances.remake": "replace lost disks with empty ones",
   "instances.prepare": "prepare the export to another cluster",
   "instances.send": "send the instance to another cluster",
-  "instances.receive": "take the disks from another cluster",
-  "elastic.tell": "tell the webhook",
+  "instances.receive": "receive the disks from another cluster",
+  "elastic.tell": "call the webhook",
   "databases.host": "start the database",
-  "databases.join": "make the replica set of its databases",
-  "databases.drop": "end the database",
-  "databases.judge": "ask the database whether it takes the options",
+  "databases.join": "create the replica set",
+  "databases.drop": "stop the database",
+  "databases.judge": "validate the database options",
   "databases.change": "change the database in the registry",
-  "databases.follow": "follow the change",
-  "databases.switch": "hand the writes to another copy",
-  "databases.upgrade": "restart the database with the newest program",
-  "databases.complete_upgrade": "take over what older programs have left",
-  "databases.renew": "make the database anew",
+  "databases.follow": "apply the change to the database",
+  "databases.switch": "switch the primary to another replica",
+  "databases.upgrade": "restart the database with the newest binary",
+  "databases.complete_upgrade": "finalize the database upgrade",
+  "databases.renew": "resync the database replica",
   "databases.backup": "back up the database",
   "databases.restore": "restore the database",
   "registry.check": "check the copy of the registry",
@@ -179,11 +179,11 @@ function subjectOf(
     case "instances":
       return `instance ${instances.get(id)?.name ?? (typeof instanceName === "string" ? instanceName : id)}`;
     case "elasticNodes":
-      return `node ${elasticNodes.get(id)?.name ?? id}`;
+      return `instance ${elasticNodes.get(id)?.name ?? id}`;
     case "elasticClusters":
-      return `cluster ${elasticClusters.get(id)?.name ?? id}`;
+      return `scaling group ${elasticClusters.get(id)?.name ?? id}`;
     case "messages":
-      return `messages to cluster ${elasticClusters.get(id)?.name ?? id}`;
+      return `messages to scaling group ${elasticClusters.get(id)?.name ?? id}`;
     default:
       return object;
   }

@@ -79,7 +79,7 @@ export function forecast(
 
 const OTHER_VICTIMS = requestedLoss(
   "data",
-  "Nodes are chosen when the action runs. Without a deletion policy that orders them, others may go instead.",
+  "Instances are chosen when the action runs. Unless a deletion policy sets the order, different instances may be deleted.",
 );
 
 function choosesVictims(step: StepSpec): boolean {

@@ -148,16 +148,16 @@ function dueOrderOf(registry: Readonly<RegistryState>, job: Job): unknown {
 /** Expands one job order into steps. An error becomes a failing step, so other orders are still planned. */
 function planOf(planning: PlanningContext, params: JobOp["params"], rawOrder: unknown): Plan {
   const order = parseOrder(rawOrder);
-  if (order === null) return failedPlan("the agent that leads does not know such an order");
+  if (order === null) return failedPlan("the leader does not support this operation");
   try {
     return planFor(planning, params, order);
   } catch (error) {
-    return failedPlan(error instanceof Error ? error.message : "it has no plan");
+    return failedPlan(error instanceof Error ? error.message : "planning failed unexpectedly");
   }
 }
 
 function failedPlan(reason: string): Plan {
-  const facts = { what: "plan what was ordered", reason };
+  const facts = { what: "plan the job", reason };
   return { steps: [{ do: "fail", error: { kind: "change_refused", facts } }], log: [] };
 }
 
@@ -184,7 +184,7 @@ function requireValidOrder(order: unknown): void {
   const body = KINDS.get((order as Order | null)?.what);
   const [error] = body === undefined ? [] : Value.Errors(body, order);
   const field = `order${error?.instancePath.replaceAll("/", ".") ?? ""}`;
-  throw new AppError("bad_request", { field, rule: error?.message ?? "is of no known kind" });
+  throw new AppError("bad_request", { field, rule: error?.message ?? "is not a known operation" });
 }
 
 function isDatabaseOrder(order: Order): order is DatabaseOrder {

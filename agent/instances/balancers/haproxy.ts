@@ -78,7 +78,7 @@ export class Haproxy {
     return new Promise((resolve, reject) => {
       const chunks: Buffer[] = [];
       const socket = connect(join(this.#directory, ADMIN_SOCKET));
-      socket.setTimeout(COMMAND_TIMEOUT_MS, () => socket.destroy(new Error("it does not answer")));
+      socket.setTimeout(COMMAND_TIMEOUT_MS, () => socket.destroy(new Error("HAProxy is not responding")));
       socket.on("data", (chunk) => chunks.push(chunk));
       socket.once("error", reject);
       socket.once("end", () => resolve(Buffer.concat(chunks).toString("utf8")));

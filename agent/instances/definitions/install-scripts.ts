@@ -35,7 +35,8 @@ export async function runScripts(
 ): Promise<void> {
   signal.throwIfAborted();
   const { input, output } = isService ? runViaRootHelper(request) : runDirectly(request);
-  const giveUp = (): void => void output.destroy(new Error("its scripts do not end"));
+  const giveUp = (): void =>
+    void output.destroy(new Error("the OS definition's scripts did not exit in time"));
   const timers = [setTimeout(giveUp, request.seconds * 1000 + CLEANUP_TIMEOUT_MS)];
   const stop = (): void => {
     input.end();
@@ -60,7 +61,8 @@ export async function runScripts(
     input.destroy();
   }
   signal.throwIfAborted();
-  const { ended, error = "it has broken off" }: PrivilegedResponse = tryParseJson(response) ?? {};
+  const { ended, error = "the OS definition's scripts were interrupted" }: PrivilegedResponse =
+    tryParseJson(response) ?? {};
   if (ended === undefined) throw new Error(last === "" ? error : `${error}: ${last}`);
 }
 

@@ -113,7 +113,7 @@ export class OsInstaller {
       for (const line of this.#attempts.get(uuid)?.lines.splice(0) ?? []) appendLog(line);
     };
     const cancel = (): void =>
-      this.#attempts.get(uuid)?.canceled.abort(new Error("its installation was canceled"));
+      this.#attempts.get(uuid)?.canceled.abort(new Error("the installation was canceled"));
     const debouncer = new Debouncer(this.#deps, flush, { everyMs: OUTPUT_FLUSH_INTERVAL_MS });
     this.#followers.set(uuid, debouncer);
     signal.addEventListener("abort", cancel, { once: true });
@@ -148,7 +148,7 @@ export class OsInstaller {
   /** Builds an OS install request without disks, which only verifies the OS definition's parameters. */
   #verifyRequestFor(system: string, given: Instance["params"]): InstallOsRequest {
     const found = this.#options.variants.get(system);
-    if (found === undefined) throw new Error("its host does not offer that");
+    if (found === undefined) throw new Error("the instance's host does not offer this image");
     const { directory, variant, timeoutMs } = found;
     const parameters = parametersFor(given, readDefinition(directory).parameters);
     if (typeof parameters === "string") throw new Error(parameters);

@@ -44,8 +44,9 @@ export async function expandOsVariants(
     for (const { name, variant } of systemsOfDefinition(setting.name, variantsIn(definition.directory))) {
       // Skip an OS variant that already has its own entry among the systems.
       if (variants.has(name) || settings.some((one) => one !== setting && one.name === name)) continue;
-      if (!isValidSystemName(name)) warn(`no system can be called ${name}`);
-      else if (systems.length >= SYSTEMS_PER_HOST_MAX) warn(`with ${name} there would be too many systems`);
+      if (!isValidSystemName(name)) warn(`${name} is not a valid image name`);
+      else if (systems.length >= SYSTEMS_PER_HOST_MAX)
+        warn(`image ${name} is skipped: a host can offer at most ${SYSTEMS_PER_HOST_MAX} images`);
       else {
         systems.push({ ...setting, name });
         variants.set(name, { ...definition, variant, isRunnable });

@@ -36,7 +36,7 @@ export class FakeDriver implements Driver {
   async requestStop(uuid: string): Promise<void> {
     const status = this.#runs.get(uuid);
     if (status?.state === "up")
-      this.#runs.set(uuid, { state: "ended", run: status.run, well: false, why: "it was asked to end" });
+      this.#runs.set(uuid, { state: "ended", run: status.run, well: false, why: "stopped on request" });
   }
 
   kill(uuid: string): Promise<void> {

@@ -29,6 +29,6 @@ export class InstancePortAllocator {
       if ((await portBindError(port)) === null) return port;
     }
     this.#allocated.delete(uuid);
-    throw new Error("there is no free port for it on this host");
+    throw new Error("this host has no free port for the instance");
   }
 }

@@ -121,21 +121,21 @@ export class ProcessDriver implements Runner {
     const { run, memory, vcpus, port, boot = tracked.identity.bootId } = tracked.started;
     if (isAlive(tracked.identity)) return { state: "up", run, memory, vcpus, port };
     // Ignore the exit code after a reboot: a host shutdown stops all programs, and most then exit with 0.
-    if (!isThisBoot(boot)) return { state: "ended", run, well: false, why: "its host was restarted" };
+    if (!isThisBoot(boot)) return { state: "ended", run, well: false, why: "the host was restarted" };
     const code = (await readFile(this.#path(uuid, "exit"), "utf8").catch(() => "")).trim();
     const wasStopRequested = await exists(this.#path(uuid, "asked"));
-    if (wasStopRequested) return { state: "ended", run, well: false, why: "it was asked to end" };
+    if (wasStopRequested) return { state: "ended", run, well: false, why: "stopped on request" };
     const outputTail = await readOutputTail(join(this.#options.directory, uuid));
     const reason = await readFile(this.#path(uuid, "reason"), "utf8").catch(() => null);
     if (reason !== null)
-      return { state: "ended", run, well: true, why: reason || "it was ended", outputTail };
-    if (code === "") return { state: "ended", run, well: false, why: "it was killed", outputTail };
+      return { state: "ended", run, well: true, why: reason || "stopped by muster", outputTail };
+    if (code === "") return { state: "ended", run, well: false, why: "the process was killed", outputTail };
     const at = Math.round((await stat(this.#path(uuid, "exit"))).mtimeMs);
     const end = describeExit(Number(code));
     const isOutOfMemory =
       end.code === undefined &&
       (existsSync(this.#path(uuid, "greedy")) || (await hasOomKill(tracked.started.groups)));
-    const why = isOutOfMemory ? `it took more than ${memory} MiB of memory` : end.why;
+    const why = isOutOfMemory ? `killed for exceeding the memory limit of ${memory} MiB` : end.why;
     return { state: "ended", run, well: code === "0", ...end, why, at, outputTail };
   }
 
@@ -185,7 +185,7 @@ export class ProcessDriver implements Runner {
     try {
       await joinGroups(cgroups, identity.pid);
       if (untilMs !== null && this.#deps.uptimeMs() >= untilMs)
-        throw new Error("its lease has ended meanwhile");
+        throw new Error("the instance's lease expired during startup");
       writeFileSync(this.#path(uuid, "groups"), cgroups.map((path) => `${path}\n`).join(""), { mode: 0o600 });
       writeFileSync(this.#path(uuid, "started.json"), JSON.stringify(started), { mode: 0o600 });
       writePidFile(join(directory, uuid), identity);
@@ -344,7 +344,7 @@ async function identityOf(child: ChildProcess): Promise<ProcessIdentity> {
     throw error;
   }
   const identity = identify(child.pid);
-  if (identity === null) throw new Error("it ended at once");
+  if (identity === null) throw new Error("the process exited immediately");
   return identity;
 }
 
@@ -352,7 +352,7 @@ async function chownToUser(user: SystemUser, name: string, { home, disks }: Laun
   for (const path of [home, ...disks.map((disk) => disk.path)]) await chown(path, user.uid, user.gid);
   await runTool([...asUser(user), "test", "-w", home]).catch(() => {
     throw new Error(
-      `the user ${name} cannot reach ${home}; set instances_path to a folder that it can reach`,
+      `user ${name} cannot access ${home}; set instances_path to a directory that this user can access`,
     );
   });
 }
@@ -360,7 +360,5 @@ async function chownToUser(user: SystemUser, name: string, { home, disks }: Laun
 /** Interprets a shell exit code, in which 128 + N means signal N. */
 function describeExit(code: number): Pick<ExitedStatus, "why" | "code"> {
   const signal = Object.entries(system.signals).find(([, number]) => number === code - 128)?.[0];
-  return signal === undefined
-    ? { why: `it ended with exit code ${code}`, code }
-    : { why: `it was ended by ${signal}` };
+  return signal === undefined ? { why: `exited with code ${code}`, code } : { why: `killed by ${signal}` };
 }

@@ -13,9 +13,9 @@ export async function resolveProgram(
   if (given !== undefined) return given;
   const { command = null, user = null } =
     systems.find(({ name, kind }) => name === desired && kind === "process") ?? {};
-  if (command === null) throw new Error(`this host does not offer ${desired}`);
+  if (command === null) throw new Error(`this host does not offer image ${desired}`);
   const [program, ...args] = command;
-  if (!(await hasProgram(program))) throw new Error(`there is no program ${program} on this host`);
+  if (!(await hasProgram(program))) throw new Error(`the executable ${program} was not found on this host`);
   return { command: (port) => [program, ...args.map((arg) => withPort(arg, port))], user };
 }
 

@@ -193,7 +193,8 @@ export class IsolatedDriver implements Runner {
     await privileged({ do: "signal", unit, signal: "SIGKILL" });
     const deadlineMs = performance.now() + KILL_TIMEOUT_MS;
     while ((await privileged({ do: "take", unit, folders: record.folders })).pid !== undefined) {
-      if (performance.now() > deadlineMs) throw new Error("its processes do not end");
+      if (performance.now() > deadlineMs)
+        throw new Error("the instance's processes did not exit after SIGKILL");
       await sleep(KILL_POLL_MS);
     }
     this.#reclaimed.add(uuid);
@@ -290,17 +291,17 @@ export class IsolatedDriver implements Runner {
   }
 
   async #exitStatusOf(uuid: string, record: StartRecord): Promise<Omit<ExitedStatus, "state" | "run">> {
-    if (!isThisBoot(record.boot)) return { well: false, why: "its host was restarted" };
+    if (!isThisBoot(record.boot)) return { well: false, why: "the host was restarted" };
     const directory = join(this.#options.directory, uuid);
     const exitCause = await collectUnitExit(directory, unitOf(uuid), this.#deps.privileged);
-    if (await exists(this.#path(uuid, "asked"))) return { well: false, why: "it was asked to end" };
+    if (await exists(this.#path(uuid, "asked"))) return { well: false, why: "stopped on request" };
     const outputTail = await readOutputTail(directory);
     const reason = await readFile(this.#path(uuid, "reason"), "utf8").catch(() => null);
-    if (reason !== null) return { well: true, why: reason || "it was ended", outputTail };
+    if (reason !== null) return { well: true, why: reason || "stopped by muster", outputTail };
     const at = Math.round((await stat(outputLogPath(directory))).mtimeMs);
     const [, code] = /^exit code (\d+)$/.exec(exitCause) ?? [];
-    if (code === undefined) return { well: false, why: `it was ended by ${exitCause}`, at, outputTail };
-    return { well: code === "0", why: `it ended with ${exitCause}`, code: Number(code), at, outputTail };
+    if (code === undefined) return { well: false, why: `killed by ${exitCause}`, at, outputTail };
+    return { well: code === "0", why: `exited with code ${code}`, code: Number(code), at, outputTail };
   }
 
   /** Polls for the process's exit. It is not a child of the agent, so there is no exit event. */

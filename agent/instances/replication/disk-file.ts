@@ -30,7 +30,7 @@ export class DiskFile implements AsyncDisposable {
 
   async read(block: number, into = Buffer.allocUnsafe(BLOCK_BYTES)): Promise<Buffer> {
     const { bytesRead } = await this.#file.read(into, 0, BLOCK_BYTES, this.#startOf(block));
-    if (bytesRead < BLOCK_BYTES) throw new Error("a disk is shorter than it has to be");
+    if (bytesRead < BLOCK_BYTES) throw new Error("a disk file is smaller than expected");
     return into;
   }
 
@@ -43,7 +43,7 @@ export class DiskFile implements AsyncDisposable {
   async write(block: number, data: Buffer): Promise<void> {
     if (data.length !== BLOCK_BYTES) throw new Error("a block has the wrong size");
     const { bytesWritten } = await this.#file.write(data, 0, BLOCK_BYTES, this.#startOf(block));
-    if (bytesWritten < BLOCK_BYTES) throw new Error("its disk is full");
+    if (bytesWritten < BLOCK_BYTES) throw new Error("the host's disk is full");
   }
 
   sync(): Promise<void> {

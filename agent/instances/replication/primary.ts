@@ -132,7 +132,8 @@ export class ReplicationPrimary implements AsyncDisposable {
     this.#wake();
     for (;;) {
       const replica = this.#replica;
-      if (replica === undefined) throw new Error("it has no replica, or has another host by now");
+      if (replica === undefined)
+        throw new Error("the instance has no disk replica, or has moved to another host");
       if (replica.state !== "behind" && this.#resync === null && !this.#guest?.isBroken) return;
       if (this.#failures.count >= ATTEMPTS) throw new Error(this.#failures.last);
       const { all = 0, compared = 0 } = this.#resync?.progress ?? {};
@@ -257,7 +258,7 @@ export class ReplicationPrimary implements AsyncDisposable {
     const [guest, directory] = [this.#guest, storage.directoryOf(instance)];
     const mirror = guest?.mirror ?? null;
     if (mirror !== null && diskSetKey(await mirror.disks()) !== diskSetKey(instance.disks))
-      throw new Error("its guest has other disks than it is to have");
+      throw new Error("the running VM's disks differ from its configured disks");
     const writers =
       guest === null
         ? ((await readHistory(directory, uuid))?.writers ?? [])
@@ -278,7 +279,7 @@ export class ReplicationPrimary implements AsyncDisposable {
       progress,
     });
     signal.throwIfAborted();
-    if (guest?.isBroken) throw new Error("its replica has not taken a write");
+    if (guest?.isBroken) throw new Error("a write to the disk replica failed");
     const state = guest === null ? "equal" : "mirrored";
     await this.#submit({ type: "instance.caught_up", uuid, epoch, state });
     await mirror?.untrack();
@@ -293,7 +294,7 @@ export class ReplicationPrimary implements AsyncDisposable {
   #recordFailure(error: unknown, signal: AbortSignal): void {
     const { clock, log } = this.#deps;
     if (signal.aborted && !this.#guest?.isBroken) return;
-    const last = signal.aborted ? "its replica has not taken a write" : errorMessage(error);
+    const last = signal.aborted ? "a write to the disk replica failed" : errorMessage(error);
     if (last !== this.#failures.last) log.warn({ reason: last }, "failed to resync a disk replica; retrying");
     const { count } = this.#failures;
     const waitMs = backoffMs(count, RESYNC_BACKOFF_MS.first, RESYNC_BACKOFF_MS.most);

@@ -89,7 +89,8 @@ export class ReplicationSecondary {
       const { uuid, session } = request;
       const requireSession = (): ResyncSession => {
         const known = this.#sessions.get(uuid);
-        if (known?.session !== session) throw this.#refused("it has to begin anew");
+        if (known?.session !== session)
+          throw this.#refused("the resync session is no longer valid and must be restarted");
         return known;
       };
       requireSession();
@@ -140,7 +141,7 @@ export class ReplicationSecondary {
     const divergentWriter = madeAt === undefined ? unknownWriter(before?.writers ?? [], writers) : undefined;
     if (divergentWriter !== undefined)
       throw new Error(
-        `it has what ${divergentWriter.host} wrote and the instance has not; muster instances replica ${name} --anew gives that up`,
+        `the replica has writes from ${divergentWriter.host} that the instance lacks; to discard them, run \`muster instances replica ${name} --resync\``,
       );
     const remove = (): Promise<void> => storage.remove(uuid, diskTemplate);
     if (madeAt !== undefined && before?.unfinished !== madeAt) await remove();
@@ -168,7 +169,7 @@ export class ReplicationSecondary {
     const { host, state, epoch: now } = instance?.replica ?? {};
     if (instance?.host === from && host === transport.self && state === "behind" && now === epoch)
       return instance;
-    throw this.#refused("the registry says otherwise by now");
+    throw this.#refused("the instance's host or replica has changed in the registry");
   }
 
   /** Wraps errors in a refusal, so that the requesting host receives the reason. */
@@ -187,6 +188,6 @@ export class ReplicationSecondary {
 
 function diskIn({ disks }: InstancePaths, uuid: string): InstancePaths["disks"][number] {
   const found = disks.find((disk) => disk.uuid === uuid);
-  if (found === undefined) throw new Error("it has no such disk");
+  if (found === undefined) throw new Error("the instance has no such disk");
   return found;
 }

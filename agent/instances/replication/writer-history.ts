@@ -66,7 +66,9 @@ export async function claimDisks(
   const { writers: before = [] } = (await readHistory(directory, uuid)) ?? {};
   const later = laterWriter(before, state.index);
   if (later !== undefined)
-    throw new Error(`its disks were taken over by ${later.host}, of which this cluster does not know`);
+    throw new Error(
+      `the instance's disks were taken over by ${later.host}, but this cluster has no record of the takeover`,
+    );
   const writers = withWriter(before, { term, host: nameOf(state, host ?? "") });
   if (writers !== before) await writeHistory(directory, { uuid, writers });
   return writers;

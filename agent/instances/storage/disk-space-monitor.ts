@@ -114,7 +114,7 @@ export class DiskSpaceMonitor implements AsyncDisposable {
     if (culprit === null)
       return Math.max(nextCheckDelayMs(now), (now.atMs - startedMs) / MEASURE_TIME_FRACTION);
     const reserveMib = Math.round(reserveOf(now) / MIB);
-    const reason = `it took the last of its host's disk, of which ${reserveMib} MiB stay free; make room, then start it`;
+    const reason = `stopped for filling the host's disk, where ${reserveMib} MiB must stay free; free up space, then start the instance`;
     log.error(
       { instance: culprit, free_bytes: now.freeBytes },
       "killing an instance that is filling the disk",

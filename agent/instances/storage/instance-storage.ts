@@ -57,7 +57,9 @@ export class DisksLostError extends Error {
   readonly disks: readonly string[];
 
   constructor(directory: string, disks: readonly string[]) {
-    super(`its disks are missing from ${directory}; bring them back, or have them made anew`);
+    super(
+      `disks are missing from ${directory}; restore them, or create empty ones with \`muster instances rebuild\``,
+    );
     this.disks = disks;
   }
 }
@@ -129,7 +131,7 @@ export class InstanceStorage {
   async ensureWhileRunning(instance: StoredInstance, confirm?: Confirm): Promise<InstancePaths> {
     const marker = await readMarker(this.directoryOf(instance));
     if (marker !== null && marker.installed < instance.installed)
-      throw new Error("it is to be installed anew; restart it");
+      throw new Error("a reinstall is pending; restart the instance");
     return this.#ensureExisting(instance, marker, true, confirm);
   }
 
@@ -247,7 +249,7 @@ export class InstanceStorage {
   directoryOf({ uuid, diskTemplate }: Pick<Instance, "uuid" | "diskTemplate">): string {
     const name = requirePlainUuid(uuid);
     if (!DISK_TEMPLATES[diskTemplate].isShared) return join(this.local, name);
-    if (this.#shared === null) throw new Error("this host has no shared folder");
+    if (this.#shared === null) throw new Error("this host has no shared storage directory");
     return join(this.#shared, name);
   }
 
@@ -257,7 +259,7 @@ export class InstanceStorage {
 
   #storeOf(instance: Omit<InstanceRef, "uuid">): DiskStore {
     const store = this.#stores[diskFormOf(instance)];
-    if (store === undefined) throw new Error("this host's settings name no volume_group");
+    if (store === undefined) throw new Error("volume_group is not set on this host");
     return store;
   }
 
@@ -381,5 +383,5 @@ async function makeHome(directory: string): Promise<void> {
   await makeDirectory(directory, 0o711); // The instance's user must be able to traverse the directory.
   const home = join(directory, HOME);
   await mkdir(home, { recursive: true, mode: 0o700 });
-  if (!(await lstat(home)).isDirectory()) throw new Error(`${home} is a link, and has to be a folder`);
+  if (!(await lstat(home)).isDirectory()) throw new Error(`${home} must be a directory, not a symbolic link`);
 }

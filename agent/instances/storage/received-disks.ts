@@ -20,7 +20,9 @@ export async function renameDisks(
     if (oldUuid === undefined) continue;
     const bytes = (await lstat(rawFileOf(directory, oldUuid))).size;
     if (bytes > size * MIB)
-      throw new Error(`disk ${i} has ${Math.ceil(bytes / MIB)} MiB, and needs as much room`);
+      throw new Error(
+        `disk ${i} must be at least ${Math.ceil(bytes / MIB)} MiB to hold the received data; ${size} MiB was requested`,
+      );
     await rename(rawFileOf(directory, oldUuid), rawFileOf(directory, uuid));
   }
 }

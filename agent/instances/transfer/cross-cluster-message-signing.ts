@@ -60,18 +60,19 @@ export class DomainSecret {
   static async read(path: string | null): Promise<DomainSecret> {
     if (path === null)
       throw new AppError("change_refused", {
-        what: "deal with another cluster",
-        reason: "this host has no secret in common with it; set ganeti.domain_secret to a file with one",
+        what: "move instances between clusters",
+        reason:
+          "this host has no domain secret; set ganeti.domain_secret to a file with a secret that both clusters share",
       });
     const refuse = (cause: string): AppError => new AppError("path_error", { path, cause });
     const { mode, text } = await contentOf(path).catch((error: unknown) => {
       throw refuse(errorMessage(error));
     });
     if ((mode & OTHERS_MODE_MASK) !== 0)
-      throw refuse("every user of this host may read it; take that away (chmod o=)");
+      throw refuse("the file is accessible to every user of this host; restrict it with `chmod o=`");
     const [secret = ""] = text.trim().split(/\s*[\r\n]\s*/);
     if (secret.length < SECRET_CHARS_MIN)
-      throw refuse(`its first line is shorter than ${SECRET_CHARS_MIN} characters`);
+      throw refuse(`the secret on the file's first line must have at least ${SECRET_CHARS_MIN} characters`);
     return new DomainSecret(secret);
   }
 
@@ -132,7 +133,7 @@ export class DomainSecret {
     if (!this.#isSigned(text, digest, salt)) throw badParameters("X509 certificate signature is invalid");
     if (cert.validToDate.getTime() < nowMs)
       throw badParameters(
-        "Certificate is expired: prepare the instance anew, and compare the clusters' clocks",
+        "Certificate is expired: prepare the export again, and compare the clusters' clocks",
       );
     return text;
   }
@@ -157,7 +158,7 @@ export class DomainSecret {
     });
     const [first] = endpoints;
     if (first === undefined || endpoints.some(({ magic }) => magic !== first.magic))
-      throw badParameters("The disks of an instance go to one place together");
+      throw badParameters("All disks of an instance must have the same destination");
     return first;
   }
 
@@ -180,13 +181,13 @@ export class DomainSecret {
 async function contentOf(path: string): Promise<{ readonly mode: number; readonly text: string }> {
   await using file = await open(path, "r");
   const { mode, size } = await file.stat();
-  if (size > SECRET_BYTES_MAX) throw new Error(`it is larger than ${SECRET_BYTES_MAX} bytes`);
+  if (size > SECRET_BYTES_MAX) throw new Error(`the file is larger than ${SECRET_BYTES_MAX} bytes`);
   return { mode, text: decodeTextFile(await file.readFile()) };
 }
 
 function parse<S extends TSchema>(schema: S, given: unknown, what: string): Static<S> {
   if (!Value.Check(schema, given))
-    throw badParameters(`${what}: it is not in the form that clusters tell it in`);
+    throw badParameters(`${what}: the value is malformed; pass it exactly as the other cluster returned it`);
   return given;
 }
 

@@ -73,7 +73,7 @@ export class RemoteReceiver implements AsyncDisposable {
     if (registry.state.instances.has(create.uuid)) return this.#adoptDisks(create.uuid);
     if (await exists(stagingPath)) {
       await rm(stagingPath, { recursive: true });
-      throw refused("this host's agent was restarted while its disks came");
+      throw refused("this host's agent restarted during the disk transfer");
     }
 
     const secret = await DomainSecret.read(this.#secretPath);
@@ -87,7 +87,10 @@ export class RemoteReceiver implements AsyncDisposable {
         store: async (content, disks) => {
           const skippedLinks = await this.#storeArchive(create, content, disks);
           const names = skippedLinks.map((path) => path.slice(0, LOGGED_PATH_CHARS_MAX));
-          if (names.length > 0) appendLog(`left out, as they lead out of its home: ${formatNames(names)}`);
+          if (names.length > 0)
+            appendLog(
+              `skipped symbolic links that point outside the instance's home directory: ${formatNames(names)}`,
+            );
         },
         commit: () => this.#commit(create, signal),
       },
@@ -138,7 +141,7 @@ export class RemoteReceiver implements AsyncDisposable {
     files: readonly string[],
   ): Promise<readonly string[]> {
     if (files.length !== create.disks.length || !files.every(isPlainUuid))
-      throw refused("it has other disks than was said");
+      throw refused("the disks sent do not match the disks in the import request");
     const stagingPath = this.#stagingPath(create);
     const diskMax = Math.max(0, ...create.disks.map(({ size }) => size));
     const owner = await this.#deps.ownerOf(create.system);
@@ -194,5 +197,5 @@ export class RemoteReceiver implements AsyncDisposable {
 }
 
 function refused(reason: string): AppError {
-  return new AppError("change_refused", { what: "take the instance", reason });
+  return new AppError("change_refused", { what: "import the instance", reason });
 }

@@ -84,7 +84,8 @@ export class RemoteSender {
     } catch (error) {
       if (!isDown || !isKind(error, "change_refused")) throw error;
       const { what, reason } = error.facts;
-      const advice = "it stays down: look whether the other cluster has it before you start it here";
+      const advice =
+        "the instance stays stopped: check whether the other cluster has it before you start it here";
       throw new AppError("change_refused", { what, reason: `${reason}; ${advice}` });
     }
     return null;
@@ -107,10 +108,10 @@ export class RemoteSender {
       await once(delivery, "continue", { signal }).catch((error: unknown) => {
         throw connectionError(peer, error);
       });
-      appendLog(`${name} is ended, and sent to ${peer.host}:${peer.port}`);
+      appendLog(`stopping ${name} and sending it to ${peer.host}:${peer.port}`);
       using _held = await this.#deps.hold(uuid, signal);
       await this.#deliver(delivery, response, peer, await this.#deps.pack(uuid, signal));
-      appendLog("the other cluster has all of its disks");
+      appendLog("the other cluster has received all disks");
       signal.throwIfAborted();
       await this.#commitTransfer(uuid, { leaves, peer, signal });
     } finally {
@@ -126,7 +127,7 @@ export class RemoteSender {
   ): Promise<void> {
     try {
       await pipeline(archive.content, delivery, { end: false });
-      if (!(await archive.isComplete)) throw new Error("its disks cannot be read");
+      if (!(await archive.isComplete)) throw new Error("the instance's disks cannot be read");
       delivery.end();
       const { status, reason } = await response;
       if (status !== 200) throw refused(reason);
@@ -179,7 +180,7 @@ export class RemoteSender {
         await clock.sleep(RETRY_MS, signal).catch(() => undefined);
       }
     }
-    const reason = `The other cluster has not said whether it has ${name} now: look there before you start it here, or delete it`;
+    const reason = `the other cluster has not confirmed that it imported ${name}; check there before you start or delete the instance here`;
     throw new AppError("change_refused", { what: `send ${name}`, reason });
   }
 
@@ -192,7 +193,7 @@ export class RemoteSender {
 
   async #requestCommit(peer: Peer): Promise<PeerResponse> {
     const request = openRequest(peer, "POST", {});
-    const abort = (): void => void request.destroy(new Error("no answer"));
+    const abort = (): void => void request.destroy(new Error("no response"));
     using _timer = startTimer(this.#deps.clock, REQUEST_TIMEOUT_MS, abort);
     request.end();
     return await readResponse(request);
@@ -237,7 +238,7 @@ function openRequest(
     timeout: TRANSFER_IDLE_TIMEOUT_MS,
   });
   request.on("timeout", () =>
-    request.destroy(new Error(`nothing has come for ${TRANSFER_IDLE_TIMEOUT_MS / 1000} s`)),
+    request.destroy(new Error(`the connection was idle for ${TRANSFER_IDLE_TIMEOUT_MS / 1000} s`)),
   );
   request.on("error", () => undefined); // Errors of the request to the other cluster surface where its response is awaited.
   return request;
@@ -259,6 +260,6 @@ function connectionError({ host, port }: TransferEndpoint, error: unknown): AppE
 function refused(reason: string): AppError {
   return new AppError("change_refused", {
     what: "send the instance",
-    reason: `the other cluster refuses it: ${reason}`,
+    reason: `the other cluster refused it: ${reason}`,
   });
 }

@@ -52,7 +52,7 @@ const READ_CHUNK = defineRpc("instances.disks", "bulk", {
   request: ChunkRequest,
   response: ChunkResponse,
   onBadRequest: badRequest("body", "is malformed"),
-  onBadResponse: peerRefused("it sends disks in an unknown form"),
+  onBadResponse: peerRefused("the disk data is in an unknown format"),
 });
 
 interface Deps {
@@ -124,7 +124,7 @@ export class DiskTransfers implements Disposable {
     const unfinished = `${directory}${ARRIVING_SUFFIX}`;
     const check = (): void => {
       if (this.#deps.registry.state.instances.get(uuid)?.term !== term)
-        throw refused("fetch its disks", "it has another host by now");
+        throw refused("fetch the instance's disks", "the instance has been reassigned");
     };
     const owner = await this.#deps.ownerOf(system);
     const options = { into: unfinished, disks, owner, signal, check };
@@ -179,13 +179,16 @@ export class DiskTransfers implements Disposable {
     // Only the authorized host gets the disks. Its registry may be ahead, so catch up before refusing.
     if (!this.#isAuthorized(from, body)) await this.#catchUp();
     if (!this.#isAuthorized(from, body))
-      throw refused("hand over its disks", "the registry names another host");
+      throw refused(
+        "send the instance's disks",
+        "the registry does not list the requesting host as their destination",
+      );
     // Several hosts may read an export concurrently. Other transfers have a single receiver.
     const key = kind === "export" ? transfer : `${kind} ${of}`;
     const known = this.#outgoing.get(key);
     const current = known?.transfer === transfer ? known : piece === 0 ? this.#begin(key, body) : null;
     if (current === null || piece < current.piece || piece > current.piece + 1)
-      throw refused("go on with its disks", "they have to be sent anew");
+      throw refused("resume the disk transfer", "the disks must be sent again from the start");
     current.isActive = true;
     if (piece > current.piece) {
       current.piece = piece;

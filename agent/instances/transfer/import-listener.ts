@@ -112,7 +112,7 @@ export class ImportListener implements AsyncDisposable {
     } catch (error) {
       // Drop the connection, because a refusal would make the sender resume the instance.
       if (isKind(error, "outcome_unknown")) return void request.destroy();
-      const text = error instanceof AppError ? error.message : "it cannot be kept there";
+      const text = error instanceof AppError ? error.message : "the target host cannot store the instance";
       response.writeHead(409, { connection: "close" }).end(text);
     }
   }
@@ -145,12 +145,15 @@ export class ImportListener implements AsyncDisposable {
   async #timeOutStage(stage: "awaited" | "here"): Promise<void> {
     await this.#deps.clock.sleep(CONNECT_TIMEOUT_MS, this.#closed.signal).catch(() => undefined);
     if (this.#stage !== stage || this.#closed.signal.aborted) return;
-    const what = stage === "awaited" ? "begun to send it" : "given it up";
+    const what = stage === "awaited" ? "started the transfer" : "released the instance";
     const reason = `the other cluster has not ${what} in time`;
-    this.abort(new AppError("change_refused", { what: "take the instance", reason }));
+    this.abort(new AppError("change_refused", { what: "import the instance", reason }));
   }
 }
 
 function unexpected(): AppError {
-  return new AppError("change_refused", { what: "take it", reason: "nothing like that is awaited there" });
+  return new AppError("change_refused", {
+    what: "import the instance",
+    reason: "the target host is not expecting this request",
+  });
 }

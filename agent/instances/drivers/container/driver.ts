@@ -72,7 +72,7 @@ export class ContainerDriver implements Driver {
     const { images } = this.#deps;
     const { image } = this.#systemOf(system);
     const [first] = paths.disks;
-    if (first === undefined) throw new Error(`${system} needs a disk`);
+    if (first === undefined) throw new Error(`image ${system} needs a disk`);
     const scratch = images.scratchFor(first.uuid);
     await unpackImage(await images.find(image, signal), first.path, { scratch, signal });
   }
@@ -84,7 +84,7 @@ export class ContainerDriver implements Driver {
     if (runtime instanceof Error) throw runtime;
     const { command } = this.#systemOf(system);
     const disks = launch.disks.map(({ path }) => path);
-    if (disks.length === 0) throw new Error(`${system} needs a disk`);
+    if (disks.length === 0) throw new Error(`image ${system} needs a disk`);
     for (const disk of disks) await prepareFileSystem(disk);
     const linked = launch.cards.filter(({ link }) => link !== "");
     const cards: ContainerNic[] = [];
@@ -157,7 +157,7 @@ export class ContainerDriver implements Driver {
   #systemOf(name: string) {
     const found = this.#options.systems.find((one) => one.name === name && one.kind === this.kind);
     const { command = null, boot: { image = null } = {} } = found ?? {};
-    if (command === null || image === null) throw new Error(`this host does not offer ${name}`);
+    if (command === null || image === null) throw new Error(`this host does not offer image ${name}`);
     return { command, image };
   }
 }

@@ -40,7 +40,7 @@ export async function unpackImage(
     const problem = isDiskTooSmall
       ? "needs a larger first disk"
       : `cannot be unpacked: ${reason.split("\n")[0]}`;
-    throw new Error(`its image ${problem}`, { cause: error });
+    throw new Error(`the image ${problem}`, { cause: error });
   } finally {
     await rm(scratch, { recursive: true, force: true, maxRetries: 3 });
   }
@@ -60,7 +60,7 @@ export async function prepareFileSystem(disk: string): Promise<void> {
       await runTool(["/sbin/resize2fs", disk]);
     }
   } catch (error) {
-    throw new Error(`a disk of it cannot be used: ${toolErrorMessage(error)}`, { cause: error });
+    throw new Error(`a disk of the container cannot be used: ${toolErrorMessage(error)}`, { cause: error });
   }
 }
 
@@ -83,7 +83,7 @@ export async function waitForLoopRelease(disks: readonly string[]): Promise<void
   const names = disks.map((disk) => basename(disk));
   const deadlineMs = performance.now() + RELEASE_TIMEOUT_MS;
   while ((await loopBackingFiles()).some((file) => names.some((name) => file.includes(name)))) {
-    if (performance.now() > deadlineMs) throw new Error("its disks are still mounted");
+    if (performance.now() > deadlineMs) throw new Error("the container's disks are still mounted");
     await sleep(RELEASE_POLL_MS);
   }
 }

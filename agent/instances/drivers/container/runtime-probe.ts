@@ -49,7 +49,7 @@ export async function findWorkingRuntime(
         await writeFile(memo, `${currentBoot()} ${runtime}`, { mode: 0o600 });
         return runtime;
       }
-      failures.push(`${runtime} runs no container here: ${failure}`);
+      failures.push(`${runtime} cannot run containers on this host: ${failure}`);
     } finally {
       await clear();
     }
@@ -84,5 +84,5 @@ async function runProbe(runner: Runner, launch: LaunchSpec): Promise<string | nu
       return status.well ? null : status.outputTail?.trim().split("\n").at(-1) || status.why;
     await sleep(POLL_INTERVAL_MS);
   }
-  return "it does not end";
+  return "the test container did not exit in time";
 }

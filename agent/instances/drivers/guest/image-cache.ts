@@ -57,7 +57,7 @@ export class ImageCache implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    this.#shutdown.abort(new Error("the agent stops"));
+    this.#shutdown.abort(new Error("the agent is shutting down"));
   }
 
   /** Returns the path of an image once it is available locally and its checksum is verified. */
@@ -103,7 +103,7 @@ export class ImageCache implements Disposable {
   async *#download(url: string, path: string): AsyncGenerator<Uint8Array> {
     const stop = new AbortController();
     const stalled = new Error(
-      `its server is silent, or sends less than ${PROGRESS_BYTES_MIN} bytes a minute`,
+      `the server is not responding, or sends less than ${PROGRESS_BYTES_MIN} bytes a minute`,
     );
     const timer = setTimeout(() => stop.abort(stalled), STALLED_MS_MAX);
     const signal = AbortSignal.any([stop.signal, this.#shutdown.signal]);
@@ -146,7 +146,7 @@ export class ImageCache implements Disposable {
     if ((declared ?? written) <= limit) return;
     const mib = Math.max(0, Math.floor(limit / MIB));
     throw new Error(
-      `it exceeds the ${mib} MiB that it may take in ${this.#directory}; free space there, or name a local file`,
+      `the image exceeds the ${mib} MiB available in ${this.#directory}; free up space there, or specify a local file`,
     );
   }
 }
@@ -165,5 +165,7 @@ async function computeChecksum(expected: string, chunks: AsyncIterable<Uint8Arra
 
 function requireChecksum({ source, checksum }: Image, found: string): void {
   if (found !== checksum)
-    throw new Error(`${redactImageSource(source)} does not have its checksum, but ${found.slice(0, 16)}…`);
+    throw new Error(
+      `${redactImageSource(source)} does not match the configured checksum; its checksum is ${found.slice(0, 16)}…`,
+    );
 }

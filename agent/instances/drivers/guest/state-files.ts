@@ -42,7 +42,7 @@ export class GuestStateFiles<S extends TSchema> {
 
   async require(uuid: string): Promise<Static<S>> {
     const state = await this.get(uuid);
-    if (state === null) throw new Error("it does not run here");
+    if (state === null) throw new Error("the instance is not running on this host");
     return state;
   }
 

@@ -27,8 +27,10 @@ export class TapDevices {
   }
 
   async bridgeOf({ mode, link: bridge, vlan }: ResolvedNic): Promise<BridgePort> {
-    if (mode !== "bridged") throw new Error(`its card is ${mode}; those of guests are bridged`);
-    if (!/^(?:\.?\d{1,4})?$/.test(vlan)) throw new Error(`its card has the VLANs ${vlan}; it can have one`);
+    if (mode !== "bridged")
+      throw new Error(`the NIC mode of a VM or container must be bridged; ${mode} was requested`);
+    if (!/^(?:\.?\d{1,4})?$/.test(vlan))
+      throw new Error(`a NIC can have only one VLAN; ${vlan} was requested`);
     if (!(await hasDevice(bridge))) throw new Error(`this host has no bridge ${bridge}`);
     return { bridge, vlan: vlan === "" ? null : Number(vlan.replace(".", "")) };
   }
@@ -38,7 +40,7 @@ export class TapDevices {
     await this.remove(nic);
     await this.#configure({ name: this.nameOf(nic), to }, owner).catch(async (error: unknown) => {
       await this.remove(nic).catch(() => undefined);
-      throw new Error(`its card cannot be connected to ${to.bridge}: ${toolErrorMessage(error)}`, {
+      throw new Error(`the NIC cannot be connected to bridge ${to.bridge}: ${toolErrorMessage(error)}`, {
         cause: error,
       });
     });
@@ -70,7 +72,7 @@ export class TapDevices {
       return;
     }
     if (process.getuid?.() !== 0)
-      throw new Error("that needs the package's service, or an agent that runs as root");
+      throw new Error("tap devices require the agent to run as the packaged systemd service or as root");
     for (const command of tapCommands(tap, "uid" in owner ? owner.uid : 0))
       await runTool(command, { timeout: COMMAND_TIMEOUT_MS });
   }

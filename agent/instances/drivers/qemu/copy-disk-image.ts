@@ -37,9 +37,12 @@ export async function copyImage(
   const { stdout } = await qemuImg(["info", "--output=json", "-f", format, path], signal);
   const info = Value.Parse(Info, JSON.parse(stdout));
   if ((info["backing-filename"] ?? info["format-specific"]?.data["data-file"]) !== undefined)
-    throw new Error(`${redactImageSource(source)} needs another file; make it whole with qemu-img convert`);
+    throw new Error(
+      `${redactImageSource(source)} depends on a backing or data file; flatten it with \`qemu-img convert\``,
+    );
   const needed = Math.ceil(info["virtual-size"] / MIB);
-  if (needed > disk.size) throw new Error(`its image needs a first disk of ${needed} MiB or more`);
+  if (needed > disk.size)
+    throw new Error(`the image needs a first disk of at least ${needed} MiB; the disk has ${disk.size} MiB`);
   await qemuImg(["convert", "-n", "--target-is-zero", "-f", format, "-O", "raw", path, disk.path], signal);
   await WorkloadPath.entry(disk.path).syncFiles();
 }
@@ -49,7 +52,9 @@ async function formatOf(path: string, source: string): Promise<"qcow2" | "raw"> 
   const head = (await file.read(Buffer.alloc(8), 0, 8, 0)).buffer.toString("hex");
   const [, compression] = Object.entries(COMPRESSION_MAGIC).find(([magic]) => head.startsWith(magic)) ?? [];
   if (compression !== undefined)
-    throw new Error(`${redactImageSource(source)} is packed by ${compression}; an image is raw or qcow2`);
+    throw new Error(
+      `${redactImageSource(source)} is compressed with ${compression}; decompress it to a raw or qcow2 image`,
+    );
   return head.startsWith("514649fb") ? "qcow2" : "raw";
 }
 

@@ -43,6 +43,7 @@ async function mapExtents(fd: number, image: readonly string[], hasData: boolean
     else ranges.push(range);
   });
   const [code] = (await once(child, "close")) as [number | null];
-  if (code !== 0 || extents === 0) throw new Error("qemu-img cannot tell which parts of a disk are in use");
+  if (code !== 0 || extents === 0)
+    throw new Error("qemu-img cannot determine which parts of a disk are in use");
   return ranges;
 }

@@ -210,7 +210,7 @@ export class DiskMirror implements AsyncDisposable {
   }
 
   async whilePaused(work: () => Promise<unknown>): Promise<void> {
-    if ((await this.status()) !== "running") throw new Error("its guest stands still");
+    if ((await this.status()) !== "running") throw new Error("the VM is paused");
     await this.#deps.monitor.execute("stop");
     try {
       await work();

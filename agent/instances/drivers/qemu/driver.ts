@@ -84,7 +84,7 @@ export class QemuDriver implements Driver {
   async inspect(uuid: string): Promise<DriverStatus> {
     const status = await this.#deps.runner.inspect(uuid);
     if (status.state === "ended" && status.code === 0 && status.well)
-      return { ...status, why: "its guest has powered off" };
+      return { ...status, why: "the guest powered off" };
     if (status.state !== "up") return status;
     const vmState = await this.#vms.get(uuid);
     return vmState === null ? status : runningStatusOf(status, vmState);
@@ -97,7 +97,7 @@ export class QemuDriver implements Driver {
   ): Promise<void> {
     const { image } = this.#launcher.systemOf(system);
     if (image === null) return;
-    if (first === undefined) throw new Error(`${system} needs a disk`);
+    if (first === undefined) throw new Error(`image ${system} needs a disk`);
     await copyImage({ ...image, path: await this.#deps.images.find(image, signal) }, first, signal);
   }
 
@@ -140,7 +140,7 @@ export class QemuDriver implements Driver {
   async machineOf(desired: DesiredInstance, disks: Devices["disks"]): Promise<VmHardware> {
     const { machine } = await this.#vms.require(desired.uuid);
     if (isUnchanged(diffDevices(machine, { disks, cards: nicsOf(desired) }))) return machine;
-    throw new Error("its disks or cards are not as they are to be yet");
+    throw new Error("the VM has pending disk or NIC changes");
   }
 
   /** Starts a VM that waits for an incoming migration on the local address `host`. */
@@ -308,7 +308,7 @@ export class QemuDriver implements Driver {
     if (status !== "io-error") return;
     // Resuming the VM retries the failed disk write, so the guest only sees a delay.
     await monitor.execute("cont");
-    throw new Error("its guest waits, as its host's disk is full or fails");
+    throw new Error("the VM is paused because the host's disk is full or failing");
   }
 
   async #channelOf({ disks }: VmHardware, { key, sharesDisks }: MigrationSession, home: QemuWorkDir) {

@@ -88,7 +88,7 @@ export async function changeDevices(
 
 export function diskPathOf({ disks }: InstancePaths, disk: { readonly uuid: string }): string {
   const found = disks.find(({ uuid }) => uuid === disk.uuid);
-  if (found === undefined) throw new Error("it has a disk that the registry does not know");
+  if (found === undefined) throw new Error("the VM has a disk that is not in the registry");
   return found.path;
 }
 
@@ -115,7 +115,9 @@ async function unplug(monitor: QmpClient, kind: Kind, position: Device): Promise
   await monitor.pollUntil(async () => {
     if (!(await isPlugged(monitor, position))) return true;
     if (performance.now() > deadlineMs)
-      throw new Error(`the guest does not let go of a ${kind}; it goes at its next start`);
+      throw new Error(
+        `the guest did not release a ${kind === "disk" ? "disk" : "NIC"}; the device will be removed at the VM's next start`,
+      );
     // Repeat the unplug request, because a guest that is still booting misses it.
     await monitor.tryExecute("device_del", { id: deviceName(position) });
     return null;

@@ -225,7 +225,7 @@ function waitForBlockJobs(
       ({ error, status }) => error !== undefined || (status === "concluded" && desired !== status),
     );
     if (failed !== undefined)
-      throw new Error(`a disk could not be copied: ${failed.error ?? "that was broken off"}`);
+      throw new Error(`a disk could not be copied: ${failed.error ?? "the transfer was interrupted"}`);
     if (jobs.every(({ status }) => status === desired)) return true;
     const sum = (of: "current-progress" | "total-progress"): number =>
       jobs.reduce((all, job) => all + job[of], 0);
@@ -247,7 +247,7 @@ function waitForMigrationStatus(
     if (status === desired) return now;
     if (status === "failed" || status === "cancelled")
       throw new Error(
-        `its memory could not be sent: ${now["error-desc"] ?? "the other side did not take it"}`,
+        `the VM's memory could not be sent: ${now["error-desc"] ?? "the target host did not accept it"}`,
       );
     checkProgress(ram?.transferred ?? 0);
     onProgress("memory", ram === undefined ? 0 : 1 - ram.remaining / ram.total);
@@ -261,7 +261,7 @@ function createStallDetector(): (bytes: number) => void {
   return (bytes) => {
     if (bytes !== last.bytes) last = { bytes, sinceMs: performance.now() };
     if (performance.now() - last.sinceMs > STALLED_MS_MAX)
-      throw new Error(`nothing has reached the other host for ${STALLED_MS_MAX / 1000} s`);
+      throw new Error(`no data has reached the target host for ${STALLED_MS_MAX / 1000} s`);
   };
 }
 

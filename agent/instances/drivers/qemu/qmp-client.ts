@@ -41,7 +41,7 @@ export class QmpClient implements Disposable {
     socket.setEncoding("utf8").on("data", (text: string) => this.#read(text));
     socket.on("error", () => socket.destroy());
     socket.once("close", () => {
-      for (const { reject } of this.#pending.values()) reject(new Error("QEMU has ended"));
+      for (const { reject } of this.#pending.values()) reject(new Error("QEMU has exited"));
       this.#nextEvent.resolve();
     });
   }
@@ -49,7 +49,7 @@ export class QmpClient implements Disposable {
   static async open(socket: Socket): Promise<QmpClient> {
     const monitor = new QmpClient(socket);
     try {
-      await monitor.#waitForResponse(GREETING_ID, "a call");
+      await monitor.#waitForResponse(GREETING_ID, "a new monitor connection");
       await monitor.execute("qmp_capabilities", { enable: ["oob"] });
       return monitor;
     } catch (error) {
@@ -76,7 +76,7 @@ export class QmpClient implements Disposable {
   async query<S extends TSchema>(command: string, schema: S, args: Arguments = {}): Promise<Static<S>> {
     const response = await this.#send("execute", command, args);
     if (Value.Check(schema, response)) return response;
-    throw new Error(`QEMU answers ${command} in an unknown form`);
+    throw new Error(`QEMU sent an unexpected response to ${command}`);
   }
 
   /** Forcibly closes QEMU's connections to other hosts, even while it is blocked on one. */
@@ -106,7 +106,7 @@ export class QmpClient implements Disposable {
   }
 
   #send(mode: "execute" | "exec-oob", command: string, args: Arguments): Promise<unknown> {
-    if (this.#socket.destroyed) return Promise.reject(new Error("QEMU has ended"));
+    if (this.#socket.destroyed) return Promise.reject(new Error("QEMU has exited"));
     this.#lastId += 1;
     this.#socket.write(`${JSON.stringify({ [mode]: command, arguments: args, id: this.#lastId })}\n`);
     return this.#waitForResponse(this.#lastId, command);
@@ -116,7 +116,7 @@ export class QmpClient implements Disposable {
     const response = Promise.withResolvers<unknown>();
     this.#pending.set(id, response);
     const timer = setTimeout(
-      () => response.reject(new Error(`QEMU does not answer ${what}`)),
+      () => response.reject(new Error(`QEMU did not respond to ${what}`)),
       RESPONSE_TIMEOUT_MS,
     );
     try {

@@ -71,7 +71,7 @@ export class VmLauncher {
   systemOf(name: string): Pick<SystemSetting, "user"> & NonNullable<SystemSetting["boot"]> {
     const { boot, user = null } =
       this.#options.systems.find((one) => one.name === name && one.kind === "vm") ?? {};
-    if (boot === undefined) throw new Error(`this host does not offer ${name}`);
+    if (boot === undefined) throw new Error(`this host does not offer image ${name}`);
     return { ...boot, user };
   }
 

@@ -51,7 +51,7 @@ export class ArchiveExtractor implements AsyncDisposable {
     this.#completion = this.#unpack().catch((error: unknown) => {
       this.#input.destroy();
       if (error instanceof AppError) throw error;
-      throw new Error("the disks that came from elsewhere cannot be written", { cause: error });
+      throw new Error("the received disks cannot be written", { cause: error });
     });
     this.#completion.catch(() => undefined); // Extraction errors surface through `write` and `finish`.
     this.#input.on("error", () => undefined);
@@ -89,7 +89,8 @@ export class ArchiveExtractor implements AsyncDisposable {
     const archive = new TarReader(this.#input);
     for (let entry = await archive.next(); entry !== null; entry = await archive.next()) {
       this.#entries += 1;
-      if (this.#entries > INSTANCE_FILES_MAX) throw refused(`it has more than ${INSTANCE_FILES_MAX} files`);
+      if (this.#entries > INSTANCE_FILES_MAX)
+        throw refused(`the archive has more than ${INSTANCE_FILES_MAX} files`);
       const path = normalizeEntryPath(entry.path);
       if (path !== null) await this.#extractEntry({ ...entry, path }, archive);
     }
@@ -100,10 +101,11 @@ export class ArchiveExtractor implements AsyncDisposable {
   async #extractEntry(entry: TarEntry, archive: TarReader): Promise<void> {
     const { kind, path, size } = entry;
     if (!path.startsWith(`${HOME}/`)) {
-      if (kind !== (path === HOME ? "folder" : "file")) throw refused(`${path} is no plain file or folder`);
+      if (kind !== (path === HOME ? "folder" : "file"))
+        throw refused(`${path} is not a regular file or directory`);
       const limitMib = path.startsWith("disk-") ? this.#options.diskMax : 1;
       if (size > limitMib * MIB)
-        throw refused(`${path} has ${Math.ceil(size / MIB)} MiB, and ${limitMib} are awaited`);
+        throw refused(`${path} is ${Math.ceil(size / MIB)} MiB; the limit is ${limitMib} MiB`);
     }
     if (kind === "file") return this.#write(entry, archive);
     await this.#requireSpace(0);
@@ -113,12 +115,12 @@ export class ArchiveExtractor implements AsyncDisposable {
     } else if (kind === "twin") {
       const first = normalizeEntryPath(entry.target) ?? "";
       if (!first.startsWith(`${HOME}/`))
-        throw refused(`${path} is another name of something outside its home`);
+        throw refused(`${path} is a hard link to a file outside the instance's home directory`);
       await link(this.#resolve(first), this.#resolve(path));
     } else if (kind === "link") {
       // No symlink has been created yet, so none can be posing as a parent directory.
       if (!(await lstat(this.#resolve(dirname(path)))).isDirectory())
-        throw refused(`${path} is in no folder`);
+        throw refused(`the parent of ${path} is not a directory`);
       this.#links.push(entry);
     }
   }
@@ -156,7 +158,8 @@ export class ArchiveExtractor implements AsyncDisposable {
     const { space = readDiskSpace } = this.#options;
     const { freeBytes, totalBytes, hasFreeFiles } = await space(this.#directory);
     const reserve = Math.min(totalBytes * IMPORT_RESERVE_RATIO, IMPORT_RESERVE_BYTES);
-    if (freeBytes - bytes < reserve || !hasFreeFiles) throw refused("this host has no room for all of it");
+    if (freeBytes - bytes < reserve || !hasFreeFiles)
+      throw refused("this host does not have enough free space");
     this.#bytesUntilSpaceCheck = SPACE_CHECK_BYTES;
   }
 
@@ -168,7 +171,8 @@ export class ArchiveExtractor implements AsyncDisposable {
 /** Normalizes an archive entry's path. Null if it is not part of an instance. Throws on path traversal. */
 function normalizeEntryPath(text: string): string | null {
   const names = text.split("/").filter((name) => name !== "" && name !== ".");
-  if (text.startsWith("/") || names.includes("..")) throw refused(`a file in it is called ${text}`);
+  if (text.startsWith("/") || names.includes(".."))
+    throw refused(`the archive contains the unsafe path ${text}`);
   const path = names.join("/");
   return names[0] === HOME || TOP_LEVEL_FILES.test(path) ? path : null;
 }
@@ -185,5 +189,5 @@ function staysInsideHome(path: string, target: string): boolean {
 }
 
 function refused(reason: string): AppError {
-  return new AppError("change_refused", { what: "take the disks of an instance", reason });
+  return new AppError("change_refused", { what: "receive the instance's disks", reason });
 }

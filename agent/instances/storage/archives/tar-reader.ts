@@ -64,14 +64,14 @@ export class TarReader {
       const size = readNumber(header, 124, NUMBER_BYTES);
       this.#beginEntry(size);
       if (type === "L" || type === "K") {
-        if (size > LONG_NAME_BYTES_MAX) throw malformed("a name is too long");
+        if (size > LONG_NAME_BYTES_MAX) throw malformed("a file name is too long");
         long[type === "L" ? "path" : "target"] = readText(await this.#readExactly(size), 0, size);
         this.#remaining = 0;
         await this.#skip();
         continue;
       }
       const kind = KINDS[type];
-      if (kind === undefined) throw malformed(`it has an entry of the type ${JSON.stringify(type)}`);
+      if (kind === undefined) throw malformed(`an entry has the unsupported type ${JSON.stringify(type)}`);
       const apparentSize = type === "S" ? await this.#readExtents(header, size) : size;
       return {
         kind,
@@ -116,7 +116,7 @@ export class TarReader {
     for (;;) {
       for (let at = first; at < first + count * EXTENT_BYTES && block[at] !== 0; at += EXTENT_BYTES)
         extents.push(readNumber(block, at, NUMBER_BYTES), readNumber(block, at + NUMBER_BYTES, NUMBER_BYTES));
-      if (extents.length > 2 * DISK_EXTENTS_MAX) throw malformed("a file has too many holes");
+      if (extents.length > 2 * DISK_EXTENTS_MAX) throw malformed("a sparse file has too many holes");
       if (block[extendedFlagAt] === 0) break;
       block = await this.#readExactly(BLOCK_BYTES);
       [first, count, extendedFlagAt] = [0, EXTENTS_PER_BLOCK, 504];
@@ -124,11 +124,11 @@ export class TarReader {
     let [end, sum] = [0, 0];
     for (let i = 0; i < extents.length; i += 2) {
       const [at = 0, length = 0] = extents.slice(i, i + 2);
-      if (at < end) throw malformed("the pieces of a file overlap");
+      if (at < end) throw malformed("the extents of a sparse file overlap");
       end = at + length;
       sum += length;
     }
-    if (end > apparentSize || sum !== stored) throw malformed("a file is not as long as it says");
+    if (end > apparentSize || sum !== stored) throw malformed("a file's size does not match its header");
     this.#extents = extents;
     return apparentSize;
   }
@@ -141,7 +141,7 @@ export class TarReader {
   async #readUpTo(max: number): Promise<Buffer> {
     while (this.#rest.length === 0) {
       const { done, value } = await this.#source.next();
-      if (done === true) throw malformed("it breaks off");
+      if (done === true) throw malformed("the archive is truncated");
       this.#rest = Buffer.from(value.buffer, value.byteOffset, value.byteLength);
     }
     const found = this.#rest.subarray(0, max);
@@ -170,7 +170,7 @@ function readNumber(block: Buffer, at: number, length: number): number {
     first >= 0x80
       ? field.subarray(1).reduce((sum, byte) => sum * 256 + byte, first & 0x7f)
       : Number(`0o${readText(field, 0, length).trim() || "0"}`);
-  if (!Number.isSafeInteger(value)) throw malformed("a number in it cannot be read");
+  if (!Number.isSafeInteger(value)) throw malformed("a header contains an invalid number");
   return value;
 }
 
@@ -185,5 +185,5 @@ function headerChecksum(header: Buffer): number {
 }
 
 function malformed(reason: string): AppError {
-  return new AppError("change_refused", { what: "read the archive with its disks", reason });
+  return new AppError("change_refused", { what: "read the disk archive", reason });
 }

@@ -80,7 +80,8 @@ export class LvmVolumes implements DiskStore {
     { isNew }: Pick<EnsureDiskOptions, "isNew">,
   ): Promise<void> {
     const { sendRequest, stopped } = this.#deps;
-    if (!isNew && !(await this.list(owner)).has(disk)) throw new Error("one of its volumes has just gone");
+    if (!isNew && !(await this.list(owner)).has(disk))
+      throw new Error("one of the instance's volumes has disappeared");
     while (parseCount(await sendRequest({ ...this.#baseRequest(owner), to: "make", disk, size })) < size)
       stopped.throwIfAborted();
   }
@@ -131,5 +132,7 @@ export function openVolumes(deps: Omit<Deps, "sendRequest">, group: string | nul
 
 function parseCount(output: string): number {
   if (/^\d+\s*$/.test(output)) return Number(output);
-  throw new Error(`root's part says ${JSON.stringify(output.slice(0, 80))} of a volume`);
+  throw new Error(
+    `unexpected output from the root helper for a volume: ${JSON.stringify(output.slice(0, 80))}`,
+  );
 }

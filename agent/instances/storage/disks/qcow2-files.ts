@@ -84,9 +84,9 @@ async function readVirtualSize(path: string): Promise<number> {
   await using file = await WorkloadPath.entry(path).open();
   const { buffer: header } = await file.read(Buffer.alloc(HEADER.bytes), 0, HEADER.bytes, 0);
   if (header.readUInt32BE() !== MAGIC || header.readUInt32BE(HEADER.version) !== 3)
-    throw new Error(`${path} is not qcow2 of version 3; bring the disk back, or remove that file`);
+    throw new Error(`${path} is not a qcow2 version 3 file; restore the disk, or remove that file`);
   const hasDataFile = (header.readBigUInt64BE(HEADER.incompatible) & DATA_FILE) !== 0n;
   if (hasDataFile || header.readBigUInt64BE(HEADER.backingFile) !== 0n)
-    throw new Error(`a disk names another file in its header, and is not opened: ${path}`);
+    throw new Error(`refusing to open a disk whose header refers to another file: ${path}`);
   return Math.floor(Number(header.readBigUInt64BE(HEADER.size)) / MIB);
 }
