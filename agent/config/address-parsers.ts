@@ -36,7 +36,7 @@ export function parseHostPort(text: string): { readonly host: string; readonly p
 export function parseApiListener(text: string): ApiListener | string {
   if (text.startsWith("unix:")) {
     const path = text.slice("unix:".length);
-    if (!path.startsWith("/")) return `${text} needs an absolute path: unix:/run/muster/muster.sock`;
+    if (!path.startsWith("/")) return `${text} needs an absolute path, like unix:/run/muster/muster.sock`;
     if (Buffer.byteLength(path) > UNIX_PATH_BYTES_MAX) {
       return `${text} is too long for a unix socket: at most ${UNIX_PATH_BYTES_MAX} bytes`;
     }
@@ -45,7 +45,7 @@ export function parseApiListener(text: string): ApiListener | string {
   const found = /^(https?):\/\/([^/]+)\/?$/.exec(text);
   const where = found === null ? null : parseSocketAddress(found[2] ?? "");
   if (where === null) {
-    return `${text} is none of https://ADDR:PORT, http://ADDR:PORT (ADDR an IP address) and unix:PATH`;
+    return `${text} is not a valid listener; use https://ADDR:PORT, http://ADDR:PORT or unix:PATH, where ADDR is an IP address`;
   }
   return { type: "tcp", scheme: found?.[1] === "http" ? "http" : "https", ...where };
 }

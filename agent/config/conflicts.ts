@@ -23,10 +23,10 @@ export function* findConflicts(config: Config): Generator<readonly [SettingKey, 
   if (mesh.listen.length === 0) yield ["mesh_listen", "needs at least one address"];
 
   const unixPaths = api.listen.flatMap((listener) => (listener.type === "unix" ? [listener.path] : []));
-  if (new Set(unixPaths).size < unixPaths.length) yield ["api_listen", "names a unix socket twice"];
+  if (new Set(unixPaths).size < unixPaths.length) yield ["api_listen", "lists the same unix socket twice"];
 
   if (bootstrap.socketOnly && unixPaths.length === 0)
-    yield ["bootstrap.callers", "socket needs a unix socket in api_listen"];
+    yield ["bootstrap.callers", "the value `socket` needs a unix socket in api_listen"];
   if (bootstrap.socketOnly && bootstrap.allowFrom.length > 0)
     yield ["bootstrap.allow_from", "must be empty while bootstrap.callers is socket"];
 
@@ -51,13 +51,16 @@ export function* findConflicts(config: Config): Generator<readonly [SettingKey, 
   for (const [index, socket] of sockets.entries()) {
     const other = sockets.slice(0, index).find(({ at }) => listenersCollide(at, socket.at));
     if (other !== undefined) {
-      yield [socket.key, `${socket.shown} is the same place as ${other.shown} (${flagOf(other.key)})`];
+      yield [
+        socket.key,
+        `${socket.shown} conflicts with ${other.shown} (${flagOf(other.key)}); use another address or port`,
+      ];
     }
   }
 
   for (const rule of findEngineConflicts(config.engines)) yield ["engines", rule];
   for (const rule of findServiceConflicts(config.services, config.engines)) yield ["services", rule];
-  for (const rule of findSystemConflicts(config.instances.systems)) yield ["systems", rule];
+  for (const rule of findSystemConflicts(config.instances.systems)) yield ["images", rule];
   if (config.balancer !== null && isIP(config.balancer) === 0)
     yield ["balancer_listen", `${config.balancer} is not an IP address`];
   const directories: readonly (readonly [SettingKey, string | null])[] = [
@@ -75,7 +78,8 @@ export function* findConflicts(config: Config): Generator<readonly [SettingKey, 
     const other = directories
       .slice(0, index)
       .find(([purpose, earlier]) => earlier === directory && purpose !== "engines");
-    if (directory !== null && other !== undefined) yield [key, `${directory} is the ${other[0]} already`];
+    if (directory !== null && other !== undefined)
+      yield [key, `${directory} is already used as ${other[0]}; choose another directory`];
   }
 
   if (!Number.isInteger(raft.heartbeatTicks)) {

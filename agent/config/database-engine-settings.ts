@@ -15,7 +15,7 @@ const Path = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "i
 const UUID = "^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$";
 
 const FIELDS: Fields = {
-  engine: { schema: EngineKind, rule: `is none of ${Object.keys(ENGINES).join(", ")}` },
+  engine: { schema: EngineKind, rule: `is not one of ${Object.keys(ENGINES).join(", ")}` },
   name: {
     schema: Type.String({ pattern: NAME, maxLength: 63 }),
     rule: "is not a name of at most 63 letters, digits, dots, dashes and underscores",
@@ -50,7 +50,7 @@ interface EngineEntry extends RedisFiles {
 /** Parses the `number`th entry of the `engines` setting, or returns its validation errors. */
 export function parseEngine(item: unknown, number: number): EngineSetting | readonly string[] {
   if (!isRecord(item)) {
-    return [`entry ${number} is no object like {"engine": "tarantool", "name": "tnt1", …}`];
+    return [`entry ${number} is not an object like {"engine": "tarantool", "name": "tnt1", …}`];
   }
   const given = normalizeFields(item, FIELDS);
   const name = typeof given["name"] === "string" ? ` (${given["name"]})` : "";
@@ -83,18 +83,18 @@ function* validateEntry(item: Readonly<Record<string, unknown>>): Generator<stri
   const isLogin = typeof item["login_file"] === "string" && !item["login_file"].startsWith("/");
   yield* fieldErrors(isLogin ? { ...item, login_file: "********" } : item, FIELDS, REQUIRED);
   if (item["managed"] === false && Object.hasOwn(item, "command"))
-    yield "`command` is for a database that the agent starts, and `managed` is false";
+    yield "`command` cannot be set when `managed` is false, because the agent does not start that database";
   const has = (key: string): boolean => Object.hasOwn(item, key);
   const given = REDIS_FILES.filter(has);
   const [first] = given;
   if (first === undefined) return;
   const isKnown = Object.hasOwn(ENGINES, String(item["engine"]));
   if (isKnown && !ENGINES[item["engine"] as EngineKind].hasAccessFiles)
-    yield `\`${first}\` is for Redis; the agent reaches a Tarantool through its folder`;
+    yield `\`${first}\` applies only to Redis; the agent connects to Tarantool through its \`work_dir\``;
   else if (item["managed"] !== false && !has("command"))
-    yield `\`${first}\` is for a Redis that others have set up, with \`managed\` false or a \`command\``;
+    yield `\`${first}\` applies only to a Redis that is configured outside muster; remove it, set \`managed\` to false, or set \`command\``;
   if (has("tls_cert_file") !== has("tls_key_file"))
-    yield "`tls_cert_file` and `tls_key_file` belong together";
+    yield "`tls_cert_file` and `tls_key_file` must be set together";
   if (has("tls_cert_file") && !has("tls_ca_file")) yield "`tls_ca_file` is missing";
 }
 

@@ -5,7 +5,7 @@ import { fieldErrors, normalizeFields, type Fields } from "#shared/model/field-v
 import { INSTANCE_KINDS, InstanceKind } from "#shared/model/instance-reports.ts";
 import { isRecord } from "#shared/lib/json.ts";
 
-const FILE = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "is no absolute path" };
+const FILE = { schema: Type.String({ pattern: "^/", maxLength: 4096 }), rule: "is not an absolute path" };
 
 /** Default timeout for the scripts of an OS definition. */
 const DEFINITION_TIMEOUT_MS = 3_600_000;
@@ -14,15 +14,15 @@ const DEFINITION_TIMEOUT_MS_MAX = 6 * 3_600_000;
 const BOOT_FIELDS: Fields = {
   image: {
     schema: Type.String({ pattern: "^(?:/|[Hh][Tt][Tt][Pp][Ss]?://[^/@\\s]+/)", maxLength: 4096 }),
-    rule: "is neither an absolute path nor a URL of http or https without a login",
+    rule: "is neither an absolute path nor an HTTP or HTTPS URL without credentials",
   },
   checksum: {
     schema: Type.String({ pattern: "^(?:[Ss][Hh][Aa]-?(?:256|512)[:=])?(?:[0-9A-Fa-f]{64}){1,2}$" }),
-    rule: "is not what sha256sum or sha512sum prints",
+    rule: "is not a SHA-256 or SHA-512 checksum in hexadecimal",
   },
   definition: {
     schema: Type.String({ pattern: "^(?:/(?!\\.\\.?(?:/|$))[\\w.+-]+)+/?$", maxLength: 4096 }),
-    rule: "is not the absolute path of a folder, like /usr/share/ganeti/os/debootstrap",
+    rule: "is not the absolute path of a directory, like /usr/share/ganeti/os/debootstrap",
   },
   timeout_ms: {
     schema: Type.Integer({ minimum: 1000, maximum: DEFINITION_TIMEOUT_MS_MAX }),
@@ -41,14 +41,14 @@ const FIELDS: Fields = {
     schema: Type.String({ pattern: "^[A-Za-z0-9]([A-Za-z0-9._+-]*[A-Za-z0-9])?$", maxLength: 64 }),
     rule: "is not a name of at most 64 letters, digits, dots, dashes, underscores and plus signs",
   },
-  kind: { schema: InstanceKind, rule: `is none of ${InstanceKind.enum.join(", ")}` },
+  kind: { schema: InstanceKind, rule: `is not one of ${InstanceKind.enum.join(", ")}` },
   command: {
     schema: Type.Array(Type.String({ minLength: 1, maxLength: 4096 }), { minItems: 1, maxItems: 64 }),
     rule: 'is not a list of a program and its arguments, like ["/usr/bin/python3", "-m", "http.server"]',
   },
   user: {
     schema: Type.String({ pattern: "^[A-Za-z_][A-Za-z0-9_.-]*$", maxLength: 32 }),
-    rule: "is not the name of a user",
+    rule: "is not a valid user name",
   },
   ...BOOT_FIELDS,
 };
@@ -69,7 +69,7 @@ const KINDS: Readonly<
   fake: {
     required: ["name"],
     forbidden: ["command", ...Object.keys(BOOT_FIELDS)],
-    label: "a fake, which runs nothing",
+    label: "a fake image, which runs nothing",
   },
 };
 
@@ -78,10 +78,10 @@ type SystemEntry = Partial<Pick<SystemSetting, "command" | "user">> &
     Record<"definition" | "image" | "checksum" | "kernel" | "initrd" | "kernel_args", string>
   >;
 
-/** Parses the `number`th entry of the `systems` setting, or returns its validation errors. */
+/** Parses the `number`th entry of the `images` setting, or returns its validation errors. */
 export function parseSystem(item: unknown, number: number): SystemSetting | readonly string[] {
   if (!isRecord(item))
-    return [`entry ${number} is no object like {"name": "web", "command": ["/usr/bin/nginx"]}`];
+    return [`entry ${number} is not an object like {"name": "web", "command": ["/usr/bin/nginx"]}`];
   const given = normalizeFields(item, FIELDS);
   const name = typeof given["name"] === "string" ? ` (${given["name"]})` : "";
   const kind = InstanceKind.enum.find((one) => one === given["kind"]) ?? impliedKind(given);
@@ -112,15 +112,15 @@ function* findFieldConflicts(
 ): Generator<string> {
   const { forbidden, label } = KINDS[kind];
   const has = (key: string): boolean => Object.hasOwn(given, key);
-  for (const key of forbidden.filter(has)) yield `\`${key}\` is not for ${label}`;
+  for (const key of forbidden.filter(has)) yield `\`${key}\` does not apply to ${label}`;
   if (forbidden.includes("image")) return;
   if (/^http/i.test(String(given["image"])) && !has("checksum"))
-    yield "`checksum` is missing: an image from a server needs one";
-  if (has("checksum") && !has("image")) yield "`checksum` is of no `image`";
+    yield "`checksum` is missing; it is required when `image` is a URL";
+  if (has("checksum") && !has("image")) yield "`checksum` needs `image`";
   if (has("definition") && has("image") && !forbidden.includes("definition"))
-    yield "`definition` and `image` both fill its disks: take one";
+    yield "`definition` and `image` cannot be used together; remove one of them";
   if (has("timeout_ms") && !has("definition") && !forbidden.includes("definition"))
-    yield "`timeout_ms` is of no `definition`";
+    yield "`timeout_ms` needs `definition`";
   for (const key of ["initrd", "kernel_args"].filter(has))
     if (!has("kernel") && !forbidden.includes(key)) yield `\`${key}\` needs \`kernel\``;
 }
@@ -136,7 +136,7 @@ function bootOf({ image, checksum, kernel, initrd, kernel_args: args = "" }: Sys
 export function* findSystemConflicts(systems: readonly SystemSetting[]): Generator<string> {
   const seen = new Set<string>();
   for (const { name } of systems) {
-    if (seen.has(name)) yield `two systems have the name ${name}`;
+    if (seen.has(name)) yield `two images have the name ${name}`;
     seen.add(name);
   }
 }

@@ -5,21 +5,24 @@ export function helpText(): string {
   const rows: (readonly [string, string])[] = [
     [
       "--config FILE",
-      "settings as JSON, which may have comments; default: /etc/muster/muster.json when it exists",
+      "configuration file in JSON, which may contain comments; default: /etc/muster/muster.json when it exists",
     ],
     ...SETTING_KEYS.map((key) => [`${flagOf(key)} ${placeholder(key)}`, describe(key)] as const),
-    ["--print-config", "print the settings in force as JSON, and exit"],
+    ["--print-config", "print the effective settings as JSON, and exit"],
     ["--version, -V", "print the version, and exit"],
-    ["--help, -h", "print this, and exit"],
+    ["--help, -h", "print this help, and exit"],
   ];
   const width = Math.max(...rows.map(([left]) => left.length));
   return [
     "Usage: muster agent [flags]",
     "",
     "Runs the agent of this host. Settings come from the file, then from MUSTER_* variables",
-    "(--log-level is MUSTER_LOG_LEVEL; lists are comma-separated), then from flags; the later one wins.",
+    "(--log-level is MUSTER_LOG_LEVEL; lists are comma-separated), then from flags; later sources override earlier ones.",
     "",
     ...rows.map(([left, right]) => `  ${left.padEnd(width)}  ${right}`),
+    "",
+    "Example:",
+    "  muster agent --config /etc/muster/muster.json --log-level debug",
   ].join("\n");
 }
 

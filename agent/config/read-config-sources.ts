@@ -13,7 +13,7 @@ import type { Config, EffectiveSettings } from "./config.ts";
 import { resolveConfig } from "./resolve-config.ts";
 import { helpText } from "./help-text.ts";
 import type { RawSetting } from "./raw-settings.ts";
-import { flagOf, SETTING_KEYS, SETTINGS, variableOf, type SettingKey } from "./schema.ts";
+import { flagOf, OLD_NAMES, SETTING_KEYS, SETTINGS, variableOf, type SettingKey } from "./schema.ts";
 
 export type { Config } from "./config.ts";
 
@@ -68,6 +68,20 @@ class Source {
   readonly problems: string[] = [];
   configFile: string | null = null;
   action: "help" | "version" | "print-config" | null = null;
+
+  set(key: SettingKey, setting: RawSetting): void {
+    const { origin } = this.settings.get(key) ?? setting;
+    if (origin !== setting.origin)
+      this.problems.push(`${origin} and ${setting.origin} are the same setting; remove one of them`);
+    this.settings.set(key, setting);
+  }
+}
+
+/** Maps the current and the old name of each setting, as one source spells them, to its key. */
+function keysByName(spell: (name: string) => string): ReadonlyMap<string, SettingKey> {
+  return new Map(
+    SETTING_KEYS.flatMap((key) => [key, OLD_NAMES[key] ?? key].map((name) => [spell(name), key] as const)),
+  );
 }
 
 function readFile(path: string, optional: boolean): Source {
@@ -90,29 +104,34 @@ function readFile(path: string, optional: boolean): Source {
   const saved = parseLenientJson(text);
   if ("fault" in saved) return invalid(saved.fault);
   const parsed = saved.value;
-  if (!isRecord(parsed)) return invalid("must hold one JSON object");
-  for (const [key, value] of flatten(parsed)) {
-    if (value === null || (value === "" && isSetting(key) && !isList(key))) continue; // Treat a null or empty setting, as left by an unfilled template, as unset.
-    const origin = `${path}: \`${key}\``;
-    if (isSetting(key)) {
+  if (!isRecord(parsed)) return invalid("must contain one JSON object");
+  const keys = keysByName((name) => name);
+  for (const [name, value] of flatten(parsed)) {
+    const key = keys.get(name);
+    if (value === null || (value === "" && key !== undefined && !isList(key))) continue; // Treat a null or empty setting, as left by an unfilled template, as unset.
+    const origin = `${path}: \`${name}\``;
+    if (key !== undefined) {
       const typed = typeof value === "string" && !isList(key) ? fromText(key, value) : value;
-      source.settings.set(key, { value: typed, origin });
-    } else source.problems.push(`${origin} is not a known key${didYouMean(key, SETTING_KEYS)}`);
+      source.set(key, { value: typed, origin });
+    } else source.problems.push(`${origin} is not a known key${didYouMean(name, SETTING_KEYS)}`);
   }
   return source;
 }
 
 function readVariables(env: Readonly<Record<string, string | undefined>>): Source {
   const source = new Source();
-  const keys = new Map(SETTING_KEYS.map((key) => [variableOf(key), key]));
+  const keys = keysByName(variableOf);
   for (const [variable, value] of Object.entries(env)) {
     if (!variable.startsWith("MUSTER_") || value === undefined || isServiceLink(variable, value)) continue;
     if (CLI_CLIENT_VARIABLES.has(variable)) continue;
     const key = keys.get(variable);
     if (variable === "MUSTER_CONFIG") source.configFile = value;
     else if (key !== undefined && value === "" && !isList(key)) continue;
-    else if (key !== undefined) source.settings.set(key, { value: fromText(key, value), origin: variable });
-    else source.problems.push(`${variable} is not a known variable${didYouMean(variable, [...keys.keys()])}`);
+    else if (key !== undefined) source.set(key, { value: fromText(key, value), origin: variable });
+    else
+      source.problems.push(
+        `${variable} is not a known variable${didYouMean(variable, SETTING_KEYS.map(variableOf))}`,
+      );
   }
   return source;
 }
@@ -131,13 +150,14 @@ function isServiceLink(variable: string, value: string): boolean {
 
 function readFlags(argv: readonly string[]): Source {
   const source = new Source();
-  const keys = new Map(SETTING_KEYS.map((key) => [flagOf(key).slice(2), key]));
+  const keys = keysByName((name) => flagOf(name).slice(2));
   const options: ParseArgsOptionsConfig = {
     config: { type: "string" },
     "print-config": { type: "boolean" },
     help: { type: "boolean", short: "h" },
     version: { type: "boolean", short: "V" },
   };
+  const known = [...Object.keys(options), ...SETTING_KEYS].map(flagOf);
   for (const flag of keys.keys()) options[flag] = { type: "string" };
   const { tokens } = parseArgs({
     args: [...argv],
@@ -150,13 +170,12 @@ function readFlags(argv: readonly string[]): Source {
   let afterInvalidFlag = false; // The argument after an invalid flag is not a second error.
   for (const token of tokens) {
     if (token.kind === "positional" && !afterInvalidFlag) {
-      source.problems.push(`${token.value}: only flags are understood here`);
+      source.problems.push(`${token.value}: unexpected argument; \`muster agent\` accepts only flags`);
     }
     afterInvalidFlag = false;
     if (token.kind !== "option") continue;
     const { name, value } = token;
     if (options[name] === undefined) {
-      const known = Object.keys(options).map((option) => `--${option}`);
       source.problems.push(`${token.rawName} is not a known flag${didYouMean(token.rawName, known)}`);
       afterInvalidFlag = true;
     } else if (options[name].type === "boolean") {
@@ -174,9 +193,8 @@ function readFlags(argv: readonly string[]): Source {
     if (values.length > 1 && (key === undefined || !isList(key)))
       source.problems.push(`${origin} is given twice`);
     else if (key === undefined) source.configFile = values[0] ?? null;
-    else if (isList(key))
-      source.settings.set(key, { value: values.flatMap((one) => fromText(key, one)), origin });
-    else source.settings.set(key, { value: fromText(key, values[0] ?? ""), origin });
+    else if (isList(key)) source.set(key, { value: values.flatMap((one) => fromText(key, one)), origin });
+    else source.set(key, { value: fromText(key, values[0] ?? ""), origin });
   }
   return source;
 }
@@ -210,7 +228,8 @@ function* flatten(file: Record<string, unknown>): Generator<readonly [string, un
 /** Nests dotted keys into sections and formats them as JSON for `--print-config`. */
 function unflatten(effective: EffectiveSettings): string {
   const file: Record<string, unknown> = {};
-  for (const [key, value] of Object.entries(effective)) {
+  for (const [name, value] of Object.entries(effective)) {
+    const key = OLD_NAMES[name] ?? name;
     const [section = key, inner] = key.split(".");
     if (inner === undefined) file[key] = value;
     else file[section] = { ...(file[section] as object | undefined), [inner]: value };
@@ -220,10 +239,6 @@ function unflatten(effective: EffectiveSettings): string {
 
 function isList(key: SettingKey): boolean {
   return SETTINGS[key].kind === "list";
-}
-
-function isSetting(key: string): key is SettingKey {
-  return Object.hasOwn(SETTINGS, key);
 }
 
 function didYouMean(given: string, known: readonly string[]): string {

@@ -3,7 +3,6 @@ import { join, resolve } from "node:path";
 
 import { isMistypedAddress } from "#shared/lib/mistyped-ip-address.ts";
 
-import type { TSchema } from "typebox";
 import { Value } from "typebox/value";
 
 import type { BucketSetting } from "#agent/ports/database-backups.ts";
@@ -37,12 +36,12 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
 
   const values: Partial<Record<SettingKey, unknown>> = {};
   for (const key of SETTING_KEYS) {
-    const { schema, fallback } = SETTINGS[key];
+    const { fallback } = SETTINGS[key];
     const given = raw.has(key) ? raw.get(key)?.value : key === "name" ? hostname : fallback;
     // Strip the trailing dot of a fully qualified DNS name.
     const value = key === "name" && typeof given === "string" ? given.replace(/\.$/, "") : given;
     if (value === undefined) continue;
-    const violation = firstSchemaError(schema, value);
+    const violation = firstSchemaError(key, value);
     if (violation === null) values[key] = value;
     else addProblem(key, violation);
   }
@@ -102,7 +101,7 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
     },
     engines: parseObjectList("engines", parseEngine),
     database: {
-      busyTimeoutMs: integer("database.patience_s") * 1000,
+      busyTimeoutMs: integer("database.busy_timeout_s") * 1000,
       endWithAgent: values["database.end_with_agent"] === "on",
       healthListen: parseList("database.health_listen", socketAddress),
       portListen: parseList("database.port_listen", (item) =>
@@ -120,7 +119,7 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
     },
     services: parseObjectList("services", parseServiceEntry),
     instances: {
-      systems: parseObjectList("systems", parseSystem),
+      systems: parseObjectList("images", parseSystem),
       directory: path("instances_path", join(persistent, "instances")),
       homeMb: integer("instances_home_mb"),
       exports: path("exports_path", join(persistent, "exports")),
@@ -164,16 +163,16 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
   return { config: withDefaultListeners(config, values), effective: effectiveSettings(values, config) };
 }
 
-function firstSchemaError(schema: TSchema, value: unknown): string | null {
-  const first = Value.Errors(schema, value)[0];
+function firstSchemaError(key: SettingKey, value: unknown): string | null {
+  const first = Value.Errors(SETTINGS[key].schema, value)[0];
   if (first === undefined) return null;
   const formatted = JSON.stringify(value);
   if (first.keyword === "enum") {
     const { allowedValues } = first.params as { allowedValues: readonly unknown[] };
-    return `${formatted} is none of ${allowedValues.join(", ")}`;
+    return `${formatted} is not one of ${allowedValues.join(", ")}`;
   }
-  if (first.keyword === "pattern")
-    return `${formatted} is not a host name; give this host one (--name, or hostnamectl)`;
+  if (first.keyword === "pattern" && key === "name")
+    return `${formatted} is not a valid host name; set one with --name or \`hostnamectl\``;
   return `${formatted} ${first.message}`;
 }
 
@@ -208,7 +207,7 @@ function parseBucket(
   if (of("endpoint") !== "" && !isPlain)
     addProblem(
       "database.backup_s3_endpoint",
-      "must be a URL like https://s3.example.com, without a path or login",
+      "must be a URL like https://s3.example.com, without a path or credentials",
     );
   if (missing.length > 0 || !isPlain) return null;
   return {

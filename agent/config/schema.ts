@@ -49,7 +49,7 @@ function integer(description: string, minimum: number, maximum: number, fallback
  * `MUSTER_LOG_LEVEL` in the environment and `--log-level` as a flag.
  */
 const TABLE = {
-  data_dir: { ...path("folder that holds all the agent keeps", ""), fallback: "/var/lib/muster" },
+  data_dir: { ...path("directory for all of the agent's data", ""), fallback: "/var/lib/muster" },
   name: {
     kind: "text",
     schema: Type.String({
@@ -65,64 +65,64 @@ const TABLE = {
     "https://[::]:9443",
     "unix:/run/muster/muster.sock",
   ]),
-  api_advertise: list("URLs told to others in place of the listening ones"),
-  mesh_listen: list("where other agents connect: ADDR:PORT", ["0.0.0.0:9444", "[::]:9444"]),
-  mesh_advertise: list("ADDR:PORT told to other agents in place of the listening ones"),
-  mesh_seeds: list("NAME:PORT or ADDR:PORT where to ask for members that are not where they were"),
+  api_advertise: list("API URLs to advertise instead of those in api_listen"),
+  mesh_listen: list("where this agent listens for other agents: ADDR:PORT", ["0.0.0.0:9444", "[::]:9444"]),
+  mesh_advertise: list("addresses (ADDR:PORT) to advertise to other agents instead of those in mesh_listen"),
+  mesh_seeds: list("agents (NAME:PORT or ADDR:PORT) to contact to find members whose addresses have changed"),
   mesh_beacon: choice(
-    "whether to look for missing members by multicast on the same network (239.255.94.44, port 9444/udp)",
+    "whether to search for unreachable members by multicast on the local network (239.255.94.44, port 9444/udp)",
     ["on", "off"],
     "on",
   ),
-  persistent_path: path("folder for data that must last", "persist in the data folder"),
-  ephemeral_path: path("folder for data that may go", "tmp in the data folder"),
-  bigstore_path: path("folder on flash for large data", "none"),
-  engines: jsonList("databases on this host, as a list in JSON: docs/DATABASES.md", ENGINES_PER_HOST_MAX),
+  persistent_path: path("directory for persistent data", "persist/ in data_dir"),
+  ephemeral_path: path("directory for temporary data", "tmp/ in data_dir"),
+  bigstore_path: path("directory on flash storage for large data", "none"),
+  engines: jsonList("databases on this host, as a JSON list; see docs/DATABASES.md", ENGINES_PER_HOST_MAX),
   "database.backup_path": path(
-    "folder for backups of the databases' data, which may be a mounted one",
-    "databases in the persistent path",
+    "directory for database backups, which may be on a mounted file system",
+    "databases/ in persistent_path",
   ),
   "database.backup_s3_endpoint": optionalText(
-    "URL of an object store (S3) that gets these backups instead of the folder: docs/DATABASES.md",
+    "URL of an S3 object store for database backups, used instead of database.backup_path; see docs/DATABASES.md",
     Type.String({ minLength: 1, maxLength: 512 }),
   ),
   "database.backup_s3_bucket": optionalText(
-    "its bucket, which is there",
+    "existing S3 bucket for database backups",
     Type.String({ pattern: "^[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]$" }),
   ),
   "database.backup_s3_key_file": path(
-    "file with ACCESS_KEY:SECRET_KEY for it, and any session token on the next line",
+    "file with ACCESS_KEY:SECRET_KEY for S3, and an optional session token on the next line",
     "none",
   ),
   "database.backup_s3_prefix": {
     kind: "text",
     schema: Type.String({ maxLength: 256 }),
-    description: "what the names of all objects there begin with",
+    description: "prefix of all object names in the S3 bucket",
     fallback: "muster",
   },
   "database.backup_s3_region": {
     kind: "text",
     schema: Type.String({ pattern: "^[A-Za-z0-9-]{1,64}$" }),
-    description: "its region",
+    description: "region of the S3 bucket",
     fallback: "us-east-1",
   },
   "database.backup_s3_address": choice(
-    "where the bucket stands in its URLs: path: HOST/BUCKET; host: BUCKET.HOST",
+    "S3 addressing style: path (HOST/BUCKET) or host (BUCKET.HOST)",
     ["path", "host"],
     "path",
   ),
   "database.backup_encryption_key_file": path(
-    "file from age-keygen; its last key encrypts these backups",
+    "key file created by age-keygen; its last key encrypts database backups",
     "none",
   ),
   "database.backup_interval_h": integer(
-    "hours between two backups of each replica set's data; 0: none but those that are asked for",
+    "hours between automatic backups of each database; 0 disables them",
     0,
     8760,
     24,
   ),
   "database.backup_keep_days": integer(
-    "days after which such a backup goes, unless it is the newest",
+    "days after which a database backup is deleted, unless it is the newest",
     1,
     36_500,
     7,
@@ -130,89 +130,93 @@ const TABLE = {
   "database.health_listen": {
     kind: "list",
     schema: LIST,
-    description: "where load balancers ask how the databases of this host are: ADDR:PORT, or an empty list",
+    description:
+      "where this host serves database health checks for load balancers: ADDR:PORT, or an empty list",
     defaultText: "port 8008 at the addresses of api_listen",
   },
   "database.port_listen": {
     kind: "list",
     schema: LIST,
     description:
-      "IP addresses where this host has the ports of replica sets, which lead to whoever takes writes; or an empty list",
-    defaultText: "those of api_listen, and loopback",
+      "IP addresses on which this host opens each database's port, which proxies to the primary; or an empty list",
+    defaultText: "the addresses of api_listen, and loopback",
   },
   "database.end_with_agent": choice(
-    "whether the databases that the agent keeps running end when it is stopped",
+    "whether stopping the agent also stops the databases that it manages",
     ["on", "off"],
     "off",
   ),
-  "database.patience_s": integer(
-    "how long a database that takes writes may be busy with one command before another one takes its place",
+  "database.busy_timeout_s": integer(
+    "seconds that a primary may be busy with one command before the database fails over",
     1,
     600,
     30,
   ),
   services: jsonList(
-    "services to watch on this host, as a list in JSON: docs/SERVICES.md",
+    "services to monitor on this host, as a JSON list; see docs/SERVICES.md",
     SERVICES_PER_HOST_MAX,
   ),
-  systems: jsonList(
-    "programs, and images of virtual machines and containers, that instances may run on this host, as a list in JSON: docs/INSTANCES.md",
+  images: jsonList(
+    "images (programs, VMs and containers) that instances may run on this host, as a JSON list; see docs/INSTANCES.md",
     SYSTEMS_PER_HOST_MAX,
   ),
-  instances_path: path("folder for the disks of instances", "instances in the persistent path"),
+  instances_path: path("directory for the disks of instances", "instances/ in persistent_path"),
   instances_home_mb: integer(
-    "MiB that an instance may keep beside its disks; 0: as much as there is. Needs a file system with quotas for users",
+    "MiB of files that an instance may store outside its disks; 0 means unlimited; needs a file system with user quotas",
     0,
     100_000_000,
     0,
   ),
   exports_path: path(
-    "folder for copies of instances, which may be a mounted one",
-    "exports in the persistent path",
+    "directory for instance exports, which may be on a mounted file system",
+    "exports/ in persistent_path",
   ),
-  shared_path: path("folder for disks of instances that other hosts have, too, as by NFS", "none"),
+  shared_path: path(
+    "directory for instance disks on storage that is shared with other hosts, such as NFS",
+    "none",
+  ),
   volume_group: optionalText(
-    "volume group of LVM for disks of virtual machines (disk template plain): docs/VOLUMES.md",
+    "LVM volume group for VM disks (disk template plain); see docs/VOLUMES.md",
     Type.String({ pattern: String.raw`^[\w+][\w+.-]{0,63}$` }),
   ),
   balancer_listen: optionalText(
-    "address where this host balances the load of elastic clusters, 0.0.0.0 for all: docs/INSTANCES.md",
+    "IP address on which this host's load balancer for scaling groups listens, or 0.0.0.0 for all addresses; see docs/INSTANCES.md",
     Type.String({ minLength: 1, maxLength: 45 }),
   ),
   service_down_s: integer(
-    "seconds after which a service that reports itself counts as down when it is silent",
+    "seconds without a heartbeat after which a service with a heartbeat check counts as down",
     1,
     3600,
     60,
   ),
   "bootstrap.allow_from": list(
-    "networks (CIDR), beside this host itself, that may bootstrap it before it has users",
+    "networks (CIDR) that may bootstrap this host before it has users, in addition to local clients",
   ),
   "bootstrap.callers": choice(
-    "who may bootstrap this host before it has users; local: everybody on it, and bootstrap.allow_from; socket: only who can open its unix socket",
+    "who may bootstrap this host before it has users; local: all local clients and bootstrap.allow_from; socket: only clients that can open its unix socket",
     ["local", "socket"],
     "local",
   ),
   "bootstrap.open_status": choice(
-    "local: callers on this host see how far its bootstrap is without a login, also once it is in a cluster",
+    "if local, clients on this host can read its bootstrap status without credentials, even after it has joined a cluster",
     ["off", "local"],
     "off",
   ),
   "bootstrap.clock_limit_ms": integer(
-    "how far a joining host's clock may be off this one's",
+    "maximum clock skew between a joining host and this host",
     100,
     3_600_000,
     JOIN_CLOCK_OFFSET_MS_MAX,
   ),
   "backup.interval_h": integer(
-    "hours between backups of the registry in the persistent path; 0: none",
+    "hours between registry backups, which are stored in persistent_path; 0 disables them",
     0,
     8760,
     6,
   ),
   "log.level": choice("minimum level of events to log", ["trace", "debug", "info", "warn", "error"], "info"),
   "log.format": choice(
-    "auto: pretty on a terminal, else one JSON object per line",
+    "log format; auto means pretty on a terminal, and otherwise one JSON object per line",
     ["auto", "json", "pretty"],
     "auto",
   ),
@@ -221,15 +225,15 @@ const TABLE = {
   // both. Heartbeats are most of an idle agent's cost. A follower that loses its connection to the leader, as when the
   // leader's process exits, does not wait for these timers.
   "raft.tick_ms": integer("length of a consensus tick", 5, 1000, 100),
-  "raft.heartbeat_ms": integer("how often a leader tells that it lives", 5, 10_000, 1000),
+  "raft.heartbeat_ms": integer("interval between the leader's heartbeats", 5, 10_000, 1000),
   "raft.election_ms": integer(
-    "silence before a voter stands for election, up to half as much more",
+    "time without a heartbeat before a voter starts an election, plus a random delay of up to 50 %",
     50,
     60_000,
     1800,
   ),
   "disk.reserve_mb": integer(
-    "MiB of the data folder's disk to keep free (at most 5 % of it); below, a leader takes no new writes",
+    "MiB to keep free on the disk of data_dir (at most 5 % of the disk); with less free space, the leader rejects writes",
     0,
     1_048_576,
     64,
@@ -238,36 +242,36 @@ const TABLE = {
     kind: "list",
     schema: LIST,
     description:
-      "where clients of Redis ask who takes writes, as they ask a Sentinel: ADDR:PORT, or an empty list",
+      "where this host serves the Sentinel protocol, which Redis clients use to find the primary: ADDR:PORT, or an empty list",
     defaultText: "ports 26379 and 8001 at the addresses of api_listen",
   },
   "sentinel.password_file": path(
-    "file with the password that these clients have to send; without one any will do",
+    "file with the password that Sentinel clients must send; if unset, any password is accepted",
     "none",
   ),
   "ganeti.users": path(
-    "users file of Ganeti's remote API on this host, read again when it changes: docs/api/ganeti.md",
+    "users file of Ganeti's remote API on this host, reloaded when it changes; see docs/api/ganeti.md",
     "none",
   ),
   "ganeti.domain_secret": path(
-    "file with the secret of clusters that send instances to each other: docs/api/ganeti.md",
+    "file with the shared secret for moving instances between clusters; see docs/api/ganeti.md",
     "none",
   ),
   "senlin.webhooks_to": list(
-    "networks (CIDR) that webhooks of elastic clusters may reach although they are this host, its link or its cloud's own: docs/SECURITY.md",
+    "networks (CIDR) that webhooks of scaling groups may reach despite the default block on loopback, link-local and cloud metadata addresses; see docs/SECURITY.md",
   ),
   "senlin.delete_in_use": choice(
-    "what DELETE does to an elastic cluster with policies or receivers; refuse: 409; detach: deletes it, as Senlin did since 2019 and Heat needs it",
+    "what DELETE does to a scaling group that has policies or receivers; refuse: responds with 409; detach: deletes the group, as Senlin has done since 2019 and Heat requires",
     ["refuse", "detach"],
     "refuse",
   ),
   "openstack.identity": choice(
-    "whether OpenStack's clients may log in at /v3 as at Keystone: docs/api/senlin.md",
+    "whether OpenStack clients may log in through the Keystone-compatible API at /v3; see docs/api/senlin.md",
     ["on", "off"],
     "off",
   ),
   "password.scrypt_n": integer(
-    "cost of a stored password (scrypt N, a power of two; beyond 16384 to 262144 the nearest of these)",
+    "cost of password hashing (scrypt N, a power of two, clamped to between 16384 and 262144)",
     1024,
     1_048_576,
     32_768,
@@ -277,6 +281,12 @@ const TABLE = {
 export type SettingKey = keyof typeof TABLE;
 export const SETTINGS: Readonly<Record<SettingKey, Setting>> = TABLE;
 export const SETTING_KEYS = Object.keys(TABLE) as SettingKey[];
+
+/** Old names of renamed settings. Every source accepts them, and `--print-config` keeps them for its readers. */
+export const OLD_NAMES: Readonly<Record<string, string>> = {
+  images: "systems",
+  "database.busy_timeout_s": "database.patience_s",
+};
 
 /** Returns a setting's environment variable: `log.level` → `MUSTER_LOG_LEVEL`. */
 export function variableOf(key: string): string {

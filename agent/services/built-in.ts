@@ -46,7 +46,8 @@ export function builtInServices(deps: Deps, engines: readonly DeclaredEngine[]):
     check: async ({ begin }) => {
       begin();
       const status = (await statuses()).find((one) => one.uuid === uuid);
-      if (status === undefined || status.report === null) return fail(status?.error ?? "does not answer");
+      if (status === undefined || status.report === null)
+        return fail(status?.error ?? "the database does not respond");
       if (status.error !== null) return { state: "warning", output: status.error };
       return pass(`${engine} ${status.report.version}`);
     },

@@ -90,7 +90,7 @@ export class ServiceHooks implements AsyncDisposable {
     const timeout = new AbortController();
     const begin = (): void => {
       clock.sleep(HOOK_MS_MAX, done.signal).then(
-        () => timeout.abort(new Error(`it took longer than ${HOOK_MS_MAX / 1000} s`)),
+        () => timeout.abort(new Error(`the hook timed out after ${HOOK_MS_MAX / 1000} s`)),
         () => undefined, // The hook finished before the timeout.
       );
     };
@@ -111,7 +111,7 @@ export class ServiceHooks implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#stopped.abort(new Error("the agent stops"));
+    this.#stopped.abort(new Error("the agent is shutting down"));
     this.#stack.dispose();
     await Promise.all(this.#reconciling.values());
   }

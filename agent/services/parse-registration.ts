@@ -8,12 +8,14 @@ import { parseService, type ServiceSetting } from "#shared/services/service-conf
 export function registrationOf(name: string, definition: Readonly<Record<string, unknown>>): ServiceSetting {
   const given = { binary: name, ...definition, name };
   if (typeof definition["name"] === "string" && definition["name"] !== name)
-    throw refused(`\`name\`: ${definition["name"]} is not the name in the path`);
+    throw refused(`\`name\`: ${definition["name"]} does not match the service name in the URL path`);
   const parsed = parseService(given);
   if (isErrorList(parsed)) throw refused(parsed.join("; "));
   const { check, onDisable, onEnable, user } = parsed;
   if (check.kind === "script" || onDisable !== null || onEnable !== null || user !== null)
-    throw refused("scripts and hooks are taken from the configuration file only");
+    throw refused(
+      "scripts and hooks cannot be registered through the API; define them in the agent's configuration file",
+    );
   return parsed;
 }
 

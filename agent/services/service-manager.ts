@@ -95,7 +95,8 @@ export class Services implements LocalServices, AsyncDisposable {
     for (const setting of configured) this.#entries.set(setting.name, this.#entryOf(setting, null));
     for (const [name, definition] of this.#localState.registered) {
       try {
-        if (this.#entries.has(name)) throw new Error("the configuration has it now");
+        if (this.#entries.has(name))
+          throw new Error("the agent's configuration now defines a service with this name");
         const setting = registrationOf(name, definition);
         this.#entries.set(name, this.#entryOf(setting, setting.forgetAfterMs));
       } catch (error) {
@@ -114,7 +115,7 @@ export class Services implements LocalServices, AsyncDisposable {
       return { monitor, heartbeat: null, forgetAfterMs };
     }
     const silentMs = setting.timeoutMs ?? this.#options.silentMs;
-    const before = health.since === null ? fail("has not reported itself yet") : health;
+    const before = health.since === null ? fail("no heartbeat received yet") : health;
     const heartbeat = new Heartbeat(clock, { silentMs, before });
     // A self-reported status takes effect immediately. Polling only detects missed heartbeats.
     const own = { ...subject, fall: 1, rise: 1, timeoutMs: null, intervalMs: Math.ceil(silentMs / 4) };
@@ -147,7 +148,7 @@ export class Services implements LocalServices, AsyncDisposable {
     if (known !== undefined && known.forgetAfterMs === null) {
       throw new AppError("change_refused", {
         what: `register ${name}`,
-        reason: "this host has a service of that name by its configuration",
+        reason: "this host's configuration already defines a service with that name; choose another name",
       });
     }
     if (known === undefined && this.#entries.size >= SERVICES_PER_HOST_MAX)
@@ -165,8 +166,9 @@ export class Services implements LocalServices, AsyncDisposable {
     const known = this.#requireEntry(name);
     if (known.forgetAfterMs === null) {
       throw new AppError("change_refused", {
-        what: `forget ${name}`,
-        reason: "it is in the configuration of this host",
+        what: `deregister ${name}`,
+        reason:
+          "the service is defined by this host's configuration; only services registered through the API can be deregistered",
       });
     }
     this.#forget(name, known);
@@ -177,8 +179,8 @@ export class Services implements LocalServices, AsyncDisposable {
     const { heartbeat, monitor } = this.#requireEntry(name);
     if (heartbeat === null) {
       throw new AppError("change_refused", {
-        what: `take a heartbeat of ${name}`,
-        reason: "it does not report itself: its check is another one",
+        what: `accept a heartbeat from ${name}`,
+        reason: "the service has another type of health check; define it with a `heartbeat` check",
       });
     }
     const before = monitor.health;
@@ -252,7 +254,7 @@ export class Services implements LocalServices, AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#stopped.abort(new Error("the agent stops"));
+    this.#stopped.abort(new Error("the agent is shutting down"));
     this.#changes[Symbol.dispose]();
     for (const { monitor } of this.#entries.values()) monitor.end();
     await this.#stack.disposeAsync();

@@ -63,7 +63,7 @@ export class ServiceMonitor {
     this.#isChecking = true;
     const startMs = this.#clock.monotonicMs();
     const before = this.#verdictCount;
-    const verdict = this.#hangs ? fail("the check before has not ended yet") : await this.#runCheck();
+    const verdict = this.#hangs ? fail("the previous health check is still running") : await this.#runCheck();
     this.#isChecking = false;
     if (this.#ended.signal.aborted) return;
     // Discard the result if a newer heartbeat arrived during the check.
@@ -88,7 +88,7 @@ export class ServiceMonitor {
     const signal = AbortSignal.any([timeout.signal, this.#ended.signal]);
     const giveUp = (): void => {
       this.#hangs = true;
-      const verdict = fail(`no answer within ${timeoutMs / 1000} s`);
+      const verdict = fail(`no response within ${timeoutMs / 1000} s`);
       timeout.abort(new Error(verdict.output));
       timedOut.resolve(verdict);
     };
@@ -114,7 +114,7 @@ export class ServiceMonitor {
   }
 
   end(): void {
-    this.#ended.abort(new Error("the service is not watched any more"));
+    this.#ended.abort(new Error("the service is no longer monitored"));
   }
 }
 

@@ -17,12 +17,12 @@ export function authorityIssues(context: IssueContext): DetectedIssue[] {
       {
         ...unreadable,
         kind: "authority_unreadable",
-        summary: `the key of the cluster's authority cannot be read on ${formatNameList(unreadable.hosts)}`,
+        summary: `Private key of the cluster CA cannot be read on ${formatNameList(unreadable.hosts)}`,
         meaning:
-          "Certificates are not issued there, nor renewed: clients refuse these hosts, now or within 90 days.",
+          "These hosts cannot issue or renew their API certificates, so clients reject them now or within 90 days.",
         remedy:
-          "Put your copy of login-keys into the data folder of any host. If there is none, make a new authority, which all clients must be given:",
-        command: "muster authority renew",
+          "Restore your backup of the file login-keys to the data directory of any host. If you have no backup, create a new CA, which all clients must then trust:",
+        command: "muster ca renew",
       },
     ];
   const older = authority.forAll === true ? null : hostsReporting(context, "certificate_older");
@@ -31,11 +31,12 @@ export function authorityIssues(context: IssueContext): DetectedIssue[] {
     {
       ...older,
       kind: "certificate_self_signed",
-      summary: `the certificates from before the upgrade are still served on ${formatNameList(older.hosts)}`,
+      summary: `Certificates from before the upgrade are still in use on ${formatNameList(older.hosts)}`,
       meaning:
-        "Clients that trust these certificates go on. Those that trust the cluster's authority refuse these hosts.",
-      remedy: "Let all clients trust what muster authority prints, beside what they trust now. Only then:",
-      command: "muster authority extend",
+        "Clients that trust these certificates keep working. Clients that trust only the cluster CA reject these hosts.",
+      remedy:
+        "First add the CA certificate that `muster ca` prints to the trust store of every client. Then switch these hosts to the CA:",
+      command: "muster ca extend",
     },
   ];
 }
@@ -50,11 +51,11 @@ export function constraintIssues(context: IssueContext): DetectedIssue[] {
         subject: name,
         hosts: [name],
         since,
-        summary: `the cluster's CA may not sign these names of ${name}: ${why}`,
+        summary: `Cluster CA is not permitted to sign these names of host ${name}: ${why}`,
         meaning: "Clients that trust the CA reject the host under these names.",
         remedy:
           "Use permitted names in api_listen and api_advertise, or set a CA whose name constraints permit these. To see the constraints:",
-        command: "muster authority | openssl x509 -noout -ext nameConstraints",
+        command: "muster ca | openssl x509 -noout -ext nameConstraints",
       })),
   );
 }

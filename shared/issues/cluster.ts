@@ -20,9 +20,10 @@ function splitIssues({ split, registry }: IssueContext): DetectedIssue[] {
       subject: "",
       hosts: [host],
       since: null,
-      summary: `the cluster lives a second time, as incarnation ${split.incarnation} with ${host}`,
-      meaning: "Both sides take writes, and neither ends by itself.",
-      remedy: "Choose the side that goes on. Then, on one host of the OTHER side, which loses its changes:",
+      summary: `Cluster is split in two: host ${host} is on the other side (incarnation ${split.incarnation})`,
+      meaning: "Both sides of the split accept writes, and neither stops automatically.",
+      remedy:
+        "Choose the side to keep. Then run this on one host of the OTHER side, which loses its changes:",
       ...yieldTo(host),
     },
   ];
@@ -41,23 +42,24 @@ function quorumIssues({ consensus, registry, self, now }: IssueContext): Detecte
     subject: "",
     hosts: missing,
     since: ageMs === null ? null : now - ageMs,
-    meaning: "Nothing can be changed and nothing fails over. Instances that could run elsewhere are ended.",
+    meaning:
+      "The cluster accepts no changes and cannot fail over. Instances that could be restarted on another host are stopped.",
   } as const;
   if (first === undefined)
     return [
       {
         ...issue,
-        summary: "no leader is known, although no voter is known to be missing",
-        remedy: "Look for what keeps the hosts apart:",
+        summary: "Cluster has no leader, although no voter is known to be down",
+        remedy: "Check the network between the hosts:",
         command: "muster doctor",
       },
     ];
   return [
     {
       ...issue,
-      summary: `no majority: ${needed} of ${voters} voters are needed; missing: ${formatNameList(missing)}`,
+      summary: `Cluster has no quorum: ${needed} of ${voters} voters are needed; unreachable: ${formatNameList(missing)}`,
       remedy:
-        "If they run, this host is cut off: muster doctor. If their disks are lost for good: muster recover --dry-run. Else bring them back:",
+        "If those voters are running, this host is cut off from them: run `muster doctor`. If their disks are permanently lost, run `muster recover --dry-run`. Otherwise restart their agents:",
       command: START_AGENT,
       on: first,
     },
@@ -81,9 +83,11 @@ function versionIssues(context: IssueContext): DetectedIssue[] {
       subject: "",
       hosts: older.map(({ name }) => name),
       since: upgraded.length === 0 ? null : Math.min(...upgraded),
-      summary: `not all hosts run ${newest}: ${formatNameList(older.map((one) => `${one.name} has ${one.software_version}`))}`,
-      meaning: "What is new cannot be used, and this list may lack what is wrong on the older hosts.",
-      remedy: "Finish the upgrade, host by host. In the folder with the package:",
+      summary: `Upgrade to ${newest} is incomplete: ${formatNameList(older.map((one) => `${one.name} runs ${one.software_version}`))}`,
+      meaning:
+        "New features are unavailable, and issues on hosts with an older version may be missing from this list.",
+      remedy:
+        "Upgrade the remaining hosts one at a time. Run this in the directory that contains the package:",
       command: `apt-get install -y ${shellQuote(file)}`,
       on: next.name,
     },

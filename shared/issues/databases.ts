@@ -108,9 +108,9 @@ function noPrimaryIssues(
         : isLost(last)
           ? now - unseenMs(last)
           : (last.hostIssues.find(({ kind }) => kind === "database_down")?.since ?? null),
-    summary: `nobody takes the writes of ${name}`,
+    summary: `Database ${name} has no primary`,
   } as const;
-  const meaning = `Its applications cannot write.${explanation === undefined ? "" : ` On ${explanation.host}: ${explanation.why}.`}`;
+  const meaning = `Applications cannot write to the database.${explanation === undefined ? "" : ` On ${explanation.host}: ${explanation.why}.`}`;
   if (
     registry.cluster?.settings.automaticFailover === false &&
     replicas.some((one) => one.isReachable && !isDown(one))
@@ -118,16 +118,21 @@ function noPrimaryIssues(
     return [
       {
         ...issue,
-        meaning: "Its applications cannot write, and automatic failover is off.",
-        remedy: "Let a replica take over:",
+        meaning: "Applications cannot write to the database, and automatic failover is off.",
+        remedy: "Turn automatic failover on, so that a replica is promoted:",
         ...allowFailover(),
       },
     ];
   if (awaited === undefined)
     return [
-      { ...issue, meaning, remedy: "See what each copy says:", command: `muster databases show ${cliName}` },
+      {
+        ...issue,
+        meaning,
+        remedy: "Check the status of each replica:",
+        command: `muster databases show ${cliName}`,
+      },
     ];
-  const remedy = `A replica that has all data takes over within seconds. If none does, bring ${awaited.host} back:`;
+  const remedy = `An up-to-date replica is normally promoted within seconds. If none is, bring host ${awaited.host} back online:`;
   return [{ ...issue, meaning, remedy, command: START_AGENT, on: awaited.host }];
 }
 
@@ -139,20 +144,22 @@ function replicaIssues({ set, name, cliName, replicas }: SetInfo, hasPrimary: bo
       const because = why === "" ? "" : `: ${why}`;
       const logs = `muster logs ${cliName} --on ${cliNameOrId(host, peer)}`;
       const reinitialize = reinitializeReplica(node, name);
-      const fewer = `${name} has one copy less to fail over to.`;
       if (kind === "database_down")
         return [
           {
             ...about,
             kind,
-            summary: `the copy of ${name} on ${host} does not answer${because}`,
-            meaning: fewer,
+            summary: `Replica of ${name} on ${host} is down${because}`,
+            meaning: `Database ${name} cannot fail over to this replica.`,
             ...(hasPrimary
               ? {
-                  remedy: `${logs} tells why. If its files are broken, give it the master's data:`,
+                  remedy: `See \`${logs}\`. If the replica's files are corrupt, resync it from the primary:`,
                   ...reinitialize,
                 }
-              : { remedy: "See why; with broken files and no other copy, restore a backup:", command: logs }),
+              : {
+                  remedy: `See \`${logs}\`. If the replica's files are corrupt and there is no other replica, restore a backup. To read the log:`,
+                  command: logs,
+                }),
           },
         ];
       if (kind === "database_full") return [{ ...about, kind, ...describeFull(name, set, replica, why) }];
@@ -163,10 +170,10 @@ function replicaIssues({ set, name, cliName, replicas }: SetInfo, hasPrimary: bo
           {
             ...about,
             kind,
-            summary: `the copy of ${name} on ${host} follows nobody${because}`,
-            meaning: `Its data grows old, and ${fewer}`,
+            summary: `Replica of ${name} on ${host} is not replicating${because}`,
+            meaning: `The replica is falling behind, so ${name} has one less replica to fail over to.`,
             remedy:
-              "If it reaches the master's port and is not just loading, make it anew; what it has is kept aside:",
+              "If the replica can reach the primary's port and is not still loading data, resync it. Its old data is retained on its host:",
             ...reinitialize,
           },
         ];
@@ -175,9 +182,9 @@ function replicaIssues({ set, name, cliName, replicas }: SetInfo, hasPrimary: bo
         {
           ...about,
           kind,
-          summary: `the copy of ${name} on ${host} is not as it should be${because}`,
-          meaning: "It answers all the same.",
-          remedy: "See how all copies are:",
+          summary: `Replica of ${name} on ${host} has a problem${because}`,
+          meaning: "The replica still responds.",
+          remedy: "Check the status of each replica:",
           command: `muster databases show ${cliName}`,
         },
       ];
@@ -195,9 +202,9 @@ function safeWithoutPortIssues({ set, name, cliName, replicas }: SetInfo): Detec
       subject: name,
       hosts: replicas.map(({ host }) => host),
       since: null,
-      summary: `${name} is not safe, because it has no port`,
+      summary: `Database ${name} cannot provide safe durability, because it has no proxy port`,
       meaning: "Redis acknowledges a write before it replicates it, so a failover can lose the write.",
-      remedy: "Give the database a port, and point its applications there:",
+      remedy: "Set a port for the database, and connect its applications to that port:",
       command: `muster databases change ${cliName} --port PORT`,
     },
   ];
@@ -217,9 +224,9 @@ function ignoredOptionIssues({ set, name, cliName, replicas }: SetInfo): Detecte
       subject: name,
       hosts: replicas.filter((replica) => ignoredBy(replica).length > 0).map(({ host }) => host),
       since: null,
-      summary: `${name} is safe, and ignores its setting of ${options.join(", ")}`,
+      summary: `Database ${name} ignores its setting of ${options.join(", ")}, because its durability is safe`,
       meaning: "With that setting, acknowledged writes could be lost.",
-      remedy: "Change the promise to fast, or remove the setting:",
+      remedy: "Change the durability to fast, or remove the setting:",
       command: `muster databases change ${cliName} ${options.map((option) => `--option ${option}=`).join(" ")}`,
     },
   ];
@@ -229,19 +236,19 @@ function describeFull(name: string, { uuid }: ReplicaSet, { node, engine, host }
   const { option, defaultBytes } = ENGINES[engine].memory;
   const limit = parseMemorySize(node.cfg[option]) ?? defaultBytes ?? 0;
   const issue = {
-    summary: `${name} refuses writes on ${host}: ${why}`,
-    meaning: "Its applications can only read and delete.",
+    summary: `Database ${name} refuses writes on ${host}: ${why}`,
+    meaning: "Applications can only read and delete data.",
   };
   if (limit === 0 || !/memory/.test(why))
     return {
       ...issue,
-      remedy: `Make room on ${host}, or let another copy take the writes:`,
+      remedy: `Free up space on ${host}, or switch over to another replica:`,
       ...switchPrimary({ name, uuid }),
     };
   const doubleMemory = raiseMemoryLimit({ name, uuid }, Math.ceil((2 * limit) / MIB));
   return {
     ...issue,
-    remedy: "Delete data, or give it twice the memory if its hosts have that:",
+    remedy: "Delete data, or double the database's memory limit if its hosts have enough memory:",
     ...doubleMemory,
   };
 }
@@ -258,17 +265,17 @@ function backupIssues({ set, name, replicas }: SetInfo): DetectedIssue[] {
   if (reported === undefined) return [];
   const lacking =
     reachable.length === replicas.length
-      ? `nobody backs up ${name}`
-      : `no host that answers has a recent backup of ${name}`;
+      ? `Database ${name} has no recent backup`
+      : `Database ${name} has no recent backup on any reachable host`;
   return [
     {
       kind: "database_not_backed_up",
       subject: name,
       hosts: reachable.map(({ host }) => host),
       since: reported.since,
-      summary: `${failed === undefined ? lacking : `the last backup of ${name} has failed`}${reported.why === "" ? "" : `: ${reported.why}`}`,
-      meaning: "What is deleted by mistake is gone on all copies at once.",
-      remedy: "Make a backup now:",
+      summary: `${failed === undefined ? lacking : `Backup of database ${name} failed`}${reported.why === "" ? "" : `: ${reported.why}`}`,
+      meaning: "Replicas do not replace backups: data that is deleted by mistake is lost on all of them.",
+      remedy: "Create a backup now:",
       ...backUp({ name, uuid: set.uuid }),
     },
   ];
@@ -295,9 +302,10 @@ function closedPortIssues(
         subject: `${name}:${port}`,
         hosts,
         since: null,
-        summary: `the port ${port} of ${name} is closed on ${formatNameList(hosts)}: ${first.reason}`,
-        meaning: "Applications that connect there do not reach it.",
-        remedy: "Free the port; the agent takes it by itself. Who has it:",
+        summary: `Port ${port} of database ${name} is closed on ${formatNameList(hosts)}: ${first.reason}`,
+        meaning: "Applications cannot reach the database through this port on those hosts.",
+        remedy:
+          "Free the port; the agent then opens it automatically. To find the process that uses the port:",
         command: `ss -ltnp ${shellQuote(`sport = :${port}`)}`,
         on: first.host,
       },

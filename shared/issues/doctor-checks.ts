@@ -71,33 +71,34 @@ function checkPorts(measured: DoctorMeasurements): Finding[] {
     [...Map.groupBy(probes, ({ what }) => what)].flatMap(([what, tried]): Finding[] => {
       const first = tried.find((one) => !isDnsError(one));
       if (first === undefined || tried.some(({ error }) => error === null)) return [];
-      const text = `${from} does not reach the ${what} of ${to} at ${hostInUrl(first.host)}:${first.port} (${first.error})`;
-      const opening = `let ${first.port}/tcp through the firewalls from ${from} to ${to}`;
+      const text = `${from} cannot reach the ${what} port of ${to} at ${hostInUrl(first.host)}:${first.port} (${first.error})`;
+      const opening = `allow ${first.port}/tcp through the firewalls from ${from} to ${to}`;
       const remedy =
         first.error === "ECONNREFUSED"
-          ? `on ${to}: systemctl restart muster; if it runs, ${opening}`
-          : `if ${to} is on, ${opening}`;
+          ? `run \`systemctl restart muster\` on ${to}; if its agent is already running, ${opening}`
+          : `if ${to} is up, ${opening}`;
       return [{ check: "ports", text, remedy }];
     }),
   );
   if (closed.length > 0 || others.length === 0) return closed;
   const untried = others.filter(({ back }) => back === null).map(({ host }) => host);
-  const caveat = untried.length === 0 ? "" : `; the way back was not tried from ${formatNameList(untried)}`;
+  const caveat =
+    untried.length === 0 ? "" : `; inbound connections were not tested from ${formatNameList(untried)}`;
   const hosts = formatNameList(others.map(({ host }) => host));
-  return [passed("ports", `API and mesh are open between this host and ${hosts}${caveat}`)];
+  return [passed("ports", `API and mesh ports are open between this host and ${hosts}${caveat}`)];
 }
 
 function checkDns(measured: DoctorMeasurements): Finding[] {
   const unknown = probedPathsOf(measured).flatMap(({ from, to, probes }) =>
     probes.filter(isDnsError).map(({ what, host }) => ({
       check: "names",
-      text: `${from} cannot resolve ${host}, which ${to} tells for its ${what}`,
-      remedy: `put the name into DNS or into /etc/hosts on ${from}, or change ${what.toLowerCase()}_advertise on ${to}`,
+      text: `${from} cannot resolve ${host}, which ${to} advertises as its ${what} address`,
+      remedy: `add the name to DNS or to /etc/hosts on ${from}, or change ${what.toLowerCase()}_advertise on ${to}`,
     })),
   );
   return unknown.length > 0 || measured.others.length === 0
     ? unknown
-    : [passed("names", "no address that these hosts tell is an unknown name")];
+    : [passed("names", "all advertised addresses of the checked hosts resolve")];
 }
 
 function checkMesh({ others }: DoctorMeasurements): Finding[] {
@@ -107,16 +108,16 @@ function checkMesh({ others }: DoctorMeasurements): Finding[] {
   if (slowest === undefined) return [];
   const text = `the longest round trip takes ${slowest.rttMs.toFixed(1)} ms, to ${slowest.host}`;
   const remedy =
-    "look for load on both hosts and loss between them; between far sites raise raft.election_ms";
+    "check both hosts for high load and packet loss; if they are at distant sites, raise raft.election_ms";
   return [{ check: "mesh", text, remedy: slowest.rttMs > ROUND_TRIP_MS_MAX ? remedy : null }];
 }
 
 function checkDisk({ directory, syncMs }: DoctorMeasurements): Finding[] {
   if (typeof syncMs === "string") {
     const text = `${directory} cannot be written (${syncMs})`;
-    return [{ check: "disk", text, remedy: "make room there, or mend the disk" }];
+    return [{ check: "disk", text, remedy: "free up space on that disk, or repair it" }];
   }
-  const remedy = "move what keeps that disk busy elsewhere, or data_dir to a faster local disk";
+  const remedy = "reduce other I/O on that disk, or move data_dir to a faster local disk";
   const text = `a synced write in ${directory} takes ${syncMs.toFixed(1)} ms`;
   return [{ check: "disk", text, remedy: syncMs > SYNC_MS_MAX ? remedy : null }];
 }
@@ -124,7 +125,7 @@ function checkDisk({ directory, syncMs }: DoctorMeasurements): Finding[] {
 function checkBackupDirectory({ backups }: DoctorMeasurements): Finding[] {
   if (backups === undefined) return [];
   if (backups.fault === null) return [passed("backups", `the agent can write to ${backups.path}`)];
-  const remedy = "fix the mount or the permissions of database.backup_path; then: muster config check";
+  const remedy = "fix the mount or the permissions of database.backup_path, then run `muster config check`";
   return [{ check: "backups", text: backups.fault, remedy }];
 }
 
@@ -132,23 +133,23 @@ function checkClock({ host: own, isSynchronized, clocksOff }: DoctorMeasurements
   const wrong = (host: string, text: string): Finding => ({
     check: "clock",
     text,
-    remedy: `on ${host}: timedatectl set-ntp true`,
+    remedy: `run \`timedatectl set-ntp true\` on ${host}`,
   });
   if (clocksOff.length > 0)
     return clocksOff.map(({ host, offsetMs }) =>
-      wrong(host, `${host} is ${formatDuration(offsetMs)} ${offsetMs > 0 ? "ahead" : "behind"}`),
+      wrong(host, `the clock of ${host} is ${formatDuration(offsetMs)} ${offsetMs > 0 ? "ahead" : "behind"}`),
     );
-  if (isSynchronized === false) return [wrong(own, "nothing keeps this host's clock right")];
-  return [passed("clock", "no clock is known to be off")];
+  if (isSynchronized === false) return [wrong(own, "this host's clock is not synchronized by NTP")];
+  return [passed("clock", "no clock skew was detected")];
 }
 
 function checkCertificate({ certificate: served, now }: DoctorMeasurements): Finding[] {
   if (served === null) return [];
   const { path, notAfter, origin } = served;
-  const text = `that of the API ${now > notAfter ? "has expired at" : "is valid until"} ${isoSeconds(epochMs(notAfter))}`;
+  const text = `the API certificate ${now > notAfter ? "expired at" : "is valid until"} ${isoSeconds(epochMs(notAfter))}`;
   const remedy =
     origin === "authority"
-      ? "if it is the authority that expires: muster authority renew, or set; else muster status or the log tells why it is not renewed"
-      : `put a new one at ${path}, with its key beside it, then: systemctl reload muster`;
+      ? "if the CA itself is expiring, run `muster ca renew` or `muster ca set`; otherwise see `muster status` or the agent's log for why the certificate was not renewed"
+      : `install a new certificate at ${path} and its key in the same directory, then run \`systemctl reload muster\``;
   return [{ check: "certificate", text, remedy: now > notAfter - CERTIFICATE_NOTICE_MS ? remedy : null }];
 }

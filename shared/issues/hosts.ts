@@ -35,9 +35,10 @@ export function hostIssues(context: IssueContext): DetectedIssue[] {
       subject: host,
       hosts: [host],
       since: null,
-      summary: `the clock of ${host} is ${formatDuration(offsetMs)} ${offsetMs > 0 ? "ahead" : "behind"}`,
-      meaning: "Its logs and backups have wrong times, and from 5 s on joins through it are refused.",
-      remedy: "Let NTP set it; that needs chrony or systemd-timesyncd:",
+      summary: `Clock of host ${host} is ${formatDuration(offsetMs)} ${offsetMs > 0 ? "ahead" : "behind"}`,
+      meaning:
+        "The host's logs and backups have wrong timestamps. If the skew exceeds 5 s, new hosts cannot join through this host.",
+      remedy: "Turn on NTP, which needs chrony or systemd-timesyncd:",
       command: "timedatectl set-ntp true",
       on: host,
     })),
@@ -78,7 +79,9 @@ function hostDownIssues(
     const { lastSeenMsAgo, liveness } = membership.view(peer);
     const instances = (loads.get(peer)?.instances ?? []).map((one) => one.name);
     const affected = [
-      ...(engines.length === 0 ? [] : [`its copies of ${formatNameList(engines.map((one) => one.name))}`]),
+      ...(engines.length === 0
+        ? []
+        : [`this host's replicas of ${formatNameList(engines.map((one) => one.name))}`]),
       ...(instances.length === 0
         ? []
         : [`the ${instances.length === 1 ? "instance" : "instances"} ${formatNameList(instances)}`]),
@@ -89,12 +92,12 @@ function hostDownIssues(
       subject: name,
       hosts: [name],
       since: times.length === 0 ? null : Math.min(...times),
-      summary: liveness === "left" ? `the agent of ${name} was stopped` : `${name} does not answer`,
+      summary: liveness === "left" ? `Agent on ${name} was stopped` : `Host ${name} is down`,
       meaning:
         affected.length === 0
-          ? "It has no databases and no instances."
-          : `Nobody looks after ${affected.join(", and ")}.`,
-      remedy: `If it is gone for good: muster join MEMBER --uid ${uid} on a new host takes its place, or muster remove ${cliNameOrId(name, uuid)}. Else see to its power and network, and start its agent; journalctl -u muster tells why that fails:`,
+          ? "The host has no databases and no instances."
+          : `No reachable agent manages ${affected.join(", and ")}.`,
+      remedy: `If the host is permanently lost, run \`muster join MEMBER --uid ${uid}\` on a replacement host, or run \`muster remove ${cliNameOrId(name, uuid)}\`. Otherwise check its power, its network and \`journalctl -u muster\`, then start its agent:`,
       command: START_AGENT,
       on: name,
     };
@@ -109,9 +112,9 @@ function outOfService({ name, uuid, outOfService: state, changedAt }: Member): D
       subject: name,
       hosts: [name],
       since: changedAt ?? null,
-      summary: `${name} is ${state}`,
-      meaning: "It gets nothing new, does not vote, and nobody is told when it fails.",
-      remedy: "When the work on it is done:",
+      summary: `Host ${name} is ${state}`,
+      meaning: "The host gets no new workloads and does not vote. No issue is reported if it goes down.",
+      remedy: "When maintenance is finished, put the host back in service:",
       ...undrain({ name, uuid }),
     },
   ];
@@ -132,9 +135,10 @@ function describeHostIssue(
     case "halted":
       return {
         kind,
-        summary: `the registry on ${name} stands still: ${why}`,
-        meaning: "That agent takes no writes, and what it tells grows old.",
-        remedy: "If it lasts, start the host anew (OUTAGE.md). Its log tells more:",
+        summary: `Registry on ${name} has stopped applying changes: ${why}`,
+        meaning: "The host's agent rejects writes and serves stale data.",
+        remedy:
+          "If this persists, reset the host and join it again, as OUTAGE.md describes. For details, see the agent's log:",
         command: AGENT_LOG,
       };
     case "behind":
@@ -142,17 +146,18 @@ function describeHostIssue(
       if (!consensus.quorum) return null;
       return {
         kind: "host_behind",
-        summary: `${name} does not keep up with the registry`,
-        meaning: "It answers with old data, and its databases and instances hear of changes late.",
-        remedy: "Measure its disk and its network:",
+        summary: `Host ${name} lags behind the registry`,
+        meaning: "The host serves stale data, and changes reach its databases and instances late.",
+        remedy: "Check the host's disk and network latency:",
         command: "muster doctor",
       };
     case "disk_full":
       return {
         kind,
-        summary: `the disk under ${of} on ${name} is full`,
-        meaning: "Its agent takes no writes. It goes on by itself once there is room.",
-        remedy: "Make room, but remove nothing of its store. What takes most:",
+        summary: `Disk that holds ${of} on ${name} is full`,
+        meaning: "The host's agent rejects writes. It resumes automatically when there is free space.",
+        remedy:
+          "Free up space, but do not delete any file of the agent's registry store. To list the largest files and directories:",
         ...largest,
       };
     case "disk_filling": {
@@ -163,9 +168,9 @@ function describeHostIssue(
       return {
         kind,
         subject: `${name}:${of}`,
-        summary: `the disk ${of} on ${name} fills${left}`,
-        meaning: "Once it is full, backups fail, databases refuse writes and instances are ended.",
-        remedy: "Make room. What takes most:",
+        summary: `Disk ${of} on ${name} is almost full${left}`,
+        meaning: "When the disk is full, backups fail, databases refuse writes and instances are stopped.",
+        remedy: "Free up space. To list the largest files and directories:",
         ...largest,
       };
     }
@@ -174,27 +179,28 @@ function describeHostIssue(
       const isExpired = kind === "certificate_expired";
       return {
         kind,
-        summary: `the API's certificate on ${name} ${isExpired ? "has expired" : "expires"} at ${why}`,
-        meaning: `Clients that check it ${isExpired ? "refuse" : "will refuse"} that host. The agents among themselves do not use it.`,
-        remedy: `If it is the authority that expires: muster authority renew. Else put a new one at ${of}, with its key beside it, then:`,
+        summary: `API certificate on ${name} ${isExpired ? "expired" : "expires"} at ${why}`,
+        meaning: `Clients that verify the certificate ${isExpired ? "reject" : "will reject"} this host. Traffic between agents is not affected.`,
+        remedy: `If the CA itself is expiring, run \`muster ca renew\`. Otherwise install a new certificate at ${of} and its key in the same directory, then reload the agent:`,
         command: "systemctl reload muster",
       };
     }
     case "backup_failed":
       return {
         kind,
-        summary: `${name} cannot back up the registry: ${why}`,
-        meaning: "Should all disks be lost, this host has only an older backup to recover from.",
-        remedy: "Mend that; it tries again by itself. Meanwhile, for a backup in the present folder:",
+        summary: `Host ${name} cannot back up the registry: ${why}`,
+        meaning: "If the registry is lost on all hosts, this host has only an older backup to recover from.",
+        remedy:
+          "Fix the cause; the agent retries automatically. To save a backup in the current directory now:",
         command: "muster backup save registry.backup",
       };
     case "logins_unreadable":
       return {
         kind,
-        summary: `logins of databases cannot be read on ${name}: ${why}`,
-        meaning: "That agent cannot set up these databases, nor tell how to connect to them.",
+        summary: `Database credentials cannot be read on ${name}: ${why}`,
+        meaning: "The host's agent cannot configure these databases or show their connection details.",
         remedy:
-          'It asks the other hosts for the key. Where none has it, see "Backups" in OPERATIONS.md. Whether it reaches them:',
+          'The agent requests the decryption key from the other hosts. If no host has the key, see "Backups" in OPERATIONS.md. To check that the other hosts are reachable:',
         command: "muster doctor",
       };
     default:

@@ -30,10 +30,10 @@ export function yieldTo(other: string): Remedy {
   return remedy(
     "cluster yield",
     {
-      label: "Give up this side",
-      done: "This side has given way; its hosts have to join again",
+      label: "Discard this side",
+      done: "This side of the split was discarded; its hosts must join the cluster again",
       role: "admin",
-      warning: `The side with ${other} goes on. The host that you are asking and all others of its side leave the cluster, and their changes since the split are lost but for a backup on each.`,
+      warning: `The side with ${other} is kept. The host that you are connected to and all other hosts on its side leave the cluster. Their changes since the split remain only in a backup on each host.`,
     },
     { method: "POST", path: `${NATIVE}/cluster/yield` },
   );
@@ -55,7 +55,7 @@ export function allowFailover(): Remedy {
       done: "Automatic failover is on",
       role: "admin",
       warning:
-        "This holds for all databases. Writes that have reached no replica are lost when one takes over.",
+        "This setting applies to all databases. A failover loses the writes that have not been replicated.",
     },
     { method: "PATCH", path: `${NATIVE}/cluster`, body: { settings: { automatic_failover: true } } },
   );
@@ -67,11 +67,11 @@ export function reinitializeReplica(
 ): Remedy {
   const { hostname, name, uuid } = replica;
   return remedy(
-    `databases renew ${cliNameOrId(`${hostname}:${name}`, uuid)}`,
+    `databases resync ${cliNameOrId(`${hostname}:${name}`, uuid)}`,
     {
-      label: "Make the copy anew",
-      done: `The copy of ${database} on ${hostname} has the data of its master`,
-      warning: `The copy of ${database} on ${hostname} gets the data of its master. What only it has leaves the database, and is kept aside on its host.`,
+      label: "Resync replica",
+      done: `The replica of ${database} on ${hostname} was resynced from the primary`,
+      warning: `The replica of ${database} on ${hostname} will be resynced from the primary. Data that only this replica has is removed from the database and retained on its host.`,
     },
     {
       method: "POST",
@@ -83,8 +83,8 @@ export function reinitializeReplica(
 
 export function switchPrimary(set: Named): Remedy {
   return remedy(
-    `databases switch ${cliName(set)}`,
-    { label: "Switch to another copy", done: `Another copy takes the writes of ${set.name}` },
+    `databases switchover ${cliName(set)}`,
+    { label: "Switch over", done: `Database ${set.name} has a new primary` },
     { method: "POST", path: `${setPath(set)}/switch`, body: {} },
   );
 }
@@ -92,7 +92,11 @@ export function switchPrimary(set: Named): Remedy {
 export function raiseMemoryLimit(set: Named, mebibytes: number): Remedy {
   return remedy(
     `databases change ${cliName(set)} --memory ${mebibytes}M`,
-    { label: `Give it ${mebibytes} MiB`, done: `${set.name} may use ${mebibytes} MiB`, role: "admin" },
+    {
+      label: `Raise memory to ${mebibytes} MiB`,
+      done: `${set.name} may use ${mebibytes} MiB`,
+      role: "admin",
+    },
     { method: "PATCH", path: setPath(set), body: { memory_mb: mebibytes } },
   );
 }
@@ -108,11 +112,11 @@ export function backUp(set: Named): Remedy {
 export function recreateDisks(instance: Named): Remedy {
   const path = instancePath(instance);
   return remedy(
-    `instances remake ${cliName(instance)}`,
+    `instances rebuild ${cliName(instance)}`,
     {
-      label: "Give it empty disks",
+      label: "Rebuild with empty disks",
       done: `${instance.name} has new disks`,
-      warning: `${instance.name} starts with empty disks in place of the missing ones. Their data is lost for good: if they can be mounted or restored, do that instead.`,
+      warning: `${instance.name} starts with empty disks in place of the missing ones. Their data is permanently lost. If the missing disks can be mounted or restored, do that instead.`,
     },
     // The shutdown job fails because of the missing disks, but still stops the instance.
     { method: "PUT", path: `${path}/shutdown`, may_fail: true },
@@ -124,7 +128,7 @@ export function recreateDisks(instance: Named): Remedy {
 export function moveToReplica(instance: Named): Remedy {
   return remedy(
     `instances move ${cliName(instance)}`,
-    { label: "Move to its replica", done: `${instance.name} is moved` },
+    { label: "Move to its replica", done: `${instance.name} was moved` },
     { method: "PUT", path: `${instancePath(instance)}/failover`, body: {} },
   );
 }
@@ -132,7 +136,7 @@ export function moveToReplica(instance: Named): Remedy {
 export function restart(instance: Named): Remedy {
   return remedy(
     `instances restart ${cliName(instance)}`,
-    { label: "Restart", done: `${instance.name} is restarted` },
+    { label: "Restart", done: `${instance.name} was restarted` },
     { method: "POST", path: `${instancePath(instance)}/reboot` },
   );
 }
@@ -140,18 +144,18 @@ export function restart(instance: Named): Remedy {
 export function catchUp(instance: Named): Remedy {
   return remedy(
     `instances replica ${cliName(instance)}`,
-    { label: "Let it catch up", done: `The replica of ${instance.name} is up to date` },
+    { label: "Sync disk replica", done: `The disk replica of ${instance.name} is up to date` },
     { method: "POST", path: `${instancePath(instance)}/replace-disks`, body: { mode: "replace_auto" } },
   );
 }
 
 export function recoverNodes(cluster: Named): Remedy {
   return remedy(
-    `elastic recover ${cliName(cluster)}`,
+    `scaling-groups recover ${cliName(cluster)}`,
     {
       label: "Recover",
       done: `${cluster.name} is being recovered`,
-      warning: `Nodes of ${cluster.name} that have failed may be replaced by new ones. What is on their disks is lost then.`,
+      warning: `Failed instances of ${cluster.name} may be replaced by new ones. The data on a replaced instance's disks is lost.`,
     },
     {
       method: "POST",
@@ -169,7 +173,7 @@ export function enableServices(
   const which = binary === null ? "" : `--binary=${shellQuote(binary)} `;
   return remedy(
     `services enable ${which}${name.startsWith("-") ? "-- " : ""}${shellQuote(name)}`,
-    { label: "Put back in use", done: `${name} is back in use` },
+    { label: "Enable", done: `Service group ${name} is enabled` },
     { method: "PATCH", path: `${NATIVE}/service-clusters/${id}`, body: { disabled: false } },
   );
 }

@@ -35,26 +35,32 @@ function instanceIssues(context: IssueContext, { peer, name: host }: Member): De
           {
             ...about,
             kind: "instance_disks_lost",
-            summary: `disks of the instance ${name} are missing on ${host}`,
-            meaning: "It is not started without them.",
+            summary: `Disks of instance ${name} are missing on ${host}`,
+            meaning: "The instance cannot start without its disks.",
             ...((instance.replica?.state ?? "behind") === "behind"
               ? {
                   remedy:
-                    "Mount or restore them, and it starts by itself. If they are lost for good, give it EMPTY ones:",
+                    "Mount or restore the disks; the instance then starts automatically. If they are permanently lost, rebuild the instance with EMPTY disks:",
                   ...recreateDisks(instance),
                 }
-              : { remedy: "Its replica has all of them. Let it run there:", ...moveToReplica(instance) }),
+              : {
+                  remedy:
+                    "Another host has an up-to-date replica of the disks. Move the instance to that host:",
+                  ...moveToReplica(instance),
+                }),
           },
         ];
       if (report?.troubles === undefined ? state !== "failed" : since === null) return [];
-      const reason = why || end?.why;
+      // After an exit, `why` is the cause followed by the instance's last line of output. Show only the cause.
+      const reason = why === "" || (end !== undefined && why.startsWith(end.why)) ? end?.why : why;
       return [
         {
           ...about,
           kind: "instance_failing",
-          summary: `the instance ${name} on ${host} ${end === undefined ? "does not start" : "ends again and again"}${reason === undefined ? "" : `: ${reason}`}`,
-          meaning: "It does not serve. Its host tries again, ever later, up to once a minute.",
-          remedy: `muster logs ${cliName} shows what it printed. Mend that, then:`,
+          summary: `Instance ${name} on ${host} ${end === undefined ? "fails to start" : "is crash-looping"}${reason === undefined ? "" : `: ${reason}`}`,
+          meaning:
+            "The instance is unavailable. Its host keeps restarting it, with a backoff of up to one minute.",
+          remedy: `See \`muster logs ${cliName}\`. Fix the cause, then restart the instance:`,
           ...restart(instance),
         },
       ];
@@ -80,11 +86,16 @@ function serviceIssues(
       subject: `${name} on ${host}`,
       hosts: [host],
       since: (since ?? 0) - (clockOffsetMs ?? 0),
-      summary: `the service ${name} on ${host} fails its check${output === "" ? "" : `: ${output}`}`,
-      meaning: "muster only watches it, and does not restart it.",
-      remedy: `Mend it on ${host}. How it is on the other hosts:`,
+      summary: `Service ${name} on ${host} is failing its health check${output === "" ? "" : `: ${withoutScriptOutput(output)}`}`,
+      meaning: "muster only monitors the service and does not restart it.",
+      remedy: `Fix the service on ${host}. To see the check results of all hosts:`,
       command: "muster services",
     }));
+}
+
+/** Reduces the result of a failed check script to its exit code or signal. Other results are unchanged. */
+function withoutScriptOutput(result: string): string {
+  return /^(?:exit code \d+|\w+ by SIG\w+)(?=:)/.exec(result)?.[0] ?? result;
 }
 
 function unmirroredIssues({ registry }: IssueContext): DetectedIssue[] {
@@ -98,9 +109,9 @@ function unmirroredIssues({ registry }: IssueContext): DetectedIssue[] {
           subject: name,
           hosts: [host],
           since: null,
-          summary: `the replica of the disks of ${name} on ${host} is behind`,
+          summary: `Disk replica of instance ${name} on ${host} is out of sync`,
           meaning: "The instance cannot fail over, and its newest data is on one host only.",
-          remedy: `It catches up by itself while ${host} answers. If that is lost, add --elsewhere to this, which waits for it:`,
+          remedy: `The replica catches up automatically while ${host} is up. This command waits until it is in sync; add --elsewhere if ${host} is permanently lost:`,
           ...catchUp({ name, uuid }),
         },
       ];
@@ -116,9 +127,9 @@ function elasticClusters({ registry }: IssueContext): DetectedIssue[] {
       subject: name,
       hosts: [],
       since: updatedAt,
-      summary: `the elastic cluster ${name} is not whole: ${reason}`,
-      meaning: "Fewer of its nodes serve than are wanted.",
-      remedy: "Replace the nodes that have failed:",
+      summary: `Scaling group ${name} is degraded: ${reason}`,
+      meaning: "The group has fewer healthy instances than its desired capacity.",
+      remedy: "Replace the failed instances:",
       ...recoverNodes({ name, uuid: id }),
     }));
 }
@@ -133,9 +144,9 @@ function disabledServices({ registry }: IssueContext): DetectedIssue[] {
       subject: name,
       hosts: [],
       since: changedAt,
-      summary: `the services ${name} are out of use${disabledReason === null ? "" : `: ${disabledReason}`}`,
-      meaning: "Nothing new is placed on them.",
-      remedy: "When the work on them is done:",
+      summary: `Service group ${name} is disabled${disabledReason === null ? "" : `: ${disabledReason}`}`,
+      meaning: "No new work is scheduled on the group's services.",
+      remedy: "When maintenance is finished, enable the group:",
       ...enableServices({ name, id }, byName.get(name)?.length === 1 ? null : binary),
     }));
 }

@@ -73,7 +73,7 @@ const FIELDS: Fields = {
   backend: { schema: NAME, rule: NAME_RULE },
   check: {
     schema: Type.Object({}),
-    rule: 'is no object like {"http": "http://127.0.0.1/"}',
+    rule: 'is not an object like {"http": "http://127.0.0.1/"}',
   },
   interval_s: seconds(HOUR_S),
   fall: times,
@@ -83,7 +83,7 @@ const FIELDS: Fields = {
   on_enable: { schema: COMMAND, rule: COMMAND_RULE },
   user: {
     schema: Type.String({ pattern: "^[A-Za-z_][A-Za-z0-9_.-]*$", maxLength: 32 }),
-    rule: "is not the name of a user",
+    rule: "is not a valid user name",
   },
   forget_after_s: seconds(365 * 24 * HOUR_S),
 };
@@ -92,11 +92,11 @@ const FIELDS: Fields = {
 const KINDS: Fields = {
   systemd: {
     schema: Type.String({ pattern: "^[A-Za-z0-9][A-Za-z0-9@._:\\\\-]*$", maxLength: 255 }),
-    rule: "is not the name of a unit, like nginx.service",
+    rule: "is not the name of a systemd unit, like nginx.service",
   },
   process: {
     schema: Type.String({ pattern: "^[^\\u0000-\\u001f]+$", maxLength: 4096 }),
-    rule: "is neither the name of a program nor the path of a file with its process id",
+    rule: "is neither the name of a program nor the path of a PID file",
   },
   tcp: {
     schema: Type.Refine(Type.String({ maxLength: 300 }), (text) => parseHostPort(text) !== null),
@@ -104,7 +104,7 @@ const KINDS: Fields = {
   },
   http: {
     schema: Type.Refine(Type.String({ maxLength: 4096 }), isWebAddress),
-    rule: "is not a URL like http://127.0.0.1:80/health, without a login",
+    rule: "is not a URL like http://127.0.0.1:80/health, without credentials",
   },
   script: { schema: COMMAND, rule: COMMAND_RULE },
   heartbeat: { schema: Type.Literal(true), rule: "can only be true" },
@@ -119,7 +119,7 @@ const CHECK_FIELDS: Fields = {
   insecure: FLAG,
   method: {
     schema: Type.String({ pattern: "^[A-Za-z]{1,32}$" }),
-    rule: "is not the method of a request, like POST",
+    rule: "is not an HTTP method, like POST",
   },
   headers: {
     schema: Type.Record(
@@ -127,16 +127,16 @@ const CHECK_FIELDS: Fields = {
       Type.String({ pattern: "^[\\t\\x20-\\x7e\\x80-\\xff]*$" }),
       { additionalProperties: false, maxProperties: 64 },
     ),
-    rule: 'is no object of names and texts, like {"Host": "shop.example.com"}',
+    rule: 'is not an object of at most 64 header names and string values, like {"Host": "shop.example.com"}',
   },
-  body: { schema: Type.String({ maxLength: 65_536 }), rule: "is no text" },
+  body: { schema: Type.String({ maxLength: 65_536 }), rule: "is not a string of at most 65536 characters" },
   status: {
     schema: Type.Union([STATUS, Type.Array(STATUS, { minItems: 1, maxItems: 64 })]),
     rule: "is neither a status from 200 to 599 nor a list of them, like [200, 204]",
   },
   memory_mb: {
     schema: Type.Integer({ minimum: 1, maximum: 1_048_576 }),
-    rule: "is not a whole number of MiB from 1 on",
+    rule: "is not a whole number of MiB from 1 to 1048576",
   },
 };
 /** Fields that only one kind of service health check has. */
@@ -188,7 +188,7 @@ export function parseService(given: Item): ServiceSetting | readonly string[] {
   const item = normalizeFields(given, FIELDS);
   const errors = [...fieldErrors(item, FIELDS, ["binary", "check"]), ...checkErrors(item["check"])];
   if (item["backend"] !== undefined && item["cluster"] === undefined)
-    errors.push("`backend` is part of a cluster, and `cluster` is missing");
+    errors.push("`backend` needs `cluster`, the name of the service group");
   if (errors.length > 0) return errors;
   const raw = {
     ...item,
@@ -218,10 +218,10 @@ function* checkErrors(given: unknown): Generator<string> {
   const check = normalizeFields(given, CHECK_FIELDS);
   for (const rule of fieldErrors(check, CHECK_FIELDS, [])) yield `\`check\`: ${rule}`;
   const kinds = KIND_NAMES.filter((kind) => Object.hasOwn(check, kind));
-  if (kinds.length !== 1) yield `\`check\`: needs one of ${KIND_NAMES.join(", ")}`;
+  if (kinds.length !== 1) yield `\`check\`: needs exactly one of ${KIND_NAMES.join(", ")}`;
   for (const [field, kind] of Object.entries(ONLY_FOR)) {
     if (Object.hasOwn(check, field) && !kinds.includes(kind))
-      yield `\`check\`: \`${field}\` is for ${kind} only`;
+      yield `\`check\`: \`${field}\` applies only to ${kind} checks`;
   }
 }
 

@@ -25,7 +25,7 @@ export class Heartbeat {
   check(): Promise<Verdict> {
     const isExpired = this.#clock.monotonicMs() - this.#receivedMs >= this.#timeoutMs;
     const verdict = isExpired
-      ? fail(`has not reported itself for ${this.#timeoutMs / 1000} s`)
+      ? fail(`no heartbeat received for ${this.#timeoutMs / 1000} s`)
       : this.#lastVerdict;
     return Promise.resolve(verdict);
   }

@@ -19,11 +19,11 @@ export function processCheck(table: ProcessTable, name: string): Check {
     const running = found.filter(({ state }) => !NOT_RUNNING_STATES.has(state));
     if (running[0] !== undefined) return pass(`runs as process ${running[0].pid}`);
     if (found[0] !== undefined)
-      return fail(`process ${found[0].pid} ${/t/i.test(found[0].state) ? "is stopped" : "has ended"}`);
+      return fail(`process ${found[0].pid} ${/t/i.test(found[0].state) ? "is stopped" : "has exited"}`);
     const hidden = (await table.seesOtherUsers())
       ? ""
-      : ", or it is hidden from this agent, as those of other users are";
-    return fail(`no such process runs${hidden}`);
+      : ", or it belongs to another user, whose processes the agent cannot see";
+    return fail(`the process is not running${hidden}`);
   };
 }
 
@@ -44,6 +44,6 @@ async function startedAs({ pid, name: thread }: ProcessState, name: string): Pro
 
 async function findByPidFile(path: string): Promise<ProcessState[]> {
   const pid = Number((await readFile(path, "utf8")).trim());
-  if (!Number.isInteger(pid) || pid < 1) throw new Error(`${path} holds no process id`);
+  if (!Number.isInteger(pid) || pid < 1) throw new Error(`${path} does not contain a process ID`);
   return [(await readProcess(pid)) ?? []].flat();
 }

@@ -13,6 +13,6 @@ export function scriptCheck(commands: Pick<CommandRunner, "run">, { command, ...
   return async (context) => {
     const { code, signal: killedBy, output } = await commands.run(command, context, limits);
     if (code === 0 || code === 1) return { state: code === 0 ? "pass" : "warning", output };
-    return fail(`${code === null ? `ended by ${killedBy}` : `exit code ${code}`}: ${output}`);
+    return fail(`${code === null ? `killed by ${killedBy}` : `exit code ${code}`}: ${output}`);
   };
 }

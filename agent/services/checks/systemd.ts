@@ -28,7 +28,7 @@ export function systemdCheck({ clock, commands }: Deps, unit: string): Check {
     if (code !== 0) return fail(output);
     const properties = new Map(output.split("\n").map((line) => line.split("=", 2) as [string, string]));
     const [active = "", sub = ""] = [properties.get("ActiveState"), properties.get("SubState")];
-    if (properties.get("LoadState") === "not-found") return fail(`there is no unit ${unit}`);
+    if (properties.get("LoadState") === "not-found") return fail(`unit ${unit} does not exist`);
 
     const atMs = clock.monotonicMs();
     const restarts = Number(properties.get("NRestarts") ?? 0); // systemd socket and target units have no restart count.

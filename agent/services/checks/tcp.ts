@@ -10,7 +10,7 @@ export function tcpCheck({ host, port }: { readonly host: string; readonly port:
     const socket = connect({ host, port });
     try {
       await once(socket, "connect", { signal });
-      return pass("takes connections");
+      return pass("accepts connections");
     } finally {
       socket.destroy();
     }

@@ -81,7 +81,10 @@ export class MeshDiagnostics implements Diagnostics {
     const options = { timeoutMs: OUTPUT_TIMEOUT_MS };
     return RPC.readOutput.call(transport, host, query, options).catch((error: unknown) => {
       if (isKind(error, "peer_refused"))
-        throw new AppError("peer_refused", { peer, reason: "its agent is too old to send logs" });
+        throw new AppError("peer_refused", {
+          peer,
+          reason: "its agent is too old to send logs; upgrade muster on that host",
+        });
       const isUnreachable = isKind(error, "peer_unreachable") || isKind(error, "peer_timeout");
       throw isUnreachable ? new AppError("peer_unreachable", { peer }) : error;
     });
@@ -146,7 +149,7 @@ export class MeshDiagnostics implements Diagnostics {
   async #syncTime(): Promise<number | string> {
     const { clock } = this.#deps;
     this.#sync ??= measureSyncLatency(this.#options.dataDir, clock).finally(() => (this.#sync = null));
-    return raceTimeout(clock, SYNC_MS_MAX, this.#sync, () => "it hangs");
+    return raceTimeout(clock, SYNC_MS_MAX, this.#sync, () => "the test write timed out");
   }
 
   async #backupDirectory(): Promise<DoctorMeasurements["backups"]> {
@@ -164,7 +167,7 @@ export class MeshDiagnostics implements Diagnostics {
     const program = this.#deps.programOf(query);
     if (program === null)
       throw new AppError("not_found", {
-        what: `a program that the agent of ${this.#options.name} runs for that ${query.kind}`,
+        what: `an agent-managed process for that ${query.kind} on ${this.#options.name}`,
       });
     return readOutput(program, query, await findPrivileged());
   }

@@ -22,8 +22,8 @@ const Applied = Type.Object({ applied: Type.Integer() });
 const PortProbes = Type.Object({ knocks: Type.Array(PortProbe, { maxItems: 16 }) });
 
 const ERRORS = {
-  onBadRequest: badRequest("body", "has an unknown form"),
-  onBadResponse: peerRefused("it answers in an unknown form"),
+  onBadRequest: badRequest("body", "has an unknown format"),
+  onBadResponse: peerRefused("the response has an unknown format"),
 };
 
 /** Requests for a host's diagnostic data, which is not gossiped. */
@@ -52,7 +52,10 @@ export async function queryHost<Request, Response>(
   const peer = nameOf(deps.registry.state, host);
   const body = await rpc.send(deps.transport, host, request, options).catch((error: unknown) => {
     if (!isKind(error, "peer_refused")) throw new AppError("peer_unreachable", { peer });
-    throw new AppError("peer_refused", { peer, reason: `its agent is too old to ${tooOldTo}` });
+    throw new AppError("peer_refused", {
+      peer,
+      reason: `its agent is too old to ${tooOldTo}; upgrade muster on that host`,
+    });
   });
   return rpc.parseResponse(body, peer);
 }

@@ -34,7 +34,10 @@ export async function readOutput(
 }
 
 async function readFile(path: string, { lines, cursor }: OutputRange): Promise<OutputChunk> {
-  const refused = new AppError("change_refused", { what: `read ${path}`, reason: "it is no plain file" });
+  const refused = new AppError("change_refused", {
+    what: `read ${path}`,
+    reason: "the path is not a regular file",
+  });
   await using file = await WorkloadPath.entry(path)
     .open()
     .catch((error: unknown) => {
