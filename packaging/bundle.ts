@@ -51,7 +51,7 @@ const flattenEntryUrls: Plugin = {
         /new URL\("[./\w-]*?([\w-]+)\.ts", import\.meta\.url\)/g,
         (_all, name: string) => {
           if (!(name in ENTRIES))
-            throw new Error(`${name} is started by its path and is no entry of the bundle`);
+            throw new Error(`${name} is started by its path but is not an entry point of the bundle`);
           return `new URL("./${name}.js", import.meta.url)`;
         },
       ),
@@ -115,8 +115,7 @@ const noLocaleCompare: Plugin = {
       const text = String.raw`(\w+(?:\.\w+(?:\(\))?)*)`;
       const compared = new RegExp(String.raw`${text}\.localeCompare\(${text}\)`, "g");
       const plain = code.replaceAll(compared, "($1 < $2 ? -1 : +($1 > $2))");
-      if (plain.includes("localeCompare"))
-        throw new Error("libp2p compares texts in another way than before");
+      if (plain.includes("localeCompare")) throw new Error("libp2p has changed how it compares strings");
       return { code: plain, map: null };
     },
   },
@@ -131,7 +130,7 @@ const noWebAssembly: Plugin = {
   load: {
     filter: { id: /\/@chainsafe\/as-[\w-]+\/lib\/(src\/)?index\.js$/ },
     handler: () => `
-      const leftOut = () => { throw new Error("noise's own cipher is left out of the package"); };
+      const leftOut = () => { throw new Error("noise's own cipher is not included in the package"); };
       export { leftOut as digest };
       export const newInstance = () => null;
       export class ChaCha20Poly1305 { seal = leftOut; open = leftOut; }`,

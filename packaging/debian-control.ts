@@ -17,13 +17,13 @@ Recommends: bash-completion
 Suggests: age, qemu-system-x86, qemu-utils, lvm2, iproute2, runc | crun, catatonit, fakeroot, e2fsprogs
 Section: admin
 Priority: optional
-Description: one cluster of Linux hosts, with nothing but a package
- An agent runs on every host. It tells what the host is, creates, joins or
- recovers a cluster on a local request, and replicates a registry over an
- encrypted peer mesh. Any agent serves the whole REST API, in the dialects of
- tools that exist.
+Description: cluster manager for replicated databases, containers and VMs
+ An agent runs on every host. The agent reports the host's inventory, creates,
+ joins or recovers a cluster on a local request, and replicates a registry over
+ an encrypted peer mesh. Every agent serves the whole REST API, including the
+ APIs that are compatible with existing tools.
  .
- The package brings its own Node.js.
+ The package includes its own Node.js.
 `;
 }
 
@@ -31,7 +31,9 @@ Description: one cluster of Linux hosts, with nothing but a package
 export function copyright(own: string, packages: readonly BundledPackage[]): string {
   const others = packages.map(({ name, version, licence, texts }) => {
     const text =
-      texts.length === 0 ? "The package names this licence and brings no text." : texts.join("\n\n");
+      texts.length === 0
+        ? "The package declares this license but does not include its text."
+        : texts.join("\n\n");
     return `Files: usr/lib/muster/*\nCopyright: the authors of ${name} ${version}\nLicense: ${licence}\n${indented(text)}`;
   });
   const head =
@@ -56,7 +58,7 @@ function indented(text: string): string {
 /** Generates the Debian-format changelog (`/usr/share/doc/muster/changelog.gz`). `time` is in epoch seconds. */
 export function debianChangelog(version: string, time: number): string {
   const date = new Date(time * 1000).toUTCString().replace("GMT", "+0000");
-  return `muster (${version}) stable; urgency=medium\n\n  * CHANGELOG.md beside this file tells what is new.\n\n -- ${MAINTAINER}  ${date}\n`;
+  return `muster (${version}) stable; urgency=medium\n\n  * See CHANGELOG.md in this directory for the changes.\n\n -- ${MAINTAINER}  ${date}\n`;
 }
 
 /** Generates a CycloneDX 1.6 software bill of materials, for vulnerability scanners. */

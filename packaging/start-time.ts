@@ -31,6 +31,6 @@ export async function measureStartupMs(lib: string): Promise<number> {
     agent.kill("SIGTERM");
   }
   await ended;
-  if (ready === null) throw new Error("the packaged agent does not start");
+  if (ready === null) throw new Error("the packaged agent failed to start");
   return ready;
 }

@@ -54,7 +54,7 @@ const SECTIONS: readonly Section[] = [
     },
   },
   { name: "Services", icon: "service", pages: { services: () => <Services /> } },
-  { name: "Configuration", icon: "configuration", pages: { configuration: () => <Configuration /> } },
+  { name: "Topology", icon: "configuration", pages: { configuration: () => <Configuration /> } },
   { name: "Jobs", icon: "job", pages: { jobs: (id) => (id ? <Job id={id} /> : <Jobs />) } },
   { name: "Backups", icon: "backup", pages: { backups: () => <Backups /> } },
   { name: "Users", icon: "user", pages: { users: () => <Users /> } },
@@ -72,7 +72,10 @@ export function App() {
 
 function Unreachable() {
   return (
-    <PreLoginLayout title="The agent cannot answer" about="It may be starting, or have a new certificate.">
+    <PreLoginLayout
+      title="The agent is unavailable"
+      about="The agent may be starting, or its certificate may have changed."
+    >
       <button type="button" class="primary" onClick={() => location.reload()}>
         Try again
       </button>
@@ -100,14 +103,14 @@ function Dashboard() {
   return (
     <div class="shell">
       <button type="button" class="skip" onClick={() => main.current?.focus()}>
-        Skip to the page
+        Skip to content
       </button>
       <header class="side">
         <a class="brand" href={linkTo()}>
           <img src={logo} alt="" />
           <span>
             <b>{snapshot.cluster}</b>
-            <span class="muted small">through {snapshot.host}</span>
+            <span class="muted small">via {snapshot.host}</span>
           </span>
         </a>
         <nav aria-label="Pages">
@@ -122,7 +125,7 @@ function Dashboard() {
               {one === SECTIONS[0] && issueCount > 0 && (
                 <span class={`tally ${health.tone}`}>
                   {issueCount}
-                  <span class="unseen"> to look at</span>
+                  <span class="unseen">{issueCount === 1 ? " issue" : " issues"}</span>
                 </span>
               )}
             </a>
@@ -144,13 +147,13 @@ function Dashboard() {
       <main ref={main} tabIndex={-1} aria-labelledby="title" class={lost === null ? "" : "stale"}>
         {lost !== null && (
           <p class="note bad" role="alert">
-            {snapshot.host} has not answered since {new Date(lost).toLocaleTimeString()}, so this page is out
-            of date. It keeps trying. Reload it if the host has a new certificate; every other host serves the
-            dashboard, too.
+            {snapshot.host} has not responded since {new Date(lost).toLocaleTimeString()}, so this page is out
+            of date. The page reconnects automatically. If the host has a new certificate, reload the page.
+            You can also open the dashboard on any other host.
           </p>
         )}
         <PageErrorBoundary key={segments.join("/")}>
-          {section?.pages[first]?.(second) ?? <Page title="There is no such page" under={["Overview", ""]} />}
+          {section?.pages[first]?.(second) ?? <Page title="Page not found" under={["Overview", ""]} />}
         </PageErrorBoundary>
       </main>
       <Notices />
@@ -164,13 +167,13 @@ function PageErrorBoundary({ children }: { readonly children: ComponentChildren 
   return error === undefined ? (
     children
   ) : (
-    <Page title="This page cannot be shown" about="That is a defect of muster." />
+    <Page title="This page cannot be shown" about="This is a bug in muster." />
   );
 }
 
 function Notices() {
   return (
-    <div class="notices" role="log" aria-label="What became of your actions">
+    <div class="notices" role="log" aria-label="Notifications">
       {useStore(notices).map(({ id, tone, text }) => (
         <div key={id} class={`notice ${tone}`}>
           <span class="grow">{text}</span>

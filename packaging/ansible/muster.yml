@@ -1,6 +1,6 @@
-# Makes the hosts of the group `muster` one cluster, and adds those that are new to the group:
+# Creates a cluster from the hosts in the inventory group `muster`, and joins hosts that are new to the group:
 #   ansible-playbook -i HOSTS packaging/ansible/muster.yml -e muster_package=dist/muster_0.4.0_amd64.deb
-- name: One cluster of these hosts
+- name: Set up a muster cluster
   hosts: muster
   become: true
   gather_facts: false

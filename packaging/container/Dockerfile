@@ -1,8 +1,8 @@
-# The agent in a container, made of the Debian package:
+# The agent in a container, built from the Debian package:
 #   npm run package && docker build -t muster -f packaging/container/Dockerfile dist
 #   docker run --name muster --network host -v muster:/var/lib/muster muster
 #   docker exec muster muster up my.cluster
-# Settings come as variables (MUSTER_NAME, MUSTER_API_LISTEN, …) or in /etc/muster/muster.json.
+# Pass settings as environment variables (MUSTER_NAME, MUSTER_API_LISTEN, …) or in /etc/muster/muster.json.
 FROM debian:bookworm-slim AS package
 COPY muster_*.deb /package/
 RUN dpkg-deb --extract /package/muster_*_"$(dpkg --print-architecture)".deb /files

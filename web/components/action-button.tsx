@@ -103,7 +103,7 @@ function ConfirmDialog(props: Props & { readonly onClose: () => void }) {
     } catch (error) {
       // The dialog may have been closed or unmounted during the request; show a notification in that case.
       if (dialog.current?.open) setErrorText(capitalize(errorMessage(error)));
-      else notify("bad", `${label} has failed: ${errorMessage(error)}`);
+      else notify("bad", `${label} failed: ${errorMessage(error)}`);
     }
     setBusy(false);
   };

@@ -38,7 +38,7 @@ export function useForecast(requests: readonly ApiRequest[] | null): Forecast {
 /** Lists the losses in a dialog's form. A loss that needs force adds the checkbox `force`, without which the form cannot be sent. */
 export function LossList({ forecast }: { readonly forecast: Forecast }) {
   if (forecast === null) return <p class="muted">Checking what would be lost…</p>;
-  if (typeof forecast === "string") return <p class="note warn">The dry run has failed: {forecast}</p>;
+  if (typeof forecast === "string") return <p class="note warn">The dry run failed: {forecast}</p>;
   return (
     <>
       {[...new Set(forecast.map(({ text }) => text))].map((text) => (

@@ -53,7 +53,7 @@ export function HostMap(props: {
             key={name}
             class={`${tone}${votes ? " votes" : ""}`}
             href={linkTo("hosts", name)}
-            aria-label={[name, text, votes && "votes", memory !== null && `memory ${percent(memory)}`]
+            aria-label={[name, text, votes && "voter", memory !== null && `memory ${percent(memory)}`]
               .filter(Boolean)
               .join(" · ")}
             style={{ "--used": percent(memory ?? 0) }}
@@ -103,8 +103,8 @@ export function MapLegend() {
   return (
     <ul class="row legend muted small" aria-hidden="true">
       {Object.entries({
-        good: "Up, filled as its memory",
-        "good votes": "Votes",
+        good: "Up (fill: memory use)",
+        "good votes": "Voter",
         warn: "Needs attention",
         bad: "Down",
       }).map(([className, text]) => (

@@ -26,7 +26,7 @@ export function Console({ instance }: { readonly instance: string }) {
       {isOpen ? (
         <Terminal instance={instance} />
       ) : (
-        <p class="muted">The serial port of a machine; of other instances, what they print.</p>
+        <p class="muted">Shows the serial console of a VM, or the output of any other instance.</p>
       )}
     </Card>
   );
@@ -93,7 +93,9 @@ function Keyboard(props: {
   const type = (text: string): void =>
     void props.session
       ?.type(text)
-      .catch((error: unknown) => notify("bad", `Not all keys have arrived: ${errorMessage(error)}`));
+      .catch((error: unknown) =>
+        notify("bad", `Some console input was not delivered: ${errorMessage(error)}`),
+      );
   const sendText = (from: HTMLTextAreaElement): void => {
     type(from.value.replaceAll("\n", "\r"));
     from.value = "";
@@ -108,7 +110,7 @@ function Keyboard(props: {
       <textarea
         ref={field}
         class="unseen"
-        aria-label="Keys for the console"
+        aria-label="Console input"
         aria-describedby={hint}
         readOnly={props.session === null}
         autocomplete="off"
@@ -125,7 +127,8 @@ function Keyboard(props: {
         onCompositionEnd={(event) => sendText(event.currentTarget)}
       />
       <p id={hint} class="muted small" hidden={props.session === null}>
-        Enter brings a prompt. Keys go to the machine, Tab and Ctrl+C too; Shift+Tab leaves.
+        Press Enter for a prompt. Keystrokes, including Tab and Ctrl+C, are sent to the VM. Press Shift+Tab to
+        leave the console.
       </p>
     </div>
   );

@@ -17,7 +17,7 @@ const ISSUES_PER_KIND_MAX = 2;
 export function Issues({ issues, more = 0 }: { readonly issues: readonly Issue[]; readonly more?: number }) {
   if (issues.length === 0) return null;
   return (
-    <section class="card" aria-label="What is wrong">
+    <section class="card" aria-label="Issues">
       <ul class="list issues">
         {[...Map.groupBy(issues, ({ kind }) => kind)].map(([kind, sameKind]) => (
           <IssueGroup key={kind} issues={sameKind} />
@@ -39,7 +39,7 @@ function IssueGroup({ issues }: { readonly issues: readonly Issue[] }) {
       {rest.length > 0 && (
         <li class="alike">
           <button type="button" class="plain" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
-            {count(rest.length, "more like it", "more like it")}
+            {count(rest.length, "similar issue")}
           </button>
         </li>
       )}
@@ -51,6 +51,7 @@ function IssueGroup({ issues }: { readonly issues: readonly Issue[] }) {
 function IssueItem(issue: Issue) {
   const { severity, summary, since_ms, meaning, remedy, command, run_on, action } = issue;
   const id = useId();
+  const title = <TextWithCode text={summary} />;
   const page = detailRouteOf(issue);
   const isCurrentPage = page?.[0] === useStore(currentRoute)[0];
   return (
@@ -60,15 +61,19 @@ function IssueItem(issue: Issue) {
       </Badge>
       <div class="grow">
         <p>
-          <b id={id}>{page === null || isCurrentPage ? summary : <a href={linkTo(...page)}>{summary}</a>}</b>{" "}
+          <b id={id}>{page === null || isCurrentPage ? title : <a href={linkTo(...page)}>{title}</a>}</b>{" "}
           <span class="muted small">
             · <RelativeTime ms={since_ms} />
           </span>
         </p>
-        <p class="muted">{meaning}</p>
+        <p class="muted">
+          <TextWithCode text={meaning} />
+        </p>
         <details>
           <summary aria-describedby={id}>What to do{run_on !== null && ` on ${run_on}`}</summary>
-          <p>{remedy}</p>
+          <p>
+            <TextWithCode text={remedy} />
+          </p>
           <CopyableText text={command} what="the command" />
         </details>
       </div>
@@ -87,10 +92,19 @@ function IssueItem(issue: Issue) {
             preview: () => action.calls,
           })}
         >
-          <p>{action.warning}</p>
+          <p>
+            <TextWithCode text={action.warning ?? ""} />
+          </p>
         </Action>
       )}
     </li>
+  );
+}
+
+/** Renders the spans in backticks as code. The text is never parsed as HTML. */
+function TextWithCode({ text }: { readonly text: string }) {
+  return (
+    <>{text.split(/`([^`]+)`/).map((part, at) => (at % 2 === 0 ? part : <code key={at}>{part}</code>))}</>
   );
 }
 

@@ -23,7 +23,7 @@ export function Log({ of }: { readonly of: readonly Source[] }) {
   const query = useWatched<LogPiece>(url ?? null);
   if (one === undefined) return null;
   const choice = (
-    <select aria-label="Whose log" value={one.label} onChange={(event) => choose(event.currentTarget.value)}>
+    <select aria-label="Log source" value={one.label} onChange={(event) => choose(event.currentTarget.value)}>
       {of.map(({ label }) => (
         <option key={label}>{label}</option>
       ))}

@@ -73,7 +73,7 @@ export function CopyableText(props: {
   const copy = () =>
     navigator.clipboard.writeText(props.text).then(
       () => setCopied(props.text),
-      () => notify("bad", "The browser does not let this page copy."),
+      () => notify("bad", "The browser denied access to the clipboard."),
     );
   const isCopied = copied === props.text;
   return (
@@ -120,7 +120,7 @@ export function Output(props: {
         (follows.current = scrollHeight - scrollTop - clientHeight < 8)
       }
     >
-      {text || "Nothing has been printed."}
+      {text || "No output yet."}
     </pre>
   );
 }

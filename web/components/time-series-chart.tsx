@@ -88,7 +88,7 @@ export function TimeSeriesChart({ label, atMs, values, format, top, stepped = fa
 
   const known = values.filter((value) => value !== null);
   const range =
-    known.length === 0 ? "not known" : `${format(Math.min(...known))} to ${format(Math.max(...known))}`;
+    known.length === 0 ? "no data" : `${format(Math.min(...known))} to ${format(Math.max(...known))}`;
   const displayed = values.at(hovered ?? -1) ?? null;
   return (
     <figure class="curve">

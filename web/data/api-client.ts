@@ -38,8 +38,8 @@ export async function send(method: string, url: string, body?: unknown, signal?:
     body: body === undefined ? null : JSON.stringify(body),
     signal: signal ?? AbortSignal.timeout(RESPONSE_MS_MAX),
   }).catch(() => {
-    const caveat = method === "GET" ? "" : "; it may have done what was asked";
-    throw new ApiError(0, `the agent does not answer${caveat}`);
+    const caveat = method === "GET" ? "" : "; the request may still have taken effect";
+    throw new ApiError(0, `the agent is not responding${caveat}`);
   });
   if (response.ok) return response;
   if (response.status === 401 && appStage.value === "inside") appStage.set("login");
@@ -65,7 +65,7 @@ export function toApiError(
   { error, error_details, description, explain, message }: ErrorBody,
 ) {
   const text = error?.details || error?.message || description || explain || message;
-  return new ApiError(status, text ?? `the agent answers with ${status}`, error_details?.field);
+  return new ApiError(status, text ?? `the agent returned HTTP status ${status}`, error_details?.field);
 }
 
 export async function detectAppStage(): Promise<void> {

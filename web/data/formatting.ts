@@ -35,10 +35,10 @@ export function formatList(names: readonly string[]): string {
 }
 
 export function hostStateOf({ liveness, out_of_service }: LiveHost): { tone: Tone; text: string } {
-  if (liveness === "suspect") return { tone: "warn", text: "Not answering" };
+  if (liveness === "suspect") return { tone: "warn", text: "Not responding" };
   if (liveness === "dead") return { tone: "bad", text: "Down" };
   if (liveness === "left") return { tone: "bad", text: "Stopped" };
-  if (liveness !== "alive") return { tone: "quiet", text: "Not heard from" };
+  if (liveness !== "alive") return { tone: "quiet", text: "Unknown" };
   return out_of_service === null
     ? { tone: "good", text: "Up" }
     : { tone: "warn", text: capitalize(out_of_service) };
@@ -53,33 +53,35 @@ export function summarizeHealth({ hosts, voters, quorum, leader, issues, more }:
   const silent = hosts.filter(({ liveness }) => liveness !== "alive").map(({ name }) => name);
   const reachable = voters.filter((name) => !silent.includes(name)).length;
   const needed = Math.floor(voters.length / 2) + 1;
-  const votes = `${reachable} of ${count(voters.length, "voter")} ${reachable === 1 ? "answers" : "answer"}`;
+  const votes = `${reachable} of ${count(voters.length, "voter")} ${reachable === 1 ? "is" : "are"} reachable`;
   const summary = (tone: Tone, title: string, text: string) => ({ tone, title, text });
   if (reachable < needed || issues.some(({ kind }) => kind === "majority_lost")) {
-    const text = `${votes}, and a majority takes ${needed}. Nothing can be changed until there is one.`;
-    return summary("bad", "The cluster has no majority", text);
+    const text = `${votes}, and a quorum requires ${needed}. The cluster accepts no changes until quorum is restored.`;
+    return summary("bad", "The cluster has no quorum", text);
   }
   const spare = reachable - needed;
   const margin =
     voters.length === 1
       ? "With three hosts, the cluster would survive the loss of one."
       : spare === 0
-        ? "If one more is lost, nothing can be changed."
-        : `The cluster survives the loss of ${spare === 1 ? "any one" : `any ${spare}`}.`;
+        ? "If one more voter fails, the cluster loses quorum."
+        : `The cluster survives the loss of ${spare === 1 ? "any one voter" : `any ${spare} voters`}.`;
   const hasLeader = quorum && leader !== null;
-  const text = `${votes}, and ${hasLeader ? `${leader} leads` : "they are electing a leader"}. ${margin}`;
+  const text = `${votes}, and ${hasLeader ? `${leader} is the leader` : "a leader election is in progress"}. ${margin}`;
   const tone = issues.some(({ severity }) => severity === "critical") ? "bad" : "warn";
   if (silent.length > NAMED_MAX) {
     const [zone, ...others] = new Set(
       hosts.flatMap((host) => (host.liveness === "alive" ? [] : [host.zone])),
     );
     const where = zone && others.length === 0 ? ` in ${zone}` : "";
-    return summary(tone, `${count(silent.length, "host")}${where} do not answer`, text);
+    return summary(tone, `${count(silent.length, "host")}${where} are not responding`, text);
   }
   if (silent.length > 0)
-    return summary(tone, `${formatList(silent)} ${silent.length === 1 ? "does" : "do"} not answer`, text);
+    return summary(tone, `${formatList(silent)} ${silent.length === 1 ? "is" : "are"} not responding`, text);
   const issueCount = issues.length + more;
   if (issueCount > 0)
-    return summary(tone, `${count(issueCount, "thing needs", "things need")} attention`, text);
-  return hasLeader ? summary("good", "All is well", text) : summary("warn", "No host leads right now", text);
+    return summary(tone, `${count(issueCount, "issue needs", "issues need")} attention`, text);
+  return hasLeader
+    ? summary("good", "The cluster is healthy", text)
+    : summary("warn", "The cluster has no leader", text);
 }

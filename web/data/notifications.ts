@@ -37,9 +37,9 @@ export async function notifyOutcome(response: unknown, label: string, done: stri
   try {
     const { status, operations } = await waitForJob(job);
     if (status === "success") notify("good", done);
-    else notify("bad", `${label} has failed: ${failureOf(operations)}`);
+    else notify("bad", `${label} failed: ${failureOf(operations)}`);
   } catch (error) {
-    if (appStage.value === "inside") notify("bad", `Job ${job} may still run: ${errorMessage(error)}`);
+    if (appStage.value === "inside") notify("bad", `Job ${job} may still be running: ${errorMessage(error)}`);
   }
   dismiss(busy);
 }

@@ -18,31 +18,36 @@ export function AddHosts() {
   const createToken = async () => setCreated(await call<NewJoinToken>("POST", TOKENS, {}));
   const command = `sudo muster join ${created?.token}`;
   return (
-    <Page title="Add hosts" under={["Overview", ""]} about="A host needs the package and one command.">
+    <Page
+      title="Add hosts"
+      under={["Overview", ""]}
+      about="Install the package on each new host, then run a join command."
+    >
       <ol class="card steps">
         <li>
           <h2>Install muster on the new host</h2>
           <CopyableText text="sudo apt install ./muster_*.deb" what="the install command" />
         </li>
         <li>
-          <h2>Run the join command there</h2>
+          <h2>Run the join command on the new host</h2>
           <p class="muted">
-            It lets one host in, within a day, and is shown only now. Keep it as secret as a password.
+            A join command admits one host, expires after a day, and is shown only once. Keep it as secret as
+            a password.
           </p>
           {created !== null && !joined && (
             <CopyableText text={command} shown={`${command.slice(0, 44)}…`} what="the join command" />
           )}
           <Action
-            label={created === null ? "Make a join command" : "Make another"}
+            label={created === null ? "Create a join command" : "Create another"}
             {...(created === null && { kind: "primary" })}
             needs="admin"
             run={createToken}
             done="The join command is ready"
           />
-          {!isAdmin && <p class="note quiet">Only an administrator can make one.</p>}
+          {!isAdmin && <p class="note quiet">Only an administrator can create a join command.</p>}
         </li>
         <li>
-          <h2>See it arrive</h2>
+          <h2>Wait for the host to join</h2>
           <div role="status">
             {joined ? (
               <p class="note good">
@@ -50,7 +55,9 @@ export function AddHosts() {
               </p>
             ) : (
               <p class="muted">
-                {created === null ? "It appears here as soon as it has joined." : "Waiting for the host…"}
+                {created === null
+                  ? "The host appears here as soon as it has joined."
+                  : "Waiting for the host…"}
               </p>
             )}
           </div>
@@ -67,7 +74,7 @@ export function AddHosts() {
                   title={used_by?.name ? `Used by ${used_by.name}` : note || "Not used"}
                   about={
                     <>
-                      Made by {created_by}, <RelativeTime ms={created_at_ms} />
+                      Created by {created_by}, <RelativeTime ms={created_at_ms} />
                     </>
                   }
                 >

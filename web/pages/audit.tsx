@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import type { AuditEntry } from "#shared/contract/audit.ts";
 import { NATIVE, path } from "#web/data/api-client.ts";
 import { useQuery } from "#web/data/query-hooks.ts";
-import { capitalize } from "#web/data/formatting.ts";
+import { operationTitle } from "#web/data/operation-titles.ts";
 import { useHasRole } from "#web/components/action-button.tsx";
 import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 
@@ -23,7 +23,7 @@ export function Audit() {
         canRead && (
           <input
             type="search"
-            aria-label="Search the audit"
+            aria-label="Search the audit log"
             placeholder="Search"
             onInput={(event) => setAbout(event.currentTarget.value)}
           />
@@ -35,7 +35,7 @@ export function Audit() {
           {({ entries }) =>
             entries.length === 0 ? (
               <Empty icon="audit" title="Nothing found">
-                No change that the cluster remembers fits.
+                The audit log has no matching entries.
               </Empty>
             ) : (
               [...Map.groupBy(entries.toReversed(), dayOf)].map(([day, all]) => (
@@ -51,8 +51,8 @@ export function Audit() {
           }
         </Loaded>
       ) : (
-        <Empty icon="audit" title="Not for viewers">
-          Operators and administrators can read the audit.
+        <Empty icon="audit" title="Access denied">
+          Only operators and administrators can read the audit log.
         </Empty>
       )}
     </Page>
@@ -60,7 +60,7 @@ export function Audit() {
 }
 
 function Entry({ at_ms, user, host, request, action, objects }: AuditEntry) {
-  const what = capitalize(action.replace(/^OP_/, "").replaceAll(/[._]/g, " ").toLowerCase());
+  const what = operationTitle(action);
   return (
     <Item
       title={
@@ -73,7 +73,7 @@ function Entry({ at_ms, user, host, request, action, objects }: AuditEntry) {
           ))}
         </>
       }
-      about={[`${user} through ${host}`, request].filter(Boolean).join(" · ")}
+      about={[`${user} via ${host}`, action, request].filter(Boolean).join(" · ")}
     >
       <span class="muted small">{new Date(at_ms).toLocaleTimeString()}</span>
     </Item>

@@ -14,9 +14,9 @@ export function Backups() {
   const status = useWatched<AgentStatus>(`${NATIVE}/status`);
   const query = useQuery<BackupList>(`${NATIVE}/databases/backups`, ["jobs"]);
   return (
-    <Page title="Backups" about="Of the cluster's own records, and of the data of each database.">
+    <Page title="Backups" about="Backups of the cluster registry and of each database.">
       <Card
-        title="The registry"
+        title="Registry"
         aside={
           <Action
             label="Download"
@@ -30,14 +30,15 @@ export function Backups() {
           {({ agent, backups }) => (
             <>
               <p class="muted">
-                Hosts, users and configuration: what a lost cluster is recovered from. Every host keeps its
-                own backups.{" "}
+                A registry backup holds the hosts, users and configuration needed to recover a lost cluster.
+                Every host keeps its own backups.{" "}
                 {backups?.last_success_ms ? (
                   <>
-                    That of {agent.name} was last complete <RelativeTime ms={backups.last_success_ms} />.
+                    The backup on {agent.name} was last up to date{" "}
+                    <RelativeTime ms={backups.last_success_ms} />.
                   </>
                 ) : (
-                  `${agent.name} has none yet.`
+                  `${agent.name} has no backup yet.`
                 )}
               </p>
               {backups?.failure && <p class="note bad">{capitalize(backups.failure)}</p>}
@@ -55,8 +56,8 @@ export function Backups() {
               </p>
             ))}
             {backups.length === 0 && (
-              <Empty icon="backup" title="No backups of databases">
-                They are made on a schedule, or by “Back up now” on a database's page.
+              <Empty icon="backup" title="No database backups">
+                Backups run on a schedule, or when you click “Back up now” on a database's page.
               </Empty>
             )}
             <div class="column">
@@ -87,7 +88,7 @@ export function Backups() {
 export function UnreachableHostsNote({ hosts = [] }: { readonly hosts: readonly string[] | undefined }) {
   if (hosts.length === 0) return null;
   return (
-    <p class="note warn">No answer from {formatList(hosts)}: backups that lie only there are left out.</p>
+    <p class="note warn">No response from {formatList(hosts)}: backups stored only there are not listed.</p>
   );
 }
 

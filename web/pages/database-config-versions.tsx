@@ -20,11 +20,16 @@ const CONFIG_TOPICS = [
 ];
 const KINDS: Readonly<Record<string, string>> = {
   zones: "Zone",
-  nodes: "Node",
+  nodes: "Database node",
   replicaSets: "Replica set",
   routers: "Router",
   shardings: "Sharding",
   weights: "Distances between zones",
+};
+const FIELDS: Readonly<Record<string, string>> = {
+  master: "primary",
+  promise: "durability",
+  copies: "replicas",
 };
 const VERSIONS_PER_PAGE = 5;
 
@@ -43,8 +48,8 @@ export function Configuration() {
   const query = useData<VersionDiff>("/version/diff", CONFIG_TOPICS);
   return (
     <Page
-      title="Configuration"
-      about="Changes to zones, nodes and replica sets are staged. Databases follow them once they are applied."
+      title="Database topology"
+      about="Changes to zones, database nodes and replica sets are staged, and take effect when you apply them."
     >
       <Loaded read={query}>{(diff) => <Versions {...diff} />}</Loaded>
     </Page>
@@ -64,11 +69,11 @@ function Versions({ version, changes, warnings = [] }: VersionDiff) {
       label="Apply"
       kind="primary"
       needs="admin"
-      ask={`Apply ${count(changes.length, "change")} as version ${version + 1}?`}
+      ask={`Apply ${count(changes.length, "change")} as topology version ${version + 1}?`}
       {...withLossPreview(() => ({ method: "POST", path: `${API}/version` }))}
       done="The changes are applied"
     >
-      <p>All databases follow the new version.</p>
+      <p>The new topology takes effect for all databases.</p>
     </Action>
   );
   return (
@@ -76,7 +81,7 @@ function Versions({ version, changes, warnings = [] }: VersionDiff) {
       <div class="columns even">
         <Card title="Applied" aside={version > 0 && <Badge tone="good">Version {version}</Badge>}>
           {applied === null ? (
-            <p class="muted">{version === 0 && "No version yet."}</p>
+            <p class="muted">{version === 0 && "No topology has been applied yet."}</p>
           ) : (
             <Summary {...applied} />
           )}
@@ -85,7 +90,7 @@ function Versions({ version, changes, warnings = [] }: VersionDiff) {
           title="Staged"
           aside={
             <Badge tone={changes.length > 0 ? "warn" : "quiet"}>
-              {changes.length > 0 ? count(changes.length, "change") : "The same"}
+              {changes.length > 0 ? count(changes.length, "change") : "No changes"}
             </Badge>
           }
         >
@@ -93,13 +98,13 @@ function Versions({ version, changes, warnings = [] }: VersionDiff) {
         </Card>
       </div>
       {changes.length > 0 && (
-        <Card title={`What version ${version + 1} would change`} aside={apply}>
+        <Card title={`Staged changes for topology version ${version + 1}`} aside={apply}>
           <ul class="list">
             {changes.map(({ what, id, op, fields }) => (
               <Item
                 key={`${what} ${id}`}
                 title={`${KINDS[what] ?? what} ${nameIn(staged, what, id) ?? (applied && nameIn(applied, what, id)) ?? id}`}
-                about={fields.join(", ")}
+                about={fields.map((field) => FIELDS[field] ?? field).join(", ")}
               >
                 <Badge tone="quiet">{capitalize(op)}</Badge>
               </Item>
@@ -114,7 +119,7 @@ function Versions({ version, changes, warnings = [] }: VersionDiff) {
       )}
       {version > 0 && (
         <Card
-          title="Versions"
+          title="Topology versions"
           aside={
             shown < version && (
               <button type="button" onClick={() => setShown(shown + VERSIONS_PER_PAGE)}>
@@ -155,7 +160,7 @@ function Summary({ zones, nodes, replicasets }: Content) {
     <DefinitionList
       of={{
         Zones: formatList(zones.map(({ name }) => name)) || "None",
-        Nodes: String(Object.keys(nodes).length),
+        "Database nodes": String(Object.keys(nodes).length),
         "Replica sets": sets.length > 0 ? sets : "None",
       }}
     />
@@ -168,7 +173,7 @@ function Version({ version, isApplied }: { readonly version: number; readonly is
     <>
       <RelativeTime ms={value.created_at_ms} /> · {count(value.zones.length, "zone")},{" "}
       {count(Object.keys(value.replicasets).length, "replica set")}
-      {value.restores !== undefined && ` · brings back version ${value.restores}`}
+      {value.restores !== undefined && ` · rollback to version ${value.restores}`}
     </>
   );
   return (
@@ -178,14 +183,14 @@ function Version({ version, isApplied }: { readonly version: number; readonly is
         <Action
           label="Roll back"
           needs="admin"
-          ask={`Roll back to version ${version}?`}
+          ask={`Roll back to topology version ${version}?`}
           {...withLossPreview(() => ({ method: "POST", path: `${API}/version/${version}/rollback` }))}
-          done={`Version ${version} is back`}
+          done={`Rolled back to topology version ${version}`}
         >
           <p>
-            It is applied as a new version, and takes the place of what is staged. Writes go back to the
-            masters that it names. Databases that were created on the Databases page, or with{" "}
-            <code>muster databases create</code>, stay as they are.
+            A rollback applies this topology as a new version and discards the staged changes. Replica sets
+            switch back to the primaries that this topology specifies. Databases that were created on the
+            Databases page, or with <code>muster databases create</code>, are not affected.
           </p>
           <Summary {...value} />
         </Action>

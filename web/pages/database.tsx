@@ -22,11 +22,11 @@ type Node = DatabaseAccess["nodes"][number];
 
 const PARENT_PAGE = ["Databases", "databases"] as const;
 const STATES: Readonly<Record<Node["state"], readonly [Tone, string]>> = {
-  writes: ["lead", "Takes writes"],
-  follows: ["good", "Follows"],
-  waits: ["warn", "Follows nobody"],
+  writes: ["lead", "Primary"],
+  follows: ["good", "Replicating"],
+  waits: ["warn", "Not replicating"],
   off: ["quiet", "Off"],
-  silent: ["bad", "Silent"],
+  silent: ["bad", "Not responding"],
 };
 
 export function Database({ name }: { readonly name: string }) {
@@ -52,33 +52,33 @@ export function Database({ name }: { readonly name: string }) {
     <Page
       title={set.name}
       under={PARENT_PAGE}
-      badge={<Badge tone={tone}>{{ bad: "No writes", warn: "Degraded", good: "Serving" }[tone]}</Badge>}
-      about={`${capitalize(set.engine ?? "database")} ${primary?.version ?? ""} · ${set.promise === "safe" ? "Writes are answered once a majority has them" : "Writes are answered at once"}`}
+      badge={<Badge tone={tone}>{{ bad: "No primary", warn: "Degraded", good: "Serving" }[tone]}</Badge>}
+      about={`${capitalize(set.engine ?? "database")} ${primary?.version ?? ""} · ${set.promise === "safe" ? "Writes are acknowledged once a quorum of replicas has them" : "Writes are acknowledged immediately"}`}
       actions={<Actions {...set} />}
     >
       {query.error !== null && <p class="note warn">{capitalize(query.error)}</p>}
       <Issues issues={own} />
-      <section class="card stats" aria-label="Figures">
+      <section class="card stats" aria-label="Statistics">
         <Stat
-          label="Copies in step"
+          label="Healthy replicas"
           value={`${healthy} of ${set.copies ?? set.nodes.length}`}
-          about={primary ? `${primary.host} takes the writes` : "nobody takes the writes"}
+          about={primary ? `primary on ${primary.host}` : "no primary"}
         />
-        <Stat label="Data" value={bytes(primary?.data_bytes)} about="in each copy" />
+        <Stat label="Data" value={bytes(primary?.data_bytes)} about="per replica" />
         <Stat
-          label="At risk"
-          value={amount(set.at_risk, set.unit, "Nothing")}
-          about="if the writer's host is lost now"
+          label="Data at risk"
+          value={amount(set.at_risk, set.unit, "None")}
+          about="if the primary's host fails now"
         />
         <Stat
           label="Last backup"
           value={set.backup?.newest_ms ? <RelativeTime ms={set.backup.newest_ms} /> : "None"}
-          about={set.backup === null ? "none are scheduled" : set.backup.late ? "overdue" : "on schedule"}
+          about={set.backup === null ? "not scheduled" : set.backup.late ? "overdue" : "on schedule"}
         />
       </section>
       <section class="zone">
         <header>
-          <h2>Copies</h2>
+          <h2>Replicas</h2>
         </header>
         <div class={primary && others.length > 0 ? "flow" : ""}>
           {primary && <Replica key={primary.uuid} set={set} node={primary} />}
@@ -122,7 +122,7 @@ function Actions({ name, replicaset, nodes, copies }: DatabaseAccess) {
       <Action
         label="Scale"
         needs="operator"
-        ask={`Change the number of copies of ${name}`}
+        ask={`Change the number of replicas of ${name}`}
         {...withLossPreview((values) => ({
           method: "POST",
           path: url,
@@ -131,7 +131,7 @@ function Actions({ name, replicaset, nodes, copies }: DatabaseAccess) {
         done={`${name} is scaled`}
       >
         <Field
-          label="Copies"
+          label="Replicas"
           name="copies"
           type="number"
           min={1}
@@ -148,7 +148,7 @@ function Replica({ set, node }: { readonly set: DatabaseAccess; readonly node: N
   const [tone, text] = STATES[state];
   const url = NATIVE + path`/databases/sets/${set.replicaset}/switch`;
   return (
-    <div class={`tile ${tone}`} role="group" aria-label={`Copy on ${host}`}>
+    <div class={`tile ${tone}`} role="group" aria-label={`Replica on ${host}`}>
       <div class="row">
         <div class="grow">
           <div class="row">
@@ -164,13 +164,13 @@ function Replica({ set, node }: { readonly set: DatabaseAccess; readonly node: N
         </div>
         {state === "follows" && (
           <Action
-            label="Switch here"
+            label="Make primary"
             needs="operator"
-            ask={`Let ${host} take the writes of ${set.name}?`}
+            ask={`Switch the primary of ${set.name} to ${host}?`}
             run={() => call("POST", url, { to: host })}
-            done={`${host} takes the writes of ${set.name}`}
+            done={`The primary of ${set.name} is now on ${host}`}
           >
-            <p>Writes pause until this copy has caught up. Applications connect again to the same address.</p>
+            <p>Writes pause until this replica has caught up. Applications reconnect to the same address.</p>
           </Action>
         )}
       </div>
@@ -182,7 +182,7 @@ function Replica({ set, node }: { readonly set: DatabaseAccess; readonly node: N
 function Connect({ urls, sentinels, password, port, read_port, user }: DatabaseAccess) {
   const masked = (url: string) => url.replace(/(:\/\/[^:/@]*:|^[^:/@]+:(?!\/\/)).*@/, "$1••••••@");
   return (
-    <Card title="Connect" aside={port !== null && "Every host leads to the copy that takes writes"}>
+    <Card title="Connect" aside={port !== null && "Every host proxies to the primary"}>
       <div class="stack tight">
         {urls.slice(0, 3).map((url, at) => (
           <CopyableText key={url} text={url} shown={masked(url)} what={`connection string ${at + 1}`} />
@@ -191,8 +191,8 @@ function Connect({ urls, sentinels, password, port, read_port, user }: DatabaseA
       <DefinitionList
         of={{
           User: user,
-          Password: password === null ? null : "Is copied with the string",
-          "Port for reads": read_port,
+          Password: password === null ? null : "Included when you copy a connection string",
+          "Read port": read_port,
           Sentinels: sentinels.slice(0, 5).join(", "),
         }}
       />

@@ -16,7 +16,7 @@ export function Databases() {
   return (
     <Page
       title="Databases"
-      about="Each has copies on several hosts, of which one takes the writes."
+      about="Each database has replicas on separate hosts. One replica is the primary."
       actions={<Create />}
     >
       <Loaded read={query}>
@@ -26,7 +26,7 @@ export function Databases() {
           if (databases.length === 0)
             return (
               <Empty icon="database" title="No databases yet">
-                Name one, and the cluster chooses its hosts, keeps its copies and backs it up.
+                When you create a database, the cluster selects its hosts, replicates it and backs it up.
               </Empty>
             );
           return (
@@ -36,7 +36,7 @@ export function Databases() {
               </div>
               {unassigned > 0 && (
                 <p class="note quiet">
-                  {count(unassigned, "database is", "databases are")} in no replica set;{" "}
+                  {count(unassigned, "database node is", "database nodes are")} not in a replica set;{" "}
                   <code>muster nodes</code> lists them.
                 </p>
               )}
@@ -57,7 +57,7 @@ function Tile({ id, copies }: { readonly id: string; readonly copies: readonly D
     <a class={`tile ${tone}`} href={linkTo("databases", called ?? id)}>
       <div class="row">
         <h2 class="grow">{called ?? name}</h2>
-        <Badge tone={tone}>{{ bad: "No writes", warn: "Degraded", good: "Serving" }[tone]}</Badge>
+        <Badge tone={tone}>{{ bad: "No primary", warn: "Degraded", good: "Serving" }[tone]}</Badge>
       </div>
       <p class="muted small">
         {capitalize(engine)} {version} · {bytes(primary?.data_bytes)}
@@ -66,7 +66,7 @@ function Tile({ id, copies }: { readonly id: string; readonly copies: readonly D
         {copies.map(({ uuid, host, takes_writes }) => (
           <span key={uuid} class={`chip ${takes_writes === null ? "bad" : takes_writes ? "lead" : ""}`}>
             {host}
-            {takes_writes === null ? " · silent" : takes_writes && " · writes"}
+            {takes_writes === null ? " · not responding" : takes_writes && " · primary"}
           </span>
         ))}
       </div>
@@ -92,23 +92,24 @@ function Create() {
       run={create}
       done="The database is ready"
     >
-      <Field label="Name" name="name" hint="What its applications call it." />
-      <SelectField label="Engine" name="engine" hint="It has to be installed on the hosts.">
+      <Field label="Name" name="name" hint="Applications use this to find the database." />
+      <SelectField label="Engine" name="engine" hint="The engine must be installed on the hosts.">
         <option value="redis">Redis</option>
         <option value="valkey">Valkey</option>
         <option value="tarantool">Tarantool</option>
       </SelectField>
       <Field
-        label="Copies"
+        label="Replicas"
+        hint="Including the primary."
         name="copies"
         type="number"
         min={1}
         max={hosts.length}
         defaultValue={String(Math.min(3, hosts.length))}
       />
-      <SelectField label="A write is answered" name="promise">
-        <option value="fast">At once (fast)</option>
-        <option value="safe">Once a majority of the copies has it (safe)</option>
+      <SelectField label="Durability" name="promise">
+        <option value="fast">Fast: acknowledge writes immediately</option>
+        <option value="safe">Safe: wait for a quorum of replicas</option>
       </SelectField>
     </Action>
   );

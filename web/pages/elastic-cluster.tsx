@@ -45,7 +45,7 @@ export function ElasticBadge({ status }: { readonly status: string }) {
 }
 
 export function limitsOf({ min_size: min, max_size: max }: Elastic): string {
-  return max < 0 ? `at least ${min}` : `between ${min} and ${max}`;
+  return max < 0 ? `min ${min}` : `min ${min}, max ${max}`;
 }
 
 export function ElasticCluster({ id }: { readonly id: string }) {
@@ -67,10 +67,10 @@ export function ElasticCluster({ id }: { readonly id: string }) {
   });
   return (
     <Page
-      title={one?.name ?? "Elastic cluster"}
+      title={one?.name ?? "Scaling group"}
       under={["Instances", "instances"]}
       badge={one && <ElasticBadge status={one.status} />}
-      about={one && `Keeps ${count(one.desired_capacity, "node")}, ${limitsOf(one)}`}
+      about={one && `Desired size: ${count(one.desired_capacity, "instance")} (${limitsOf(one)})`}
       actions={
         one && (
           <Action
@@ -82,12 +82,12 @@ export function ElasticCluster({ id }: { readonly id: string }) {
             done={`${one.name} is being resized`}
           >
             <Field
-              label="Nodes"
+              label="Instances"
               name="size"
               type="number"
               min={one.min_size}
               defaultValue={String(one.desired_capacity)}
-              hint="Nodes that go are deleted with their disks."
+              hint="Scaling in deletes instances and their disks."
             />
           </Action>
         )
@@ -103,7 +103,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
               <Loaded read={sizes}>
                 {(all) => (
                   <TimeSeriesChart
-                    label="Nodes"
+                    label="Instances"
                     atMs={all.at_ms}
                     values={all.nodes}
                     top={2 * Math.ceil((cluster.desired_capacity + 1) / 2)}
@@ -114,7 +114,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
               </Loaded>
             </section>
             <div class="columns">
-              <Card title="Nodes">
+              <Card title="Instances">
                 <ul class="list">
                   {nodes.value?.nodes.map((node) => (
                     <Item
@@ -135,7 +135,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
               </Card>
               <Card title="Policies">
                 {policies.value?.cluster_policies.length === 0 && (
-                  <p class="muted">None: it keeps the size that it is given.</p>
+                  <p class="muted">No policies. The scaling group keeps the size that you set.</p>
                 )}
                 <ul class="list">
                   {policies.value?.cluster_policies.map((policy) => (

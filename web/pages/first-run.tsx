@@ -20,16 +20,23 @@ const BOOTSTRAP_ACTIONS = {
   },
   join_cluster: {
     name: "Join",
-    about: "Add this host to a cluster that exists.",
+    about: "Add this host to an existing cluster.",
     submit: "Join the cluster",
   },
   recover_cluster: {
     name: "Recover",
-    about: "Bring a lost cluster back from a backup.",
+    about: "Recover a lost cluster from a backup.",
     submit: "Recover the cluster",
   },
 } as const;
 type BootstrapAction = keyof typeof BOOTSTRAP_ACTIONS;
+
+/** Labels of the bootstrap steps whose API names are not self-explanatory. */
+const STEP_LABELS: Readonly<Record<string, string>> = {
+  hash: "hash password",
+  found: "create registry",
+  survey: "find recovery source",
+};
 
 /** Form fields are named after the corresponding API request fields. */
 const [NAME, USER, PASSWORD] = ["cluster.name", "credentials.username", "credentials.password"];
@@ -51,10 +58,10 @@ export function FirstRun() {
     });
   }, []);
   return (
-    <PreLoginLayout title="Welcome to muster" about={`${location.hostname} is in no cluster yet.`}>
+    <PreLoginLayout title="Welcome to muster" about={`${location.hostname} is not in a cluster yet.`}>
       {refusal === null ? (
         <>
-          <div class="segments" role="radiogroup" aria-label="What to do">
+          <div class="segments" role="radiogroup" aria-label="Setup action">
             {(Object.keys(BOOTSTRAP_ACTIONS) as BootstrapAction[]).map((one) => (
               <label key={one}>
                 <input type="radio" name="way" checked={one === action} onChange={() => setAction(one)} />
@@ -126,7 +133,7 @@ function BootstrapForm({ way }: { readonly way: BootstrapAction }) {
     name,
     fault:
       validation.is === "bad" && validation.field === name
-        ? capitalize(validation.text.replace(`${name}:`, "it"))
+        ? capitalize(validation.text.replace(`${name}: `, ""))
         : undefined,
   });
   return (
@@ -140,7 +147,7 @@ function BootstrapForm({ way }: { readonly way: BootstrapAction }) {
     >
       {way === "create_cluster" && (
         <>
-          <Field label="Name of the cluster" {...field(NAME)} placeholder="prod.example.com" />
+          <Field label="Cluster name" {...field(NAME)} placeholder="prod.example.com" />
           <Field label="Administrator" {...field(USER)} autocomplete="username" />
           <Field label="Password" {...field(PASSWORD)} type="password" autocomplete="new-password" />
         </>
@@ -153,20 +160,22 @@ function BootstrapForm({ way }: { readonly way: BootstrapAction }) {
         />
       )}
       {way === "recover_cluster" ? (
-        <Field label="Backup file" {...field(FILE)} hint="Its path on this host." />
+        <Field label="Backup file" {...field(FILE)} hint="The path of the file on this host." />
       ) : (
         <Field
           label="Zone (optional)"
           {...field(ZONE)}
           required={false}
-          hint="The rack or room that this host is in."
+          hint="This host's failure domain, such as its rack."
         />
       )}
       <div role="status">
         {steps === null ? (
           <ValidationNote finding={validation} isAtField={isFieldError} />
         ) : (
-          <p class="note busy">Working… {steps.map(({ name }) => name.replace("_", " ")).join(", ")}</p>
+          <p class="note busy">
+            Working… {steps.map(({ name }) => STEP_LABELS[name] ?? name.replace("_", " ")).join(", ")}
+          </p>
         )}
       </div>
       <button class="primary" aria-disabled={steps !== null}>
@@ -182,14 +191,16 @@ function ValidationNote(props: { readonly finding: Validation; readonly isAtFiel
     return <p class="note bad">{isAtField ? "Correct the marked field." : capitalize(finding.text)}</p>;
   if (finding.is !== "good")
     return (
-      <p class="note quiet">{finding.is === "open" ? "The agent checks this as you type." : "Checking…"}</p>
+      <p class="note quiet">
+        {finding.is === "open" ? "The agent validates the form as you type." : "Checking…"}
+      </p>
     );
   if (finding.plan === null) return <p class="note good">All checks pass.</p>;
   const { chosen, rejoin, losses } = finding.plan;
   return (
     <div class="note warn stack">
       <p>
-        {chosen.cluster_name} comes back as it was on {new Date(chosen.time).toLocaleString()}.
+        {chosen.cluster_name} will be restored to its state as of {new Date(chosen.time).toLocaleString()}.
         {rejoin.length > 0 && ` ${formatList(rejoin.map(({ name }) => name))} must join again.`}
       </p>
       {losses.map((loss) => (

@@ -21,7 +21,7 @@ const PARENT_PAGE = ["Overview", ""] as const;
 export function Host({ name }: { readonly name: string }) {
   const host = useSnapshot().hosts.find((one) => one.name === name);
   if (host === undefined)
-    return <Page title={name} under={PARENT_PAGE} about="No host of this cluster has this name." />;
+    return <Page title={name} under={PARENT_PAGE} about="The cluster has no host with this name." />;
   return <Member host={host} />;
 }
 
@@ -50,7 +50,7 @@ function Member({ host }: { readonly host: LiveHost }) {
     >
       <Issues issues={issues.filter(({ hosts }) => hosts.includes(name))} />
       {isUp && (
-        <section class="card curves" aria-label="The last day">
+        <section class="card curves" aria-label="Graphs of the last 24 hours">
           <Loaded read={curves}>{(all) => <Charts {...all} cores={host.cores ?? 1} />}</Loaded>
         </section>
       )}
@@ -63,13 +63,13 @@ function Member({ host }: { readonly host: LiveHost }) {
             </div>
             <div class="column">
               {facts && <Storage {...facts} />}
-              <Card title="Clock and round trips">
+              <Card title="Clock and round-trip times">
                 <p class="muted">
                   {CLOCK[String(facts?.live.clock.synchronized)] ??
-                    "The host does not tell whether its clock is synchronized."}
+                    "The host does not report whether its clock is synchronized."}
                   {name !== servingHost &&
                     offset !== null &&
-                    ` It ${describeClockOffset(offset)} that of ${servingHost}.`}
+                    ` The clock ${describeClockOffset(offset)} that of ${servingHost}.`}
                 </p>
                 <Loaded read={trips}>
                   {(all) => all.hosts.length > 1 && <RoundTripMatrix {...all} own={name} />}
@@ -95,13 +95,13 @@ function Charts({ at_ms, load, memory_used, disk_used, cores }: Curves & { reado
 }
 
 function describeClockOffset(offsetMs: number): string {
-  if (Math.abs(offsetMs) < 1) return "agrees with";
+  if (Math.abs(offsetMs) < 1) return "matches";
   return `is ${duration(Math.abs(offsetMs))} ${offsetMs < 0 ? "behind" : "ahead of"}`;
 }
 
 const CLOCK: Readonly<Record<string, string>> = {
-  true: "Its clock is synchronized.",
-  false: "Its clock is not synchronized.",
+  true: "The host's clock is synchronized.",
+  false: "The host's clock is not synchronized.",
 };
 
 function Actions({ name, role, liveness, out_of_service }: LiveHost) {
@@ -111,11 +111,11 @@ function Actions({ name, role, liveness, out_of_service }: LiveHost) {
         label="Remove"
         kind="danger"
         needs="admin"
-        ask={`Remove ${name} for good?`}
+        ask={`Permanently remove ${name}?`}
         {...withLossPreview(() => ({ method: "DELETE", path: NATIVE + path`/members/${name}` }))}
         done={`${name} is removed`}
       >
-        <p>Do this only if it will not come back. It cannot be undone.</p>
+        <p>Remove a host only if it will never return. Removal cannot be undone.</p>
       </Action>
     );
   }
@@ -126,7 +126,7 @@ function Actions({ name, role, liveness, out_of_service }: LiveHost) {
           label="Make leader"
           needs="operator"
           run={() => call("POST", `${NATIVE}/leader`, { to: name })}
-          done={`${name} leads`}
+          done={`${name} is now the leader`}
         />
       )}
       {out_of_service === null ? (
@@ -138,7 +138,8 @@ function Actions({ name, role, liveness, out_of_service }: LiveHost) {
           done={`${name} is drained`}
         >
           <p>
-            Nothing new is placed on it. What runs there stays; <code>muster drain</code> moves that, too.
+            No new workloads are placed on this host. Existing workloads keep running; to move them, run{" "}
+            <code>muster drain</code>.
           </p>
         </Action>
       ) : (
@@ -155,8 +156,8 @@ function Actions({ name, role, liveness, out_of_service }: LiveHost) {
 
 function Workloads({ databases, instances }: LiveHost) {
   return (
-    <Card title="What runs here">
-      {databases.length + instances.length === 0 && <p class="muted">No database and no instance.</p>}
+    <Card title="Workloads">
+      {databases.length + instances.length === 0 && <p class="muted">No databases or instances.</p>}
       <ul class="list">
         {databases.map(({ name, replicaset, takes_writes }) => (
           <Item
@@ -169,7 +170,7 @@ function Workloads({ databases, instances }: LiveHost) {
             }
           >
             <Badge tone={takes_writes ? "lead" : "quiet"}>
-              {takes_writes ? "Takes writes" : replicaset === null ? "In no replica set" : "Replica"}
+              {takes_writes ? "Primary" : replicaset === null ? "Not in a replica set" : "Replica"}
             </Badge>
           </Item>
         ))}
@@ -191,19 +192,21 @@ function Workloads({ databases, instances }: LiveHost) {
   );
 }
 
+const FACT_LABELS: Readonly<Record<string, string>> = { cores: "number of cores", muster: "muster version" };
+
 function Hardware(props: HostChanges & { readonly facts: HostFacts; readonly isUp: boolean }) {
   const { facts, changes, isUp } = props;
   const { cpu, memory_total, os, addresses } = facts.static;
   return (
     <Card
       title="Hardware"
-      aside={isUp ? `Up for ${duration(facts.live.uptime_s * 1000)}` : "As it last said"}
+      aside={isUp ? `Up for ${duration(facts.live.uptime_s * 1000)}` : "As last reported"}
     >
       <DefinitionList
         of={{
-          Processor: [count(cpu.cores, "core"), cpu.model ?? cpu.architecture].join(" · "),
+          CPU: [count(cpu.cores, "core"), cpu.model ?? cpu.architecture].join(" · "),
           Memory: bytes(memory_total),
-          System: os.version,
+          OS: os.version,
           Kernel: os.kernel,
           Virtualization: os.virtualization !== "unknown" && os.virtualization,
           Network: addresses.map(({ address, prefix_length, if_name }) => (
@@ -215,7 +218,7 @@ function Hardware(props: HostChanges & { readonly facts: HostFacts; readonly isU
       />
       {changes.toReversed().map(({ at_ms, what, from, to }) => (
         <p key={`${at_ms} ${what}`} class="note quiet">
-          The {what} changed from {from} to {to}, <RelativeTime ms={at_ms} />.
+          The {FACT_LABELS[what] ?? what} changed from {from} to {to}, <RelativeTime ms={at_ms} />.
         </p>
       ))}
     </Card>
@@ -241,7 +244,7 @@ function Storage({ live }: HostFacts) {
 
 function RoundTripMatrix({ hosts, rtt_ms, own }: RoundTrips & { readonly own: string }) {
   return (
-    <div class="scrolls" role="group" aria-label="Round trips" tabIndex={0}>
+    <div class="scrolls" role="group" aria-label="Round-trip times" tabIndex={0}>
       <table class="matrix">
         <thead>
           <tr>

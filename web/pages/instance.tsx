@@ -21,6 +21,7 @@ const STATES: Readonly<Record<string, readonly [Tone, string]>> = {
   ERROR_up: ["warn", "Still running"],
   ERROR_nodedown: ["bad", "Host is down"],
   ERROR_nodeoffline: ["bad", "Host is offline"],
+  ERROR_wrongnode: ["warn", "On the wrong host"],
 };
 
 export function InstanceBadge({ status }: { readonly status: string }) {
@@ -75,11 +76,11 @@ export function Instance({ called }: { readonly called: string }) {
       <Loaded read={query}>
         {({ beparams, pnode, snodes = [], os, port, tags, trouble: problem, last_end, ...more }) => (
           <>
-            <section class="card stats" aria-label="What it uses">
+            <section class="card stats" aria-label="Resource usage">
               <Stat
-                label="Cores busy"
+                label="CPU usage"
                 value={usage?.cpus?.toFixed(2) ?? UNKNOWN}
-                about={`of ${count(beparams.vcpus, "core")}`}
+                about={`of ${count(beparams.vcpus, "vCPU")}`}
               />
               <Stat
                 label="Memory"
@@ -92,7 +93,7 @@ export function Instance({ called }: { readonly called: string }) {
                 about={more["disk.sizes"].map((size) => bytes(size * MIB)).join(" + ") || "no disks"}
               />
               <Stat
-                label="Sent"
+                label="Network sent"
                 value={bytes(usage?.network_sent_bytes)}
                 about={
                   typeof usage?.network_received_bytes === "number"
@@ -101,17 +102,17 @@ export function Instance({ called }: { readonly called: string }) {
                 }
               />
             </section>
-            <Card title="Where and what">
+            <Card title="Details">
               <DefinitionList
                 of={{
                   Host: pnode && <HostLink name={pnode} />,
-                  Replica: snodes[0] && <HostLink name={snodes[0]} />,
-                  System: os,
+                  "Disk replica": snodes[0] && <HostLink name={snodes[0]} />,
+                  Image: os,
                   Addresses: more["nic.ips"].filter(Boolean).join(", "),
                   Port: port,
                   Tags: tags.join(", "),
-                  Trouble: problem,
-                  "Last end": last_end && (
+                  Problem: problem,
+                  "Last exit": last_end && (
                     <>
                       {capitalize(last_end.reason)}, <RelativeTime ms={last_end.time * 1000} />
                     </>

@@ -15,12 +15,12 @@ export function Instances() {
   return (
     <Page
       title="Instances"
-      about="Programs, containers and machines that the cluster runs, alone or as elastic clusters."
+      about="Programs, containers and VMs that the cluster runs, individually or in scaling groups."
     >
       {clusters.length > 0 && (
         <section class="zone">
           <header>
-            <h2>Elastic clusters</h2>
+            <h2>Scaling groups</h2>
           </header>
           <div class="tiles">
             {clusters.map((one) => (
@@ -30,10 +30,10 @@ export function Instances() {
                   <ElasticBadge status={one.status} />
                 </div>
                 <p class="muted small">
-                  {one.nodes.length} of {count(one.desired_capacity, "node")} · {limitsOf(one)}
+                  {one.nodes.length} of {count(one.desired_capacity, "instance")} · {limitsOf(one)}
                 </p>
                 {one.max_size > 0 && (
-                  <Meter calm label="Of its largest size" share={one.nodes.length / one.max_size} />
+                  <Meter calm label="Share of maximum size" share={one.nodes.length / one.max_size} />
                 )}
               </a>
             ))}
@@ -44,7 +44,8 @@ export function Instances() {
         {(all) =>
           all.length === 0 ? (
             <Empty icon="instance" title="No instances yet">
-              <code>muster instances</code> makes one, <code>muster elastic</code> a cluster of them.
+              Create an instance with <code>muster instances create</code>, or a scaling group with{" "}
+              <code>muster scaling-groups create</code>.
             </Empty>
           ) : (
             <Card
@@ -58,7 +59,7 @@ export function Instances() {
                     title={<a href={linkTo("instances", name)}>{name}</a>}
                     about={
                       <>
-                        {os} · {count(beparams.vcpus, "core")}, {bytes(beparams.maxmem * 2 ** 20)}
+                        {os} · {count(beparams.vcpus, "vCPU")}, {bytes(beparams.maxmem * 2 ** 20)}
                         {pnode && (
                           <>
                             {" "}

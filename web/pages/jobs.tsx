@@ -6,6 +6,7 @@ import { linkTo } from "#web/data/hash-route.ts";
 import { useQuery } from "#web/data/query-hooks.ts";
 import { capitalize, duration, percent, type Tone } from "#web/data/formatting.ts";
 import { hasEnded } from "#web/data/notifications.ts";
+import { operationTitle } from "#web/data/operation-titles.ts";
 import { Action } from "#web/components/action-button.tsx";
 import { Card, Empty, Loaded, Page } from "#web/components/page-layout.tsx";
 import { Badge, Output, RelativeTime } from "#web/components/small-display-components.tsx";
@@ -30,23 +31,19 @@ interface Span {
   readonly status: JobHead["status"];
 }
 
-/** Turns an operation name such as `OP_INSTANCE_CREATE` or `database.create` into a readable job title. */
 function titleOf({ summary: [first = "job", ...more] }: JobHead): string {
-  const words = first.replace(/^[\w.]+/, (name) =>
-    name.replace(/^OP_/, "").replaceAll(/[._]/g, " ").toLowerCase(),
-  );
-  return capitalize(words) + (more.length > 0 ? ` and ${more.length} more` : "");
+  return first.replace(/^[\w.]+/, operationTitle) + (more.length > 0 ? ` and ${more.length} more` : "");
 }
 
 export function Jobs() {
   const query = useQuery<{ jobs: JobHead[] }>(`${NATIVE}/jobs`, ["jobs"]);
   return (
-    <Page title="Jobs" about="Work that goes on in the background, the newest first.">
+    <Page title="Jobs" about="Background operations, newest first.">
       <Loaded read={query}>
         {({ jobs }) =>
           jobs.length === 0 ? (
             <Empty icon="job" title="No jobs yet">
-              Making a database or starting an instance is one.
+              Operations such as creating a database or starting an instance run as jobs.
             </Empty>
           ) : (
             <Timeline
@@ -97,7 +94,7 @@ export function Job({ id }: { readonly id: string }) {
             needs="operator"
             ask={`Cancel job ${id}?`}
             run={() => call("DELETE", url)}
-            done="The job is told to end"
+            done="Job cancellation requested"
           />
         )
       }
@@ -127,7 +124,7 @@ export function Job({ id }: { readonly id: string }) {
             {log.length > 0 && (
               <Card title="Log">
                 <Output
-                  label="Log of the job"
+                  label="Job log"
                   text={log
                     .map(({ at_ms, text }) => `${new Date(at_ms).toLocaleTimeString()}  ${text}`)
                     .join("\n")}

@@ -39,7 +39,7 @@ export function Login() {
     setErrorText(null);
     await logIn(values("username"), values("password")).catch((error: unknown) => {
       const isWrong = error instanceof ApiError && error.status === 401;
-      setErrorText(isWrong ? "The name or the password is wrong." : capitalize(errorMessage(error)));
+      setErrorText(isWrong ? "Incorrect username or password." : capitalize(errorMessage(error)));
     });
     setBusy(false);
   };

@@ -59,7 +59,7 @@ function groupByZone(hosts: readonly LiveHost[]): (readonly [name: string, hosts
   const zones = [...Map.groupBy(hosts, ({ zone }) => zone)];
   return zones
     .toSorted(([a], [b]) => (a === null ? 1 : b === null ? -1 : a.localeCompare(b, "en", { numeric: true })))
-    .map(([zone, own]) => [zone ?? (zones.length > 1 ? "In no zone" : "Hosts"), own]);
+    .map(([zone, own]) => [zone ?? (zones.length > 1 ? "No zone" : "Hosts"), own]);
 }
 
 function Zones({ hosts: all }: { readonly hosts: readonly LiveHost[] }) {
@@ -110,7 +110,7 @@ function LargeClusterHosts({ hosts, issues }: LiveSnapshot) {
         <input
           type="search"
           aria-label="Find hosts"
-          placeholder="Find by name, state, or what runs there"
+          placeholder="Find by name, state or workload"
           onInput={(event) => setSearch(event.currentTarget.value)}
         />
         <span class="muted small grow" role="status">
@@ -151,7 +151,7 @@ function Totals({ hosts }: { readonly hosts: readonly LiveHost[] }) {
       <Stat
         label="Databases"
         value={new Set(copies.map((one) => one.replicaset)).size}
-        about={count(copies.length, "copy", "copies")}
+        about={count(copies.length, "replica")}
       />
       <Stat label="Instances" value={instances.toLocaleString("en")} about={`on ${count(running, "host")}`} />
     </section>
@@ -188,7 +188,7 @@ function Tile(host: LiveHost) {
           <span key={name} class={takes_writes ? "chip lead" : "chip"}>
             <Icon name="database" />
             {name}
-            {takes_writes && " · writes"}
+            {takes_writes && " · primary"}
           </span>
         ))}
         {hidden > 0 && <span class="chip">{hidden} more</span>}
@@ -198,7 +198,7 @@ function Tile(host: LiveHost) {
             {count(instances.length, "instance")}
           </span>
         )}
-        {databases.length + instances.length === 0 && <span class="muted small">Nothing runs here</span>}
+        {databases.length + instances.length === 0 && <span class="muted small">No workloads</span>}
       </div>
     </a>
   );

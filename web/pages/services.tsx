@@ -10,12 +10,15 @@ export function Services() {
   const query = useWatched<{ services: Service[] }>(`${NATIVE}/services`);
   const clusters = useWatched<{ clusters: ServiceCluster[] }>(`${NATIVE}/service-clusters`).value?.clusters;
   return (
-    <Page title="Services" about="Programs that hosts watch. Those of one cluster stand in for each other.">
+    <Page
+      title="Services"
+      about="Programs that the agents health-check. Services in the same service group are interchangeable."
+    >
       <Loaded read={query}>
         {({ services }) =>
           services.length === 0 ? (
             <Empty icon="service" title="No services yet">
-              A host watches those that its setting <code>services</code> names.
+              To monitor a service, add it to the host's <code>services</code> setting.
             </Empty>
           ) : (
             <div class="column">
@@ -57,13 +60,13 @@ function Group(props: {
       }
     >
       {cluster?.disabled && (
-        <p class="note warn">Out of use{cluster.disabled_reason ? `: ${cluster.disabled_reason}` : "."}</p>
+        <p class="note warn">Disabled{cluster.disabled_reason ? `: ${cluster.disabled_reason}` : "."}</p>
       )}
       <ul class="list">
         {all.map(({ host, name, up, state, output }) => (
           <Item key={`${host} ${name}`} title={<HostLink name={host} />} about={output}>
             <Badge tone={!up ? "bad" : state === "pass" ? "good" : "warn"}>
-              {!up ? "Down" : state === "pass" ? "Up" : "Warns"}
+              {!up ? "Down" : state === "pass" ? "Up" : "Warning"}
             </Badge>
           </Item>
         ))}
@@ -77,25 +80,25 @@ function EnableToggle({ id, name, disabled }: ServiceCluster) {
   if (disabled)
     return (
       <Action
-        label="Put back in use"
+        label="Enable"
         needs="operator"
         run={() => change({ disabled: false })}
-        done={`${name} is back in use`}
+        done={`Service group ${name} is enabled`}
       />
     );
   return (
     <Action
-      label="Take out of use"
+      label="Disable"
       needs="operator"
-      ask={`Take ${name} out of use?`}
+      ask={`Disable service group ${name}?`}
       run={(values) => change({ disabled: true, disabled_reason: values("reason") || null })}
-      done={`${name} is out of use`}
+      done={`Service group ${name} is disabled`}
     >
       <Field
         label="Reason (optional)"
         name="reason"
         required={false}
-        hint="Nothing new is placed on these services."
+        hint="No new work is placed on a disabled service group."
       />
     </Action>
   );

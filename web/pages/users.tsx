@@ -11,9 +11,9 @@ import { Badge, RelativeTime } from "#web/components/small-display-components.ts
 const USERS = "/v1/users";
 const TOKENS = `${NATIVE}/login-tokens`;
 const ROLES = [
-  ["admin", "Administrator", "May do everything"],
-  ["operator", "Operator", "May run and repair what exists"],
-  ["viewer", "Viewer", "May only look"],
+  ["admin", "Administrator", "Full access"],
+  ["operator", "Operator", "Can operate and repair existing resources"],
+  ["viewer", "Viewer", "Read-only access"],
 ] as const;
 
 export function Users() {
@@ -24,7 +24,7 @@ export function Users() {
   return (
     <Page
       title="Users"
-      about="Who may log in, here and at every API."
+      about="Accounts for the dashboard and all APIs."
       actions={
         <Action
           label="Add user"
@@ -59,7 +59,7 @@ export function Users() {
         }
       </Loaded>
       {tokens.length > 0 && (
-        <Card title="Tokens of scripts">
+        <Card title="Login tokens">
           <ul class="list">
             {tokens.map(({ id, user, note, expires_at_ms }) => (
               <Item
@@ -123,7 +123,7 @@ function UserItem({ uid, email, role, password_issue_date }: User) {
         </>
       }
     >
-      <Action label="Change" needs="admin" ask={`Change ${email}`} run={change} done={`${email} is changed`}>
+      <Action label="Edit" needs="admin" ask={`Edit ${email}`} run={change} done={`${email} is updated`}>
         <RoleChoice chosen={role} />
         <Field
           label="New password (optional)"
@@ -131,7 +131,7 @@ function UserItem({ uid, email, role, password_issue_date }: User) {
           type="password"
           autocomplete="new-password"
           required={false}
-          hint="It ends their sessions and tokens."
+          hint="Changing the password revokes the user's sessions and login tokens."
         />
       </Action>
       {!isSelf && (
@@ -143,7 +143,7 @@ function UserItem({ uid, email, role, password_issue_date }: User) {
           run={() => call("DELETE", url)}
           done={`${email} is deleted`}
         >
-          <p>Their sessions and tokens end at once.</p>
+          <p>The user's sessions and login tokens are revoked immediately.</p>
         </Action>
       )}
     </Item>

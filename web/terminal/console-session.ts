@@ -56,7 +56,8 @@ export class ConsoleSession {
    */
   async type(text: string): Promise<void> {
     const bytes = new TextEncoder().encode(text);
-    if (this.#pending.length + bytes.length > PENDING_BYTES_MAX) throw new Error("that is too much at once");
+    if (this.#pending.length + bytes.length > PENDING_BYTES_MAX)
+      throw new Error(`unsent input is limited to ${PENDING_BYTES_MAX / 1024} KiB; paste smaller pieces`);
     for (const byte of bytes) this.#pending.push(byte);
     if (this.#isSending) return;
     this.#isSending = true;

@@ -93,7 +93,7 @@ async function logIn(user: string, password: string): Promise<Page> {
 }
 
 const web = () => [...cluster.api.registry.state.instances.values()][0] as Instance;
-const issuesRegion = (at = page) => at.getByRole("region", { name: "What is wrong" });
+const issuesRegion = (at = page) => at.getByRole("region", { name: "Issues" });
 
 describe("an issue's remedy", () => {
   const jobs = () => [...cluster.api.registry.state.jobs.values()].map(({ ops }) => ops[0]?.name);
@@ -115,7 +115,7 @@ describe("an issue's remedy", () => {
     await issuesRegion().getByText("What to do").click();
     const tree = await issuesRegion().ariaSnapshot();
     expect(tree.replace(/time: .*/, "time")).toMatchInlineSnapshot(`
-      "- region "What is wrong":
+      "- region "Issues":
         - list:
           - listitem:
             - text: Critical
@@ -179,7 +179,7 @@ describe("an issue's remedy", () => {
     });
     await press(page, "Give it empty disks");
     await press(page.getByRole("dialog"), "Give it empty disks");
-    expect(await nextNotice(page)).toBe("Give it empty disks has failed: no room");
+    expect(await nextNotice(page)).toBe("Give it empty disks failed: no room");
   });
 });
 
@@ -192,7 +192,7 @@ test("a user can log in on a VM's serial console", async () => {
   const screen = page.getByRole("log", { name: "Console of web" });
   const line = (text: string) => screen.locator("div").getByText(text, { exact: true }).first().waitFor();
   const prompt = () => screen.locator("div:last-child").getByText("ready>", { exact: true }).waitFor();
-  const keys = page.getByRole("textbox", { name: "Keys for the console" });
+  const keys = page.getByRole("textbox", { name: "Console input" });
   await focused(keys).waitFor();
   await line("login:");
   expect(await screen.locator("div").allTextContents()).toEqual([
@@ -275,7 +275,7 @@ describe("with 300 hosts", () => {
     }
     page = await logIn("admin", "secret");
     await waitForText(page, "280 of 300");
-    await waitForText(issuesRegion(), "19 more like it");
+    await waitForText(issuesRegion(), "19 similar issues");
   });
 
   const zone = (name: string) => page.getByRole("toolbar", { name: `Hosts: ${name}`, exact: true });
@@ -288,9 +288,9 @@ describe("with 300 hosts", () => {
       "hall-2",
       "hall-3",
       "hall-10",
-      "In no zone",
+      "No zone",
     ]);
-    await waitForText(page.getByRole("banner").getByRole("status"), "20 hosts in hall-3 do not answer");
+    await waitForText(page.getByRole("banner").getByRole("status"), "20 hosts in hall-3 are not responding");
     expect(await page.locator(".cells > a").count()).toBe(300);
     expect(await zone("hall-3").getByRole("link", { name: /Down$/ }).count()).toBe(20);
     await waitForText(page, "h50.dc.example.com · Needs attention");
@@ -308,9 +308,9 @@ describe("with 300 hosts", () => {
       "h50.dc.example.com does not keep up with the registry",
       "h130.dc.example.com is drained",
     ]);
-    await press(page, "19 more like it");
+    await press(page, "19 similar issues");
     await waitForText(issuesRegion(), "h260.dc.example.com does not answer");
-    await press(page, "19 more like it");
+    await press(page, "19 similar issues");
   });
 
   test("each zone is a single tab stop, and search filters hosts by state", async () => {

@@ -92,7 +92,7 @@ async function untilLevelRaised(): Promise<void> {
 
 /** Three idle agents become a cluster in the browser. */
 async function createCluster(): Promise<void> {
-  await page.getByLabel("Name of the cluster").fill("prod.example.com");
+  await page.getByLabel("Cluster name").fill("prod.example.com");
   await page.getByLabel("Password").fill(ADMIN.password);
   await page.getByLabel("Administrator").fill("ad:min");
   await waitForText(page, /none of & < >/);
@@ -104,8 +104,8 @@ async function createCluster(): Promise<void> {
   await follow("Add hosts");
 
   for (const [agent, zone, button] of [
-    [agents[1], "hall-b", "Make a join command"],
-    [agents[2], "hall-b", "Make another"],
+    [agents[1], "hall-b", "Create a join command"],
+    [agents[2], "hall-b", "Create another"],
   ] as const) {
     const command = await copyJoinCommand(button);
     const other = await browser.open(agent.url);
@@ -122,14 +122,14 @@ async function createCluster(): Promise<void> {
 
 /** A host joins with the copied join command. */
 async function joinByCommand(): Promise<void> {
-  const [sudo, muster, ...argv] = (await copyJoinCommand("Make another")).split(" ");
+  const [sudo, muster, ...argv] = (await copyJoinCommand("Create another")).split(" ");
   expect([sudo, muster]).toEqual(["sudo", "muster"]);
   await auditPage(page, "add-hosts");
   await new MusterCommand(agents[3]).runJson(...argv);
   await waitForText(page, "host-4 has joined.");
   await go("Overview");
   await waitForText(page, "4 of 4");
-  await waitForText(page, "The cluster survives the loss of any one.");
+  await waitForText(page, "The cluster survives the loss of any one voter.");
   await untilLevelRaised();
 }
 
@@ -149,11 +149,11 @@ async function createAndSwitchDatabase(): Promise<void> {
   const access = async () => (await agents[0].get("/muster/v1/databases/sets/shop")).json;
   const { nodes, urls, password } = await access();
   bystander = nodes[2].host;
-  const candidate = page.getByRole("group", { name: `Copy on ${nodes[1].host}` });
-  await press(candidate, "Switch here");
-  await confirm("Switch here");
-  await expectNotice(`${nodes[1].host} takes the writes of shop`);
-  await waitForText(candidate, "Takes writes");
+  const candidate = page.getByRole("group", { name: `Replica on ${nodes[1].host}` });
+  await press(candidate, "Make primary");
+  await confirm("Make primary");
+  await expectNotice(`The primary of shop is now on ${nodes[1].host}`);
+  await waitForText(candidate, /^Primary$/);
   await agents[0].until("tells of the new master", async () => {
     const [{ host, takes_writes }] = (await access()).nodes;
     return host === nodes[1].host && takes_writes === true;
@@ -181,7 +181,7 @@ async function switchByKeyboard(): Promise<void> {
   await at.reload();
   await at.getByRole("navigation").waitFor();
   await keyboard.press("Tab");
-  const skip = focused(at.getByRole("button", { name: "Skip to the page" }));
+  const skip = focused(at.getByRole("button", { name: "Skip to content" }));
   expect((await skip.boundingBox())?.width).toBeGreaterThan(50);
   await keyboard.press("Enter");
   await arrived(/./);
@@ -197,18 +197,18 @@ async function switchByKeyboard(): Promise<void> {
 
   await waitForText(at, "3 of 3");
   const host = bystander;
-  const copy = at.getByRole("group", { name: `Copy on ${host}` });
-  const opener = copy.getByRole("button", { name: "Switch here" }).first();
+  const copy = at.getByRole("group", { name: `Replica on ${host}` });
+  const opener = copy.getByRole("button", { name: "Make primary" }).first();
   const dialog = at.getByRole("dialog");
   await tabTo(opener);
   await keyboard.press("Enter");
   await focused(dialog.getByRole("button", { name: "Cancel" })).waitFor();
   expect((await dialog.ariaSnapshot()).split("\n")).toEqual([
-    `- dialog "Let ${host} take the writes of shop?":`,
-    `  - heading "Let ${host} take the writes of shop?" [level=2]`,
+    `- dialog "Switch the primary of shop to ${host}?":`,
+    `  - heading "Switch the primary of shop to ${host}?" [level=2]`,
     expect.stringMatching(/^ {2}- paragraph: Writes pause/),
     '  - button "Cancel"',
-    '  - button "Switch here"',
+    '  - button "Make primary"',
   ]);
   const described = at.locator(`[id="${await dialog.getAttribute("aria-describedby")}"]`);
   expect(await described.allTextContents()).toEqual([expect.stringMatching(/^Writes pause/)]);
@@ -222,11 +222,11 @@ async function switchByKeyboard(): Promise<void> {
   await focused(opener).waitFor();
 
   await keyboard.press("Space");
-  await tabTo(dialog.getByRole("button", { name: "Switch here" }));
+  await tabTo(dialog.getByRole("button", { name: "Make primary" }));
   await keyboard.press("Enter");
-  expect(await nextNotice(at)).toBe(`${host} takes the writes of shop`);
-  await waitForText(copy, "Takes writes");
-  // The "Switch here" button has disappeared, so focus moves to the main region.
+  expect(await nextNotice(at)).toBe(`The primary of shop is now on ${host}`);
+  await waitForText(copy, /^Primary$/);
+  // The "Make primary" button has disappeared, so focus moves to the main region.
   await arrived("shop");
 
   await tabTo(at.getByRole("button", { name: "Log out" }), "Shift+Tab");
@@ -250,9 +250,12 @@ async function killHosts(): Promise<void> {
   const first = agents.slice(1).find(({ name }) => voters.includes(name));
   const killedMs = performance.now();
   await first?.stop("SIGKILL");
-  await heading(page, new RegExp(`${first?.name}.* not answer`));
+  await heading(page, new RegExp(`${first?.name}.* not responding`));
   console.log(`the page said so after ${Math.round(performance.now() - killedMs)} ms`);
-  await waitForText(page.getByRole("banner").getByRole("status"), new RegExp(`${first?.name}.* not answer`));
+  await waitForText(
+    page.getByRole("banner").getByRole("status"),
+    new RegExp(`${first?.name}.* not responding`),
+  );
   const lost = page
     .getByRole("listitem")
     .filter({ has: page.getByText(`${first?.name} does not answer`, { exact: true }) });
@@ -263,12 +266,12 @@ async function killHosts(): Promise<void> {
   await auditPage(page, "overview-trouble", VIEW_VARIANTS);
 
   await Promise.all(agents.slice(1).map((agent) => agent.stop("SIGKILL")));
-  await heading(page, "The cluster has no majority");
+  await heading(page, "The cluster has no quorum");
   await press(page, "Log out");
   await logIn(page, ADMIN);
-  await heading(page, "The cluster has no majority");
+  await heading(page, "The cluster has no quorum");
   await agents[0].stop("SIGKILL");
-  await waitForText(page.getByRole("alert"), "host-1 has not answered since");
+  await waitForText(page.getByRole("alert"), "host-1 has not responded since");
 }
 
 /** A new host recovers the cluster from the downloaded backup. */
@@ -278,7 +281,7 @@ async function recoverFromBackup(): Promise<void> {
   const other = await browser.open(agent.url);
   await other.getByRole("radio", { name: "Recover" }).check();
   await other.getByLabel("Backup file").fill(join(fleet.root, "registry.backup"));
-  await waitForText(other, "prod.example.com comes back as it was");
+  await waitForText(other, "prod.example.com will be restored to its state");
   await auditPage(other, "recover");
   await press(other, "Recover the cluster");
   await heading(other, "Log in to muster");
@@ -315,7 +318,7 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
   test("a version can be applied and rolled back, and user-supplied markup is escaped", async () => {
     const zones = async () => (await agents[0].get("/api/v1/zone")).text;
     const before = (await agents[0].get("/api/v1/version")).json.data.version as number;
-    await go("Configuration");
+    await go("Topology");
     expect((await agents[1].post("/api/v1/zone", { name: MARKUP })).json.status).toBe(true);
     await waitForText(page, `Zone ${MARKUP}`);
     await auditPage(page, "configuration");
@@ -330,15 +333,15 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
       "Roll back",
     );
     await confirm("Roll back");
-    await expectNotice(`Version ${before} is back`);
-    await waitForText(page, `brings back version ${before}`);
+    await expectNotice(`Rolled back to topology version ${before}`);
+    await waitForText(page, `rollback to version ${before}`);
     expect(await zones()).not.toContain(MARKUP);
   });
 
   test("applying a version that removes a database requires accepting the data loss", async () => {
     const before = (await agents[0].get("/api/v1/version")).json.data.version as number;
     expect((await agents[0].post("/api/v1/clean/cfg?database=shop", undefined)).status).toBe(200);
-    await go("Configuration");
+    await go("Topology");
     await press(page, "Apply");
     const dialog = page.getByRole("dialog");
     await waitForText(dialog, "Database shop is removed without a backup");
@@ -350,7 +353,7 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
     expect(json.data.version).toBe(before + 1);
   });
 
-  test("an elastic cluster can be resized, and an instance's console shows its output", async () => {
+  test("a scaling group can be resized, and an instance's console shows its output", async () => {
     await new MusterCommand(agents[0]).runJson(
       "elastic",
       "create",
@@ -366,14 +369,14 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
     await waitForText(page, "2 of 2 running");
     await auditPage(page, "instances");
     await follow(/^web Active/);
-    await page.getByRole("img", { name: /^Nodes over time: \d to 2/ }).waitFor();
+    await page.getByRole("img", { name: /^Instances over time: \d to 2/ }).waitFor();
     await press(page, "Resize");
-    await page.getByRole("dialog").getByLabel("Nodes").fill("1");
+    await page.getByRole("dialog").getByLabel("Instances").fill("1");
     await waitForText(page.getByRole("dialog"), /^Instance .* is deleted with its directory/);
-    await page.getByRole("dialog").getByLabel("Nodes").fill("3");
+    await page.getByRole("dialog").getByLabel("Instances").fill("3");
     await confirm("Resize");
     await expectNotice("web is being resized");
-    await page.getByRole("img", { name: /^Nodes over time: \d to 3/ }).waitFor();
+    await page.getByRole("img", { name: /^Instances over time: \d to 3/ }).waitFor();
     await auditPage(page, "elastic-cluster");
     await page.getByRole("listitem").filter({ hasText: "Active" }).getByRole("link").first().click();
     await press(page, "Open console");
@@ -423,7 +426,7 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
     await waitForText(page, /^Job \d+, by/);
     await auditPage(page, "job");
     await go("Audit");
-    await waitForText(page, `${ADMIN.username} through host-1`);
+    await waitForText(page, `${ADMIN.username} via host-1`);
     await auditPage(page, "audit");
     await go("Databases");
     await follow(/^shop/);
@@ -448,7 +451,7 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
 
     const other = await browser.open(`${agents[1].url}/#/users`);
     await logIn(other, { ...eve, password: "wrong" });
-    await waitForText(other, "The name or the password is wrong.");
+    await waitForText(other, "Incorrect username or password.");
     await auditPage(other, "login");
     await logIn(other, eve);
     await waitForText(other, "Viewers");

@@ -28,15 +28,25 @@ function pictureOf(letters: string, more: Partial<LiveSnapshot> = {}): LiveSnaps
 const warning = { kind: "clock_off", severity: "warning" } as Issue;
 
 test.each([
-  [pictureOf("a"), "good", "All is well", "1 of 1 voter answers, and a leads. With three hosts"],
-  [pictureOf("abcde"), "good", "All is well", "survives the loss of any 2."],
-  [pictureOf("abcdE"), "warn", "e does not answer", "survives the loss of any one."],
-  [pictureOf("abcDE"), "warn", "d and e do not answer", "If one more is lost"],
-  [pictureOf("abcdEFG"), "warn", "3 hosts do not answer", "If one more is lost"],
-  [pictureOf("abCDE"), "bad", "The cluster has no majority", "2 of 5 voters answer, and a majority takes 3."],
-  [pictureOf("abCD"), "bad", "The cluster has no majority", "a majority takes 3."],
-  [pictureOf("abc", { leader: null, quorum: false }), "warn", "No host leads right now", "electing"],
-  [pictureOf("abc", { issues: [warning], more: 2 }), "warn", "3 things need attention", "a leads"],
+  [
+    pictureOf("a"),
+    "good",
+    "The cluster is healthy",
+    "1 of 1 voter is reachable, and a is the leader. With three hosts",
+  ],
+  [pictureOf("abcde"), "good", "The cluster is healthy", "survives the loss of any 2 voters."],
+  [pictureOf("abcdE"), "warn", "e is not responding", "survives the loss of any one voter."],
+  [pictureOf("abcDE"), "warn", "d and e are not responding", "If one more voter fails"],
+  [pictureOf("abcdEFG"), "warn", "3 hosts are not responding", "If one more voter fails"],
+  [
+    pictureOf("abCDE"),
+    "bad",
+    "The cluster has no quorum",
+    "2 of 5 voters are reachable, and a quorum requires 3.",
+  ],
+  [pictureOf("abCD"), "bad", "The cluster has no quorum", "a quorum requires 3."],
+  [pictureOf("abc", { leader: null, quorum: false }), "warn", "The cluster has no leader", "election"],
+  [pictureOf("abc", { issues: [warning], more: 2 }), "warn", "3 issues need attention", "a is the leader"],
 ])("summarizes cluster health in plain language (case %#)", (picture, tone, title, text) => {
   expect(summarizeHealth(picture)).toEqual({ tone, title, text: expect.stringContaining(text) });
 });
