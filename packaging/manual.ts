@@ -5,7 +5,7 @@ import { EXIT_CODES_HELP } from "#agent/cli/exit-codes.ts";
 import { examplesOf } from "#agent/cli/help-examples.ts";
 import { COMMAND_GROUPS } from "#agent/cli/help.ts";
 import { describeSetting } from "#agent/config/help-text.ts";
-import { flagOf, nameOf, SETTING_KEYS, variableOf } from "#agent/config/schema.ts";
+import { flagOf, SETTING_KEYS, variableOf } from "#agent/config/schema.ts";
 
 // Generates the man pages from the command and setting definitions, so that they cannot go stale.
 
@@ -82,7 +82,7 @@ function settingsReference(): readonly string[] {
     "Environment variables override the file, and flags of \\fBmuster agent\\fR override both.",
     ".SH SETTINGS",
     ...SETTING_KEYS.flatMap((key) =>
-      item(`${nameOf(key)}, ${variableOf(nameOf(key))}, ${flagOf(nameOf(key))}`, describeSetting(key)),
+      item(`${key}, ${variableOf(key)}, ${flagOf(key)}`, describeSetting(key)),
     ),
     ".SH SEE ALSO",
     "\\fBmuster\\fR(1), \\fBmuster\\-config\\fR(1)",

@@ -7,7 +7,7 @@ export function helpText(): string {
       "--config FILE",
       "configuration file in JSON, which may contain comments; default: /etc/muster/muster.json when it exists",
     ],
-    ...SETTING_KEYS.map((key) => [`${flagOf(key)} ${placeholder(key)}`, describe(key)] as const),
+    ...SETTING_KEYS.map((key) => [`${flagOf(key)} ${placeholder(key)}`, describeSetting(key)] as const),
     ["--print-config", "print the effective settings as JSON, and exit"],
     ["--version, -V", "print the version, and exit"],
     ["--help, -h", "print this help, and exit"],
@@ -31,7 +31,7 @@ function placeholder(key: SettingKey): string {
   return kind === "list" ? "VALUE…" : kind === "integer" ? "N" : kind === "json" ? "JSON" : "VALUE";
 }
 
-function describe(key: SettingKey): string {
+export function describeSetting(key: SettingKey): string {
   const allowed = describeAllowedValues(key);
   return [SETTINGS[key].description, ...(allowed === "" ? [] : [allowed]), `default: ${defaultOf(key)}`].join(
     "; ",
