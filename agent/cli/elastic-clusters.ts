@@ -25,6 +25,7 @@ import {
   defaultCommand,
 } from "./connection-options.ts";
 import { NoWaitExit } from "./jobs.ts";
+import { withProgress } from "./progress-line.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
 import { keyValueTable, table } from "./format-table.ts";
 
@@ -191,11 +192,15 @@ async function waitForAction(target: Target, { location }: ApiResponse): Promise
       { action: id },
       "request submitted; run `muster scaling-groups` to check its progress",
     );
-  for (; ; await sleep(POLL_INTERVAL_MS)) {
-    const { action } = await read(target, `/actions/${id}`, parserOf(Senlin.ActionResponse));
-    if (action.status === "SUCCEEDED") return;
-    if (action.status === "FAILED" || action.status === "CANCELLED") throw new CliError(action.status_reason);
-  }
+  await withProgress(async (report) => {
+    for (; ; await sleep(POLL_INTERVAL_MS)) {
+      const { action } = await read(target, `/actions/${id}`, parserOf(Senlin.ActionResponse));
+      if (action.status === "SUCCEEDED") return;
+      if (action.status === "FAILED" || action.status === "CANCELLED")
+        throw new CliError(action.status_reason);
+      report(action.status_reason);
+    }
+  });
 }
 
 async function read<T>(target: Target, path: string, as: (body: unknown) => T | null): Promise<T> {

@@ -73,15 +73,32 @@ export const BackupList = Type.Object({
 });
 export type BackupList = Type.Static<typeof BackupList>;
 
+const REPLICA_COUNT = { minimum: 1, maximum: REPLICA_SET_NODES_MAX };
+
+const ReplicaCountFields = {
+  replicas: Type.Optional(
+    Type.Integer({
+      ...REPLICA_COUNT,
+      description: "Number of replicas, including the primary. Since 0.4.0.",
+    }),
+  ),
+  copies: Type.Optional(Type.Integer({ ...REPLICA_COUNT, description: "Older name of `replicas`." })),
+};
+
+const DurabilityFields = {
+  durability: Type.Optional(Type.Enum(["fast", "safe"], { description: "Durability mode. Since 0.4.0." })),
+  promise: Type.Optional(Type.Enum(["fast", "safe"], { description: "Older name of `durability`." })),
+};
+
 /** POST databases: creates a replica set, for which the cluster chooses the hosts. */
 export const NewDatabase = Type.Object({
   name: Type.String({ pattern: SET_NAME }),
   engine: Type.Optional(Type.String({ minLength: 1, maxLength: 64 })),
-  /** Number of set members, one per host. Defaults to 3, or the number of hosts if smaller. */
-  copies: Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX })),
+  /** Defaults to 3, or the number of hosts if smaller. */
+  ...ReplicaCountFields,
   /** Memory for the new database's data, in MiB. */
   memory_mb: Type.Optional(Type.Integer({ minimum: 1, maximum: 2 ** 32 })),
-  promise: Type.Optional(Type.Enum(["fast", "safe"])),
+  ...DurabilityFields,
   /** Proxy port on every host. Defaults to a free port. */
   port: Type.Optional(Type.Integer({ minimum: 1024, maximum: 65_535 })),
   /** Initial data: a backup ID, or a database name to use its latest backup. */
@@ -89,9 +106,7 @@ export const NewDatabase = Type.Object({
 });
 
 /** Body of POST databases/sets/{name}/scale, which sets the number of members in a replica set. */
-export const ScaleRequest = Type.Object({
-  copies: Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX }),
-});
+export const ScaleRequest = Type.Object(ReplicaCountFields);
 
 /** Body of POST databases/sets/{name}/switch, which makes a replica the primary. */
 export const SwitchoverRequest = Type.Union([
@@ -116,8 +131,8 @@ export const UpgradeRequest = Type.Union([
 /** PATCH databases/sets/{name}: omitted fields are unchanged. */
 export const DatabaseChange = Type.Object({
   name: Type.Optional(Type.String({ pattern: SET_NAME })),
-  promise: Type.Optional(Type.Enum(["fast", "safe"])),
-  copies: Type.Optional(Type.Integer({ minimum: 1, maximum: REPLICA_SET_NODES_MAX })),
+  ...DurabilityFields,
+  ...ReplicaCountFields,
   /** Port on every host that proxies to the primary. */
   port: Type.Optional(Type.Integer({ minimum: 1024, maximum: 65_535 })),
   /** Port on every host that proxies to a read-only replica; null for none. */

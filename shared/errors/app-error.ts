@@ -162,7 +162,7 @@ const MESSAGES: MessageFormatters = {
 const PHRASE_FACTS: ReadonlySet<string> = new Set(["what", "reason", "rule"]);
 
 function describe<K extends ErrorKind>(kind: K, facts: ErrorFacts[K]): string {
-  const displayed = Object.entries<unknown>(facts).map(([name, value]) => [
+  const displayed = Object.entries(facts).map(([name, value]: [string, unknown]) => [
     name,
     PHRASE_FACTS.has(name) && typeof value === "string" ? displayPhrase(value) : value,
   ]);

@@ -85,7 +85,9 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
         saved === undefined
           ? Math.min(NODE_COUNT_DEFAULT, registry.members.size)
           : Math.min(saved.copies, alive);
-      const { copies = Math.max(1, defaultCount), promise = saved?.promise ?? "fast" } = request.body;
+      const { copies = Math.max(1, defaultCount), promise = saved?.promise ?? "fast" } = withStoredNames(
+        request.body,
+      );
       const set = {
         replicaset: crypto.randomUUID(),
         name,
@@ -108,7 +110,8 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
       const { uuid: replicaset, name = replicaset } = requireSet(queries, request.params.set);
-      const { copies: count } = request.body;
+      const { copies: count } = withStoredNames(request.body);
+      if (count === undefined) throw new AppError("bad_request", { field: "replicas", rule: "is required" });
       const uuids = Array.from({ length: count }, () => crypto.randomUUID());
       const order = { what: "scale_database", replicaset, count, uuids } as const;
       return startJob(request, reply, databaseJobSpec(order, name));
@@ -139,7 +142,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
     .about(`Set an option to null to restore its default. ${JOB_NOTE}`)
     .handle(async (request, reply) => {
       const { uuid: replicaset, name = replicaset, nodes } = requireSet(queries, request.params.set);
-      const { copies: count, memory_mb: memory, ...changes } = request.body;
+      const { copies: count, memory_mb: memory, ...changes } = withStoredNames(request.body);
       changes.options &&= restoreMaskedSecrets(
         changes.options,
         queries.registry.nodes.get(nodes[0]?.uuid ?? "")?.cfg ?? {},
@@ -206,4 +209,28 @@ function requireSet(queries: Queries, text: string): ReplicaSet {
   const found = findSet(queries, text) ?? setOfNode(registry, findNodeByName(registry, text)?.uuid ?? text);
   if (found === undefined) throw new AppError("not_found", { what: `the database ${text}` });
   return found;
+}
+
+type AliasedFields = Pick<
+  Type.Static<typeof DatabaseChange>,
+  "replicas" | "copies" | "durability" | "promise"
+>;
+
+/** Renames the request fields `replicas` and `durability` to their older names, which jobs and records use. */
+function withStoredNames<T extends AliasedFields>({ replicas, durability, ...rest }: T) {
+  if (replicas !== undefined && "copies" in rest)
+    throw new AppError("bad_request", {
+      field: "copies",
+      rule: "is the older name of replicas; send only one of them",
+    });
+  if (durability !== undefined && "promise" in rest)
+    throw new AppError("bad_request", {
+      field: "promise",
+      rule: "is the older name of durability; send only one of them",
+    });
+  return {
+    ...rest,
+    ...(replicas !== undefined && { copies: replicas }),
+    ...(durability !== undefined && { promise: durability }),
+  };
 }

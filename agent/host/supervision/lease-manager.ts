@@ -51,7 +51,7 @@ export class LeaseManager {
     const barrier = isFresh && last.state.deref() === registry.state ? last : this.#startBarrier();
     await barrier.completed;
     if (registry.status().quarantined)
-      throw new AppError("overloaded", { what: "a damaged copy of the registry" });
+      throw new AppError("overloaded", { what: "this agent" }, "this agent's registry is quarantined");
     return barrier.fromMs + leaseMs - ENGINE_FENCE_MS;
   }
 

@@ -35,7 +35,7 @@ export const ShardingView = partial({
 export const shardingRoutes = defineRoutes("Configuration", (route, { commands, queries }) => {
   route("POST /api/v1/sharding/cfg", WRITE, { body: ShardingBody })
     .describe("setSharding", "Shard data across all replica sets", NO_DATA)
-    .about("`force` allows changing `bucket_count`, and deletes the existing sharded data.")
+    .about("To change `bucket_count`, delete the data of all storages, then confirm with `force`.")
     .handle(async (request) => {
       const { bucket_count, force } = request.body ?? {};
       const requested = {
