@@ -15,7 +15,7 @@ const STARTS = ["the first start", "a later start"] as const;
 
 /** Measures the time until a starting agent's API responds, and the memory it retains afterwards. */
 export async function benchStartup(report: Report, runs: number): Promise<void> {
-  report.chapter(`the start of an agent until its API answers, ${3 * runs} hosts; memory of ${runs}`);
+  report.chapter(`agent startup until the API responds, ${3 * runs} hosts; memory measured on ${runs}`);
   await using bundle = await Bundle.make();
   await using fleet = await TestFleet.create({ main: bundle.main });
   const samples = STARTS.map((what) => ({ what, ms: [] as number[], cpuMs: [] as number[] }));
@@ -31,7 +31,7 @@ export async function benchStartup(report: Report, runs: number): Promise<void> 
   }
   for (const { what, ms, cpuMs } of samples) {
     report.row(what, median(ms), "ms");
-    report.row(what, median(cpuMs), "ms of a core");
+    report.row(what, median(cpuMs), "CPU ms");
   }
   const staying = fleet.agents.slice(0, runs);
   for (const agent of staying) await agent.start();

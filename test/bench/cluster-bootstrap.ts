@@ -23,7 +23,7 @@ export async function benchBootstrap(
       samples.push(performance.now() - start);
     });
   }
-  report.row("three idle agents → three completed", median(samples), "ms");
+  report.row("three idle agents form a cluster", median(samples), "ms");
 }
 
 async function waitForCompleted(agent: AgentProcess): Promise<void> {

@@ -37,7 +37,7 @@ export async function benchCommits(
   seconds: number,
 ): Promise<void> {
   report.chapter(
-    `commit: three voters, one record overwritten over and over, ${runs} runs of ${seconds} s in turns`,
+    `commit: three voters, one record overwritten repeatedly, ${runs} runs of ${seconds} s, interleaved`,
   );
   const agents = await fleet.startCluster(3);
   await untilVoters(agents, 3);
@@ -46,11 +46,11 @@ export async function benchCommits(
     { label: "muster (PUT over HTTP/1.1)", request: async () => ours(await leaderOf(agents)) },
     { label: "etcd (put over gRPC)", request: () => etcd.put("bench", "x".repeat(100)) },
     {
-      label: "etcd, members encrypted, with a login",
+      label: "etcd, peer encryption and authentication",
       request: () => securedEtcd.put("bench", "x".repeat(100)),
     },
     {
-      label: "three bare processes in Node",
+      label: "three minimal Node.js processes",
       request: async () => bare.writeRequest("x".repeat(100)),
       clientsMax: 1,
     },

@@ -11,7 +11,7 @@ export async function benchCpuContention(
   agents: readonly AgentProcess[],
   minutes: number,
 ): Promise<void> {
-  report.chapter(`${agents.length} agents while stress burns one core, ${minutes} minutes`);
+  report.chapter(`${agents.length} agents while stress saturates one core, ${minutes} minutes`);
   const counts = { suspect: 0, dead: 0 };
   const watches = agents.map((agent) =>
     agent.onLine((line) => {
@@ -25,6 +25,6 @@ export async function benchCpuContention(
   await sleep(minutes * 60_000);
   await ended;
   for (const watch of watches) watch[Symbol.dispose]();
-  report.row("agents taken for dead, told by all", counts.dead, "times");
-  report.row("agents suspected, told by all", counts.suspect, "times");
+  report.row("agents declared dead, summed over all agents", counts.dead, "times");
+  report.row("agents suspected, summed over all agents", counts.suspect, "times");
 }

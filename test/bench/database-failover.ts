@@ -33,7 +33,7 @@ export async function benchDatabaseFailover(report: Report, fleet: TestFleet, ro
     tarantool: stack.use(await TarantoolClient.start(APPLICATION)),
     redis: stack.use(new RedisClient(APPLICATION)),
   };
-  report.chapter(`a master is killed → another instance takes a write, ${rounds} times each`);
+  report.chapter(`primary killed → new primary accepts a write, ${rounds} times each`);
   const databases = await startDatabases(fleet);
   stack.defer(async () => {
     await Promise.all(fleet.agents.map((agent) => agent.stop("SIGKILL")));
@@ -66,7 +66,7 @@ export async function benchDatabaseFailover(report: Report, fleet: TestFleet, ro
       await host.stop("SIGKILL");
       await host.start();
     }
-    reportGaps(report, `${kind}, kill -9 of all on its host`, gaps);
+    reportGaps(report, `${kind}, kill -9 of its host's agent and databases`, gaps);
   }
   await measureSentinel(report, rounds);
 }
@@ -94,7 +94,7 @@ async function measureSentinel(report: Report, rounds: number): Promise<void> {
     gaps.push(await gapAfter(client, own, primary, () => set.kill(address)));
     set.restart(address);
   }
-  reportGaps(report, `Redis Sentinel, kill -9 of the master, down after ${ENGINE_LEASE_MS} ms`, gaps);
+  reportGaps(report, `Redis Sentinel, kill -9 of the primary, down after ${ENGINE_LEASE_MS} ms`, gaps);
 }
 
 function reportGaps(report: Report, what: string, gaps: readonly number[]): void {

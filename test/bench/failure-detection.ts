@@ -30,7 +30,7 @@ export async function benchFailureDetection(
   runs: number,
 ): Promise<void> {
   const size = agents.length;
-  report.chapter(`death of one of ${size} agents → known to all others, ${runs} runs each`);
+  report.chapter(`failure of one of ${size} agents → detected by all others, ${runs} runs each`);
   {
     await using serf = await SerfCluster.start(size);
     await measure(report, serf, runs);
@@ -51,8 +51,8 @@ async function measure(report: Report, cluster: KillableCluster, runs: number): 
       while (!(await cluster.allAlive())) await new Promise((resolve) => setTimeout(resolve, 200));
     }
     const what = signal === "SIGKILL" ? "kill -9" : "SIGSTOP";
-    report.row(`${cluster.label}, ${what} → known to the first`, median(first), "ms");
-    report.row(`${cluster.label}, ${what} → known to all`, median(all), "ms");
+    report.row(`${cluster.label}, ${what} → first detection`, median(first), "ms");
+    report.row(`${cluster.label}, ${what} → detected by all`, median(all), "ms");
   }
 }
 

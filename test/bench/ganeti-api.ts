@@ -33,7 +33,7 @@ export async function benchGanetiApi(
     async () => (await runJob(leader, "PUT", "/2/tags?tag=first")) !== null,
   );
 
-  report.chapter(`Ganeti's API: ${INSTANCES} instances that run nothing, one after the other, three hosts`);
+  report.chapter(`Ganeti's API: ${INSTANCES} no-op instances created sequentially, three hosts`);
   const began = performance.now();
   const took: number[] = [];
   for (let n = 0; n < INSTANCES; n += 1) {
@@ -41,7 +41,7 @@ export async function benchGanetiApi(
     await createInstance(leader, `i${n}`);
     took.push(performance.now() - at);
   }
-  report.row("each, until its job has succeeded, p50", median(took), "ms");
+  report.row("per instance, until its job has succeeded, p50", median(took), "ms");
   report.row("all", performance.now() - began, "ms");
 
   report.chapter(`Ganeti's API: three hosts, ${INSTANCES} instances, ${runs} runs of ${seconds} s`);
@@ -63,12 +63,12 @@ export async function benchGanetiApi(
     [NODES_MANY, INSTANCES_MANY],
     async ({ plainUrl }) => {
       const size = `${NODES_MANY} hosts, ${INSTANCES_MANY} instances`;
-      report.chapter(`Ganeti's API: ${size} in a registry of one, ${runs} runs of ${seconds} s`);
+      report.chapter(`Ganeti's API: ${size} in a single-agent registry, ${runs} runs of ${seconds} s`);
       for (const path of READS) {
         const at = performance.now();
         const headers = { authorization: `Basic ${Buffer.from("admin:secret").toString("base64")}` };
         await (await fetch(`${plainUrl}${path}`, { headers })).arrayBuffer();
-        report.row(`${path}, the first time`, performance.now() - at, "ms");
+        report.row(`${path}, first request`, performance.now() - at, "ms");
         await measureReads(report, plainUrl, path, "admin:secret", runs, seconds);
       }
     },

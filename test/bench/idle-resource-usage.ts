@@ -32,7 +32,7 @@ export async function benchIdleUsage(report: Report, fleet: TestFleet): Promise<
       report.row(who, median(own(quiet.cpu)), "% of a core");
       report.row(who, median(all.map(({ pid }) => residentMegabytes(pid))), "MB of memory (RSS)");
       report.row(who, median(own(quiet.sent)), "bytes/s sent, median");
-      report.row(who, Math.max(...own(quiet.sent)), "bytes/s sent, most");
+      report.row(who, Math.max(...own(quiet.sent)), "bytes/s sent, max");
     }
   }
   report.chapter(`the three agents with ${WRITES_PER_S} writes/s at the leader, for ${SAMPLE_S} s`);

@@ -21,7 +21,7 @@ export async function benchInstanceMemory(report: Report, fleet: TestFleet): Pro
     return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
   });
   await agent.call("/2/modify", { method: "PUT", auth: AUTH, body: { ipolicy: { "vcpu-ratio": COUNT } } });
-  report.chapter("An agent with programs that do nothing, a minute after the last one has started");
+  report.chapter("An agent with idle process instances, a minute after the last one has started");
   for (const count of [0, COUNT]) {
     for (let n = 0; n < count; n += 1) await create(agent, `idle${n}`);
     await pause(SETTLE_MS);

@@ -86,9 +86,9 @@ async function measure(
   const { opened } = await trafficOf(launcher);
   began = performance.now();
   await Promise.all(all.map((n) => cluster.restore(n)));
-  row(await secondsUntilAllAlive(cluster, began), "s after a power cut");
+  row(await secondsUntilAllAlive(cluster, began), "s after a power outage");
   const now = await trafficOf(launcher);
-  row(now.opened - opened, "connections opened for it");
+  row(now.opened - opened, "connections opened during recovery");
   row(now.open, "open afterwards");
 
   const last = size - 1;

@@ -34,7 +34,7 @@ export async function benchLargeRegistry(report: Report, fleet: TestFleet, count
   const began = performance.now();
   await agent.start();
   await agent.until("writes", async () => (await timeUpdate(agent, "start")) !== null);
-  report.row("a start, until a write is answered", performance.now() - began, "ms");
+  report.row("startup, until a write is acknowledged", performance.now() - began, "ms");
   report.row("memory after the start (RSS)", residentMegabytes(agent.pid), "MB");
 
   const took: number[] = [];
@@ -42,9 +42,9 @@ export async function benchLargeRegistry(report: Report, fleet: TestFleet, count
   report.row("a change of one record (median)", median(took), "ms");
 
   const idle = await maxProbeLatency(agent, new Promise((resolve) => setTimeout(resolve, 5000)));
-  report.row("longest answer to a probe within 5 s, idle", idle, "ms");
+  report.row("slowest probe response within 5 s, idle", idle, "ms");
   const busy = await maxProbeLatency(agent, triggerSnapshot(agent));
-  report.row("the same while log is written and a snapshot is taken", busy, "ms");
+  report.row("slowest probe response during log writes and a snapshot", busy, "ms");
   await agent.stop();
 }
 

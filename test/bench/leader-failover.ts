@@ -17,7 +17,7 @@ const RETRY_INTERVAL_MS = 20;
  * acknowledged write was lost.
  */
 export async function benchLeaderFailover(report: Report, fleet: TestFleet, kills: number): Promise<void> {
-  report.chapter(`failover: kill -9 of the leader of three, ${kills} times`);
+  report.chapter(`failover: kill -9 of the leader of three voters, ${kills} times`);
   const agents = await fleet.startCluster(3);
   const gaps: number[] = [];
   const acknowledged: string[] = [];

@@ -18,10 +18,10 @@ export interface Part {
 export function renderBenchPage(parts: readonly Part[]): string {
   const head = `<!-- Written by \`npm run bench\`; not to be edited. -->
 
-# Measured
+# Benchmark results
 
-Real agents as processes on loopback, installed as the package has them, beside other products on the same machine. \`npm run bench\` measures all of it anew, \`-- --only PART\` one part.
-Figures are medians over the runs that a table names.
+The benchmarks run real agent processes on loopback, installed as in the package. Products used for comparison run on the same machine. Run \`npm run bench\` to repeat all benchmarks. Add \`-- --only PART\` to repeat one part.
+Figures are medians over the runs stated in each table's title.
 `;
   return head + parts.map(renderSection).join("");
 }

@@ -16,7 +16,7 @@ export async function benchReads(
   runs: number,
   seconds: number,
 ): Promise<void> {
-  report.chapter(`reads of all registered nodes, ${CLIENTS} clients, ${runs} runs of ${seconds} s`);
+  report.chapter(`reads of all registered database nodes, ${CLIENTS} clients, ${runs} runs of ${seconds} s`);
   const agents = await fleet.startCluster(3);
   await registerOwnNodes(agents);
   await measure(report, agents[0] as AgentProcess, 3, AUTH, runs, seconds);

@@ -45,7 +45,7 @@ export async function benchRedisClientFailover(
   fleet: TestFleet,
   rounds: number,
 ): Promise<void> {
-  report.chapter(`clients of Redis find the next master by themselves, ${rounds} times each`);
+  report.chapter(`Redis clients find the new primary automatically, ${rounds} times each`);
   await measure(report, await deployWithMuster(fleet), rounds);
   await using set = await SentinelSet.start(APPLICATION);
   let primary = await set.settled();
@@ -115,8 +115,8 @@ async function measure(report: Report, deployment: Deployment, rounds: number): 
   );
   await untilAllWrite(applications, 0);
   for (const [what, trigger] of [
-    ["master killed", deployment.kill],
-    ["planned switch", deployment.switch],
+    ["primary killed", deployment.kill],
+    ["switchover", deployment.switch],
   ] as const) {
     const pauses = new Map(applications.map((one) => [one, [] as number[]]));
     for (let round = 0; round < rounds; round += 1) {

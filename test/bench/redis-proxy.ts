@@ -55,10 +55,10 @@ export async function benchRedisProxy(report: Report, runs: number, seconds: num
       report.row(what, median(rates ?? []), "req/s");
       report.row(`${what}, p50`, median(p50s ?? []), "ms");
       report.row(`${what}, p99`, median(p99s ?? []), "ms");
-      if (through !== null) report.row(`${what}: processor`, median(cpus ?? []), "cores");
+      if (through !== null) report.row(`${what}: CPU`, median(cpus ?? []), "cores");
     }
   }
-  report.row("memory of the forwarder", residentMegabytes(fixture.proxy.pid ?? 0), "MB");
+  report.row("proxy memory", residentMegabytes(fixture.proxy.pid ?? 0), "MB");
 }
 
 /** Repeats one request on every connection and returns each round-trip time in milliseconds. */

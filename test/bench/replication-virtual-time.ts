@@ -30,6 +30,6 @@ export async function benchReplicationVirtualTime(report: Report, sizes: readonl
       await clock.advance(37);
     }
     report.row(`${size} agents, median`, median(samples), "virtual ms");
-    report.row(`${size} agents, most`, Math.max(...samples), "virtual ms");
+    report.row(`${size} agents, max`, Math.max(...samples), "virtual ms");
   }
 }

@@ -42,7 +42,7 @@ export async function benchSenlinApi(
   // Raise the default limit of four vCPUs per host core.
   await leader.call("/2/modify", { method: "PUT", auth: AUTH, body: { ipolicy: { "vcpu-ratio": 1000 } } });
 
-  report.chapter(`Senlin's API: three hosts, nodes that run nothing`);
+  report.chapter(`Senlin's API: three hosts, scaling groups of no-op instances`);
   const took: number[] = [];
   for (let n = 0; n < TIMED_CREATES; n += 1) {
     const startMs = performance.now();
@@ -54,8 +54,8 @@ export async function benchSenlinApi(
     });
     await untilActive(leader, String(json.cluster.id), 0);
   }
-  report.row(`a cluster of ${NODES} nodes until it is ACTIVE, p50`, median(took), "ms");
-  report.row(`a cluster of ${NODES} nodes until it is ACTIVE, p99`, percentile(took, 0.99), "ms");
+  report.row(`a scaling group of ${NODES} instances until it is ACTIVE, p50`, median(took), "ms");
+  report.row(`a scaling group of ${NODES} instances until it is ACTIVE, p99`, percentile(took, 0.99), "ms");
 
   for (let existing = TIMED_CREATES; existing > 10; existing -= 1)
     await deleteCluster(leader, `made-${existing - 1}`);
@@ -79,7 +79,11 @@ export async function benchSenlinApi(
   const startMs = performance.now();
   await post(leader, "/clusters/many/actions", { scale_out: { count: NODES_MANY } });
   await untilActive(leader, String(many.json.cluster.id), NODES_MANY);
-  report.row(`a cluster scaled to ${NODES_MANY} nodes until it is ACTIVE`, performance.now() - startMs, "ms");
+  report.row(
+    `a scaling group resized to ${NODES_MANY} instances until it is ACTIVE`,
+    performance.now() - startMs,
+    "ms",
+  );
   const memory = agents.map(({ pid }) => residentMegabytes(pid));
   report.row("memory of an agent afterwards (RSS)", median(memory), "MB");
 }

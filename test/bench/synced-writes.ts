@@ -19,7 +19,7 @@ const KINDS = [
  * agents on one machine.
  */
 export async function benchSyncedWrites(report: Report, runs: number): Promise<void> {
-  report.chapter(`the disk, ${runs} runs of ${WRITES} writes in turns`);
+  report.chapter(`the disk, ${runs} runs of ${WRITES} writes, interleaved`);
   const root = await mkdtemp(join(tmpdir(), "muster-bench-"));
   const program = join(import.meta.dirname, "disk-writer.ts");
   const writers = [0, 1, 2].map((n) => fork(program, [join(root, String(n))]));
@@ -33,7 +33,7 @@ export async function benchSyncedWrites(report: Report, runs: number): Promise<v
           samples[kind].push(...durations.flat());
         }
       }
-      const by = some.length === 1 ? "one process" : "each of three";
+      const by = some.length === 1 ? "one process" : "each of three processes";
       for (const { kind, what } of KINDS) {
         report.row(`${what}, ${by}, p50`, median(samples[kind]), "ms");
         report.row(`${what}, ${by}, p99`, percentile(samples[kind], 0.99), "ms");

@@ -27,13 +27,13 @@ export async function benchVms(report: Report, fleet: TestFleet): Promise<void> 
   await formCluster(agents);
   for (const template of ["file", "sharedfile", "drbd"]) {
     report.chapter(
-      `A guest of ${GUEST_MIB} MiB with a disk of 64 MiB (${template}), emulated where there is no KVM`,
+      `A VM of ${GUEST_MIB} MiB with a disk of 64 MiB (${template}), emulated where KVM is unavailable`,
     );
     const guest = new ClusterGuest(template, agents);
     await guest.enableDiskTemplates([template]);
     const began = performance.now();
     await guest.create({ disk_template: template });
-    report.row("from the request until its shell answers", performance.now() - began, "ms");
+    report.row("VM creation, until its shell responds", performance.now() - began, "ms");
     const { uuid } = await guest.info();
     const outputs = agents.map(({ dir }) => join(dir, "instances", uuid, "output.log"));
     await (await guest.shell()).type(TICK);
@@ -46,11 +46,11 @@ export async function benchVms(report: Report, fleet: TestFleet): Promise<void> 
       gaps.push(gap);
       await from.until("it is gone there", async () => (await guest.qemuPids(from)).length === 0);
     }
-    report.row(`a migration, of ${MIGRATIONS}, p50`, median(jobs), "ms");
-    report.row(`a migration, of ${MIGRATIONS}, slowest`, Math.max(...jobs), "ms");
-    report.row("the guest is silent, p50", median(gaps), "ms");
-    report.row("the guest is silent, slowest", Math.max(...gaps), "ms");
-    report.row("its QEMU", residentMegabytes((await guest.qemuPids())[0] ?? 0), "MB");
+    report.row(`migration time, n = ${MIGRATIONS}, p50`, median(jobs), "ms");
+    report.row(`migration time, n = ${MIGRATIONS}, slowest`, Math.max(...jobs), "ms");
+    report.row("VM downtime, p50", median(gaps), "ms");
+    report.row("VM downtime, slowest", Math.max(...gaps), "ms");
+    report.row("QEMU memory", residentMegabytes((await guest.qemuPids())[0] ?? 0), "MB");
     if (template === "drbd") await measureFailover(report, guest, agents);
     await guest.delete();
   }
@@ -73,7 +73,11 @@ async function measureFailover(
     return pnode !== host.name && status === "running";
   });
   await guest.shell();
-  report.row("its host is lost, until its shell answers on the other", performance.now() - began, "ms");
+  report.row(
+    "host failure, until the VM's shell responds on the other host",
+    performance.now() - began,
+    "ms",
+  );
   await host.start();
   await guest.runJob("replace-disks", { mode: "replace_auto" }, "POST");
 }

@@ -43,12 +43,13 @@ writeFileSync(
   join(directory, "faults.md"),
   `<!-- Written by \`npm run results\`; not to be edited. -->
 
-# Real agents under real faults
+# Fault injection results
 
-Each line is one run: agents as processes, most of them on networks of their own, clients writing through all of them while
-the fault lasts. *Unavailable* is the longest time in which no write was acknowledged although clients tried.
+Each row is one run with real agent processes, most of them in separate network namespaces. Clients write through all agents
+during the fault. *Unavailable* is the longest period in which clients attempted writes but none was acknowledged.
+In the notes, "host-1 in 2" means that host-1 was the leader in term 2.
 
-| scenario | seed | acknowledged | refused | unknown | lost | doubled | unavailable, ms | notes |
+| Scenario | Seed | Acknowledged | Refused | Unknown | Lost | Duplicated | Unavailable, ms | Notes |
 |---|---:|---:|---:|---:|---:|---:|---:|---|
 ${rows.join("\n")}
 `,

@@ -24,35 +24,36 @@ const LOSSES = [0, 0.1];
 
 const INTRODUCTION = `# Membership at scale
 
-Written by \`npm run sim:scale\`; not to be edited. Agents run the product's protocol (\`shared/cluster/membership\`) in virtual time over a
-network with up to 10 ms of delay. Nothing here is a measurement of a machine: the same seeds give the same table.
+\`npm run sim:scale\` generates this page; do not edit it. Simulated agents run muster's membership protocol (\`shared/cluster/membership\`) in
+virtual time, with up to 10 ms of network delay. The results do not depend on hardware: the same seeds produce the same table.
 
-**Idle** is what one agent sends in a second without events: JSON in the mesh's frames, fingerprints of host facts and clock stamps
-included, which ride on probes. Encryption, the muxer and TCP/IP add some 90 bytes to each message. **Silent** is a host that
-stops and keeps its connections (SIGSTOP, a cable pulled out); **closed** is one whose connections close (kill -9). Times are
-seconds since the crash: when the first agent suspects it, when the first holds it to be dead, and when half, 99 % and all
-do; medians over the seeds, and for all also the worst. **Wrong** counts healthy hosts that were suspected, and beliefs that one is
-dead, over all seeds (some 40 s of virtual time each).
+The **Idle** columns show one agent's outgoing traffic in an idle cluster: JSON frames, including the host fingerprints and timestamps
+sent with probes. Encryption, multiplexing and TCP/IP add about 90 bytes per message. A **silent** host stops responding with its
+connections open (SIGSTOP, an unplugged cable). A **closed** host crashes and its connections close (kill -9).
+
+Times are seconds from the crash until the first agent suspects the host, and until the first agent, 50 %, 99 % and all agents declare it dead.
+Times are medians over the seeds, with the worst case in parentheses. The last two columns count how often healthy hosts were suspected
+or declared dead, over all seeds (about 40 s of virtual time each).
 `;
 
 const HEAD = [
-  "agents",
-  "lost",
-  "seeds",
-  "idle B/s",
-  "idle msg/s",
-  "silent: suspected",
-  "first",
+  "Agents",
+  "Loss",
+  "Seeds",
+  "Idle B/s",
+  "Idle msg/s",
+  "Silent: suspected",
+  "First",
   "50 %",
   "99 %",
-  "all (worst)",
-  "closed: suspected",
-  "first",
+  "All (worst)",
+  "Closed: suspected",
+  "First",
   "50 %",
   "99 %",
-  "all (worst)",
-  "wrongly suspected",
-  "wrongly dead",
+  "All (worst)",
+  "Wrongly suspected",
+  "Wrongly dead",
 ];
 
 const { values } = parseArgs({ options: { print: { type: "boolean" }, agents: { type: "string" } } });
@@ -109,8 +110,7 @@ async function save(table: string): Promise<void> {
   const fresh = `${INTRODUCTION}\n${BEGIN}\n\n${END}\n`;
   const before = await readFile(FILE, "utf8").catch(() => fresh);
   const [start, end] = [before.indexOf(BEGIN), before.indexOf(END)];
-  if (start < 0 || end < start)
-    throw new Error(`${FILE} has lost its markers; remove it to have it written anew`);
+  if (start < 0 || end < start) throw new Error(`${FILE} has lost its markers; remove it to regenerate it`);
   const text = `${before.slice(0, start)}${BEGIN}\n\n${table}\n\n${before.slice(end)}`;
   await mkdir(dirname(FILE), { recursive: true });
   await writeFile(FILE, text);
