@@ -104,17 +104,17 @@ describe("a call", () => {
       ({ text }) => `${text.length} characters`,
       (error: unknown) => String(error),
     );
-    expect(outcome).toContain("the answer is too large");
+    expect(outcome).toContain("the response exceeds the limit");
     endless.close();
   });
 
   test("fails on an invalid URL, a missing listener or a closed connection", async () => {
     const nowhere = { ...overUnix, url: `unix:${join(dir, "nobody.sock")}` };
     await expect(call({ ...overTcp, url: "one:9443" }, "GET", "/")).rejects.toThrow(
-      "one:9443 is none of https:",
+      "one:9443 is not a valid agent URL; use https:",
     );
     await expect(call(nowhere, "GET", "/")).rejects.toThrow(
-      /nobody\.sock gives no answer: nobody listens there/,
+      /cannot reach .*nobody\.sock: nothing is listening at that address/,
     );
     const mute = createNetServer((socket) => socket.destroy());
     await new Promise<void>((up) => mute.listen(0, "127.0.0.1", up));
@@ -127,14 +127,14 @@ describe("a call", () => {
 describe("a call that must succeed", () => {
   test("explains authentication failures and includes the agent's error", async () => {
     await expect(callOrThrow(overTcp, "GET", "/secret")).rejects.toThrow(
-      /wants credentials: give --user and --password-file/,
+      /requires credentials; specify --user and --password-file/,
     );
     const credentials = { username: "me", password: "wrong" };
     await expect(callOrThrow({ ...overTcp, credentials }, "GET", "/secret")).rejects.toThrow(
       "does not accept these credentials",
     );
     await expect(callOrThrow(overTcp, "GET", "/broken")).rejects.toThrow(
-      /answered 503 to GET \/broken: .*no majority/,
+      /returned HTTP 503 for GET \/broken: .*no majority/,
     );
   });
 });
@@ -165,7 +165,7 @@ describe("members", () => {
     const odd = createServer((_request, response) => response.end('{"members":[{"name":7}]}'));
     await new Promise<void>((up) => odd.listen(0, "127.0.0.1", up));
     const url = `http://127.0.0.1:${(odd.address() as AddressInfo).port}`;
-    await expect(listMembers({ ...overTcp, url })).rejects.toThrow(/unknown form/);
+    await expect(listMembers({ ...overTcp, url })).rejects.toThrow(/unexpected format/);
     odd.close();
   });
 });

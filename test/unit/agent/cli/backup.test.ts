@@ -106,7 +106,7 @@ describe("saving a backup", () => {
   test("rejects an existing file before sending a request", async () => {
     writeFileSync(file(), "mine");
     await expect(saveBackup(target, file(), { newest: false })).rejects.toThrow(
-      `${file()} exists; a backup overwrites nothing`,
+      `${file()} already exists; choose another file name`,
     );
     expect([readFileSync(file(), "utf8"), urls]).toEqual(["mine", []]);
     await expect(saveBackup(target, join(dir, "no", "such"), { newest: false })).rejects.toThrow(
@@ -122,13 +122,13 @@ describe("saving a backup", () => {
     };
     await expect(save()).rejects.toThrow("this needs the right to write");
     backupResponse = { status: 401, body: "{}" };
-    await expect(save()).rejects.toThrow(/wants credentials: give --user/);
+    await expect(save()).rejects.toThrow(/requires credentials; specify --user/);
     backupResponse = { status: 200, body: await packed(), breaksOff: true };
-    await expect(save()).rejects.toThrow(/gives no answer/);
+    await expect(save()).rejects.toThrow(/cannot reach/);
     backupResponse = { status: 200, body: await packed(), digest: digestOf("something else") };
-    await expect(save()).rejects.toThrow("what came is not what the agent sent");
+    await expect(save()).rejects.toThrow("the downloaded backup does not match the agent's checksum");
     backupResponse = { status: 200, body: (await packed()).replace('"hall"', '"hull"') };
-    await expect(save()).rejects.toThrow("what the agent sent is damaged: its checksum is wrong");
+    await expect(save()).rejects.toThrow("the downloaded backup is damaged: its checksum is wrong");
     expect(readdirSync(dir)).toEqual([]);
   });
 });
@@ -161,7 +161,7 @@ describe("inspecting a backup", () => {
       },
     });
     const text = formatBackupSummary(found);
-    expect(text).toContain("condition         whole, its checksum is right\n");
+    expect(text).toContain("condition         intact, checksum verified\n");
     expect(text).toMatch(/^taken +2026-11-21T19:30:00Z on host-1, muster 1\.2\.3$/m);
     expect(text).toMatch(/^2 +tnt2\.public\.i +10\.0\.0\.2 +- +failed$/m);
     expect(text).toMatch(/^eve +viewer$/m);
@@ -180,24 +180,26 @@ describe("inspecting a backup", () => {
       "is damaged: its checksum is wrong; use another backup",
     ]);
     expect(formatBackupSummary(changed)).toMatch(
-      /^condition +MUST NOT BE USED: it is damaged: its checksum is wrong/m,
+      /^condition +MUST NOT BE USED: the file is damaged: its checksum is wrong/m,
     );
     expect(formatBackupSummary(changed)).toMatch(/^cluster +test \(cluster-1\)$/m);
     writeFileSync(file(), (await packed("host-1")).replace('"host-1"', '"host-2"'));
     expect((await inspectBackup(file())).problem).toMatch(/checksum is wrong/);
     writeFileSync(file(), await packed());
     truncateSync(file(), statSync(file()).size - 1);
-    expect((await inspectBackup(file())).problem).toMatch(/^is damaged: \d+ bytes follow its first line/);
+    expect((await inspectBackup(file())).problem).toMatch(
+      /^is damaged: it has \d+ bytes of data, but its header/,
+    );
     writeFileSync(file(), "no backup\n");
     expect(await inspectBackup(file())).toMatchObject({
       head: null,
-      problem: expect.stringMatching(/^is no backup/) as string,
+      problem: expect.stringMatching(/^is not a muster backup/) as string,
     });
   });
 
   test("rejects a missing file or a directory", async () => {
     await expect(inspectBackup(file("missing"))).rejects.toThrow(/missing cannot be read \(ENOENT\)/);
     mkdirSync(file("folder"));
-    await expect(inspectBackup(file("folder"))).rejects.toThrow(/folder is no file/);
+    await expect(inspectBackup(file("folder"))).rejects.toThrow(/folder is not a regular file/);
   });
 });

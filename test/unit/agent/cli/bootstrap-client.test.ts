@@ -71,7 +71,7 @@ describe("a bootstrap", () => {
       progress.push(stepText(update)),
     );
     expect(progress).toEqual(["preflight …", "preflight done", "contact …", "contact done"]);
-    expect([failureOf(end), outcomeText(end)]).toEqual([null, "this host is in the cluster as node 3"]);
+    expect([failureOf(end), outcomeText(end)]).toEqual([null, "this host is in the cluster with uid 3"]);
     expect(requests[0]).toMatchObject({ line: "POST /v1/bootstrap/join_cluster", body: { a: 1 } });
     // Each long poll passes the last known state, so a change between polls is not missed.
     expect(requests.slice(1).map(({ line }) => line)).toEqual([
@@ -90,7 +90,7 @@ describe("a bootstrap", () => {
     const progress: string[] = [];
     const end = await runBootstrap(target, "join_cluster", {}, (update) => progress.push(stepText(update)));
     expect(progress).toEqual(["preflight done", "contact done"]);
-    expect(outcomeText(end)).toBe("this host is in the cluster as node 3");
+    expect(outcomeText(end)).toBe("this host is in the cluster with uid 3");
     expect(requests.at(-1)?.line).toBe("GET /v1/bootstrap");
 
     // The extra status request can fail, e.g. after a token join where the CLI has no credentials.
@@ -113,7 +113,7 @@ describe("a bootstrap", () => {
     const details = { message: "the cluster is degraded", failed_nodes: [{ uid: 2 }], replace_candidate: 2 };
     responses.push([200], status("error", { error_code: "repair_required", error_details: details }));
     const end = await runBootstrap(target, "join_cluster", {}, () => undefined);
-    expect(failureOf(end)).toBe("repair_required: the cluster is degraded (here: --uid 2)");
+    expect(failureOf(end)).toBe("repair_required: the cluster is degraded (use --uid 2)");
   });
 
   test("that is rejected reports the agent's message", async () => {
@@ -129,7 +129,7 @@ describe("a bootstrap", () => {
     ]);
     await expect(run()).rejects.toThrow("config_error: cluster.name: is required");
     responses.push([502]);
-    await expect(run()).rejects.toThrow("the agent answered 502");
+    await expect(run()).rejects.toThrow("the agent returned HTTP 502");
   });
 
   test("counts as complete once the host requires credentials", async () => {
@@ -138,7 +138,7 @@ describe("a bootstrap", () => {
     expect([end, failureOf(end), outcomeText(end)]).toEqual([
       null,
       null,
-      "this host is in a cluster: it asks for credentials now",
+      "this host is in a cluster and now requires credentials",
     ]);
   });
 
@@ -151,7 +151,7 @@ describe("a bootstrap", () => {
     expect(formatBootstrapProgress(await readBootstrap(target)).split("\n")).toEqual([
       "waltzing",
       "",
-      "STEP       STATE    BEGAN                 ENDED",
+      "STEP       STATE    STARTED               ENDED",
       "preflight  done     2026-11-21T19:50:08Z  2026-11-21T19:50:09Z",
       "dance      resting  2026-11-21T19:50:08Z  -",
     ]);
@@ -159,7 +159,7 @@ describe("a bootstrap", () => {
     responses.push(status("idle", { reason: "this host left its cluster" }));
     expect(formatBootstrapProgress(await readBootstrap(target))).toBe("idle (this host left its cluster)");
     responses.push([200, { state: "idle" }]);
-    await expect(readBootstrap(target)).rejects.toThrow(/unknown form/);
+    await expect(readBootstrap(target)).rejects.toThrow(/unexpected format/);
   });
 });
 
@@ -193,13 +193,13 @@ describe("a recovery plan", () => {
     responses.push([200, outline]);
     const body = { cluster: { nodes: ["10.0.0.2", "10.0.0.3"] } };
     expect(formatRecoveryPreview(await previewRecovery(target, body)).split("\n")).toEqual([
-      "   COPY   WHERE          INCARNATION  TERM  INDEX  LAST CHANGE           AGE",
-      "*  agent  10.0.0.2:9443  1            4     95     2026-11-21T19:00:00Z  -",
-      "   store  host-1         1            4     90     2026-11-21T19:00:00Z  61 s",
+      "   SOURCE  LOCATION       INCARNATION  TERM  INDEX  LAST CHANGE           AGE",
+      "*  agent   10.0.0.2:9443  1            4     95     2026-11-21T19:00:00Z  -",
+      "   store   host-1         1            4     90     2026-11-21T19:00:00Z  61 s",
       "",
-      "This host would restart my.cluster as node 1, incarnation 2. Nothing has been changed.",
-      "These would have to join again, each in its own place: host-2 (--uid 2), host-3 (--uid 3)",
-      "Not asked: 10.0.0.3:9443: refused",
+      "This host (uid 1) would recover cluster my.cluster as incarnation 2. Nothing has been changed.",
+      "These hosts would have to rejoin, each with its previous uid: host-2 (--uid 2), host-3 (--uid 3)",
+      "Could not query 10.0.0.3:9443: refused",
       "May be lost: what only host-3 had is lost",
     ]);
     expect(requests).toMatchObject([{ line: "POST /v1/bootstrap/validate/recover_cluster", body }]);

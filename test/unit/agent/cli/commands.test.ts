@@ -201,12 +201,12 @@ describe("an agent with an untrusted certificate", () => {
     [
       "self-signed",
       false,
-      "gives no answer: its certificate is self-signed (--ca FILE trusts it, --insecure any)",
+      "the server certificate is self-signed; trust it with --ca FILE, or skip verification with --insecure",
     ],
     [
       "signed by an unknown CA",
       true,
-      "gives no answer: its certificate is of an authority that is not trusted here (--ca FILE trusts it, --insecure any)",
+      "the server certificate was issued by an untrusted CA; trust the CA with --ca FILE, or skip verification with --insecure",
     ],
   ])("%s: gets no request without `--insecure`", async (_whose, byAuthority, refusal) => {
     const issuer = byAuthority ? { issuer: await issueTestCertificate({ name: "somebody", ca: true }) } : {};
@@ -218,7 +218,10 @@ describe("an agent with an untrusted certificate", () => {
     await once(agent, "listening");
     try {
       const at = `https://127.0.0.1:${(agent.address() as AddressInfo).port}`;
-      expect(await muster(["bootstrap", ...LOGIN], at)).toEqual({ out: "", err: `${at} ${refusal}` });
+      expect(await muster(["bootstrap", ...LOGIN], at)).toEqual({
+        out: "",
+        err: `cannot reach ${at}: ${refusal}`,
+      });
       expect(requests).toEqual([]);
       expect(await muster(["bootstrap", ...LOGIN, "--insecure"], at)).toMatchObject({ err: null });
       expect(requests.map(({ login }) => login)).toEqual(["me:geheim ä"]);
@@ -244,20 +247,20 @@ describe("output", () => {
   });
 
   test.each([
-    [["create", "c"], "a cluster needs an administrator: give --admin and --admin-password-file"],
-    [["create", "c", "--admin", "a"], "--admin and --admin-password-file go together"],
+    [["create", "c"], "a cluster needs an administrator; specify --admin and --admin-password-file"],
+    [["create", "c", "--admin", "a"], "--admin and --admin-password-file must be used together"],
     [
       ["join", "h"],
-      "give either a join token (muster token create on a member), or --admin and --admin-password-file",
+      "specify either a join token (run `muster token create` on a member), or --admin and --admin-password-file",
     ],
     [
       ["join", "--token-file", file("token"), ...ADMIN],
-      "give either a join token (muster token create on a member), or --admin and --admin-password-file",
+      "specify either a join token (run `muster token create` on a member), or --admin and --admin-password-file",
     ],
-    [["join", ...ADMIN], "name a member of the cluster to ask"],
+    [["join", ...ADMIN], "specify the address of a cluster member to join through"],
     [["join", "--token-file", file("empty")], `${file("empty")} is empty`],
-    [["join", "--token-file", file("nowhere")], `${file("nowhere")} cannot be read: there is no such file`],
-    [["recover", "--user", "u"], "--user and --password-file go together"],
+    [["join", "--token-file", file("nowhere")], `${file("nowhere")} cannot be read: no such file`],
+    [["recover", "--user", "u"], "--user and --password-file must be used together"],
   ])("%j fails without a request: %s", async (argv, sentence) => {
     expect([await muster(argv), requests]).toEqual([{ out: "", err: sentence }, []]);
   });

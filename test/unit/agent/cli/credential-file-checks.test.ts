@@ -18,7 +18,7 @@ test("validates Redis access files, except systemd credentials", async () => {
   };
   expect(await broken("\uFEFFdefault:secret\r\n")).toEqual([]);
   expect(await broken("secret\n")).toEqual([
-    expect.stringContaining(`cache: \`login_file\`: ${login_file} does not hold LOGIN:PASSWORD`),
+    expect.stringContaining(`cache: \`login_file\`: ${login_file} must contain LOGIN:PASSWORD`),
   ]);
   const renamed_commands_file = join(directory, "none");
   expect(await checkEngineFiles([{ name: "cache", renamed_commands_file }], "")).toEqual([

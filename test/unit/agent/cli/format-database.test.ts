@@ -46,17 +46,17 @@ function render(more: Partial<DatabaseAccess>): readonly string[] {
 
 test("prints a healthy database as a short aligned summary", () => {
   expect(render({})).toEqual([
-    "database     shop: redis, 2 copies, fast",
-    "writes       go to db1",
-    "at risk      nothing: another copy has all data, but for the last moment",
+    "database     shop: redis, 2 replicas, durability fast",
+    "primary      db1",
+    "at risk      only the most recent writes: another replica is caught up",
     "last backup  2026-01-02T00:00:00Z, 3 h ago",
     "",
-    "HOST  ADDRESS         STATE         BEHIND   DATA     VERSION",
-    "db1   10.0.0.1:20000  takes writes  -        3.0 MiB  7.0.15",
-    "db2   10.0.0.2:20000  follows       nothing  3.0 MiB  7.0.15",
+    "HOST  ADDRESS         STATE        LAG  DATA     VERSION",
+    "db1   10.0.0.1:20000  primary      -    3.0 MiB  7.0.15",
+    "db2   10.0.0.2:20000  replicating  0    3.0 MiB  7.0.15",
     "",
-    "port      10000 on every host leads to whoever takes the writes",
-    "login     shop",
+    "port      10000 on every host proxies to the primary",
+    "user      shop",
     "password  pw",
     "connect   redis://shop:pw@10.0.0.1:10000",
     "          redis://shop:pw@10.0.0.2:10000",
@@ -73,10 +73,10 @@ test("highlights the problems of an unhealthy database", () => {
     backup: { newest_ms: null, error: "the bucket does not answer", late: true },
     closed: [{ host: "db9", reason: "another program has it" }],
   });
-  expect(lines).toContain("writes       NOBODY TAKES THEM NOW");
+  expect(lines).toContain("primary      NONE: the database is not accepting writes");
   expect(lines).toContain("last backup  none yet: LATE: the bucket does not answer");
-  expect(lines).toContain("db1   10.0.0.1:20000  does not answer  -               -        -");
-  expect(lines).toContain("db2   10.0.0.2:20000  follows          5.0 MiB, 0.1 s  3.0 MiB  7.0.15");
+  expect(lines).toContain("db1   10.0.0.1:20000  unreachable  -               -        -");
+  expect(lines).toContain("db2   10.0.0.2:20000  replicating  5.0 MiB, 0.1 s  3.0 MiB  7.0.15");
   expect(lines).toContain("db2: its disk is full");
-  expect(lines).toContain("db9 does not have the port 10000: another program has it");
+  expect(lines).toContain("db9 is not listening on port 10000: another program has it");
 });

@@ -68,7 +68,7 @@ test("create sends `--ttl` and `--note`", async () => {
 
 test("list shows each token's state", async () => {
   const [head, row] = (await muster("list")).split("\n");
-  expect(head).toMatch(/^ID +STATE +EXPIRES +MADE BY +USED BY +NOTE$/);
+  expect(head).toMatch(/^ID +STATE +EXPIRES +CREATED BY +USED BY +NOTE$/);
   expect(row).toMatch(/^t1 +used +2027-01-15T08:00:00Z +admin +host-2 +rack 7$/);
 });
 
@@ -80,7 +80,7 @@ test("list escapes terminal control characters", async () => {
 });
 
 test("revoke deletes the token", async () => {
-  expect(await muster("revoke", "t/1")).toBe("the token t/1 is revoked");
+  expect(await muster("revoke", "t/1")).toBe("revoked token t/1");
   expect(requests).toEqual(["DELETE /muster/v1/tokens/t%2F1"]);
 });
 

@@ -13,8 +13,8 @@ test("prints the backups and lost changes of the side that yielded after a split
     expect.stringMatching(/^HOST +BACKUP$/),
     expect.stringMatching(/^one +\/persist\/backups\/a$/),
     expect.stringMatching(/^two +\/persist\/backups\/b$/),
-    "Only they had 4 log entries, which changed: zones/hall 3, users/eve and 2 more",
-    "my.cluster lives on as incarnation 2; let these hosts join it again, each with its uid",
-    "Not reached: three; run this command there when they are back",
+    "4 log entries existed only on these hosts. The entries changed: zones/hall 3, users/eve and 2 more",
+    "cluster my.cluster continues as incarnation 2; run `muster join` on each of these hosts, with its previous uid as --uid",
+    "Unreachable hosts: three; run this command on each of them when it is back",
   ]);
 });

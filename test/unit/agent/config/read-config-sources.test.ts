@@ -132,7 +132,7 @@ describe("Sentinel listen addresses", () => {
     const none = readConfig(["--config", file({ sentinel: { listen: [] } })], {});
     expect(none).toMatchObject({ config: { sentinel: { listen: [] } } });
     expect(readConfig(["--sentinel-listen", "10.0.0.1:9443"], {})).toMatchObject({
-      problems: [expect.stringMatching(/same place as https:\/\/0\.0\.0\.0:9443/)],
+      problems: [expect.stringMatching(/conflicts with https:\/\/0\.0\.0\.0:9443/)],
     });
   });
 });
@@ -217,7 +217,7 @@ describe("validation names the setting and its source", () => {
       { MUSTER_NAMES: "x" },
       /^MUSTER_NAMES is not a known variable; did you mean MUSTER_NAME\?$/,
     ],
-    ["positional argument", ["start"], {}, /^start: only flags/],
+    ["positional argument", ["start"], {}, /^start: unexpected argument; `muster agent` accepts only flags/],
     ["flag without value", ["--name"], {}, /^--name needs a value$/],
     ["flag swallowed as a value", ["--name", "--log-level", "info"], {}, /^--name needs a value$/],
     ["repeated flag", ["--name=a", "--name=b"], {}, /^--name is given twice$/],
@@ -227,14 +227,14 @@ describe("validation names the setting and its source", () => {
       "invalid enum value",
       ["--log-level", "loud"],
       {},
-      /^--log-level: "loud" is none of trace, debug, info, warn, error$/,
+      /^--log-level: "loud" is not one of trace, debug, info, warn, error$/,
     ],
-    ["invalid host name", ["--name", "a b"], {}, /^--name: "a b" is not a host name; give this host one/],
+    ["invalid host name", ["--name", "a b"], {}, /^--name: "a b" is not a valid host name; set one/],
     [
       "listener by name",
       ["--api-listen", "https://localhost:1"],
       {},
-      /^--api-listen: https:\/\/localhost:1 is none of/,
+      /^--api-listen: https:\/\/localhost:1 is not a valid listener/,
     ],
     ["port too large", ["--api-listen", "https://127.0.0.1:65536"], {}, /^--api-listen: /],
     ["relative socket", ["--api-listen", "unix:muster.sock"], {}, /absolute path/],
@@ -255,7 +255,12 @@ describe("validation names the setting and its source", () => {
     ["bad seed address", ["--mesh-seeds", "10.0.0.256:9444"], {}, /^--mesh-seeds: 10.0.0.256:9444 is not /],
     ["seed at port 0", ["--mesh-seeds", "10.0.0.2:0"], {}, /^--mesh-seeds: /],
     ["balancer by name", ["--balancer-listen", "www"], {}, /^--balancer-listen: www is not an IP address$/],
-    ["beacon neither on nor off", ["--mesh-beacon", "yes"], {}, /^--mesh-beacon: "yes" is none of on, off/],
+    [
+      "beacon neither on nor off",
+      ["--mesh-beacon", "yes"],
+      {},
+      /^--mesh-beacon: "yes" is not one of on, off/,
+    ],
     ["bad CIDR", ["--bootstrap-allow-from", "10.0.0.0/33"], {}, /^--bootstrap-allow-from: 10.0.0.0\/33/],
     ["bad URL", ["--api-advertise", "host:9443"], {}, /^--api-advertise: host:9443 is not a URL/],
     [
@@ -287,7 +292,7 @@ describe("validation names the setting and its source", () => {
       "/nowhere/muster.json: cannot be read (ENOENT)",
     ]);
     expect(problems(["--config", file("{")])[0]).toContain("is not JSON");
-    expect(problems(["--config", file("[]")])[0]).toContain("must hold one JSON object");
+    expect(problems(["--config", file("[]")])[0]).toContain("must contain one JSON object");
   });
 
   test("accepts BOMs, UTF-16, CRLF and comments, but not Latin-1", () => {
@@ -361,22 +366,22 @@ describe("conflicting settings", () => {
     [
       "API and mesh on one port",
       ["--api-listen", "https://10.0.0.1:9444"],
-      "mesh_listen (default): 0.0.0.0:9444 is the same place as https://10.0.0.1:9444 (--api-listen)",
+      "mesh_listen (default): 0.0.0.0:9444 conflicts with https://10.0.0.1:9444 (--api-listen); use another address or port",
     ],
     [
       "a wildcard and an address of the same port",
       ["--mesh-listen", "0.0.0.0:7", "--mesh-listen", "127.0.0.1:7"],
-      "--mesh-listen: 127.0.0.1:7 is the same place as 0.0.0.0:7 (--mesh-listen)",
+      "--mesh-listen: 127.0.0.1:7 conflicts with 0.0.0.0:7 (--mesh-listen); use another address or port",
     ],
     [
       "one address written in two ways",
       ["--mesh-listen", "[::1]:7", "--mesh-listen", "[0:0::1]:7"],
-      "--mesh-listen: [0:0::1]:7 is the same place as [::1]:7 (--mesh-listen)",
+      "--mesh-listen: [0:0::1]:7 conflicts with [::1]:7 (--mesh-listen); use another address or port",
     ],
     [
       "socket-only bootstrap without a socket",
       ["--bootstrap-callers", "socket", "--api-listen", "https://127.0.0.1:9443"],
-      "--bootstrap-callers: socket needs a unix socket in api_listen",
+      "--bootstrap-callers: the value `socket` needs a unix socket in api_listen",
     ],
     [
       "socket-only bootstrap with allowed networks",
@@ -386,12 +391,12 @@ describe("conflicting settings", () => {
     [
       "one socket twice",
       ["--api-listen", "unix:/a", "--api-listen", "unix:/a"],
-      "--api-listen: names a unix socket twice",
+      "--api-listen: lists the same unix socket twice",
     ],
     [
       "one path for two purposes",
       ["--persistent-path", "/x", "--ephemeral-path", "/x/"],
-      "--ephemeral-path: /x is the persistent_path already",
+      "--ephemeral-path: /x is already used as persistent_path; choose another directory",
     ],
     [
       "election timeout too short",
@@ -512,7 +517,7 @@ describe("engines", () => {
   const other = { ...TARANTOOL, name: "tnt2", work_dir: "/srv/tnt2", listen: "127.0.0.1:3302" };
   test.each<[string, unknown, readonly string[]]>([
     ["a non-array", TARANTOOL, [expect.stringContaining("must be array") as string]],
-    ["a non-object", ["tnt1"], [expect.stringMatching(/entry 1 is no object/) as string]],
+    ["a non-object", ["tnt1"], [expect.stringMatching(/entry 1 is not an object/) as string]],
     [
       "missing keys",
       [{ name: "tnt1" }],
@@ -526,7 +531,7 @@ describe("engines", () => {
     [
       "an unknown engine",
       [TARANTOOL, { ...other, engine: "mysql" }],
-      ['entry 2 (tnt2): `engine`: "mysql" is none of tarantool, redis'],
+      ['entry 2 (tnt2): `engine`: "mysql" is not one of tarantool, redis'],
     ],
     [
       "an invalid uuid",
@@ -566,18 +571,22 @@ describe("engines", () => {
     [
       "a login for a Tarantool",
       [{ ...TARANTOOL, login_file: "/etc/muster/login" }],
-      [expect.stringMatching(/`login_file` is for Redis/) as string],
+      [expect.stringMatching(/`login_file` applies only to Redis/) as string],
     ],
     [
       "renamed commands for a managed Redis",
       [{ ...REDIS, managed: true, renamed_commands_file: "/etc/redis/redis.conf" }],
-      [expect.stringMatching(/`renamed_commands_file` is for a Redis that others have set up/) as string],
+      [
+        expect.stringMatching(
+          /`renamed_commands_file` applies only to a Redis that is configured outside muster/,
+        ) as string,
+      ],
     ],
     [
       "a certificate without its key and CA",
       [{ ...REDIS, tls_cert_file: "/etc/redis/tls.crt" }],
       [
-        "entry 1 (cache): `tls_cert_file` and `tls_key_file` belong together",
+        "entry 1 (cache): `tls_cert_file` and `tls_key_file` must be set together",
         "entry 1 (cache): `tls_ca_file` is missing",
       ],
     ],
@@ -590,12 +599,12 @@ describe("engines", () => {
     [
       "the agent's data_dir",
       [{ ...TARANTOOL, work_dir: "/var/lib/muster" }],
-      ["/var/lib/muster is the data_dir already"],
+      ["/var/lib/muster is already used as data_dir; choose another directory"],
     ],
     [
       "a duplicate listener",
       [TARANTOOL, { ...other, listen: "0.0.0.0:3301" }],
-      ["0.0.0.0:3301 of tnt2 is the same place as 127.0.0.1:3301 of tnt1 (--engines)"],
+      ["0.0.0.0:3301 of tnt2 conflicts with 127.0.0.1:3301 of tnt1 (--engines); use another address or port"],
     ],
   ])("rejects %s with a specific error", (_, engines, rules) => {
     const path = file({ engines });
@@ -637,7 +646,7 @@ describe("services", () => {
   });
 
   test.each<[string, unknown, string]>([
-    ["a non-object", ["nginx"], "entry 1 is no object like"],
+    ["a non-object", ["nginx"], "entry 1 is not an object like"],
     [
       "a misspelled key",
       [WEB, { ...WEB, intervall_s: 5 }],
@@ -651,15 +660,15 @@ describe("services", () => {
   });
 });
 
-describe("systems", () => {
+describe("images", () => {
   const WEB = { name: "web", command: ["/usr/bin/nginx", "-g", "daemon off;"] };
 
   test("define exactly what instances may run on this host", () => {
-    const systems = JSON.stringify([
+    const images = JSON.stringify([
       { ...WEB, user: "www-data" },
       { name: "none", kind: "fake" },
     ]);
-    expect(config(["--persistent-path", "/srv"], { MUSTER_SYSTEMS: systems }).instances).toEqual({
+    expect(config(["--persistent-path", "/srv"], { MUSTER_IMAGES: images }).instances).toEqual({
       systems: [
         { ...WEB, kind: "process", user: "www-data" },
         { name: "none", kind: "fake", command: null, user: null },
@@ -673,7 +682,7 @@ describe("systems", () => {
   });
 
   test.each<[string, unknown, string]>([
-    ["a non-object", ["web"], "entry 1 is no object like"],
+    ["a non-object", ["web"], "entry 1 is not an object like"],
     ["a missing command", [{ name: "web" }], "entry 1 (web): `command` is missing"],
     ["a string command", [{ ...WEB, command: "nginx" }], 'entry 1 (web): `command`: "nginx" is not a list'],
     [
@@ -684,7 +693,7 @@ describe("systems", () => {
     [
       "both definition and image",
       [{ name: "a", definition: "/srv/os", image: "/srv/a" }],
-      "entry 1 (a): `definition` and `image` both fill its disks",
+      "entry 1 (a): `definition` and `image` cannot be used together",
     ],
     [
       "a relative definition path",
@@ -694,7 +703,7 @@ describe("systems", () => {
     [
       "a VM with a command",
       [{ ...WEB, kind: "vm", image: "/srv/a" }],
-      "entry 1 (web): `command` is not for a virtual machine",
+      "entry 1 (web): `command` does not apply to a virtual machine",
     ],
     [
       "a container without a command",
@@ -704,17 +713,17 @@ describe("systems", () => {
     [
       "a container with a kernel",
       [{ ...WEB, image: "/a", kernel: "/b" }],
-      "entry 1 (web): `kernel` is not for a container",
+      "entry 1 (web): `kernel` does not apply to a container",
     ],
     [
       "an initrd without a kernel",
       [{ name: "a", image: "/srv/a", initrd: "/srv/b" }],
       "entry 1 (a): `initrd` needs `kernel`",
     ],
-    ["a duplicate name", [WEB, WEB], "two systems have the name web"],
-  ])("rejects %s with a specific error", (_, systems, rule) => {
-    const path = file({ systems });
-    expect(problems(["--config", path])[0]).toContain(`${path}: \`systems\`: ${rule}`);
+    ["a duplicate name", [WEB, WEB], "two images have the name web"],
+  ])("rejects %s with a specific error", (_, images, rule) => {
+    const path = file({ images });
+    expect(problems(["--config", path])[0]).toContain(`${path}: \`images\`: ${rule}`);
   });
 });
 

@@ -125,8 +125,8 @@ test("does not move instances that have local disks, opt out or are stopped", as
 });
 
 test.each<[own: string[], group: string[], cluster: string[], why: string | null]>([
-  [[], ["suspend"], [], "the group default has the tag ganeti:watcher:autorepair:suspend"],
-  [[], ["migrate", "failover"], [], "the group default has the tag ganeti:watcher:autorepair:migrate"],
+  [[], ["suspend"], [], "host group default has the tag ganeti:watcher:autorepair:suspend"],
+  [[], ["migrate", "failover"], [], "host group default has the tag ganeti:watcher:autorepair:migrate"],
   [[], [], ["suspend:1800000000"], "the cluster has the tag ganeti:watcher:autorepair:suspend:1800000000"],
   [[], ["failover"], ["suspend"], null],
   [["reinstall"], ["suspend"], [], null],

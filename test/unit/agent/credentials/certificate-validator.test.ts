@@ -80,7 +80,7 @@ describe("enforces CA constraints as OpenSSL does", () => {
     });
     await expect(
       verifyChain(await issueTestCertificate({ name: "admin", issuer: servers }), [servers]),
-    ).rejects.toThrow(denied(/not meant for clients/));
+    ).rejects.toThrow(denied(/not valid for client authentication/));
   });
 
   test("path length of the trust anchor itself", async () => {
@@ -94,19 +94,19 @@ describe("enforces CA constraints as OpenSSL does", () => {
 
 describe("denies access for", () => {
   test.each<[string, () => Promise<string>, RegExp]>([
-    ["a chain with a gap", () => verifyChain(admin), /no authority that the cluster trusts/],
+    ["a chain with a gap", () => verifyChain(admin), /not issued by a CA that the cluster trusts/],
     [
       "another CA with the same name",
       async () => {
         const impostor = await issueTestCertificate({ name: "root", ca: true });
         return verifyChain(await issueTestCertificate({ name: "admin", issuer: impostor }));
       },
-      /no authority/,
+      /not issued by a CA/,
     ],
     [
       "a self-signed certificate",
       async () => verifyChain(await issueTestCertificate({ name: "admin" })),
-      /no authority/,
+      /not issued by a CA/,
     ],
     [
       "a non-CA issuer",
@@ -114,7 +114,7 @@ describe("denies access for", () => {
         const user = await issueTestCertificate({ name: "user", issuer: root });
         return verifyChain(await issueTestCertificate({ name: "admin", issuer: user }), [user]);
       },
-      /no authority/,
+      /not issued by a CA/,
     ],
     [
       "a non-CA issuer with a signing key",
@@ -122,7 +122,7 @@ describe("denies access for", () => {
         const user = await issueTestCertificate({ name: "user", issuer: root, signs: true });
         return verifyChain(await issueTestCertificate({ name: "admin", issuer: user }), [user]);
       },
-      /no authority/,
+      /issuer is not a CA|a CA in its chain, is not valid for client authentication/,
     ],
     [
       "a trusted non-CA certificate",
@@ -130,7 +130,7 @@ describe("denies access for", () => {
         const user = await issueTestCertificate({ name: "user" });
         return verifyChain(await issueTestCertificate({ name: "admin", issuer: user }), [], [user]);
       },
-      /no authority/,
+      /not issued by a CA/,
     ],
     [
       "an expired certificate",
@@ -154,7 +154,7 @@ describe("denies access for", () => {
         });
         return verifyChain(await issueTestCertificate({ name: "admin", issuer: expired }), [expired]);
       },
-      /not valid any more/,
+      /has expired/,
     ],
     [
       "an expired CA",
@@ -162,34 +162,34 @@ describe("denies access for", () => {
         const expired = await issueTestCertificate({ name: "ended", ca: true, from: -3, to: -2 });
         return verifyChain(await issueTestCertificate({ name: "admin", issuer: expired }), [], [expired]);
       },
-      /authority of the certificate is not valid any more/,
+      /a CA in the certificate chain has expired/,
     ],
     [
       "a server's certificate",
       async () =>
         verifyChain(await issueTestCertificate({ name: "admin", issuer: root, uses: ["serverAuth"] })),
-      /not meant for clients/,
+      /not valid for client authentication/,
     ],
     [
       "two common names",
       async () =>
         verifyChain(await issueTestCertificate({ name: "x", subject: "CN=admin, CN=other", issuer: root })),
-      /no common name, or several/,
+      /must have exactly one common name/,
     ],
     [
       "no common name",
       async () => verifyChain(await issueTestCertificate({ name: "x", subject: "O=admin", issuer: root })),
-      /no common name, or several/,
+      /must have exactly one common name/,
     ],
     [
       "a signature for another handshake",
       () => verifyChain(admin, [intermediate], [root], ["muster join", "joiner", "other"]),
-      /does not have the key/,
+      /does not have the private key/,
     ],
     [
       "a SHA-1 signature",
       async () => verifyChain(await issueTestCertificate({ name: "admin", issuer: root, digest: "SHA-1" })),
-      /can be forged/,
+      /insecure digest/,
     ],
     [
       "a CA with a weak key",
@@ -197,9 +197,9 @@ describe("denies access for", () => {
         const weak = await issueTestCertificate({ name: "weak", ca: true, keys: "rsa1024" });
         return verifyChain(await issueTestCertificate({ name: "admin", issuer: weak }), [], [weak]);
       },
-      /no authority/,
+      /not issued by a CA/,
     ],
-    ["no trusted CA", () => verifyChain(admin, [intermediate], []), /no authority/],
+    ["no trusted CA", () => verifyChain(admin, [intermediate], []), /not issued by a CA/],
   ])("%s", async (_what, attempt, message) => {
     await expect(Promise.resolve().then(attempt)).rejects.toThrow(denied(message));
   });
@@ -214,7 +214,7 @@ describe("denies access for", () => {
         binding: BINDING,
         trustedCa: root.certificate,
       }),
-    ).rejects.toThrow(denied(/does not have the key/));
+    ).rejects.toThrow(denied(/does not have the private key/));
   });
 
   test.each(["", "nonsense", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----"])(

@@ -50,5 +50,5 @@ test("evicts the oldest unneeded key at the limit", async () => {
   expect(fileNames).not.toContain(`${second}.key`);
   expect([...files.keys.keys()].toSorted()).toEqual(fileNames.map((name) => name.slice(0, -4)).toSorted());
   const all = new Set(files.keys.keys());
-  await expect(files.add(LoginKey.generate(), { needed: () => all })).rejects.toThrow("all are needed");
+  await expect(files.add(LoginKey.generate(), { needed: () => all })).rejects.toThrow("all are in use");
 });

@@ -152,7 +152,7 @@ describe("an encrypted login", () => {
 
   test("with a missing key is reported and becomes readable once the key is fetched", () => {
     keys.clear();
-    expect(() => logins.open(node())).toThrow(/asks the other members/);
+    expect(() => logins.open(node())).toThrow(/is requesting it from the other members/);
     expect(requestedKeys).toEqual([key.id]);
     expect(logins.status()).toMatchObject({ unreadable: ["tnt1.public.i:tnt1"] });
     keys.set(key.id, key);
@@ -160,7 +160,9 @@ describe("an encrypted login", () => {
   });
 
   test("cannot be decrypted for another node", () => {
-    expect(() => logins.open({ ...node(), uuid: "uuid-2" })).toThrow(/is not what was encrypted/);
+    expect(() => logins.open({ ...node(), uuid: "uuid-2" })).toThrow(
+      /the stored credentials of .* are damaged/,
+    );
   });
 
   test("stays readable when its registration moves to a new uuid", () => {

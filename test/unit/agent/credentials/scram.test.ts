@@ -170,7 +170,7 @@ test("clamps any configured cost to one that default clients accept", async () =
   const client = new ScramSha256({ kdf: stubKdf }).client({ username: "admin", password: "correct horse" });
   const prove = (n: number) => client.prove({ nonce: "n", salt: verifier.salt, n, r: 8, p: 1 }, BINDING);
   for (let n = 1024; n <= 1_048_576; n *= 2) await prove(clampScryptN(n));
-  for (const n of [8192, 524_288]) await expect(prove(n)).rejects.toThrow("unfit cost");
+  for (const n of [8192, 524_288]) await expect(prove(n)).rejects.toThrow("cost outside the allowed range");
   expect([16_384, 32_768, 262_144].map(clampScryptN)).toEqual([16_384, 32_768, 262_144]);
 });
 

@@ -38,7 +38,7 @@ test("rejects two databases with the same uuid on one host and names both", asyn
   const leaseManager = new LeaseManager({ registry, uptimeMs });
   const deps = { registry, leaseManager, self: "peer-1", ...meshClients, clock, log: new RecordingLog() };
   await expect(Databases.open(deps, { dataDir, engines })).rejects.toThrow(
-    /^engines: tnt1 and tnt2 have the same uuid: .*empty the copy/,
+    /^engines: tnt1 and tnt2 have the same uuid; .*empty the duplicate/,
   );
   const [first] = engines;
   const { declared } = await Databases.open(deps, { dataDir, engines: first === undefined ? [] : [first] });

@@ -95,7 +95,7 @@ test("a link named admin.sock does not lead to another console", async () => {
   await once(server, "listening");
   await symlink(join(store, "admin.sock"), join(workDir, "admin.sock"));
   await expect(new AdminConsole(join(workDir, "admin.sock")).run("", ["", {}], 5000)).rejects.toThrow(
-    "is no socket",
+    "is not a socket",
   );
 });
 

@@ -25,7 +25,9 @@ test("a slow start reports the duration of each phase", () => {
   nowMs += 1250;
   times.endPhase("program");
   expect(times.phasesMs).toEqual({ disks: 700, lease: 100, program: 1250 });
-  expect(times.slowStartMessage).toBe("its start took 2.05 s: disks 0.70 s, lease 0.10 s, program 1.25 s");
+  expect(times.slowStartMessage).toBe(
+    "instance startup took 2.05 s: disks 0.70 s, lease 0.10 s, program 1.25 s",
+  );
 });
 
 test("a stop right after a restart shuts the instance down without waiting out the grace period", async () => {

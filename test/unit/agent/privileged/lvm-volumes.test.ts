@@ -42,7 +42,9 @@ test.each([
   { to: "make", size: 0 },
   { to: "make", size: "100%FREE" },
 ])("rejects a volume request with %j", (change) => {
-  expect(() => volumeCommand({ ...FILL, ...change } as VolumeRequest, USERS)).toThrow("not understood");
+  expect(() => volumeCommand({ ...FILL, ...change } as VolumeRequest, USERS)).toThrow(
+    "invalid root helper request",
+  );
 });
 
 test("requires the volume group to be in root's allowlist", () => {
@@ -81,16 +83,18 @@ test.each([
   "/dev/muster-volumes/guests/i-1.d-1/../../../sda",
   "/dev/others-volumes/guests/i-1.d-1",
 ])("denies a VM access to %s", (path) => {
-  expect(() => parseHelperRequest(JSON.stringify(start(path)))).toThrow("no volumes of its own");
+  expect(() => parseHelperRequest(JSON.stringify(start(path)))).toThrow(
+    "the volumes must belong to the unit",
+  );
 });
 
 test("a foreign volume is refused in any position among the instance's own", () => {
   const [own, foreign] = ["/dev/muster-volumes/guests/i-1.d-1", "/dev/muster-volumes/guests/i-2.d-1"];
   for (const order of [start(own, foreign), start(foreign, own)])
-    expect(() => parseHelperRequest(JSON.stringify(order))).toThrow("no volumes of its own");
+    expect(() => parseHelperRequest(JSON.stringify(order))).toThrow("the volumes must belong to the unit");
 });
 
 test("a database cannot open the volumes of an instance with the same name", () => {
   const order = { ...start("/dev/muster-volumes/guests/i-1.d-1"), unit: "database-i-1" };
-  expect(() => parseHelperRequest(JSON.stringify(order))).toThrow("no volumes of its own");
+  expect(() => parseHelperRequest(JSON.stringify(order))).toThrow("the volumes must belong to the unit");
 });

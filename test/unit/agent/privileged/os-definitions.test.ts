@@ -38,10 +38,10 @@ test.each([
 );
 
 test.each([
-  [{}, "it has no ganeti_api_version"],
-  [{ ganeti_api_version: "10" }, "it has no create"],
-  [{ ganeti_api_version: "20", create: "" }, "it has no verify"],
-  [{ ganeti_api_version: "5", create: "" }, "none of the versions 20, 15, 10"],
+  [{}, "the file ganeti_api_version is missing"],
+  [{ ganeti_api_version: "10" }, "the file create is missing"],
+  [{ ganeti_api_version: "20", create: "" }, "the file verify is missing"],
+  [{ ganeti_api_version: "5", create: "" }, "must support one of the Ganeti OS API versions 20, 15, 10"],
 ])("rejects an invalid OS definition: %j", async (files, reason) => {
   const directory = await directoryWith(files);
   expect(() => readDefinition(directory)).toThrow(reason);
@@ -51,7 +51,7 @@ test("allows only directories named in a root-owned allowlist", async () => {
   const list = join(await directoryWith({ list: "/srv/os/\r\n" }), "list");
   for (const directory of ["/srv", "/srv/os/below"])
     expect(() => requireAllowedDefinition(directory, list)).toThrow(`echo ${directory} >>${list}`);
-  expect(() => requireAllowedDefinition("/srv/os", list)).toThrow("has to belong to root");
+  expect(() => requireAllowedDefinition("/srv/os", list)).toThrow("must be owned by root");
 });
 
 test.each([
@@ -80,6 +80,8 @@ test("expands a definition to all its variants, or to the one in its name", () =
 
 test("passes only the definition's own parameters, not the generic VM ones", () => {
   expect(parametersFor({ word: "a", ssh_key: "b" }, ["word"])).toEqual({ word: "a" });
-  expect(parametersFor({ wort: "a" }, ["word"])).toBe("it has no parameter 'wort'; did you mean word?");
+  expect(parametersFor({ wort: "a" }, ["word"])).toBe(
+    "the OS definition has no parameter 'wort'; did you mean word?",
+  );
   expect(parametersFor({ word: "a" }, null)).toEqual({});
 });

@@ -51,7 +51,9 @@ test.each([
   ["an invalid journal cursor", { do: "tell", after: "s=1 --merge" }],
   ["a disallowed signal", { do: "signal", signal: "SIGSTOP" }],
 ])("rejects a request with %s", (_what, change) => {
-  expect(() => parseHelperRequest(JSON.stringify({ ...START, ...change }))).toThrow("not understood");
+  expect(() => parseHelperRequest(JSON.stringify({ ...START, ...change }))).toThrow(
+    "invalid root helper request",
+  );
 });
 
 test.each([
@@ -61,7 +63,9 @@ test.each([
 ])("rejects an install request with %s", (_what, change) => {
   const order = { do: "install", folder: "/srv/os", disks: [{ path: "/srv/a disk", size: 1 }] };
   expect(parseHelperRequest(JSON.stringify(order))).toEqual(order);
-  expect(() => parseHelperRequest(JSON.stringify({ ...order, ...change }))).toThrow("not understood");
+  expect(() => parseHelperRequest(JSON.stringify({ ...order, ...change }))).toThrow(
+    "invalid root helper request",
+  );
 });
 
 test.each(["/srv/cache/data", "/var/lib/muster/engines/cache"])(
@@ -74,7 +78,9 @@ test.each(["/srv/cache/data", "/var/lib/muster/engines/cache"])(
 test.each(["/srv/cache2", "/srv/cach", "/srv", "/mnt/srv/cache", "/srv/cache/../other"])(
   "the working directory %s is outside /srv/cache",
   (workDir) => {
-    expect(() => parseHelperRequest(JSON.stringify({ ...START, workDir }))).toThrow("it starts in none of");
+    expect(() => parseHelperRequest(JSON.stringify({ ...START, workDir }))).toThrow(
+      "the working directory must be in one of",
+    );
   },
 );
 
@@ -143,13 +149,15 @@ test.each([
   "sh -c id",
 ])("rejects the LVM command %s", (line) => {
   expect(() => parseHelperRequest(JSON.stringify({ do: "lvm", command: line.split(" ") }))).toThrow(
-    "not understood",
+    "invalid root helper request",
   );
 });
 
 test("does not treat an argument containing a space as two arguments", () => {
   const command = ["vgreduce", "--removemissing -- xenvg"];
-  expect(() => parseHelperRequest(JSON.stringify({ do: "lvm", command }))).toThrow("not understood");
+  expect(() => parseHelperRequest(JSON.stringify({ do: "lvm", command }))).toThrow(
+    "invalid root helper request",
+  );
 });
 
 test("sets a per-user disk quota in KiB", () => {
@@ -191,7 +199,9 @@ test.each([
   ["no target", { to: undefined }],
 ])("rejects a tap request with %s", (_what, change) => {
   expect(parseHelperRequest(JSON.stringify(TAP))).toEqual(TAP);
-  expect(() => parseHelperRequest(JSON.stringify({ ...TAP, ...change }))).toThrow("not understood");
+  expect(() => parseHelperRequest(JSON.stringify({ ...TAP, ...change }))).toThrow(
+    "invalid root helper request",
+  );
 });
 
 const NIC = {
@@ -227,7 +237,7 @@ test.each([
   const order = { ...START, container: CONTAINER };
   expect(parseHelperRequest(JSON.stringify(order))).toEqual(order);
   const other = { ...order, container: { ...CONTAINER, ...change } };
-  expect(() => parseHelperRequest(JSON.stringify(other))).toThrow("not understood");
+  expect(() => parseHelperRequest(JSON.stringify(other))).toThrow("invalid root helper request");
 });
 
 test("keeps the agent's command and variables out of the root container launcher", () => {

@@ -186,9 +186,9 @@ test("unkillable processes do not block other commands", async () => {
 
 test("runs as the configured user only if the agent is root", async () => {
   const unprivilegedRun = commands.run(["id", "-un"], turn(), { user: "nobody" });
-  if (userInfo().uid !== 0) return expect(unprivilegedRun).rejects.toThrow("only an agent that runs as root");
+  if (userInfo().uid !== 0) return expect(unprivilegedRun).rejects.toThrow("the agent must run as root");
   expect((await unprivilegedRun).output).toBe("nobody\n");
   await expect(commands.run(["id"], turn(), { user: "no-such-user" })).rejects.toThrow(
-    "there is no user no-such-user",
+    "user no-such-user does not exist",
   );
 });

@@ -87,7 +87,7 @@ describe("a polled service", () => {
     });
     const check = { http: await listening(server), timeout_s: 1 };
     const services = await start(new SystemClock(), [{ binary: "web", check, interval_s: 1, fall: 3 }]);
-    await until(() => reportOf(services, "web")?.output === "no answer within 1 s");
+    await until(() => reportOf(services, "web")?.output === "no response within 1 s");
     await until(() => open === 0);
     await until(() => open === 1);
     expect(most).toBe(1);
@@ -115,7 +115,7 @@ describe("a heartbeat service", () => {
     await clock.advance(20_000);
     expect(reportOf(services, "worker")).toMatchObject({
       state: "fail",
-      output: "has not reported itself for 30 s",
+      output: "no heartbeat received for 30 s",
     });
   });
 
@@ -155,8 +155,10 @@ describe("a heartbeat service", () => {
       { ...HEARTBEAT_SERVICE, on_disable: ["/bin/true"] },
       { ...HEARTBEAT_SERVICE, user: "root" },
     ])
-      await expect(services.register("x", described)).rejects.toThrow("from the configuration file only");
-    await expect(services.register("x", { check: {} })).rejects.toThrow("service: `check`: needs one of");
+      await expect(services.register("x", described)).rejects.toThrow("cannot be registered through the API");
+    await expect(services.register("x", { check: {} })).rejects.toThrow(
+      "service: `check`: needs exactly one of",
+    );
   });
 });
 

@@ -21,7 +21,7 @@ test("explains an address in use, also when the error is wrapped", async () => {
   const port = (await listen(first, 0, "127.0.0.1")) as number;
   const error = (await listen(second, port, "127.0.0.1")) as Error;
   first.close();
-  const sentence = `127.0.0.1:${port} is in use by another process; give this agent other addresses (--api-listen, --mesh-listen)`;
+  const sentence = `127.0.0.1:${port} is in use by another process; choose a different address with --api-listen or --mesh-listen`;
   expect(explainFailure(error)).toBe(sentence);
   expect(explainFailure(new Error("start failed", { cause: error }))).toBe(sentence);
   expect(explainFailure(new AggregateError([new Error("other"), error]))).toBe(sentence);
@@ -29,7 +29,7 @@ test("explains an address in use, also when the error is wrapped", async () => {
 
 test("explains a non-local listen address", async () => {
   const error = await listen(createServer(), 0, "192.0.2.1");
-  expect(explainFailure(error)).toContain("192.0.2.1 is no address of this host");
+  expect(explainFailure(error)).toContain("192.0.2.1 is not an address of this host");
 });
 
 test("passes muster's own error messages through", () => {
@@ -46,7 +46,7 @@ test("passes muster's own error messages through", () => {
 test("explains a failed store write", () => {
   const cause = new Error("IO error: /d/store/000003.log: No space left on device");
   expect(explainFailure(new WriteFailed(cause, { full: true }))).toMatch(
-    /^the store cannot be written \(IO error: .*No space left on device\); make room/,
+    /^the registry store cannot be written \(IO error: .*No space left on device\); free up space/,
   );
 });
 
@@ -58,7 +58,7 @@ test("explains a permission error on the data directory", () => {
 
 test("suggests muster config check for permission errors of a service", () => {
   const asService = true;
-  const hint = "; muster config check tells what the service has to be allowed";
+  const hint = "; `muster config check` lists the permissions that the service needs";
   const cause = "EACCES: permission denied, mkdir '/srv/muster'";
   const directory = new AppError("path_error", { path: "/srv/muster", cause });
   expect(explainFailure(directory, { asService })).toBe(`/srv/muster: permission denied${hint}`);

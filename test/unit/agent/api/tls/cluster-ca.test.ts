@@ -184,8 +184,8 @@ test.each<[string, Partial<CertificateSpec>, string]>([
   ["a short key", { keys: "rsa1024" }, "is too weak"],
   ["a future start date", { from: 1, to: 2 }, "is not valid yet"],
   ["a past expiry date", { from: -2, to: -1 }, "has expired"],
-  ["client-only usage", { uses: ["clientAuth"] }, "may not sign for servers"],
-  ["a key that may not sign", { signs: false }, "is none of an authority"],
+  ["client-only usage", { uses: ["clientAuth"] }, "cannot sign server certificates"],
+  ["a key that may not sign", { signs: false }, "is not a CA certificate"],
 ])("rejects a CA certificate with %s", async (_with, spec, why) => {
   const issuer = await issueTestCertificate({ name: "root", ca: true });
   const given = await issueTestCertificate({ name: "own", ca: true, issuer, ...spec });

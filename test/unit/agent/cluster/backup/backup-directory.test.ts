@@ -167,11 +167,11 @@ describe("a backup", () => {
     const missing = await rejectionOf(directory.read("nowhere"));
     expect([missing.kind, missing.message]).toEqual([
       "path_error",
-      `nowhere: is none of ${persistent}/nowhere, ${persistent}/backups/nowhere, ${base}/tmp/nowhere; name a backup that the agent's user can read`,
+      `nowhere: backup file not found; tried ${persistent}/nowhere, ${persistent}/backups/nowhere, ${base}/tmp/nowhere; specify a backup that the agent's user can read`,
     ]);
     const absolute = await rejectionOf(directory.read("/nowhere"));
     expect([absolute.message, absolute.facts]).toEqual([
-      "/nowhere: ENOENT: no such file or directory; name a backup that the agent's user can read",
+      "/nowhere: ENOENT: no such file or directory; specify a backup that the agent's user can read",
       { path: "/nowhere", cause: "ENOENT: no such file or directory", errno: "ENOENT" },
     ]);
   });
@@ -213,26 +213,32 @@ describe("rejects an invalid backup with a `recovery_filename` error", () => {
       return (await rejectionOf(directory.read(copy))).message.replace(copy, "FILE");
     };
     expect(await readError(good.subarray(0, good.length - 1))).toBe(
-      `recovery_filename: FILE is damaged: ${head.bytes - 1} bytes follow its first line, which speaks of ${head.bytes}; use another backup`,
+      `recovery_filename: FILE is damaged: it has ${head.bytes - 1} bytes of data, but its header specifies ${head.bytes}; use another backup`,
     );
-    expect(await readError(Buffer.concat([good, Buffer.from("\n")]))).toMatch(/ bytes follow its first line/);
+    expect(await readError(Buffer.concat([good, Buffer.from("\n")]))).toMatch(
+      / bytes of data, but its header/,
+    );
     const changed = Buffer.from(good);
     changed[changed.length - 2] = 0x20;
     expect(await readError(changed)).toBe(
       "recovery_filename: FILE is damaged: its checksum is wrong; use another backup",
     );
-    expect(await readError("")).toMatch(/^recovery_filename: FILE is no backup of muster/);
-    expect(await readError('{"a":1}\n{}')).toMatch(/^recovery_filename: FILE is no backup of muster/);
+    expect(await readError("")).toMatch(/^recovery_filename: FILE is not a muster backup/);
+    expect(await readError('{"a":1}\n{}')).toMatch(/^recovery_filename: FILE is not a muster backup/);
     expect(await readError('{"muster_backup":2}\n')).toBe(
-      "recovery_filename: FILE has form 2, this version of muster reads 1; upgrade muster",
+      "recovery_filename: FILE has backup format 2, but this version of muster reads only format 1; upgrade muster",
     );
-    expect((await rejectionOf(directory.read(base))).message).toBe(`recovery_filename: ${base} is no file`);
+    expect((await rejectionOf(directory.read(base))).message).toBe(
+      `recovery_filename: ${base} is not a regular file`,
+    );
     // The oversized file is sparse and never read, so it uses no disk space.
     truncateSync(copy, BACKUP_BYTES_MAX + 1);
-    expect((await rejectionOf(directory.read(copy))).message).toContain(`${copy} is larger than any backup`);
+    expect((await rejectionOf(directory.read(copy))).message).toContain(`${copy} is too large for a backup`);
     const pipe = join(base, "pipe");
     execFileSync("mkfifo", [pipe]);
-    expect((await rejectionOf(directory.read(pipe))).message).toBe(`recovery_filename: ${pipe} is no file`);
+    expect((await rejectionOf(directory.read(pipe))).message).toBe(
+      `recovery_filename: ${pipe} is not a regular file`,
+    );
   });
 
   test("a valid checksum with no cluster, a mismatched header or inconsistent state", async () => {
@@ -246,7 +252,7 @@ describe("rejects an invalid backup with a `recovery_filename` error", () => {
       "recovery_filename: FILE cannot be used: it holds no cluster",
     );
     expect(await readError(directory.pack(registry.state, { ...IDENTITY, clusterId: "cluster-2" }))).toBe(
-      "recovery_filename: FILE cannot be used: its first line tells of another state than it holds",
+      "recovery_filename: FILE cannot be used: its header does not match its contents",
     );
     const { head, bytes } = await directory.pack(registry.state, IDENTITY);
     const body = bytes.toString("utf8", bytes.indexOf("\n") + 1);
@@ -254,11 +260,11 @@ describe("rejects an invalid backup with a `recovery_filename` error", () => {
       const claimed = { ...head, ...claim };
       const sha256 = createHash("sha256").update(checksummedHeader(claimed)).update(body).digest("hex");
       expect(await readError(`${formatBackupHeader({ ...claimed, sha256 })}\n${body}`)).toBe(
-        "recovery_filename: FILE cannot be used: its first line tells of another state than it holds",
+        "recovery_filename: FILE cannot be used: its header does not match its contents",
       );
     }
     expect(await readError(`${JSON.stringify(head, null, 1).replaceAll("\n", "")}\n${body}`)).toBe(
-      "recovery_filename: FILE is damaged: its first line was changed",
+      "recovery_filename: FILE is damaged: its header line was modified",
     );
     registry.state.nextZoneId = 1;
     expect(await readError(directory.pack(registry.state, IDENTITY))).toMatch(
@@ -365,7 +371,7 @@ describe("the backup directory", () => {
     expect([gone.kind, gone.message]).toEqual([
       "path_error",
       expect.stringMatching(
-        /\.backup: ENOENT: no such file or directory; give the agent's user a folder/,
+        /\.backup: ENOENT: no such file or directory; make sure that the directory is writable by the agent's user/,
       ) as string,
     ]);
     expect(gone.facts).toMatchObject({ errno: "ENOENT" });
@@ -373,7 +379,7 @@ describe("the backup directory", () => {
     appendFileSync(join(persistent, "backups"), "a file in the way");
     expect((await rejectionOf(directory.save(registry.state, IDENTITY))).kind).toBe("path_error");
     expect([directory.lastSuccessAt, directory.failures]).toEqual([null, 2]);
-    expect(directory.failure).toContain("give the agent's user a folder");
+    expect(directory.failure).toContain("make sure that the directory is writable by the agent's user");
     rmSync(join(persistent, "backups"));
     await directory.save(registry.state, IDENTITY);
     expect(directory.failure).toBeNull();
@@ -387,7 +393,7 @@ describe("the backup directory", () => {
     expect([error.kind, error.message]).toEqual([
       "path_error",
       expect.stringMatching(
-        /: what was written, read back, cannot be used: the snapshot is damaged/,
+        /: backup verification failed: the file cannot be used: the snapshot is damaged/,
       ) as string,
     ]);
     expect([files(), directory.failures]).toEqual([[], 1]);

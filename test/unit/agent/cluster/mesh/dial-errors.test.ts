@@ -8,12 +8,12 @@ const late = Object.assign(new Error("late"), { name: "TimeoutError" });
 
 test.each<[string, unknown, string]>([
   ["connection refused", refused, "B cannot be reached: the connection was refused"],
-  ["another peer's key", other, "B cannot be reached: another agent answers there"],
-  ["timeout", late, "B cannot be reached: no answer in time"],
+  ["another peer's key", other, "B cannot be reached: a different agent is listening at that address"],
+  ["timeout", late, "B cannot be reached: the connection timed out"],
   [
     "several errors, one a wrong key",
     new AggregateError([refused, other]),
-    "B cannot be reached: another agent answers there",
+    "B cannot be reached: a different agent is listening at that address",
   ],
   [
     "several errors, one recognized",

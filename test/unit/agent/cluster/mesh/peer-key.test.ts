@@ -59,7 +59,7 @@ describe("identity", () => {
     const other = await loadIdentity(dir);
     await expect(loadIdentity(dir, { owner: peerId })).rejects.toMatchObject({ kind: "path_error", facts });
     await expect(loadIdentity(dir, { owner: peerId })).rejects.toThrow(
-      `the key of peer ${other.peerId}, but this data folder belongs to peer ${peerId}`,
+      `the key of peer ${other.peerId}, but this data directory belongs to peer ${peerId}`,
     );
   });
 
@@ -86,7 +86,7 @@ describe("identity", () => {
       await writeFile(file(), content, { mode: 0o600 });
       await expect(loadIdentity(dir)).rejects.toMatchObject({
         kind: "path_error",
-        facts: { cause: expect.stringContaining("move the whole data folder away") as string },
+        facts: { cause: expect.stringContaining("move the whole data directory away") as string },
       });
       expect(await readFile(file(), "utf8")).toBe(content);
     },

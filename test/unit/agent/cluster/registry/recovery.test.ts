@@ -193,7 +193,7 @@ describe("a recovery whose write fails", () => {
       const former = encodeState(last.replica.state);
       const repairDisk = failWritesFrom(last, write);
       await expect(replicas.recover(last)).rejects.toThrow("EIO");
-      expect(last.replica.status().halted).toContain("waits for its disk");
+      expect(last.replica.status().halted).toContain("is paused because a disk write failed");
       expect(encodeState(last.replica.state)).toBe(former);
       repairDisk();
       await replicas.clock.until(() => last.replica.status().halted === null, 10_000);

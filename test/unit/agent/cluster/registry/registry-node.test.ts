@@ -222,8 +222,8 @@ describe("agent failures", () => {
   });
 
   test.each([
-    ["the idempotency key for a retry", { key: "mine" }, "repeat it with Idempotency-Key mine"],
-    ["what to do without a key", {}, "look whether it took effect before you repeat it"],
+    ["the idempotency key for a retry", { key: "mine" }, "retry it with Idempotency-Key mine"],
+    ["what to do without a key", {}, "check whether it took effect before you retry"],
   ])("an unacknowledged write fails with outcome_unknown, stating %s", async (_what, options, advice) => {
     const replicas = await RegistryCluster.form(3);
     const { leader } = replicas;

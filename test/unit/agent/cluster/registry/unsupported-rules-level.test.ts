@@ -32,7 +32,7 @@ test("refuses to start from a newer-level snapshot without advising to discard d
   const { meta, body } = futureSnapshot();
   const hardState = { term: meta.term, vote: null, commit: meta.index };
   const begin = () => initialStateOf({ hardState, entries: [], snapshot: { meta, body } });
-  expect(begin).toThrow(`${UPGRADE_MESSAGE}; nothing is lost`);
+  expect(begin).toThrow(`${UPGRADE_MESSAGE}; no data is lost`);
   expect(begin).not.toThrow("move");
 });
 

@@ -198,7 +198,7 @@ describe("opening", () => {
     await using _first = await openStores(directory.dir, { log: directory.log });
     await expect(openStores(directory.dir, { log: directory.log })).rejects.toMatchObject({
       kind: "path_error",
-      facts: { cause: "another agent runs on this data directory" },
+      facts: { cause: "another agent is using this data directory" },
     });
   });
 

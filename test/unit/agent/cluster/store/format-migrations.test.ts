@@ -137,8 +137,8 @@ describe("a store of format 2", () => {
   test("is verified against its write-count marker, which is then deleted", async () => {
     await writeFormat2(7);
     await writeFile(markerPath(), encodeRecord("8".padStart(16, "0")));
-    await expect(load()).rejects.toThrow("(7 of 8 are there without a gap)");
-    await expect(load()).rejects.toThrow("(7 of 8 are there without a gap)"); // A second start must not bypass the check.
+    await expect(load()).rejects.toThrow("(7 of 8 remain without a gap)");
+    await expect(load()).rejects.toThrow("(7 of 8 remain without a gap)"); // A second start must not bypass the check.
     await writeFile(markerPath(), encodeRecord("7".padStart(16, "0")));
     await load();
     await expect(stat(markerPath())).rejects.toThrow("ENOENT");

@@ -53,22 +53,22 @@ describe("detection of valid but misplaced records", () => {
         const before = hashOf(await get(db, 5));
         await db.put(key(6), encodeEntry(entry(6, 1, "forged"), before).record);
       },
-      "the log entry 7 does not follow",
+      "the log entry 7 does not match the hash",
     ],
     [
       "an entry replaced by an earlier leader's",
       async (db) => db.put(key(6), encodeEntry(entry(6, 1, "older"), CHAIN_START).record),
-      "the log entry 6 does not follow",
+      "the log entry 6 does not match the hash",
     ],
     [
       "last entry replaced",
       async (db) => db.put(key(10), encodeEntry(entry(10, 1, "older"), CHAIN_START).record),
-      "the log entry 10 does not follow",
+      "the log entry 10 does not match the hash",
     ],
     [
       "first entry replaced",
       async (db) => db.put(key(1), encodeEntry(entry(1, 1, "other"), CHAIN_START).record),
-      "the log entry 2 does not follow",
+      "the log entry 2 does not match the hash",
     ],
     [
       "two entries swapped",
@@ -112,7 +112,7 @@ describe("the hash chain continues", () => {
     await directory.tamper(async (db) =>
       db.put(key(5), encodeEntry(entry(5, 1, "forged"), CHAIN_START).record),
     );
-    expect((await expectDamage()).message).toContain("the log entry 5 does not follow");
+    expect((await expectDamage()).message).toContain("the log entry 5 does not match the hash");
     await directory.tamper((db) => db.del(key(5)));
     expect((await expectDamage()).message).toContain("log entries 5 to 5 are missing");
   });

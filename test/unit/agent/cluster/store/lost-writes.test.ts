@@ -158,9 +158,9 @@ describe("the write counter", () => {
     await withStores((stores) => append(stores, 6, 7));
     await rm(dir, { recursive: true });
     await cp(join(root, "older"), dir, { recursive: true });
-    expect(await expectDamage()).toContain("(5 are there)");
+    expect(await expectDamage()).toContain("(5 remain)");
     await rm(dir, { recursive: true });
-    expect(await expectDamage()).toContain("(0 are there)");
+    expect(await expectDamage()).toContain("(0 remain)");
   });
 });
 
@@ -175,7 +175,7 @@ describe("without CURRENT", () => {
     await unlink(`${dir}.journal`);
     for (const name of await readdir(dir)) if (!kept.test(name)) await unlink(join(dir, name));
     expect(await readdir(dir)).not.toEqual([]);
-    expect(await expectDamage()).toContain("has lost its file CURRENT");
+    expect(await expectDamage()).toContain("is missing its CURRENT file");
     expect(await readdir(dir)).not.toContain("CURRENT");
   });
 

@@ -87,7 +87,9 @@ describe("scrubbing detects a bit flip in an open store within a minute", () => 
     await using stores = await openScrubbedStore();
     const name = (await readdir(directory.dir)).find((file) => file.endsWith(".log")) ?? "";
     await truncate(join(directory.dir, name), 100);
-    expect((await scrubFully(stores))?.message).toContain(`the file ${name} of the database has changed`);
+    expect((await scrubFully(stores))?.message).toContain(
+      `the file ${name} of the registry store has changed`,
+    );
   });
 });
 

@@ -151,7 +151,7 @@ test("drops a torn last record and reports earlier corruption as damage", async 
   expect(await recoverNineWrites((journal) => journal.fill(0, sector(9) + 20, sector(10)))).toBe("8");
   await expect(
     recoverNineWrites((journal) => journal.fill(0, sector(5) + 20, sector(5) + 30)),
-  ).rejects.toThrow(/lost writes that were on disk \(\d+ of \d+ are there without a gap\)/);
+  ).rejects.toThrow(/lost writes that were on disk \(\d+ of \d+ remain without a gap\)/);
 });
 
 test("ignores a valid record from another run even if it has the next sequence number", async () => {

@@ -91,5 +91,5 @@ test("a backup on a replica waits for the primary's position at request time", a
   };
   expect(await backupError((n) => (replicaChanges = n < 5 ? 4 : 6))).toContain("written with 6 changes");
   replicaChanges = 4;
-  expect(await backupError()).toContain("does not get the data of its master");
+  expect(await backupError()).toContain("did not catch up with the primary");
 });

@@ -130,22 +130,22 @@ test("flushes, stops, moves the data aside and restarts empty", async () => {
 });
 
 test.each<[what: string, set: () => unknown, reason: string]>([
-  ["the node is unmanaged", () => (reinitializer = build(false)), "end it, move 1.snap out of"],
-  ["the primary is unresponsive", () => (primary = null), "until its master takes writes"],
+  ["the node is unmanaged", () => (reinitializer = build(false)), "stop it, move 1.snap out of"],
+  ["the primary is unresponsive", () => (primary = null), "until the primary accepts writes"],
   [
     "the primary rejects writes",
     () => (primary = { ...HEALTHY_PRIMARY, takesWrites: false }),
-    "takes writes",
+    "accepts writes",
   ],
-  ["the primary has no data", () => (primary = { takesWrites: true }), "its master has none"],
+  ["the primary has no data", () => (primary = { takesWrites: true }), "the primary is empty"],
   [
     "the primary is still loading",
     () => (primary = { ...HEALTHY_PRIMARY, history: [] }),
-    "its master has none",
+    "the primary is empty",
   ],
-  ["there is no quorum", () => (registry.quorum = false), "majority"],
-  ["the node has become primary", () => grant("b"), "it is the master"],
-  ["the disk is too full", () => (primary = { ...HEALTHY_PRIMARY, dataBytes: 1e18 }), "make room"],
+  ["there is no quorum", () => (registry.quorum = false), "no quorum"],
+  ["the node has become primary", () => grant("b"), "this replica is the primary"],
+  ["the disk is too full", () => (primary = { ...HEALTHY_PRIMARY, dataBytes: 1e18 }), "free up space"],
   ["the process does not stop", () => (failsToStop = true), "does not end"],
   ["the node is unresponsive", () => instance.stop(), "does not answer"],
 ])("keeps the data if %s", async (_, set, reason) => {
@@ -169,7 +169,9 @@ test("finishes an interrupted move before starting the database", async () => {
 
 test("keeps the data if there is no primary to follow", async () => {
   for (const upstream of [null, "b"])
-    expect(await reinitializer.reinitialize("it differs", upstream, signal)).toContain("follows nobody");
+    expect(await reinitializer.reinitialize("it differs", upstream, signal)).toContain(
+      "has no primary to resync from",
+    );
 });
 
 test("on request, reinitializes an unresponsive database without retaining a copy", async () => {
@@ -220,7 +222,7 @@ describe("a staged backup", () => {
 
   test("is not used by another job", async () => {
     await stage(7);
-    expect(await reinitializer.restore(8, generation, signal)).toContain("restore it once more");
+    expect(await reinitializer.restore(8, generation, signal)).toContain("run the restore again");
     expect(await content()).toEqual(["1.snap"]);
   });
 

@@ -142,7 +142,7 @@ test("logs a port in use once and serves on the other port", async () => {
   await vi.waitFor(() => sendSentinelCommand(HOST, "PING", port + 1));
   for (let n = 0; n < 3; n += 1) await clock.advance(1000);
   expect(log.matching("cannot listen for Redis Sentinel clients").map(({ fields }) => fields)).toEqual([
-    { listen: `${HOST}:${port}`, cause: "another program has the port" },
+    { listen: `${HOST}:${port}`, cause: "the port is in use by another program" },
   ]);
   expect(sentinel.address).toBe(`${HOST}:${port + 1}`);
 });

@@ -140,7 +140,7 @@ test("configures a replica once its primary accepts writes", async () => {
   await grant("a");
   await clock.advance(2000);
   expect(attempted).toEqual([]);
-  expect(configurator.error).toContain("no master");
+  expect(configurator.error).toContain("no writable primary");
   writableNode = "a";
   await clock.advance(1000);
   expect(primaries()).toEqual(["a"]);
@@ -381,7 +381,10 @@ describe("when a backup is restored to the set", () => {
     };
     writableNode = "c";
     await clock.advance(1000);
-    expect(reinitializations[0]).toEqual([expect.stringContaining("before a backup was restored"), "c"]);
+    expect(reinitializations[0]).toEqual([
+      expect.stringContaining("predates the last restore from a backup"),
+      "c",
+    ]);
   });
 
   test("an empty node needs no reinitialization", async () => {

@@ -349,7 +349,9 @@ test("a busy primary keeps its role until the busy timeout", async () => {
   await clock.advance(BUSY_TIMEOUT_MS - 1000);
   expect(primary()).toMatchObject({ node: "a" });
   expect(reconciler.isBusy).toBe(true);
-  expect(reconciler.error).toMatch(/^it has not answered for \d+ s, but it works$/);
+  expect(reconciler.error).toMatch(
+    /^the primary is busy: its process is active but has not responded for \d+ s$/,
+  );
   await clock.advance(2500);
   expect(fenced).toBe(1);
   expect(primary()).toMatchObject({ node: null, released: true });
@@ -362,7 +364,7 @@ test("a primary that rejects writes switches over once there is a candidate", as
   reconciler.setWriteError("its disk is full");
   await clock.advance(10_000);
   expect(primary()).toMatchObject({ node: "a" });
-  expect(reconciler.error).toBe("it refuses writes: its disk is full");
+  expect(reconciler.error).toBe("the primary refuses writes: its disk is full");
   candidate = "b";
   await clock.advance(4000);
   expect(primary()).toMatchObject({ node: "b", former: "a" });

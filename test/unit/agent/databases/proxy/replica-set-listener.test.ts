@@ -148,7 +148,9 @@ test("reports a port in use, and listens once it is free", async () => {
   servers.push(other);
   await once(other.listen(port, ADDRESS), "listening");
   set.listen([ADDRESS]);
-  await vi.waitFor(() => expect(set.report.trouble).toBe(`${ADDRESS}:${port}: another program has the port`));
+  await vi.waitFor(() =>
+    expect(set.report.trouble).toBe(`${ADDRESS}:${port}: the port is in use by another program`),
+  );
   other.close();
   set.listen([ADDRESS]);
   await vi.waitFor(() => expect(set.report.trouble).toBeNull());

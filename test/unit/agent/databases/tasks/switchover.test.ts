@@ -57,7 +57,7 @@ test("promotes the first caught-up replica and returns once it accepts writes", 
 test("fails with each replica's reason if all are lagging or unresponsive", async () => {
   changeCounts = { a: 5, b: 2 };
   const response = expect(requestSwitchover(["b", "c"])).rejects.toThrow(
-    /the copy on tnt2.public.i lags 3 changes behind; the copy on tnt3.public.i does not answer/,
+    /the replica on tnt2.public.i lags 3 changes behind; the replica on tnt3.public.i is not responding/,
   );
   for (let n = 0; n < 150; n += 1) await clock.advance(100);
   await response;
@@ -66,7 +66,7 @@ test("fails with each replica's reason if all are lagging or unresponsive", asyn
 
 test("names the actual primary if the target fails during promotion", async () => {
   const response = expect(requestSwitchover(["b"])).rejects.toThrow(
-    /tnt2.public.i could not take them after all; tnt3.public.i does/,
+    /tnt2.public.i could not be promoted; the primary is on tnt3.public.i/,
   );
   await clock.advance(0);
   const term = () => registry.state.masters.get(SET)?.term ?? 0;

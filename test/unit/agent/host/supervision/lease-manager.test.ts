@@ -78,7 +78,7 @@ test("does not reuse a read barrier from before a snapshot install", async () =>
 
 test("renewal fails without quorum, and the next one retries", async () => {
   registry.quorum = false;
-  await expect(manager.renew()).rejects.toThrow("majority");
+  await expect(manager.renew()).rejects.toThrow("no quorum");
   registry.quorum = true;
   await expect(manager.renew()).resolves.toBeGreaterThan(0);
 });

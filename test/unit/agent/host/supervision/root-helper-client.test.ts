@@ -57,5 +57,5 @@ test("does not retry a request that the root helper has read", async () => {
     connection.resume().once("data", () => connection.destroy()),
   );
   listen();
-  await expect(send(STATUS_REQUEST)).rejects.toThrow("ended without an answer");
+  await expect(send(STATUS_REQUEST)).rejects.toThrow("exited without responding");
 });

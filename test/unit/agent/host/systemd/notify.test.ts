@@ -20,15 +20,15 @@ test("logs a warning and continues if systemd is unreachable", async () => {
 });
 
 test.each([
-  [null, {}, "in no cluster; https://10.0.0.1:9443"],
+  [null, {}, "not in a cluster; https://10.0.0.1:9443"],
   ["my.cluster", {}, "my.cluster: member; https://10.0.0.1:9443"],
-  ["my.cluster", { role: "leader" }, "my.cluster: leads; https://10.0.0.1:9443"],
+  ["my.cluster", { role: "leader" }, "my.cluster: leader; https://10.0.0.1:9443"],
   [
     "my.cluster",
     { role: "leader", diskFull: { host: "a", path: "/", free_bytes: 0, needed_bytes: 1 } },
     "my.cluster: the disk is full, so writes are refused; https://10.0.0.1:9443",
   ],
-  ["my.cluster", { quorum: false }, "my.cluster: no majority, so writes are refused; https://10.0.0.1:9443"],
+  ["my.cluster", { quorum: false }, "my.cluster: no quorum, so writes are refused; https://10.0.0.1:9443"],
   [
     "my.cluster",
     { quorum: false, halted: "the disk is full" },

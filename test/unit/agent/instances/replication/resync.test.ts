@@ -119,12 +119,12 @@ test("disks converge even if every copied block overwrites a newer guest write",
 test("a replica accepts writes only while behind, from the instance's host, in the latest session", async () => {
   const { request, opening: openSession, copy, fallBehind, areTwins: areDisksEqual } = await createFixture();
   const block = { disk: "d-1", blocks: [0], data: [randomBytes(BLOCK_BYTES).toString("base64")] };
-  await expect(openSession(WRITERS, "peer-3")).rejects.toThrow("the registry says otherwise");
+  await expect(openSession(WRITERS, "peer-3")).rejects.toThrow("host or replica has changed in the registry");
   const first = await openSession();
   const last = await copy();
   for (const { session } of [first, last])
-    await expect(request(WRITE, { ...block, session })).rejects.toThrow("begin anew");
-  await expect(openSession()).rejects.toThrow("the registry says otherwise");
+    await expect(request(WRITE, { ...block, session })).rejects.toThrow("must be restarted");
+  await expect(openSession()).rejects.toThrow("host or replica has changed in the registry");
   fallBehind();
   const { session } = await openSession();
   await expect(request(WRITE, { ...block, blocks: [4], session })).rejects.toThrow("beyond the end");
@@ -139,7 +139,7 @@ test("does not reinitialize a replica when both hosts have stale state after a r
     epoch: currentInstance().replica?.epoch ?? 0,
     state: "equal",
   });
-  await expect(openSession()).rejects.toThrow("the registry says otherwise");
+  await expect(openSession()).rejects.toThrow("host or replica has changed in the registry");
 });
 
 test("reports a replica with a lost disk as incomplete until it has caught up", async () => {
@@ -160,7 +160,7 @@ test("preserves diverged writes on a replica until reinitialization is requested
   await copy();
   fallBehind();
   const others = [{ term: 2, host: "host-3" }];
-  await expect(openSession(others)).rejects.toThrow("it has what host-1 wrote");
+  await expect(openSession(others)).rejects.toThrow("the replica has writes from host-1");
   expect(await areDisksEqual()).toBe(true);
   log.must({ type: "instance.mirror", uuid, to: B });
   expect((await openSession(others)).wasWhole).toBe(false);

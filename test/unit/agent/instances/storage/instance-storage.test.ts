@@ -40,7 +40,9 @@ test("rejects a symlink in place of a disk or home directory", async () => {
   expect(await readFile(join(root, "precious"), "utf8")).toBe("precious");
   await rm(path("home"), { recursive: true });
   await symlink(root, path("home"));
-  await expect(storage.ensure({ ...instance, disks: [disk] })).rejects.toThrow("is a link");
+  await expect(storage.ensure({ ...instance, disks: [disk] })).rejects.toThrow(
+    "must be a directory, not a symbolic link",
+  );
 });
 
 test.each(["../outside", "..", "a/b", ""])("rejects the instance or disk ID %j", async (uuid) => {

@@ -126,12 +126,12 @@ test("transfers disks intact and sparse despite lost responses", async () => {
 });
 
 test("sends disks only to the host named in the registry", async () => {
-  await expect(fetchAs("peer-3")).rejects.toThrow("the registry names another host");
+  await expect(fetchAs("peer-3")).rejects.toThrow("the registry does not list the requesting host");
   log.must({ type: "instance.arrived", uuid: UUID, term: currentInstance().term });
   const late = { ...currentInstance(), source: "peer-1" };
   await expect(
     (hosts.get("peer-2") as DiskTransfers).fetch(late, new AbortController().signal),
-  ).rejects.toThrow("the registry names another host");
+  ).rejects.toThrow("the registry does not list the requesting host");
   await expect(access(path("peer-2"))).rejects.toThrow();
 });
 
@@ -173,9 +173,9 @@ test("pauses an instance for a copy only if a job authorizes the copy", async ()
   // These jobs are related, but neither authorizes a copy of this instance.
   submitTask(SETTLE_TASK, "peer-3", { uuid: UUID });
   submitTask(EXPORT_TASK, "peer-3", { uuid: "i-2", from: "peer-1" });
-  await expect(copyTo("peer-3", desired)).rejects.toThrow("the registry names another host");
+  await expect(copyTo("peer-3", desired)).rejects.toThrow("the registry does not list the requesting host");
   submitTask(EXPORT_TASK, "peer-3", { uuid: UUID, from: "peer-1" });
-  await expect(copyTo("peer-2", desired)).rejects.toThrow("the registry names another host");
+  await expect(copyTo("peer-2", desired)).rejects.toThrow("the registry does not list the requesting host");
   expect(holds).toEqual([]);
   await copyTo("peer-3", desired);
   expect(await readFile(join(root, "copy of peer-3", "home", "letter"), "utf8")).toBe("dear");
@@ -191,7 +191,9 @@ test("sends an export only to the host that has a task to import it", async () =
     ["peer-3", "web"],
     ["peer-2", "mail"],
   ] as const)
-    await expect(copyTo(peer, { kind: "export", of })).rejects.toThrow("the registry names another host");
+    await expect(copyTo(peer, { kind: "export", of })).rejects.toThrow(
+      "the registry does not list the requesting host",
+    );
   await copyTo("peer-2", { kind: "export", of: "web" });
   expect(await readFile(join(root, "copy of peer-2", "home", "letter"), "utf8")).toBe("dear");
 });

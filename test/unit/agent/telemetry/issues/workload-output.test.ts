@@ -51,7 +51,7 @@ test("splits large output into chunks at character boundaries", async () => {
 test.each([symlink, link])("rejects a link in place of the output file", async (make) => {
   await writeFile(join(directory, "key"), "secret");
   await make(join(directory, "key"), file);
-  await expect(read()).rejects.toThrow("it is no plain file");
+  await expect(read()).rejects.toThrow("the path is not a regular file");
 });
 
 test("reads a systemd unit's journal through the root helper", async () => {
@@ -62,6 +62,6 @@ test("reads a systemd unit's journal through the root helper", async () => {
       : {};
   expect(await read("", journal)).toEqual({ text: "a\n", cursor: "s=1;i=2" });
   expect(await read("s=1;i=2", journal)).toEqual({ text: "", cursor: "s=1;i=2" });
-  await expect(read("s=1 --merge", journal)).rejects.toThrow("no place in the journal");
+  await expect(read("s=1 --merge", journal)).rejects.toThrow("bad journal cursor");
   expect((await read("", async () => ({}))).text).toBe("of its last end\n");
 });

@@ -12,7 +12,7 @@ test("the last member dissolves its cluster only with force, leaving just a back
 
   await harness.wait(agent.departure.leave({ ...BY, force: true }));
   const { state } = agent.bootstrap;
-  expect(state.name === "idle" ? state.reason : state.name).toContain("gave its cluster up");
+  expect(state.name === "idle" ? state.reason : state.name).toContain("dissolved its cluster");
   const [backup] = agent.backups.files.values();
   expect([...(backup?.state.zones.values() ?? [])].map(({ name }) => name)).toEqual([
     "before",

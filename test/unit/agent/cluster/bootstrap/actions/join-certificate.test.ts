@@ -52,7 +52,7 @@ describe("with an administrator's certificate", () => {
 
   test("warns that the cluster is unverified without `trusted_ca`", async () => {
     await trust(root.certificate);
-    const doubt = expect.stringContaining("nobody has proven that this is the cluster");
+    const doubt = expect.stringContaining("the cluster's identity was not verified");
     expect(await attemptJoin(joiner, joinWith(ADMIN, NODES))).toMatchObject({ doubt });
     expect(joiner.log.lines).toContainEqual(
       expect.objectContaining({ level: "warn", fields: expect.objectContaining({ doubt }) }),
@@ -92,7 +92,10 @@ describe("with an administrator's certificate", () => {
 describe("rejects a certificate join", () => {
   test("if the cluster trusts no CA", async () => {
     expect(await attemptJoin(joiner, joinWith(ADMIN, NODES))).toMatchObject(
-      errorState("access_denied", withMessage(/trusts no certificate authority yet: .*mtls_trusted_ca/)),
+      errorState(
+        "access_denied",
+        withMessage(/has no trusted CA for client certificates; .*mtls_trusted_ca/),
+      ),
     );
   });
 
@@ -100,7 +103,7 @@ describe("rejects a certificate join", () => {
     await trust(root.certificate);
     const credentials = { clientCert: other.certificate, clientKey: other.key };
     expect(await attemptJoin(joiner, joinWith(credentials, NODES))).toMatchObject(
-      errorState("access_denied", withMessage(/no authority that the cluster trusts/)),
+      errorState("access_denied", withMessage(/not issued by a CA that the cluster trusts/)),
     );
   });
 
@@ -117,7 +120,7 @@ describe("rejects a certificate join", () => {
     await trust(root.certificate);
     const credentials = { clientCert: viewer.certificate, clientKey: viewer.key };
     expect(await attemptJoin(joiner, joinWith(credentials, NODES))).toMatchObject(
-      errorState("access_denied", withMessage(/is viewer's; only an administrator/)),
+      errorState("access_denied", withMessage(/belongs to viewer; only an administrator/)),
     );
   });
 
@@ -158,7 +161,7 @@ test("rejects a man in the middle who relays the certificate handshake", async (
   const attacker = Object.assign(Object.create(FakeHost.prototype) as FakeHost, { peer: evil });
   joiner.agents.set("10.0.0.66", attacker);
   expect(await attemptJoin(joiner, joinWith(ADMIN, { nodes: ["10.0.0.66"] }))).toMatchObject(
-    errorState("access_denied", withMessage(/does not have the key/)),
+    errorState("access_denied", withMessage(/does not have the private key/)),
   );
   expect(fixture.registry.state.members.size).toBe(1);
 });

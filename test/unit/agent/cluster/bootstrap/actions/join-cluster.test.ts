@@ -307,7 +307,7 @@ describe("transient failures", () => {
           tried: [
             { address: "10.0.0.6", cause: "the connection was refused" },
             { address: "10.0.0.7", cause: "no answer within 5 s" },
-            { address: "10.0.0.2", cause: "that is this host itself" },
+            { address: "10.0.0.2", cause: "the address belongs to this host" },
           ],
         },
       },
@@ -318,7 +318,7 @@ describe("transient failures", () => {
     registry().quorum = false;
     const end = await attempt(joiner);
     expect(end).toMatchObject({ failure: { code: "connect_error" } });
-    expect(JSON.stringify(end)).toContain("no majority of the voters can be reached");
+    expect(JSON.stringify(end)).toContain("the cluster has no quorum");
     registry().quorum = true;
     expect(await attempt(joiner)).toMatchObject({ name: "completed" });
   });
@@ -614,20 +614,20 @@ describe("a rejection explains the fix", () => {
     );
     expect(end).toMatchObject({ name: "error", failure: { code: "config_error" } });
     const captured = end.name === "error" ? end.failure.details.message : "";
-    expect(captured).toContain("join with node.identity.uid 2 ");
-    expect(captured).not.toContain("another name");
+    expect(captured).toContain("`muster join HOST --uid 2` (node.identity.uid 2)");
+    expect(captured).not.toContain("a different name");
     const early = await attempt(
       reinstalled,
       request({ nodes: ["10.0.0.1"], identity: { uid: 2, externalAddrs: [] } }),
     );
     expect(early).toMatchObject({
-      failure: { details: { message: expect.stringMatching(/after \d+ s of silence$/) } },
+      failure: { details: { message: expect.stringMatching(/after it has been unreachable for \d+ s$/) } },
     });
   });
 
   test("to a host with a cluster of its own", async () => {
     await expect(sponsorHost.driver.start("join_cluster", JOIN)).rejects.toThrow(
-      /already part of a cluster, my.cluster, as its only member; .*muster leave --force/,
+      /already part of a cluster \(my.cluster\) and is its only member; .*muster leave --force/,
     );
   });
 });

@@ -77,7 +77,7 @@ describe("with a token", () => {
     await attemptJoin(joiner, joinWith({ token }));
     const other = await fixture.createJoiner("12D3KooWOther");
     expect(await attemptJoin(other, joinWith({ token }))).toMatchObject(
-      errorState("access_denied", withMessage(/used by host-Joiner already/)),
+      errorState("access_denied", withMessage(/already used by host-Joiner;/)),
     );
     expect(members()).toBe(2);
   });
@@ -88,7 +88,7 @@ describe("with a token", () => {
     const ends = await Promise.all([joiner, other].map((host) => attemptJoin(host, joinWith({ token }))));
     expect(ends.map(({ name }) => name).toSorted()).toEqual(["completed", "error"]);
     expect(ends.find(({ name }) => name === "error")).toMatchObject(
-      errorState("access_denied", withMessage(/was used by/)),
+      errorState("access_denied", withMessage(/was already used by/)),
     );
     expect(members()).toBe(2);
   });
@@ -108,7 +108,7 @@ describe("with a token", () => {
     const ends = await Promise.all([joiner, other].map((host) => attemptJoin(host, joinWith({ token }))));
     expect(ends.map(({ name }) => name).toSorted()).toEqual(["completed", "error"]);
     expect(ends.find(({ name }) => name === "error")).toMatchObject(
-      errorState("access_denied", withMessage(/was used by host-\w+ already/)),
+      errorState("access_denied", withMessage(/was already used by host-\w+;/)),
     );
     expect(members()).toBe(2);
   });
@@ -190,7 +190,7 @@ describe("peer selection with a token", () => {
     joiner.agents.set("10.0.0.66", evil);
     const end = await attemptJoin(joiner, joinWith({ token }, { nodes: ["10.0.0.66"] }));
     expect(end).toMatchObject(errorState("connect_error"));
-    expect(JSON.stringify(end)).toContain("(12D3KooWEvil) is none of those that the token names");
+    expect(JSON.stringify(end)).toContain("(12D3KooWEvil) is not listed in the join token");
     expect(received).toEqual([]);
   });
 
@@ -216,7 +216,7 @@ describe("peer selection with a token", () => {
     expect(end).toMatchObject(
       errorState("connect_error", { tried: [{ address: "/ip4/10.0.0.1/tcp/9444" }] }),
     );
-    expect(JSON.stringify(end)).toContain("on the mesh (/ip4/10.0.0.1/tcp/9444): ");
+    expect(JSON.stringify(end)).toContain("mesh connection failed (/ip4/10.0.0.1/tcp/9444): ");
   });
 
   test("aborts if the peer now belongs to another cluster", async () => {
@@ -227,7 +227,7 @@ describe("peer selection with a token", () => {
       return count === 1 ? { ...(body as object), cluster_id: "other" } : body;
     };
     expect(await attemptJoin(joiner, joinWith({ token }))).toMatchObject(
-      errorState("access_denied", withMessage(/another cluster than the token is for/)),
+      errorState("access_denied", withMessage(/was not issued by the remote agent's cluster/)),
     );
     expect(messages).toHaveLength(2); // The joiner sent no proof.
   });

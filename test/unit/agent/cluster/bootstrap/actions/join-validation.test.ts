@@ -111,9 +111,9 @@ describe("a join dry run", () => {
     fixture.registry.quorum = false;
     const validation = await expectNoChanges(() => dryRun());
     expect(validation).toMatchObject(wouldFail("connect_error"));
-    expect(JSON.stringify(validation)).toContain("no majority");
+    expect(JSON.stringify(validation)).toContain("no quorum");
     expect(JSON.stringify(validation)).toContain(
-      `missing: ${fixture.registry.state.members.get(other.peer)?.name}`,
+      `unreachable voters: ${fixture.registry.state.members.get(other.peer)?.name}`,
     );
   });
 });
@@ -162,7 +162,7 @@ describe("replacing a failed member", () => {
     fixture.sponsorHost.alive.add(dead.peer);
     await joiner.driver.start("join_cluster", replaceRequest);
     expect(await joiner.settled()).toMatchObject({
-      failure: { code: "config_error", details: { message: expect.stringMatching(/answers again/) } },
+      failure: { code: "config_error", details: { message: expect.stringMatching(/is responding again/) } },
     });
     expect(fixture.registry.state.members.has(dead.peer)).toBe(true);
   });
@@ -179,7 +179,7 @@ describe("replacing a failed member", () => {
 
   test.each([
     ["that has failed", true, /`muster join HOST --uid 2` \(node.identity.uid\)$/],
-    ["that has not failed yet", false, /once `muster members` calls host-oWDead failed$/],
+    ["that has not failed yet", false, /once `muster members` shows host-oWDead as failed$/],
   ])(
     "explains how to rejoin to a member %s and returns with its key but no store",
     async (_what, failed, way) => {
@@ -267,6 +267,6 @@ describe("an unsupported opening message", () => {
   ])("rejects %s as a protocol violation", async (_what, opening) => {
     const received = await responseTo(opening);
     expect(received).toMatchObject({ refused: { code: "connect_error" } });
-    expect(JSON.stringify(received)).toContain("does not keep to the join protocol");
+    expect(JSON.stringify(received)).toContain("join protocol violation");
   });
 });

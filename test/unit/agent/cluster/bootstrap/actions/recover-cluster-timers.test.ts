@@ -55,7 +55,7 @@ test.concurrent("recovery is rejected if a quorum has just started and elects a 
   const action = { code: "config_error", details: { field: "action" } };
   expect(here).toMatchObject({ ok: false, failure: action });
   expect(there).toMatchObject({ ok: false, failure: action });
-  expect(JSON.stringify(there)).toContain("knows a leader");
+  expect(JSON.stringify(there)).toContain("reports that the cluster has a leader");
   expect(host.group.replica.status().leader).not.toBeNull();
 });
 

@@ -176,7 +176,7 @@ describe("from the best of several copies", () => {
     expect(losses.join()).toContain(other.name);
     expect(unreachable).toContainEqual({
       address: `${other.name} (${other.address})`,
-      cause: expect.stringContaining("give credentials") as string,
+      cause: expect.stringContaining("administrator credentials are required") as string,
     });
   });
 
@@ -429,7 +429,7 @@ describe("from a backup", () => {
     const recoveryFilename = await backup([], join(dir, "copy.muster"));
     const host = await lost.survivor(2, ["zone-2"]);
     const body = { ...request(), recoveryFilename };
-    expect((await planOf(host, body)).losses.join()).toMatch(/tnt2\.public\.i holds a newer copy/);
+    expect((await planOf(host, body)).losses.join()).toMatch(/tnt2\.public\.i has a newer copy/);
     await host.recover(body);
     expect(zonesOf(host)).toEqual(["zone-1"]);
     expect(host.identity).toMatchObject({ incarnation: 2, uid: 2 });
@@ -445,7 +445,9 @@ describe("is rejected without changes", () => {
     await other.recover(ANONYMOUS); // Host 2 now leads a later incarnation.
     const failure = recoveryFailure(await host.recover(request()));
     expect(failure).toMatchObject(action);
-    expect(failure?.details.message).toContain(`${other.name} (${other.address}) knows a leader`);
+    expect(failure?.details.message).toContain(
+      `${other.name} (${other.address}) reports that the cluster has a leader`,
+    );
     expect(host.identity?.incarnation).toBe(1);
   });
 
@@ -468,7 +470,10 @@ describe("is rejected without changes", () => {
     const fresh = await lost.host(9);
     expect(await fresh.recover(request({ nodes: [other.address] }))).toMatchObject({
       name: "error",
-      failure: { ...action, details: { message: expect.stringContaining("knows a leader") as string } },
+      failure: {
+        ...action,
+        details: { message: expect.stringContaining("reports that the cluster has a leader") as string },
+      },
     });
   });
 
@@ -498,8 +503,8 @@ describe("is rejected without changes", () => {
     }
     const ends = await Promise.all(hosts.map((host) => host.recover(request())));
     expect(ends.map((end) => recoveryFailure(end)?.details.message)).toEqual([
-      expect.stringContaining("is recovering the cluster"),
-      expect.stringContaining("is recovering the cluster"),
+      expect.stringContaining("is already recovering the cluster"),
+      expect.stringContaining("is already recovering the cluster"),
     ]);
   });
 

@@ -11,7 +11,9 @@ import {
 const PEER = "12D3KooWImage";
 const CLONE_FAILURE = errorState("config_error", {
   field: "node.identity.uid",
-  message: expect.stringMatching(/the data folder of this host is a copy of that one's; stop the agent here/),
+  message: expect.stringMatching(
+    /this host's data directory was cloned from it; stop the agent on this host/,
+  ),
 });
 
 let fixture: JoinFixture;
@@ -53,7 +55,7 @@ describe("rejects a clone of a live member without writing", () => {
 
 test("a clone of the only member gets a duplicate-key error, not a self-join error", async () => {
   const duplicate = await fixture.createJoiner(fixture.sponsorHost.peer, "10.0.0.3");
-  const cause = expect.stringMatching(/has the same key as this one.*move its data folder away/);
+  const cause = expect.stringMatching(/has the same key as this host.*move its data directory away/);
   expect(await attemptJoin(duplicate)).toMatchObject(
     errorState("connect_error", { tried: [{ address: "10.0.0.1", cause }] }),
   );

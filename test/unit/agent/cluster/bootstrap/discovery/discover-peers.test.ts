@@ -134,5 +134,5 @@ test("does not retry this host's own address", async () => {
     9443,
     never,
   ).next();
-  expect(found.value).toMatchObject({ address: "a", found: { message: "that is this host itself" } });
+  expect(found.value).toMatchObject({ address: "a", found: { message: "the address belongs to this host" } });
 });

@@ -32,7 +32,7 @@ test.each([
   "[::1",
   "::1]:80",
 ])("rejects %j as a node address", (text) => {
-  expect(() => parseNodeAddress(text, 9443)).toThrow(/^(is|has) /);
+  expect(() => parseNodeAddress(text, 9443)).toThrow(/^(is|has|does not have) /);
 });
 
 test.each([

@@ -87,19 +87,19 @@ describe("reports a specific error for", () => {
       "an agent without a cluster",
       JSON.stringify({ ...RESPONSE, cluster_id: null }),
       200,
-      /^the agent there is not in a cluster$/,
+      /^the remote agent is not in a cluster$/,
     ],
-    ["another server", "<html>", 404, /^what answers there is no muster agent \(status 404\)$/],
+    ["another server", "<html>", 404, /^the remote server is not a muster agent \(status 404\)$/],
     ["a redirect", "", 302, /status 302/],
-    ["invalid JSON", "<html>", 200, /its answer is no JSON/],
-    ["other JSON", "{}", 200, /^what answers there is no muster agent$/],
+    ["invalid JSON", "<html>", 200, /the response is not JSON/],
+    ["other JSON", "{}", 200, /^the remote server is not a muster agent$/],
     [
       "wrong types",
       JSON.stringify({ ...RESPONSE, mesh_addrs: "x" }),
       200,
-      /^what answers there is no muster agent$/,
+      /^the remote server is not a muster agent$/,
     ],
-    ["an oversized body", " ".repeat(100_000), 200, /its answer has no end/],
+    ["an oversized body", " ".repeat(100_000), 200, /the response is too large/],
   ])("%s", async (_what, body, status, cause) => {
     await expect(resolvePeer(await startFakeAgent(body, status), 1, never)).rejects.toThrow(cause);
   });
@@ -113,7 +113,7 @@ describe("reports a specific error for", () => {
   test("a server without TLS", async () => {
     server = createPlainServer((_asked, response) => response.end("{}"));
     await expect(resolvePeer(await listenOnLoopback(server), 1, never)).rejects.toThrow(
-      "what answers there does not speak TLS",
+      "the remote server does not speak TLS",
     );
   });
 
@@ -152,12 +152,20 @@ describe("with a trusted CA", async () => {
   });
 
   test.each<[string, Partial<CertificateSpec>, RegExp]>([
-    ["from another CA", { issuer: other }, /does not come from credentials.trusted_ca/],
+    ["from another CA", { issuer: other }, /is not signed by credentials.trusted_ca/],
     ["that has expired", { from: -2, to: -1 }, /has expired/],
     ["that is not valid yet", { from: 1, to: 2 }, /not valid yet/],
     ["for clients", { uses: ["clientAuth"] }, /./],
-    ["of another server", { hosts: ["127.0.0.9", "other.example"] }, /is for other names and addresses/],
-    ["that names its host in its subject alone", { name: "127.0.0.1", hosts: [] }, /is for other names/],
+    [
+      "of another server",
+      { hosts: ["127.0.0.9", "other.example"] },
+      /does not match this address; use a name or address/,
+    ],
+    [
+      "that names its host in its subject alone",
+      { name: "127.0.0.1", hosts: [] },
+      /does not match this address/,
+    ],
   ])("rejects a certificate %s", async (_what, spec, message) => {
     await expect(resolveWithCertificate(spec)).rejects.toThrow(message);
   });
@@ -172,13 +180,15 @@ describe("with a trusted CA", async () => {
     const at = (host: string): string => address.replace("127.0.0.1", host);
     const how = { trustedCa: root.certificate, ip: "127.0.0.1" };
     expect(await resolvePeer(at("all.example"), 1, never, how)).toMatchObject({ peer: RESPONSE.peer_id });
-    await expect(resolvePeer(at("other.example"), 1, never, how)).rejects.toThrow(/is for other names/);
+    await expect(resolvePeer(at("other.example"), 1, never, how)).rejects.toThrow(
+      /does not match this address/,
+    );
   });
 
   test("rejects a self-signed certificate", async () => {
     const address = await startFakeAgent(JSON.stringify(RESPONSE));
     await expect(resolvePeer(address, 1, never, { trustedCa: root.certificate })).rejects.toThrow(
-      /does not come from credentials.trusted_ca/,
+      /is not signed by credentials.trusted_ca/,
     );
   });
 });
@@ -199,7 +209,7 @@ test("waits up to 15 s for a response once connected", async () => {
   server.removeAllListeners("request");
   const silent = Promise.withResolvers<void>();
   server.on("request", () => silent.resolve());
-  const mute = expect(resolvePeer(address, 9443, never)).rejects.toThrow("no answer within 15 s");
+  const mute = expect(resolvePeer(address, 9443, never)).rejects.toThrow("no response within 15 s");
   await silent.promise;
   vi.advanceTimersByTime(15_000);
   await mute;

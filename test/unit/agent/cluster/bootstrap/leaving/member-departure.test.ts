@@ -149,7 +149,7 @@ describe("leaving", () => {
     }
     alive.delete(OTHER);
     expect(await rejectionReason(departure.leave(BY))).toContain(
-      "the disks of the instances web0.example.com; move",
+      "unreplicated disks of the instances web0.example.com; move",
     );
     expect(await rejectionReason(departure.remove(OTHER, { ...BY, force: false }))).toContain(
       "web1.example.com",
@@ -207,7 +207,9 @@ describe("removing another member", () => {
   });
 
   test("requires force for a live member", async () => {
-    expect(await rejectionReason(departure.remove(OTHER, { ...BY, force: false }))).toContain("it is alive");
+    expect(await rejectionReason(departure.remove(OTHER, { ...BY, force: false }))).toContain(
+      "the host is alive",
+    );
     expect(steps).toEqual([]);
     await wait(departure.remove(OTHER, { ...BY, force: true }));
     expect(steps).toEqual([`removed ${OTHER}`]);
@@ -221,7 +223,9 @@ describe("removing another member", () => {
   });
 
   test("treats self-removal as a leave and still requires force", async () => {
-    expect(await rejectionReason(departure.remove(SELF, { ...BY, force: false }))).toContain("it is alive");
+    expect(await rejectionReason(departure.remove(SELF, { ...BY, force: false }))).toContain(
+      "the host is alive",
+    );
     expect(steps).toEqual([]);
     await wait(departure.remove(SELF, { ...BY, force: true }));
     expect(steps).toContain("goodbye");
@@ -244,5 +248,5 @@ test("a host detects at startup that it was already removed", async () => {
   await registry.submit({ type: "member.remove", peer: SELF }, BY);
   expect(reason).toBeNull();
   departure.start();
-  expect(reason).toContain("while it was away");
+  expect(reason).toContain("while it was offline");
 });

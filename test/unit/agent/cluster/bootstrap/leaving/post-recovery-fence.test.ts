@@ -77,7 +77,10 @@ const reportIncarnation = async (peer: string, incarnation: number): Promise<voi
   emitPeerEvent({ type: "outlived", peer, incarnation });
   await clock.advance(20_000);
 };
-const FENCED_STEPS = ["stop", expect.stringMatching(/recovered without this host \(incarnation 4\).*uid 2 /)];
+const FENCED_STEPS = [
+  "stop",
+  expect.stringMatching(/recovered without this host \(incarnation 4\).*uid 2\)/),
+];
 
 test("leaves with rejoin instructions when a member reports a later incarnation", async () => {
   await reportIncarnation("peer-1", 4);

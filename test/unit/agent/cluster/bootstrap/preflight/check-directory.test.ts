@@ -113,7 +113,7 @@ describe.each(CHECKS)("%s", (_name, check) => {
       await run("mount", ["-t", "tmpfs", "-o", "size=1m", "tmpfs", at]);
       const { errno, cause } = await pathErrorOf(check, at);
       expect(errno).toBe("ENOSPC");
-      expect(cause).toContain("1048576 bytes are free on its file system, and at least 16777216 are needed");
+      expect(cause).toContain("the file system has 1048576 bytes free, but at least 16777216 are needed");
     });
 
     test.skipIf(!hasLoops)(
@@ -126,7 +126,7 @@ describe.each(CHECKS)("%s", (_name, check) => {
         await run("mount", ["-o", "loop", image, at]);
         const { errno, cause } = await pathErrorOf(check, at);
         expect(errno).toBe("ENOSPC");
-        expect(cause).toContain(`${df(at).available} bytes are free on its file system`);
+        expect(cause).toContain(`the file system has ${df(at).available} bytes free`);
       },
     );
 

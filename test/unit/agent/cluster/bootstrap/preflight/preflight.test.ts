@@ -43,7 +43,7 @@ describe("storage directories", () => {
     await expect(asked).rejects.toMatchObject({
       kind: "path_error",
       facts: { path: persistent, errno: "ENOENT" },
-      message: expect.stringContaining("mount its disk") as string,
+      message: expect.stringContaining("mount the disk") as string,
     });
     await mkdir(persistent);
     // The default bigstore directory is created next to the persistent directory.
@@ -78,7 +78,7 @@ describe("storage directories", () => {
     await expect(asked).rejects.toMatchObject({
       kind: "path_error",
       facts: { path, errno: "EEXIST", cause: "EEXIST: file already exists" },
-      message: `${path}: EEXIST: file already exists; a file is in the way: choose another path`,
+      message: `${path}: EEXIST: file already exists; remove the conflicting file, or choose another path`,
     });
   });
 
@@ -95,7 +95,7 @@ describe("storage directories", () => {
   test("must not collide with a configured directory", () => {
     const body = { ...CREATE, paths: { bigstore: host.paths.persistent } };
     expect(() => storagePathsOf(host.deps, body)).toThrow(
-      "node.paths.bigstore_path: must not be the persistent path",
+      "node.paths.bigstore_path: must differ from the persistent path",
     );
   });
 
@@ -163,17 +163,17 @@ describe("this host's member record", () => {
     host.listening.splice(0, 1, "/ip4/127.0.0.2/tcp/9444");
     expect(recordFor({ externalAddrs: [], addr: "127.0.0.2" }).addr).toBe("127.0.0.2");
     expect(recordFor({ externalAddrs: [] }).addr).toBe("127.0.0.2");
-    expect(() => recordFor({ externalAddrs: [], addr: "127.0.0.3" })).toThrow(/no address of this host/);
+    expect(() => recordFor({ externalAddrs: [], addr: "127.0.0.3" })).toThrow(/not an address of this host/);
   });
 
   test.each(["1", "10.1", "0x7f.0.0.1", "eth0", "10.0.0.1/24", "::1::"])(
     "rejects %j as an IP address",
     (addr) => {
       expect(() => recordFor({ externalAddrs: [], addr })).toThrow(
-        `node.identity.addr: ${addr} is no IP address`,
+        `node.identity.addr: ${addr} is not a valid IP address`,
       );
       expect(() => recordFor({ externalAddrs: [addr] })).toThrow(
-        `node.identity.external_addr: ${addr} is no IP address`,
+        `node.identity.external_addr: ${addr} is not a valid IP address`,
       );
     },
   );
@@ -216,7 +216,7 @@ describe("this host's member record", () => {
     host.addresses = [hostAddress("10.0.0.1"), hostAddress("fd00::7")];
     expect(recordFor(requested).addr).toBe("fd00::7");
     expect(() => recordFor({ ...requested, addr: "10.0.0.1" })).toThrow(
-      "node.identity.addr: 10.0.0.1 is no IPv6 address of this host; it has fd00::7",
+      "node.identity.addr: 10.0.0.1 is not an IPv6 address of this host; use one of fd00::7",
     );
   });
 });

@@ -10,7 +10,9 @@ test("never decompresses a registry copy beyond its declared size", async () => 
   await expect(unpackCopy({ ...packed, bytes: 100 }, ZSTD, clock)).rejects.toMatchObject({
     code: "ERR_BUFFER_TOO_LARGE",
   });
-  await expect(unpackCopy({ ...packed, bytes: packed.bytes + 1 }, ZSTD, clock)).rejects.toThrow("hash");
+  await expect(unpackCopy({ ...packed, bytes: packed.bytes + 1 }, ZSTD, clock)).rejects.toThrow(
+    "checksum mismatch",
+  );
 });
 
 test("refuses to pack a registry copy above the size limit", async () => {

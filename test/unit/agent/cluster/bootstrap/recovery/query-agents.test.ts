@@ -74,7 +74,7 @@ describe("a recovery survey", () => {
     expect(responses.map(({ where }) => where)).toEqual(["a"]);
     expect(unseen).toEqual([
       { address: "closed", cause: "refused", denied: false },
-      { address: "silent", cause: "it did not answer within 5 s", denied: false },
+      { address: "silent", cause: "no response within 5 s", denied: false },
     ]);
     expect(holder.clock.timers).toBe(0);
   });
@@ -84,7 +84,7 @@ describe("a recovery survey", () => {
     await holder.clock.advance(20_000);
     const { unseen } = await pending;
     expect(unseen).toHaveLength(100);
-    expect(unseen.filter(({ cause }) => cause.includes("no time left")).length).toBeGreaterThan(50);
+    expect(unseen.filter(({ cause }) => cause.includes("the search timed out")).length).toBeGreaterThan(50);
     expect(holder.clock.timers).toBe(0);
   });
 

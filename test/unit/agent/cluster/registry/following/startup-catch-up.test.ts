@@ -57,8 +57,8 @@ test("a sole voter that started isolated halts when a peer has entries it lost",
   await replicas.clock.until(() => host.replica.status().role === "leader");
   replicas.mesh.heal();
   await replicas.clock.until(() => host.replica.status().halted !== null);
-  expect(host.replica.status().halted).toContain(
-    "holds changes that this host had acknowledged and lacks now; its disk was set back to an older state; to go on",
+  expect(host.replica.status().halted).toMatch(
+    /disk was rolled back to an older state: it lacks acknowledged changes that \S+ still has; to continue/,
   );
   await expect(replicas.createZone(host, "more")).rejects.toMatchObject({ kind: "quorum_lost" });
   expect(zoneNames(other)).toEqual(["lost 1", "lost 2", "lost 3"]);

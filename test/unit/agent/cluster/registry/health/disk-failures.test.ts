@@ -151,7 +151,7 @@ describe("a disk that is full", () => {
     fill(victim);
     await replicas.createZone(other, "during");
     await replicas.clock.until(() => victim.replica.status().halted !== null);
-    expect(victim.replica.status().halted).toContain("waits for its disk");
+    expect(victim.replica.status().halted).toContain("is paused because a disk write failed");
     expect(victim.replica.status().halted).toContain("No space left on device");
     const { applied } = victim.replica.status();
     await replicas.clock.advance(1000);

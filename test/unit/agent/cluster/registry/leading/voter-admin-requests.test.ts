@@ -34,7 +34,7 @@ describe("leadership transfer", () => {
   });
 
   test.each([
-    ["a non-voter", (replicas: RegistryCluster) => replicas.host(4), "it does not vote"],
+    ["a non-voter", (replicas: RegistryCluster) => replicas.host(4), "the host is not a voter"],
     [
       "a dead voter",
       async (replicas: RegistryCluster) => {
@@ -43,7 +43,7 @@ describe("leadership transfer", () => {
         await replicas.clock.advance(2500);
         return dead;
       },
-      "it does not answer",
+      "the host is not responding",
     ],
   ])("to %s is refused", async (_what, choose, reason) => {
     const replicas = await RegistryCluster.form(4);
@@ -60,7 +60,7 @@ describe("leadership transfer", () => {
     const replicas = await RegistryCluster.form(1);
     await expect(replicas.wait(replicas.host(1).replica.lead(null))).rejects.toMatchObject({
       kind: "change_refused",
-      facts: { reason: "no other voter answers" },
+      facts: { reason: "no other voter is responding" },
     });
   });
 
@@ -170,7 +170,7 @@ describe("demoting a voter", () => {
     const replicas = await RegistryCluster.form(1);
     await expect(replicas.wait(replicas.host(1).replica.revokeVote("peer-1"))).rejects.toMatchObject({
       kind: "change_refused",
-      facts: { reason: "no other member could vote in its place" },
+      facts: { reason: "no other member is eligible to replace it as a voter" },
     });
     expect((await replicas.createZone(replicas.host(1), "as before")).result.ok).toBe(true);
   });

@@ -47,12 +47,12 @@ test.each<[string, string, Partial<DesiredEngineState>]>([
   ["a name with a space", "user", { user: { name: "the shop", password: "secret" } }],
   ["an empty name", "replUser", { replUser: { name: "", password: "secret" } }],
   ["Redis's default user name", "user", { user: { name: "default", password: "secret" } }],
-  ["one user with two passwords", "replUser", { replUser: { name: "shop", password: "other" } }],
+  ["one user with two passwords", "replUser", { replUser: { name: "shop", password: "hunter2" } }],
   ["a set without a replication user", "replUser", { replUser: null }],
 ])("rejects %s without revealing the password", (_, option, change) => {
   const act = () => usersOf({ ...DESIRED, ...change });
   expect(act).toThrow(expect.objectContaining({ name: "CfgRefused", option }));
-  expect(act).not.toThrow(/secret|hidden|other/);
+  expect(act).not.toThrow(/secret|hidden|hunter2/);
 });
 
 test("parses listed ACL users into the form of the desired users", () => {

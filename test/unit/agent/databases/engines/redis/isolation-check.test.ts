@@ -18,7 +18,7 @@ test.each([
   [["redis-server", "absent.conf"], "cannot be read"],
   [["redis-server", import.meta.filename], "outside its `work_dir`"],
   [["redis-server", "--aclfile", "../users.acl"], "outside its `work_dir`"],
-  [["redis-server", "--dir", "/srv"], "`dir` is not"],
+  [["redis-server", "--dir", "/srv"], "`dir` differs from"],
   [["redis-server", "--unixsocket", "/tmp/redis.sock"], "`unixsocket`"],
 ] as const)("%j is not isolated: %s", async (command, reason) => {
   expect(await whyNotIsolable({ workDir, locate }, command)).toContain(reason);

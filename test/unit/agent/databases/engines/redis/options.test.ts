@@ -56,7 +56,11 @@ describe("plan", () => {
   test("accepts a driver-managed option only with its current value", () => {
     const current = { port: "6379", "replica-read-only": "yes" };
     expect(planOptions({ port: "6379", "replica-read-only": "yes" }, {}, current).changes).toEqual([]);
-    expect(() => planOptions({ port: "6380" }, {}, current)).toThrow("a database keeps its address");
-    expect(() => planOptions({ "replica-read-only": "no" }, {}, current)).toThrow("replicas take no writes");
+    expect(() => planOptions({ port: "6380" }, {}, current)).toThrow(
+      "the address of a running database is fixed",
+    );
+    expect(() => planOptions({ "replica-read-only": "no" }, {}, current)).toThrow(
+      "only the primary may accept writes",
+    );
   });
 });

@@ -116,9 +116,9 @@ describe("report", () => {
   });
 
   test.each([
-    ["-1", "0", "it was not reached yet"],
+    ["-1", "0", "not connected yet"],
     // Redis 6 reports this value for a link that was never up.
-    ["1766000000", "0", "it was not reached yet"],
+    ["1766000000", "0", "not connected yet"],
     ["-1", "1", null],
   ])("of a replica that never connected: down since %s, loading %s", (since, loading, error) => {
     const never = [

@@ -19,9 +19,9 @@ test("rejects values that would crash startup and accepts boundary values", () =
 
 test("rejects muster-managed options and deprecated aliases", () => {
   for (const name of ["replication", "read_only", "instance_uuid", "feedback_enabled", "dont_check"])
-    expect(() => check({ [name]: true })).toThrow(`${name}: muster sets this itself`);
-  expect(() => check({ replication_source: "a" })).toThrow("is called replication today");
-  expect(() => check({ slab_alloc_arena: 0.1 })).toThrow("is called memtx_memory today");
+    expect(() => check({ [name]: true })).toThrow(`${name}: muster manages this option`);
+  expect(() => check({ replication_source: "a" })).toThrow("was renamed; use replication");
+  expect(() => check({ slab_alloc_arena: 0.1 })).toThrow("was renamed; use memtx_memory");
 });
 
 test("treats null and the empty string as unset", () => {

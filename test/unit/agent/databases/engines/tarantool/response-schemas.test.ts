@@ -73,6 +73,6 @@ test("reports configured and following peers, but not removed ones", () => {
   expect(replication).toEqual([
     { uuid: "b", address: "b:3301", state: "follow", lagS: 0.5, error: null },
     { uuid: "c", address: null, state: "follow", lagS: null, error: null },
-    { uuid: null, address: "never:3301", state: "disconnected", lagS: null, error: "it was not reached yet" },
+    { uuid: null, address: "never:3301", state: "disconnected", lagS: null, error: "not connected yet" },
   ]);
 });

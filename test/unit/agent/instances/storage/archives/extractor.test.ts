@@ -99,14 +99,14 @@ describe("untrusted archives", () => {
   const HOSTILE: Readonly<Record<string, readonly [script: string, expectedError: string]>> = {
     "a home that is a link": [
       "rmdir home; ln -s /tmp home; tar -cf x home",
-      "home is no plain file or folder",
+      "home is not a regular file or directory",
     ],
-    "a disk that is a link": ["ln -s /etc/passwd disk-d; tar -cf x disk-d", "disk-d is no plain file"],
+    "a disk that is a link": ["ln -s /etc/passwd disk-d; tar -cf x disk-d", "disk-d is not a regular file"],
     "a disk that is a second name": [
       "echo 1 >disk-c; ln disk-c disk-d; tar -cf x disk-c disk-d",
-      "disk-d is no",
+      "disk-d is not a regular file",
     ],
-    "a disk that is a folder": ["mkdir disk-d; tar -cf x disk-d", "disk-d is no plain file"],
+    "a disk that is a folder": ["mkdir disk-d; tar -cf x disk-d", "disk-d is not a regular file"],
     "a name that leads up": ["echo 1 >f; tar -cPf x --transform='s,^f,home/../../f,' f", "home/../../f"],
     "a name that begins at the root": ["echo 1 >f; tar -cPf x --transform='s,^f,/tmp/f,' f", "/tmp/f"],
     "a file through a link": [
@@ -119,18 +119,18 @@ describe("untrusted archives", () => {
     ],
     "a second name of a disk": [
       "echo 1 >disk-d; ln disk-d home/d; tar -cf x disk-d home",
-      "another name of something outside",
+      "a hard link to a file outside",
     ],
     "a disk that is too large": [
       "truncate -s 65M disk-d; tar -cSf x disk-d",
-      "has 65 MiB, and 64 are awaited",
+      "is 65 MiB; the limit is 64 MiB",
     ],
-    "a mark that is too large": ["truncate -s 2M installed; tar -cSf x installed", "has 2 MiB"],
+    "a mark that is too large": ["truncate -s 2M installed; tar -cSf x installed", "is 2 MiB"],
     "half an archive": [
       "head -c 9999 /dev/urandom >disk-d; tar -cf - disk-d | head -c 5000 >x",
-      "breaks off",
+      "is truncated",
     ],
-    "anything else": ["head -c 99999 /dev/urandom >x", "cannot read the archive"],
+    "anything else": ["head -c 99999 /dev/urandom >x", "cannot read the disk archive"],
   };
   test.each(Object.keys(HOSTILE))("rejects %s", async (name) => {
     const [script = "", expectedError = ""] = HOSTILE[name] ?? [];
@@ -144,7 +144,7 @@ describe("untrusted archives", () => {
     await writeFile(join(from, "home", "large"), Buffer.alloc(100 * MIB, 1));
     let free = 200 * MIB;
     const space = async () => ({ totalBytes: 1000 * MIB, freeBytes: (free -= 40 * MIB), hasFreeFiles: true });
-    await expect(unpack(tar(), { space })).rejects.toThrow("no room for all of it");
+    await expect(unpack(tar(), { space })).rejects.toThrow("does not have enough free space");
     expect((await stat(join(into, "home", "large"))).size).toBeLessThan(100 * MIB);
   });
 });

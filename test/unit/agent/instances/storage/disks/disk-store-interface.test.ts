@@ -36,7 +36,7 @@ describe("a volume group", () => {
       "already exists",
     );
     const copy = volumes.raw.write(holder, "d-1", join(directory, "copy"), new AbortController().signal);
-    await expect(copy).rejects.toThrow("there is no volume");
+    await expect(copy).rejects.toThrow(/volume \S+ does not exist/);
     await volumes.ensure(holder, { uuid: "d-2", size: 8 }, { isNew: true });
     await volumes.measure();
     expect([[...(await volumes.list(holder))], volumes.offer]).toEqual([[["d-2", 8]], { volumes: 60 }]);
