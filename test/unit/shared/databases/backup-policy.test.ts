@@ -94,9 +94,13 @@ test.each<[what: string, target: Partial<Parameters<typeof whyNotRestorable>[1]>
   ["same version", {}, null],
   ["newer version", { version: "7.2.1" }, null],
   ["not running", { version: null }, null],
-  ["another engine", { engine: "tarantool" }, "this database is a tarantool"],
-  ["older version", { version: "6.2.19" }, "runs 6.2: upgrade that first"],
-  ["too little memory", { cfg: { maxmemory: "99mb" } }, "100 MiB of memory, more than maxmemory"],
+  ["another engine", { engine: "tarantool" }, "this database runs tarantool"],
+  ["older version", { version: "6.2.19" }, "runs 6.2; upgrade the database first"],
+  [
+    "too little memory",
+    { cfg: { maxmemory: "99mb" } },
+    "100 MiB of memory, but maxmemory limits this database to 99 MiB",
+  ],
   ["enough memory", { cfg: { maxmemory: 100 * MIB } }, null],
   ["no memory limit", { cfg: { maxmemory: 0 } }, null],
 ])("compatibility of a Redis 7.0 backup with a restore target: %s", (_, target, why) => {

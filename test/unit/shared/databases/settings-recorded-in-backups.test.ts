@@ -78,7 +78,7 @@ test("a restore names each difference", () => {
       omitted: saved.omitted.slice(1),
     }),
   ).toEqual([
-    "promise: fast in the backup, safe now",
+    "durability: fast in the backup, safe now",
     "memory limit: 64M in the backup, not set now",
     "option masterauth: a secret or per-host value in the backup, not set now",
     "read port: not set in the backup, 10100 now",

@@ -27,7 +27,7 @@ test("upgrade_required names the hosts to upgrade, where they are known", () => 
     "group.create needs a newer version of muster on all members; upgrade db2, db3",
   );
   expect(new AppError("upgrade_required", { needs: "group.create", members: [] }).message).toBe(
-    "not all members go by the rules of group.create yet; try again in a moment",
+    "the cluster has not enabled group.create on all members yet; try again in a moment",
   );
 });
 

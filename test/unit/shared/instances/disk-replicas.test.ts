@@ -110,7 +110,7 @@ test("a replica uses disk but no memory, and needs a host with free space", () =
   const second = { ...SPEC, uuid: "i-2", name: "second" };
   const plan = (room: number) =>
     createInstance(clusterViewOf(log, [vmHost(), vmHost(room), vmHost()]), second, { ignorePolicy: true });
-  expect(JSON.stringify(plan(100_000).steps)).toContain("a second host has to take its replica");
+  expect(JSON.stringify(plan(100_000).steps)).toContain("a second host is required for the disk replica");
   expect(plan(130_000).steps[0]).toMatchObject({ commands: [{ host: C, secondary: B }] });
 });
 
@@ -132,7 +132,7 @@ test("refuses to trust a never-synced replica or to erase a complete one", () =>
   const { log, now } = createMirroredVm();
   log.must({ type: "instance.stop", uuid });
   const clusterView = clusterViewOf(log, [vmHost(), vmHost(), vmHost()]);
-  expect(JSON.stringify(recreateDisks(clusterView, now()).steps)).toContain("its replica has all of them");
+  expect(JSON.stringify(recreateDisks(clusterView, now()).steps)).toContain("has an up-to-date disk replica");
   expect(replaceDisks(clusterView, now(), "new_secondary", {}).steps[0]).toMatchObject({
     commands: [{ to: C }],
   });

@@ -33,10 +33,10 @@ test("volumes round up to whole extents and count against the volume group, not 
   const clusterView = clusterViewOf(log, [host(), host(100)]);
   expect(createInstance(clusterView, spec(2, 40), { ignorePolicy: true }).host?.peer).toBe("peer-2");
   expect(JSON.stringify(createInstance(clusterView, spec(2, 41), { ignorePolicy: true }).steps)).toMatch(
-    /has no volume group.*has too little room in its volume group/,
+    /has no volume group.*does not have enough free space in its volume group/,
   );
   expect(growDisk(clusterView, known, 0, 100).steps[0]?.do).not.toBe("fail");
-  expect(JSON.stringify(growDisk(clusterView, known, 0, 101).steps)).toContain("has 40 MiB left");
+  expect(JSON.stringify(growDisk(clusterView, known, 0, 101).steps)).toContain("has only 40 MiB free");
 });
 
 test.each<[2 | 3, Partial<NewInstance>, string]>([

@@ -76,8 +76,8 @@ test("creates an instance on the host with the most capacity and logs why", () =
   expect(job).toMatchObject({ status: "success", locks: [] });
   expect(instanceOf(log)).toMatchObject({ host: "peer-2", made: true, nics: [{ mac: "aa:00:00:01:ab:cd" }] });
   expect(job.log.map(({ text }) => text)).toEqual([
-    "tnt2.public.i takes web1.example.com: of 2 hosts that could it has most room, and is 13 % full with it",
-    "tnt3.public.i does not offer web (process)",
+    "selected tnt2.public.i for web1.example.com (eligible hosts: 2); the host will be 13 % full",
+    "tnt3.public.i does not offer image web (process)",
   ]);
 });
 
@@ -97,10 +97,10 @@ test("fails with a reason per host when no host is suitable", () => {
     kind: "no_host_fits",
     facts: {
       reasons: [
-        "tnt1.public.i has too little memory",
+        "tnt1.public.i does not have enough memory",
         "tnt2.public.i is drained",
-        "tnt3.public.i does not answer",
-        "tnt4.public.i does not offer web (process)",
+        "tnt3.public.i is not responding",
+        "tnt4.public.i does not offer image web (process)",
       ],
     },
   });
@@ -146,9 +146,43 @@ test("enforces the instance policy unless ignorePolicy is set", () => {
   const small = guest(1, { memory: { min: 64, max: 128 } });
   const [refused] = allocate(clusterView, [small]);
   expect(refused).toMatchObject({
-    reasons: ["tnt1.public.i allows no instances with the memory-size 64,128"],
+    reasons: ["memory must be at least 128 MiB in group default; 64 MiB was requested"],
   });
   expect(names(allocate(clusterView, [small], { ignorePolicy: true }))).toEqual(["tnt1"]);
+});
+
+test.each<[Partial<AllocationRequest>, string[]]>([
+  [
+    { memory: { min: 127, max: 127 } },
+    ["memory must be at least 128 MiB in group default; 127 MiB was requested"],
+  ],
+  [
+    { memory: { min: 128, max: 32_769 } },
+    ["memory must be at most 32768 MiB in group default; 32769 MiB was requested"],
+  ],
+  [{ nics: [] }, ["NIC count must be at least 1 in group default; 0 was requested"]],
+  [
+    { vcpus: 9, spindles: 13 },
+    [
+      "vCPU count must be at most 8 in group default; 9 was requested",
+      "spindle use must be at most 12 in group default; 13 was requested",
+    ],
+  ],
+])("a policy refusal names each violated limit and the requested value: %j", (more, reasons) => {
+  const clusterView = clusterViewOf(withHosts(1), [makeHostView()]);
+  expect(allocate(clusterView, [guest(1, more)])).toEqual([{ host: null, reasons }]);
+});
+
+test.each([
+  { members: ["peer-3", "peer-4"], groups: ["default", "edge"] },
+  { members: ["peer-1", "peer-2", "peer-3", "peer-4"], groups: ["edge"] },
+])("reports a policy violation once per host group: $groups", ({ members, groups }) => {
+  const log = withHosts(4);
+  log.must({ type: "group.create", uuid: "g", name: "edge", alloc_policy: "preferred" });
+  log.must({ type: "group.assign", uuid: "g", members });
+  const clusterView = clusterViewOf(log, [makeHostView(), makeHostView(), makeHostView(), makeHostView()]);
+  const reasons = groups.map((group) => `vCPU count must be at most 8 in group ${group}; 9 was requested`);
+  expect(allocate(clusterView, [guest(1, { vcpus: 9 })])).toEqual([{ host: null, reasons }]);
 });
 
 test("evacuation moves each instance after its former host releases it", () => {
@@ -271,5 +305,5 @@ test("disk capacity counts allocated sizes, not actual usage", () => {
   const clusterView = clusterViewOf(log, [makeHostView({ room: 100_000 })]);
   expect(run(log, createInstance(clusterView, big(1))).status).toBe("success");
   const second = run(log, createInstance(clusterView, big(2)));
-  expect(JSON.stringify(second.ops[0]?.error)).toContain("has too little disk");
+  expect(JSON.stringify(second.ops[0]?.error)).toContain("does not have enough disk space");
 });

@@ -28,7 +28,7 @@ describe("a new VM", () => {
   test("uses KVM when available, unless kvm_flag disables it", () => {
     const all = [build({}), build({}, WITHOUT), build({ kvm_flag: "disabled" })];
     expect(all.map(({ accelerator }) => accelerator)).toEqual(["kvm", "tcg", "tcg"]);
-    expect(() => build({ kvm_flag: "enabled" }, WITHOUT)).toThrow("it needs KVM, and there is none");
+    expect(() => build({ kvm_flag: "enabled" }, WITHOUT)).toThrow("the VM needs KVM, but there is none");
   });
 
   test("has a versioned machine type", () => {
@@ -38,7 +38,7 @@ describe("a new VM", () => {
   test("supports at most 28 disks and NICs", () => {
     const disks = Array.from({ length: 28 }, (_, n) => disk(`d${n}`));
     expect(build({}, WITH_KVM, disks.slice(1)).disks.at(-1)?.slot).toBe(30);
-    expect(() => build({}, WITH_KVM, disks)).toThrow("room for 28 disks and cards");
+    expect(() => build({}, WITH_KVM, disks)).toThrow("at most 28 disks and NICs");
   });
 
   test("is placed on a KVM host even if another has more capacity", () => {
@@ -73,8 +73,8 @@ test.each([
   [{ cpu_typ: "host" }, "Unknown parameter 'cpu_typ'; did you mean cpu_type?"],
   [{ kvm_extra: "-drive file=/etc/shadow" }, "Unknown parameter 'kvm_extra'"],
   [{ constructor: "x" }, "Unknown parameter 'constructor'"],
-  [{ cpu_type: "host,+vmx" }, "must be a name"],
-  [{ cdrom_image_path: "/etc/shadow" }, "files of a host"],
+  [{ cpu_type: "host,+vmx" }, "must be a CPU model"],
+  [{ cdrom_image_path: "/etc/shadow" }, "configure host files"],
   [{ kernel_args: "a\nb" }, "one line"],
 ])("hvparams %j are refused", (given, reason) => {
   expect(parameterError(given)).toContain(reason);

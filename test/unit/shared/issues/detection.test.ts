@@ -126,11 +126,11 @@ describe("the issue list", () => {
     const later = issuesOf({ ...known(), now: epochMs(NOW + 9000) }, issuesOf(known()));
     expect(later).toMatchObject([
       {
-        summary: "the copy of shop on b follows nobody: no link",
+        summary: "Replica of shop on b is not replicating: no link",
         since_ms: SEED_TIME - 2000,
-        command: "muster databases renew b:shop",
+        command: "muster databases resync b:shop",
       },
-      { summary: "the clock of b is 2.0 s ahead", since_ms: NOW },
+      { summary: "Clock of host b is 2.0 s ahead", since_ms: NOW },
     ]);
   });
 
@@ -138,7 +138,7 @@ describe("the issue list", () => {
     reportFrom(A, { troubles: [hostIssue("database_down", "on-a")] });
     reportFrom(B, { troubles: [hostIssue("database_adrift", "on-b")] });
     expect(kinds()).toEqual(["database_no_writer", "database_down"]);
-    expect(JSON.stringify(issuesOf(known()))).not.toContain("renew");
+    expect(JSON.stringify(issuesOf(known()))).not.toMatch(/resync|renew/i);
   });
 
   test("reports a missing backup only if all of the database's hosts report it overdue", () => {
@@ -183,24 +183,24 @@ describe("the issue list", () => {
     });
     const issues = issuesOf({ ...known(), split: { incarnation: 2, peer: C } });
     expect(issues.map(({ command, action }) => `${command} -> ${action?.label ?? "to copy"}`)).toEqual([
-      "muster cluster yield -> Give up this side",
+      "muster cluster yield -> Discard this side",
       "journalctl -u muster -p warning -n 30 --no-pager -> to copy",
       "du -xah '' | sort -h | tail -n 20 -> to copy",
-      "muster databases switch shop -> Switch to another copy",
-      "muster instances remake lost -> Give it empty disks",
+      "muster databases switchover shop -> Switch over",
+      "muster instances rebuild lost -> Rebuild with empty disks",
       "muster instances move mirrored -> Move to its replica",
       "muster instances restart failing -> Restart",
       "systemctl reload muster -> to copy",
-      "muster databases renew b:shop -> Make the copy anew",
-      "muster databases renew b:shop -> Make the copy anew",
+      "muster databases resync b:shop -> Resync replica",
+      "muster databases resync b:shop -> Resync replica",
       "muster databases show shop -> to copy",
       "muster databases backup shop -> Back up now",
-      "muster instances replica failing -> Let it catch up",
-      "muster elastic recover farm -> Recover",
+      "muster instances replica failing -> Sync disk replica",
+      "muster scaling-groups recover farm -> Recover",
       "muster doctor -> to copy",
       "muster backup save registry.backup -> to copy",
       "muster undrain c -> Put back in service",
-      "muster services enable batch -> Put back in use",
+      "muster services enable batch -> Enable",
     ]);
     expect(issues.filter(({ action, run_on }) => action !== undefined && run_on !== null)).toEqual([]);
   });
@@ -291,8 +291,8 @@ test("doctor distinguishes a one-way blocked port from a DNS failure and needs o
     others: [{ host: "b", rttMs: 1, there, back: [probe("mesh", "10.0.0.1", "ETIMEDOUT")] }],
   };
   expect(findingsOf(measured).flatMap(({ text, remedy }) => (remedy === null ? [] : [text]))).toEqual([
-    "b does not reach the mesh of a at 10.0.0.1:9444 (ETIMEDOUT)",
-    "a cannot resolve b.example, which b tells for its API",
+    "b cannot reach the mesh port of a at 10.0.0.1:9444 (ETIMEDOUT)",
+    "a cannot resolve b.example, which b advertises as its API address",
     "a synced write in /data takes 400.0 ms",
   ]);
 });

@@ -59,6 +59,25 @@ describe("an instance", () => {
     expect(listed(/^instance/)).toEqual([]);
   });
 
+  const end = { why: "exited with code 3", code: 3, at: 5000, said: "starting\npanic: bad token" };
+  test.each([
+    [
+      "has exited",
+      { why: "exited with code 3: panic: bad token", end },
+      "is crash-looping: exited with code 3",
+    ],
+    ["reports only its last exit", { why: "", end }, "is crash-looping: exited with code 3"],
+    ["cannot restart", { why: "no free port", end }, "is crash-looping: no free port"],
+    ["never ran", { why: "no free port" }, "fails to start: no free port"],
+  ])("that %s has the cause but none of its output in the summary", (_how, more, expected) => {
+    addInstance(null);
+    const failed = { uuid: "u-1", state: "failed", memory: 128, vcpus: 1, ...more } as const;
+    reportFrom(A, {
+      instances: { systems: [], shared: null, limits: "rlimit", used: 0, instances: [failed] },
+    });
+    expect(listed(/^instance/)).toMatchObject([{ summary: `Instance web on a ${expected}` }]);
+  });
+
   test("keeps its issue's start time under regular polling, and resets it after a long gap", async () => {
     addInstance("behind");
     const since = () => listed(/^instance/)[0]?.since_ms;
@@ -95,6 +114,19 @@ describe("a service", () => {
     ]);
     api.membership.setLiveness(B, "dead");
     expect(listed(/^service/)).toEqual([]);
+  });
+
+  test.each([
+    ["exit code 2: CRITICAL: bad token\nsecond line", ": exit code 2"],
+    ["exit code 127: ", ": exit code 127"],
+    ["killed by SIGKILL: partial output", ": killed by SIGKILL"],
+    ["127.0.0.1:80: connection refused", ": 127.0.0.1:80: connection refused"],
+    ["", ""],
+  ])("with the check result %j has the cause but no script output in the summary", (output, cause) => {
+    report({ output });
+    expect(listed(/^service/)).toMatchObject([
+      { summary: `Service cache on b is failing its health check${cause}` },
+    ]);
   });
 
   test("is listed although a database of its host runs the same program", () => {
@@ -158,8 +190,8 @@ describe("a certificate", () => {
   });
 
   test.each([
-    ["authority", "muster authority renew"],
-    ["operator", "put a new one at /c.pem"],
+    ["authority", "muster ca renew"],
+    ["operator", "install a new certificate at /c.pem"],
   ] as const)("from the %s that expires gets the doctor remedy: %s", (origin, remedy) => {
     const certificate = { path: "/c.pem", notAfter: 1, origin, lacksKey: false };
     const healthy = {

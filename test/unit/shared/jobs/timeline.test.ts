@@ -36,17 +36,20 @@ function jobWith(...times: readonly JobTime[]): Job {
 
 test.each<[JobTime, string]>([
   [{ do: "jobs", on: "12" }, "wait for job 12"],
-  [{ do: "lock", on: "instances/i1", behind: 7 }, "wait for the lock of instance web1, behind job 7"],
-  [{ do: "lock", on: "databases/d1", behind: 7 }, "wait for the lock of databases/d1, behind job 7"],
-  [{ do: "place" }, "wait until fewer than 64 jobs are at work"],
-  [{ do: "filter", on: "f1" }, "wait, as the filter f1 wants it"],
+  [{ do: "lock", on: "instances/i1", behind: 7 }, "wait for the lock on instance web1, behind job 7"],
+  [{ do: "lock", on: "databases/d1", behind: 7 }, "wait for the lock on databases/d1, behind job 7"],
+  [{ do: "place" }, "wait until fewer than 64 jobs are running"],
+  [{ do: "filter", on: "f1" }, "wait while job filter f1 holds the job"],
   [{ do: "commands", on: "zone.create" }, "change the registry (zone.create)"],
-  [{ do: "until", on: "elasticClusters/c1", field: "working" }, "wait for the nodes of cluster farm"],
-  [{ do: "until", on: "instances/i2" }, "wait until instance gone1 is gone"],
+  [
+    { do: "until", on: "elasticClusters/c1", field: "working" },
+    "wait for the instances of scaling group farm",
+  ],
+  [{ do: "until", on: "instances/i2" }, "wait until instance gone1 is deleted"],
   [{ do: "until", on: "zones/4", field: "name" }, "wait for the name of zones/4"],
-  [{ do: "hosts", on: SETTLE_TASK }, "make, start or stop the instance"],
+  [{ do: "hosts", on: SETTLE_TASK }, "create, start or stop the instance"],
   [{ do: "hosts", on: "of.tomorrow", hosts: 3 }, "of.tomorrow (the last of 3 hosts)"],
-  [{ do: "node", on: "n1", host: "h2", former: "h1" }, "node n1, moved from h1"],
+  [{ do: "node", on: "n1", host: "h2", former: "h1" }, "instance n1, moved from h1"],
 ])("%j reads as: %s", (time, text) => {
   expect(timelineOf(state, jobWith(time))[0]?.text).toBe(text);
 });
@@ -112,14 +115,19 @@ test("separates wait time from run time and lists nodes after the step that awai
     ["pause", 1650, null, 0, 0],
   ]);
   expect(timingLogLines(state, job)).toEqual([
-    { serial: 1, op: 0, at: 1500, text: "make, start or stop the instance: 0.30 s on h1, after 0.20 s" },
-    { serial: 2, op: 0, at: 1580, text: "node n1: 0.08 s on h2" },
-    { serial: 3, op: 0, at: 1600, text: "wait for the nodes of cluster farm: 0.10 s" },
+    {
+      serial: 1,
+      op: 0,
+      at: 1500,
+      text: "create, start or stop the instance: 0.30 s on h1, after waiting 0.20 s",
+    },
+    { serial: 2, op: 0, at: 1580, text: "instance n1: 0.08 s on h2" },
+    { serial: 3, op: 0, at: 1600, text: "wait for the instances of scaling group farm: 0.10 s" },
     {
       serial: 4,
       op: 0,
       at: 1650,
-      text: "tell the webhook: 0.05 s on h3: h3 did not answer in time",
+      text: "call the webhook: 0.05 s on h3: h3 did not respond in time",
     },
   ]);
 });

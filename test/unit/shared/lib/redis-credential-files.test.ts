@@ -44,13 +44,13 @@ test.each([
 
 const KEY = "-----BEGIN PRIVATE KEY-----\nsecret\n-----END PRIVATE KEY-----\n";
 test.each<[RedisFile, string, string]>([
-  ["login_file", "secret", "does not hold LOGIN:PASSWORD"],
-  ["login_file", "", "does not hold LOGIN:PASSWORD"],
-  ["login_file", "shop:secret\nother:secret\n", "does not hold LOGIN:PASSWORD"],
-  ["tls_ca_file", KEY, "holds no certificate"],
-  ["tls_cert_file", "secret", "holds no certificate"],
-  ["tls_key_file", KEY.replaceAll("PRIVATE", "ENCRYPTED PRIVATE"), "holds a key with a passphrase"],
-  ["tls_key_file", "secret", "holds no private key"],
+  ["login_file", "secret", "must contain LOGIN:PASSWORD"],
+  ["login_file", "", "must contain LOGIN:PASSWORD"],
+  ["login_file", "shop:secret\nother:secret\n", "must contain LOGIN:PASSWORD"],
+  ["tls_ca_file", KEY, "contains no certificate"],
+  ["tls_cert_file", "secret", "contains no certificate"],
+  ["tls_key_file", KEY.replaceAll("PRIVATE", "ENCRYPTED PRIVATE"), "contains a key with a passphrase"],
+  ["tls_key_file", "secret", "contains no private key"],
   ["renamed_commands_file", "CONFIG secret", "has no line `rename-command"],
   ["renamed_commands_file", 'rename-command CONFIG ""', "disables CONFIG, which the agent needs"],
 ])("rejects an invalid %s without revealing its content", (file, text, rule) => {

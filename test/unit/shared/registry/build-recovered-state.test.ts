@@ -151,16 +151,16 @@ describe("rejects recovery with", () => {
   });
 
   test.each<[string, Partial<Recovery>, object]>([
-    ["an unknown uid", { member: makeMember(8), uid: 77 }, at("the copy has no node 77")],
+    ["an unknown uid", { member: makeMember(8), uid: 77 }, at("the registry copy has no member with uid 77")],
     [
       "another member's uid",
       { member: makeMember(2), uid: 1 },
-      at("this host is the node 2 of the cluster already"),
+      at("this host is already a member, with uid 2"),
     ],
     [
       "a uid and name of different members",
       { member: makeMember(8, { name: "tnt3.public.i" }), uid: 1 },
-      at("this host has the name or the uuid of the node 3 (tnt3.public.i)"),
+      at("this host has the same name or UUID as member 3 (tnt3.public.i)"),
     ],
     [
       "a peer that was removed",

@@ -219,7 +219,7 @@ describe("rejects an invalid snapshot with a reason", () => {
   const OTHER_STILL = { peer: "q", uuid: "v", name: "o", uid: 3 };
 
   test.each<[string, unknown, string]>([
-    ["invalid JSON", undefined, "it is no JSON"],
+    ["invalid JSON", undefined, "it is not valid JSON"],
     ["a non-object", [], "damaged"],
     ["a later format", { ...good, format: 5 }, "has format 5, this version reads 4; upgrade this agent"],
     ["a missing rules level", { ...good, format: 4 }, "has no level"],
@@ -244,9 +244,9 @@ describe("rejects an invalid snapshot with a reason", () => {
           { id: 2, name: "owt" },
         ],
       },
-      "does not give its hash",
+      "does not match its hash",
     ],
-    ["a modified hash chain", { ...good, chain: "0123456789abcdef" }, "does not give its hash"],
+    ["a modified hash chain", { ...good, chain: "0123456789abcdef" }, "does not match its hash"],
     ["an unallocated zone id", { ...good, nextZoneId: 2 }, "the id 2 of zones is not below the next one"],
     ["a uid that would be reused", { ...good, nextUid: 5 }, "the uid 5 of members is not below the next one"],
     ["an unallocated member uid", { ...good, nextUid: 2 }, "is not below the next one"],
@@ -264,7 +264,7 @@ describe("rejects an invalid snapshot with a reason", () => {
         ...good,
         members: [member, { ...member, ...OTHER, rack_id: "a" }, { ...member, ...OTHER_STILL, rack_id: "A" }],
       },
-      "two racks but for their spelling are equal",
+      "two racks differ only in spelling",
     ],
     [
       "a member without a rack in a rack-aware cluster",
@@ -306,7 +306,7 @@ describe("rejects an invalid snapshot with a reason", () => {
           { peer: "p", session: 1, ack: 2, results: [{ seq: 1, index: 1, result: { ok: true, value: {} } }] },
         ],
       },
-      "the answer 1 should be forgotten",
+      "the response 1 should have been evicted",
     ],
   ])("%s", (_what, value, reason) => {
     const text = value === undefined ? "{" : JSON.stringify(value);

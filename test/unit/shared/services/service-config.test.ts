@@ -73,15 +73,18 @@ test.each([
 test.each([
   [{ check: HTTP }, ["`binary` is missing"]],
   [{ binary: "nginx" }, ["`check` is missing"]],
-  [{ binary: "nginx", check: "http" }, ['`check`: "http" is no object like {"http": "http://127.0.0.1/"}']],
+  [
+    { binary: "nginx", check: "http" },
+    ['`check`: "http" is not an object like {"http": "http://127.0.0.1/"}'],
+  ],
   [{ binary: "nginx", chekc: HTTP, check: HTTP }, ["`chekc` is not a known key; did you mean check?"]],
   [
     { binary: "nginx", check: { ...HTTP, tcp: "127.0.0.1:80" } },
-    ["`check`: needs one of systemd, process, tcp, http, script, heartbeat"],
+    ["`check`: needs exactly one of systemd, process, tcp, http, script, heartbeat"],
   ],
   [
     { binary: "nginx", check: { http: "http://me:secret@127.0.0.1/" } },
-    [expect.stringContaining("without a login")],
+    [expect.stringContaining("without credentials")],
   ],
   [
     { binary: "nginx", check: { tcp: "127.0.0.1:0" } },
@@ -93,14 +96,20 @@ test.each([
   ],
   [
     { binary: "nginx", check: { ...HTTP, headers: { Host: "a\r\nb" } } },
-    [expect.stringContaining("is no object of names and texts")],
+    [expect.stringContaining("is not an object of at most 64 header names and string values")],
   ],
   [
     { binary: "nginx", check: { ...HTTP, headers: { "Host:": "a" } } },
-    [expect.stringContaining("is no object of names and texts")],
+    [expect.stringContaining("is not an object of at most 64 header names and string values")],
   ],
-  [{ binary: "nginx", check: { tcp: "a:1", method: "GET" } }, ["`check`: `method` is for http only"]],
-  [{ binary: "nginx", check: { ...HTTP, memory_mb: 9 } }, ["`check`: `memory_mb` is for script only"]],
+  [
+    { binary: "nginx", check: { tcp: "a:1", method: "GET" } },
+    ["`check`: `method` applies only to http checks"],
+  ],
+  [
+    { binary: "nginx", check: { ...HTTP, memory_mb: 9 } },
+    ["`check`: `memory_mb` applies only to script checks"],
+  ],
   [
     { binary: "nginx", check: { script: "/bin/check -v" } },
     [expect.stringContaining("is not a list of a program and its arguments")],
@@ -111,7 +120,7 @@ test.each([
   ],
   [
     { binary: "nginx", check: HTTP, backend: "lvm" },
-    ["`backend` is part of a cluster, and `cluster` is missing"],
+    ["`backend` needs `cluster`, the name of the service group"],
   ],
 ])("rejects %j", (written, rules) => {
   expect(parseService(written)).toEqual(rules);

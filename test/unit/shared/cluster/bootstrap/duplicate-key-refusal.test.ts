@@ -18,13 +18,13 @@ test.each<[string, KnownKey, string | RegExp]>([
   [
     "a clone of a live member",
     { owner, isResponsive: true, votes: true },
-    /h4 \(node 4\) at 10\.0\.0\.4, is alive and has the same key.*join under a name of its own$/,
+    /h4 \(uid 4\) at 10\.0\.0\.4, is alive and has the same key.*join under a unique name$/,
   ],
   ["a clone of a joining member", { owner: joining, isResponsive: true, votes: false }, /has the same key/],
   [
     "a member without its store",
     { ...quiet, owner },
-    /the key of h4 \(node 4\), but not what h4 had stored.*`muster join HOST --uid 4`.*, once `muster members` calls h4 failed$/,
+    /the key of h4 \(uid 4\), but not its data.*`muster join HOST --uid 4`.*, once `muster members` shows h4 as failed$/,
   ],
   [
     "a failed member without its store",
@@ -36,5 +36,5 @@ test.each<[string, KnownKey, string | RegExp]>([
 ])("%s is rejected with instructions", (_what, key, message) => {
   const refusal = knownKeyRefusal(key);
   expect(refusal?.message).toMatch(message);
-  expect(refusal?.message).toContain("stop the agent here, move its data folder away");
+  expect(refusal?.message).toContain("stop the agent on this host, move its data directory away");
 });

@@ -17,21 +17,24 @@ const CODES: {
     { tried: [{ address: "10.0.0.1", cause: "refused" }] },
     /10\.0\.0\.1: refused; cluster\.nodes must/,
   ],
-  access_denied: [{}, /give those of one of its administrators/],
-  invalid_license: [{ violation: "bad_base64" }, /bad_base64; give it as it was handed out/],
+  access_denied: [{}, /use those of a cluster administrator/],
+  invalid_license: [{ violation: "bad_base64" }, /bad_base64; pass it unmodified/],
   repair_required: [
     { failed_nodes: [{ uid: 2, rack_id: "a" }], replace_candidate: 2 },
     /join with node\.identity\.uid 2/,
   ],
   insufficient_node_memory: [{ required_memory: 1024 }, /1024 bytes of memory.*use a larger host/],
   insufficient_node_flash: [{ required_flash: 1024 }, /1024 bytes of flash.*use a larger disk/],
-  time_not_sync: [{ offset_ms: 7000, limit_ms: 5000 }, /7000 ms off.*5000 ms.*synchronise it/],
-  rack_id_required: [{ current_rack_ids: ["a", "b"] }, /give node\.identity\.rack_id \(in use: a, b\)/],
+  time_not_sync: [{ offset_ms: 7000, limit_ms: 5000 }, /by 7000 ms.*5000 ms.*synchronize it/],
+  rack_id_required: [{ current_rack_ids: ["a", "b"] }, /set node\.identity\.rack_id \(in use: a, b\)/],
   socket_directory_mismatch: [
     { expected: "/run/a", actual: "/run/b" },
     /set api_listen to a unix socket in \/run\/a/,
   ],
-  node_config_mismatch: [{ setting: "s", expected: "1", actual: "2" }, /s = 1.*2; give this node/],
+  node_config_mismatch: [
+    { setting: "s", expected: "1", actual: "2" },
+    /s = 1.*2; use the cluster's value on this host/,
+  ],
   path_error: [{ path: "/x", cause: "EROFS: read-only file system", errno: "EROFS" }, /^\/x: EROFS/],
   internal_error: [{ incident: "i-1" }, /look for incident i-1 in the agent's log/],
 };
@@ -56,7 +59,7 @@ test("every error maps to a bootstrap error code and keeps its details", () => {
 
 test("a duplicate member name becomes a config_error on node.identity.name", () => {
   const { code, details } = toFailure(new AppError("member_name_exists", { name: "host-2" }));
-  const rule = "another member is already called host-2; give this host another name";
+  const rule = "another member is already called host-2; choose a different name for this host";
   expect({ code, details }).toEqual({
     code: "config_error",
     details: { name: "host-2", field: "node.identity.name", rule, message: `node.identity.name: ${rule}` },

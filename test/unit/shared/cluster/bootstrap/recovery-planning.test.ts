@@ -105,28 +105,30 @@ describe("the next incarnation", () => {
 describe("rejects recovery of a cluster that is not lost", () => {
   test("another agent reports a leader", () => {
     const seen = survey([STORE], { witnesses: [witness("10.0.0.2"), witness("10.0.0.3", { leader: true })] });
-    expect(refusal(seen)).toMatch(/^action: 10\.0\.0\.3 knows a leader/);
+    expect(refusal(seen)).toMatch(/^action: 10\.0\.0\.3 reports that the cluster has a leader/);
   });
 
   test("another agent reports a leader and therefore offers no copy", () => {
     const seen = survey([], { witnesses: [witness("10.0.0.3", { leader: true })] });
-    expect(refusal(seen, { nodes: ["10.0.0.3"] })).toMatch(/^action: 10\.0\.0\.3 knows a leader/);
+    expect(refusal(seen, { nodes: ["10.0.0.3"] })).toMatch(
+      /^action: 10\.0\.0\.3 reports that the cluster has a leader/,
+    );
   });
 
   test("the local agent has a leader", () => {
     const own = { clusterId: "c1", incarnation: 1, leader: true };
-    expect(refusal(survey([STORE], { own }))).toMatch(/^action: .*has a leader/);
+    expect(refusal(survey([STORE], { own }))).toMatch(/^action: this host's cluster has a leader/);
   });
 
   test("another agent is already recovering the cluster", () => {
     const seen = survey([STORE], { witnesses: [witness("10.0.0.2", { recovering: true })] });
-    expect(refusal(seen)).toMatch(/^action: 10\.0\.0\.2 is recovering/);
+    expect(refusal(seen)).toMatch(/^action: 10\.0\.0\.2 is already recovering/);
   });
 
   test.each([STORE, FILE, copy("10.0.0.4")])("the cluster was already recovered: $source", (chosen) => {
     const seen = survey([chosen], { witnesses: [witness("10.0.0.2", { incarnation: 2 })] });
     expect(refusal(seen)).toMatch(
-      /^action: .*10\.0\.0\.2 of its incarnation 2.*join it with node\.identity\.uid/,
+      /^action: .*10\.0\.0\.2 reports incarnation 2.*rejoin it with .*node\.identity\.uid/,
     );
   });
 
@@ -174,7 +176,7 @@ describe("two independent recoveries", () => {
   const b = copy("10.0.0.3", { incarnation: 2, lineage: "b", index: 900 });
 
   test("rejects agents from both lineages, whose indexes and terms are not comparable", () => {
-    expect(refusal(survey([a, b]))).toMatch(/^cluster\.nodes: .*made apart/);
+    expect(refusal(survey([a, b]))).toMatch(/^cluster\.nodes: .*two independent recoveries/);
   });
 
   test("continues the local lineage and reports the other as lost", () => {
@@ -182,7 +184,7 @@ describe("two independent recoveries", () => {
     const { chosen, candidates, leftOut } = choose(survey([own, a, b]));
     expect(chosen).toBe(a);
     expect(candidates).toEqual([a, own]);
-    expect(leftOut).toEqual([expect.stringMatching(/^10\.0\.0\.3 .*made apart.*lost$/)]);
+    expect(leftOut).toEqual([expect.stringMatching(/^10\.0\.0\.3 .*an independent recovery.*lost$/)]);
   });
 });
 
@@ -190,7 +192,8 @@ describe("nothing to recover from", () => {
   test("lists all three recovery sources on a fresh host", () => {
     const text = refusal(survey([]));
     expect(text).toMatch(/^recovery_filename: this host has no copy/);
-    for (const way of ["was a member", "recovery_filename", "cluster.nodes"]) expect(text).toContain(way);
+    for (const way of ["on a former member", "recovery_filename", "cluster.nodes"])
+      expect(text).toContain(way);
   });
 
   test("lists each unreachable address with its cause", () => {
@@ -247,7 +250,7 @@ describe("the recovery plan", () => {
     const { losses } = plan(survey([STORE, newer, FILE]));
     expect(losses).toEqual([
       expect.stringContaining("after 2026-01-01T00:00:00Z"),
-      expect.stringMatching(/^10\.0\.0\.2 holds a newer copy, up to 2026-01-02T00:00:00Z/),
+      expect.stringMatching(/^10\.0\.0\.2 has a newer copy of the registry \(up to 2026-01-02T00:00:00Z/),
     ]);
   });
 });

@@ -135,7 +135,7 @@ test("an attempt interrupted by a restart fails with that reason", () => {
   const step = stepBootstrap(running, fresh);
   expect("state" in step && step.state).toMatchObject({
     failure: {
-      details: { message: expect.stringMatching(/restarted while it worked on join_cluster/) as string },
+      details: { message: expect.stringMatching(/restarted during join_cluster/) as string },
     },
   });
 });
@@ -149,7 +149,7 @@ test.each([
     {
       type: "abort",
       attempt: 3,
-      failure: { code, details: { message: `${slow} was not done after 120 s and was stopped` } },
+      failure: { code, details: { message: `${slow} did not finish within 120 s and was stopped` } },
     },
   ]);
 });
@@ -252,7 +252,7 @@ describe("a member whose cluster has no leader", () => {
       });
       expect(next).toMatchObject({
         recovery: {
-          failure: { details: { message: expect.stringContaining("the member that it was") as string } },
+          failure: { details: { message: expect.stringContaining("membership is unchanged") as string } },
         },
       });
     },

@@ -74,7 +74,7 @@ describe("a client in RESP 2", () => {
     ["SENTINEL master", "-ERR wrong number of arguments for 'sentinel|master' command\r\n"],
     [
       "SENTINEL constructor shop",
-      "-ERR unknown subcommand 'constructor': replica sets are changed with muster replicasets\r\n",
+      "-ERR unknown subcommand 'constructor': change replica sets with `muster replicasets`\r\n",
     ],
     ["toString", "-ERR unknown command 'toString'\r\n"],
     ["POST /", "end"],

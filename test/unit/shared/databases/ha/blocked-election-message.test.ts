@@ -15,7 +15,7 @@ test("a stale node reports the awaited nodes, its own data and how to force a sw
   const name = (uuid: string) => log.state.nodes.get(uuid)?.name;
   const report = { dataBytes: 5 * 2 ** 20, until: "yesterday" };
   expect(describeBlockedElection(log.state, "c", report)).toBe(
-    `its set waits for ${name("a")} and ${name("b")}, with newer data; to go on with what this one has (5 MiB, complete until yesterday) instead: muster databases switch ${SET} --to ${name("c")} --force`,
+    `the replica set waits for the newer data on ${name("a")} and ${name("b")}; to promote this replica (5 MiB, complete until yesterday) and lose the newer writes, run \`muster databases switchover ${SET} --to ${name("c")} --force\``,
   );
 });
 
@@ -29,7 +29,7 @@ test("in safe mode, reports how many nodes the election waits for", () => {
   log.must({ type: "master.serve", replicaset: SET, term: term(), lease_ms: null });
   log.must({ type: "master.release", replicaset: SET, term: term(), next: null, version: 1 });
   expect(describeBlockedElection(log.state, "b", {})).toContain(
-    "waits until 2 of its 3 nodes tell what they have",
+    "waits until 2 of its 3 replicas report their position",
   );
   const released = { type: "master.released", replicaset: SET, term: term(), position: '{"1":5}' } as const;
   log.must(released);
@@ -57,6 +57,6 @@ test("identifies nodes with the same name by their hosts", () => {
   log.must({ type: "master.synced", replicaset: SET, term: term(), nodes: ["b"], among: ["b", "c"] });
   log.must({ type: "master.release", replicaset: SET, term: term(), next: null, version: 2 });
   expect(describeBlockedElection(log.state, "c", {})).toBe(
-    "its set waits for tnt1.public.i and tnt2.public.i, with newer data; to go on with what this one has instead: muster databases switch shop --to tnt3.public.i --force",
+    "the replica set waits for the newer data on tnt1.public.i and tnt2.public.i; to promote this replica and lose the newer writes, run `muster databases switchover shop --to tnt3.public.i --force`",
   );
 });

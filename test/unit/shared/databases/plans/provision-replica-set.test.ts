@@ -54,9 +54,9 @@ test("places replicas on hosts with the engine and enough memory, preferring dif
   expect(plannedHosts(createDatabaseSteps(clusterView, { ...SPEC, copies: ["a", "b", "c", "d"] }))).toEqual({
     kind: "change_refused",
     facts: {
-      what: "make the database shop",
+      what: "create the database shop",
       reason:
-        "4 hosts are needed, and 3 can take a copy; tnt4.public.i has no redis: install redis-server; tnt5.public.i has too little memory: 1000 MiB are free",
+        "too few hosts can run a replica (4 needed, 3 eligible); tnt4.public.i does not have redis (install redis-server); tnt5.public.i has too little memory: 1000 MiB free, 1536 MiB needed",
     },
   });
 });
@@ -83,7 +83,7 @@ test("concurrently created databases get different ports", () => {
   expect(
     plannedHosts(createDatabaseSteps(clusterView, { ...SPEC, name: "other", port: 10_000 })),
   ).toMatchObject({
-    facts: { reason: "the port 10000 is in use" },
+    facts: { reason: "port 10000 is in use; choose another port" },
   });
 });
 
@@ -99,7 +99,7 @@ test("memory limits of still-empty databases count against the host's memory", (
   log.must(jobCommand({ ops: [{ name: "X", params: {}, steps: plan.steps }] }, { name: "a" }));
   expect(plannedHosts(createDatabaseSteps(clusterView, spec("c", 200)))).toEqual(["peer-1"]);
   expect(plannedHosts(createDatabaseSteps(clusterView, spec("c", 201)))).toMatchObject({
-    facts: { reason: expect.stringContaining("its databases may take 800 of 1000 MiB") },
+    facts: { reason: expect.stringContaining("its databases already reserve 800 of 1000 MiB") },
   });
 });
 

@@ -42,18 +42,22 @@ test("excludes a disabled or priority-0 replica and reports why", () => {
   const log = makeReplicaSet();
   log.must({ type: "node.update", uuid: "b", cfg: { "replica-priority": 0 } });
   expect(planned(log)).toEqual([["peer-1", ["c"]]]);
-  expect(planned(log, "b")).toBe("the copy on tnt2.public.i may not lead: its replica-priority is 0");
+  expect(planned(log, "b")).toBe(
+    "the replica on tnt2.public.i cannot be promoted: its replica-priority is 0",
+  );
   log.must({ type: "replicaset.add_node", uuid: SET, node: "c", off: true });
   expect(planned(log)).toBe(
-    "the copy on tnt2.public.i may not lead: its replica-priority is 0; the copy on tnt3.public.i is off",
+    "the replica on tnt2.public.i cannot be promoted: its replica-priority is 0; the replica on tnt3.public.i is disabled",
   );
-  expect(planned(log, "host-9")).toMatch(/^host-9 has no copy; tnt1.public.i, /);
+  expect(planned(log, "host-9")).toMatch(/^host-9 has no replica; choose one of tnt1.public.i, /);
 });
 
 test("if the primary's host is unresponsive, the error points to automatic failover", () => {
   const log = makeReplicaSet();
   const hosts = [undefined, makeHostView(), makeHostView()];
-  expect(planned(log, "b", hosts)).toMatch(/does not answer: another copy takes them soon by itself$/);
+  expect(planned(log, "b", hosts)).toMatch(
+    /is not responding; automatic failover will promote another replica shortly$/,
+  );
   log.must({ type: "cluster.configure", automatic_failover: false });
-  expect(planned(log, "b", hosts)).toMatch(/: muster cluster set --automatic-failover on$/);
+  expect(planned(log, "b", hosts)).toMatch(/run `muster cluster set --automatic-failover on`$/);
 });

@@ -60,7 +60,7 @@ test("replicas validate the options, one host updates the registry, then all app
   expect(
     planned(makeReplicaSet(), { port: 12_000 }, [undefined, makeHostView(), makeHostView()]),
   ).toMatchObject({
-    lines: ["tnt1.public.i does not answer: its copy follows when it is back"],
+    lines: ["tnt1.public.i is not responding; its replica will apply the change when the host is back"],
     asked: ["databases.change peer-2", "databases.follow peer-2 peer-3"],
   });
 });
@@ -78,15 +78,15 @@ test("naming an unnamed database also assigns a port", () => {
 test("rejects an invalid change with a reason before modifying anything", () => {
   const log = makeReplicaSet();
   expect(planned(log, { promise: "safe" })).toBe(
-    "writes to redis are safe only at the port of a database: give it one as well",
+    "durability mode safe needs a database port with redis; also specify `--port`",
   );
   expect(planned(log, { promise: "safe", port: 12_000 })).toHaveProperty("change.promise", "safe");
-  expect(planned(log, { port: 3301 })).toBe("the port 3301 is in use");
-  expect(planned(log, { port: 12_000 }, [])).toBe("none of its hosts answers");
+  expect(planned(log, { port: 3301 })).toBe("port 3301 is in use; choose another port");
+  expect(planned(log, { port: 12_000 }, [])).toBe("none of the database's hosts is responding");
   const tarantool = makeReplicaSet("tarantool");
   const full = makeHostView({}, { memory: 200 });
   expect(planned(tarantool, { memory: 512 * MIB }, [makeHostView(), makeHostView(), full])).toBe(
-    "tnt3.public.i has too little free memory",
+    "tnt3.public.i has too little free memory: 200 MiB free, 384 MiB needed",
   );
   expect(planned(tarantool, { memory: 128 * MIB }, [full, full, full])).toMatchObject({ lines: [] });
 });

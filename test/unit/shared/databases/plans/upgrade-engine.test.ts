@@ -70,6 +70,6 @@ test.each([
       { set, places: nodeLocationsOf(log.state) },
       { replicaset: SET },
     );
-    expect(JSON.stringify(steps).includes("takes no writes")).toBe(warns);
+    expect(JSON.stringify(steps).includes("accepts no writes")).toBe(warns);
   },
 );
