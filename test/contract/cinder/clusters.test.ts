@@ -33,7 +33,7 @@ describe("authorization", () => {
     const refused = await volume.request("/v3/clusters/enable", { method: "PUT", body, headers: VIEWER });
     expect([refused.statusCode, refused.json()]).toEqual([
       403,
-      { forbidden: { code: 403, message: "this needs the right to write" } },
+      { forbidden: { code: 403, message: "you do not have permission to write" } },
     ]);
   });
 
@@ -102,7 +102,7 @@ describe("cluster name resolution", () => {
 
   test("the error for a wrong binary names the right one", async () => {
     const { body } = await volume.request("/v3/clusters/web@a?binary=apache");
-    expect(body).toContain("could not be found. There is one of the binary nginx.");
+    expect(body).toContain("could not be found. A cluster with that name exists for binary nginx.");
   });
 });
 
@@ -169,7 +169,7 @@ describe("os-services", () => {
     const refused = await volume.request("/v3/P/os-services/disable", { method: "PUT", body });
     expect([refused.statusCode, refused.json()]).toEqual([
       400,
-      { badRequest: { code: 400, message: expect.stringContaining("with its cluster") as string } },
+      { badRequest: { code: 400, message: expect.stringContaining("Disable its cluster") as string } },
     ]);
   });
 });

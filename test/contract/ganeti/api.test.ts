@@ -187,7 +187,7 @@ test("redistribute-config detects a corrupt registry copy", async () => {
   state.members.set(peer, { ...member, rack_id: "flipped" });
   const { answer: response } = await cluster.job((await send("PUT", "/2/redistribute-config")).answer);
   expect(response).toMatchObject({ status: "error" });
-  expect(JSON.stringify(response)).toContain(`members/${peer} is not what was written`);
+  expect(JSON.stringify(response)).toContain(`members/${peer} is corrupt`);
 });
 
 describe("jobs", () => {

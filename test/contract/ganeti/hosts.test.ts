@@ -72,10 +72,7 @@ describe("nodes", () => {
     for (const user of ["reader", "readopt"])
       expect((await cluster.request({ method: "POST", path: "/2/nodes", user })).status).toBe(403);
     const refused = await send("POST", "/2/nodes");
-    expect([refused.status, refused.text]).toEqual([
-      403,
-      expect.stringContaining("an administrator of the cluster"),
-    ]);
+    expect([refused.status, refused.text]).toEqual([403, expect.stringContaining("a cluster administrator")]);
     expect((await cluster.request({ method: "POST", path: "/2/nodes", user: null })).status).toBe(401);
     expect(cluster.api.registry.state.tokens.size).toBe(0);
     const made = await asAdministrator({ note: "for host-5" });

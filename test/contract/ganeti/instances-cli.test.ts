@@ -19,9 +19,9 @@ afterEach(async () => {
 const instances = (...argv: readonly string[]): Promise<string> => cli.run("instances", ...argv);
 
 test("creates, stops, starts, moves and deletes an instance", async () => {
-  expect(await instances()).toContain("there is no instance yet");
+  expect(await instances()).toContain("no instances; create one");
   const spec = [
-    "--system",
+    "--image",
     "dummy+one",
     "--memory",
     "256M",
@@ -32,31 +32,31 @@ test("creates, stops, starts, moves and deletes an instance", async () => {
     "--param",
     "A=b=c",
   ];
-  expect(await instances("create", "web", ...spec)).toBe("the instance web is made on node2.gnt.test");
+  expect(await instances("create", "web", ...spec)).toBe("created instance web on node2.gnt.test");
   // Like an older agent, the fixture reports no resource usage for instances.
   expect((await instances("list")).split("\n").map((row) => row.split(/ {2,}/))).toEqual([
-    ["INSTANCE", "STATUS", "HOST", "SYSTEM", "MEMORY", "VCPUS", "ADDRESS", "USED", "CPU"],
+    ["INSTANCE", "STATUS", "HOST", "IMAGE", "MEMORY", "VCPUS", "ADDRESS", "USED", "CPU"],
     ["web", "running", "node2.gnt.test", "dummy+one", "256.0 MiB", "2", "-", "-", "-"],
   ]);
-  expect(await instances("stop", "web")).toBe("the instance web is stopped");
+  expect(await instances("stop", "web")).toBe("stopped instance web");
   expect(await instances("show", "web")).toMatch(/status +ADMIN_down[^]*parameters +A=b=c/);
-  expect(await instances("start", "web")).toBe("the instance web is started");
-  expect(await instances("move", "web", "--to", "node3")).toBe("the instance web is on node3.gnt.test");
-  expect(await instances("delete", "web")).toBe("the instance web is deleted");
+  expect(await instances("start", "web")).toBe("started instance web");
+  expect(await instances("move", "web", "--to", "node3")).toBe("instance web is now on node3.gnt.test");
+  expect(await instances("delete", "web")).toBe("deleted instance web");
 });
 
 test("shows why an instance is down", async () => {
-  await instances("create", "web", "--system", "dummy+one", "--on", "node2");
+  await instances("create", "web", "--image", "dummy+one", "--on", "node2");
   const { membership, registry } = cluster.api;
   const peer = [...registry.state.members.values()].find(({ name }) => name.startsWith("node2"))?.peer ?? "";
   const { report } = membership.view(peer);
   const { instances: reported } = report ?? {};
   if (report === null || reported === undefined) throw new Error("node2 has said nothing");
-  const end = { why: "it ended with exit code 78", code: 78, at: 1_700_000_000_000, said: "I try\nno file" };
+  const end = { why: "exited with code 78", code: 78, at: 1_700_000_000_000, said: "I try\nno file" };
   const down = reported.instances.map((one) => ({ ...one, state: "failed" as const, end }));
   membership.receive({ ...report, instances: { ...reported, instances: down } });
   expect(await instances("show", "web")).toMatch(
-    /status +ERROR_down[^]*last end +2023-11-14T22:13:20.000Z it ended with exit code 78\n +I try\n +no file/,
+    /status +ERROR_down[^]*last exit +2023-11-14T22:13:20.000Z exited with code 78\n +I try\n +no file/,
   );
   const { answer: response } = await cluster.request({
     method: "GET",
@@ -69,21 +69,21 @@ test("shows why an instance is down", async () => {
 });
 
 test("an instance on a dead host can be recreated elsewhere or deleted with --force", async () => {
-  const spec = ["--system", "dummy+one", "--disk", "1G", "--disk-template", "file", "--on", "node3"];
+  const spec = ["--image", "dummy+one", "--disk", "1G", "--disk-template", "file", "--on", "node3"];
   for (const name of ["lost", "kept"]) await instances("create", name, ...spec);
-  await expect(instances("remake", "kept")).rejects.toThrow("none of its disks is lost");
+  await expect(instances("rebuild", "kept")).rejects.toThrow("has no lost disks to rebuild");
   const dead = [...cluster.api.registry.state.members.values()].find(({ name }) => name.startsWith("node3"));
   cluster.api.membership.setLiveness(String(dead?.peer), "dead");
-  await expect(instances("delete", "lost")).rejects.toThrow("node3.gnt.test does not answer; --force");
-  expect(await instances("delete", "lost", "--force")).toBe("the instance lost is deleted");
-  expect(await instances("remake", "kept", "--to", "node2")).toBe("the instance kept is on node2.gnt.test");
+  await expect(instances("delete", "lost")).rejects.toThrow("node3.gnt.test is unreachable; use --force");
+  expect(await instances("delete", "lost", "--force")).toBe("deleted instance lost");
+  expect(await instances("rebuild", "kept", "--to", "node2")).toBe("instance kept is now on node2.gnt.test");
   expect(await instances("show", "kept")).toMatch(/status +running/);
 });
 
 test("failed commands report the reason", async () => {
-  await expect(instances("show", "web")).rejects.toThrow("there is no such instance");
-  await expect(instances("create", "web", "--system", "nope")).rejects.toThrow("does not offer nope");
-  await expect(instances("create", "no name!", "--system", "dummy+one")).rejects.toThrow(
+  await expect(instances("show", "web")).rejects.toThrow("the instance does not exist");
+  await expect(instances("create", "web", "--image", "nope")).rejects.toThrow("does not offer image nope");
+  await expect(instances("create", "no name!", "--image", "dummy+one")).rejects.toThrow(
     "letters, digits, '_'",
   );
   await expect(instances("start", "web")).rejects.toThrow(

@@ -161,7 +161,7 @@ describe("disk and NIC indexes as numbers or strings", () => {
   test.each([["3"], [-2], ["data"]])("rejects adding a disk at %j", async (at) => {
     const { status, opresult, sizes } = await change("disks", "add", at, { size: 4096 });
     expect([status, sizes]).toEqual(["error", [1024, 2048]]);
-    expect(opresult).toContain(`Disk cannot be added at '${at}': it can be at 0 to 2, or -1 for the end`);
+    expect(opresult).toContain(`Disk cannot be added at index '${at}'; use 0 to 2, or -1 to append`);
   });
 
   test("index -1 removes the last NIC", async () => {
@@ -247,11 +247,11 @@ describe("remote import and export", () => {
 
 describe("rejects an invalid create request with 400", () => {
   test.each([
-    [{ osparams_secret: { key: "x" } }, "cannot be kept"],
+    [{ osparams_secret: { key: "x" } }, "is not supported; have the instance fetch its secrets"],
     [{ name: "no name!" }, "The name of an instance"],
     [{ beparams: { colour: 1 } }, "Unknown parameter"],
-    [{ disks: [{ size: "large" }], disk_template: "file" }, "A disk needs a size"],
-    [{ nics: [{ ip: 5 }] }, "must be a text"],
+    [{ disks: [{ size: "large" }], disk_template: "file" }, "Each disk requires a size"],
+    [{ nics: [{ ip: 5 }] }, "must be a string"],
   ])("%j", async (more, says) => {
     const reply = await create(more);
     expect([reply.status, reply.text]).toEqual([400, expect.stringContaining(says)]);
@@ -261,7 +261,10 @@ describe("rejects an invalid create request with 400", () => {
 test("secret parameters are never stored in a job, even for an unknown instance", async () => {
   const osparams_private = { colour: "hunter2" };
   const modified = await send("PUT", "/2/instances/nobody/modify", { osparams_private });
-  expect([modified.status, modified.text]).toEqual([400, expect.stringContaining("cannot be kept")]);
+  expect([modified.status, modified.text]).toEqual([
+    400,
+    expect.stringContaining("is not supported; have the instance fetch its secrets"),
+  ]);
   const many = await send("POST", "/2/instances-multi-alloc", { instances: [{ ...WEB, osparams_private }] });
   expect(many.status).toBe(400);
   await job(await send("POST", "/2/instances/nobody/reinstall", { osparams: { db_pass: "hunter2" } }));

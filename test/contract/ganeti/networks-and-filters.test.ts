@@ -35,9 +35,9 @@ test("an address pool reserves the hosts' addresses", async () => {
 
 test.each([
   [{ network: "10.0.0.0/8" }, "at most"],
-  [{ network: "10.0.0.1/24" }, "no IPv4 network"],
+  [{ network: "10.0.0.1/24" }, "not an IPv4 subnet"],
   [{ network: "10.0.0.0/24", gateway: "10.0.1.1" }, "does not contain 10.0.1.1"],
-  [{ network: "10.0.0.0/24", mac_prefix: "nonsense" }, "hardware address"],
+  [{ network: "10.0.0.0/24", mac_prefix: "nonsense" }, "MAC address prefix"],
 ])("rejects the network %j", async (body, says) => {
   const { status, opresult } = await job(await send("POST", "/2/networks", { name: "n", ...body }));
   expect([status, JSON.stringify(opresult)]).toEqual(["error", expect.stringContaining(says)]);

@@ -47,20 +47,24 @@ const INTENDED_DIFFERENCES: Readonly<Record<string, Difference>> = {
   "role-get-unknown": { ...NOT_FOUND, as: "of something unknown" },
   "node-get-lock": { status: 200, as: "?lock=1" },
   "node-delete-501": { status: 200, query: "?dry-run=1", as: "DELETE /2/nodes/N" },
-  "node-add-501": { status: 403, contains: "administrator of the cluster", as: "POST /2/nodes" },
+  "node-add-501": { status: 403, contains: "cluster administrator", as: "POST /2/nodes" },
   "role-put-set-master": { status: 200, query: "?dry-run=1", as: '"master"' },
   "node-modify": { status: 400, contains: "at least one modification", as: "POST /2/nodes/N/modify" },
   "node-modify-nothing": { status: 400, contains: "at least one modification", as: "POST /2/nodes/N/modify" },
 
-  "storage-lvm-vg": { status: 200, contains: "lvm2 is not installed there", as: "storage_type=lvm-vg" },
-  "storage-lvm-pv": { status: 200, contains: "lvm2 is not installed there", as: "storage_type=lvm-vg" },
+  "storage-lvm-vg": { status: 200, contains: "lvm2 is not installed on the host", as: "storage_type=lvm-vg" },
+  "storage-lvm-pv": { status: 200, contains: "lvm2 is not installed on the host", as: "storage_type=lvm-vg" },
   "storage-bad-field": { status: 400, contains: "Unknown output fields", as: "GET /2/nodes/N/storage" },
   "storage-modify-file": {
     status: 400,
     contains: "can not be modified",
     as: "PUT /2/nodes/N/storage/modify",
   },
-  "storage-repair-vg": { status: 200, contains: "lvm2 is not installed there", as: "storage_type=lvm-vg" },
+  "storage-repair-vg": {
+    status: 200,
+    contains: "lvm2 is not installed on the host",
+    as: "storage_type=lvm-vg",
+  },
   "storage-repair-file": {
     status: 400,
     contains: "can not be repaired",
@@ -70,10 +74,10 @@ const INTENDED_DIFFERENCES: Readonly<Record<string, Difference>> = {
   "inst-create-badmem": { status: 400, contains: "(value lots) is not valid", as: "sizes" },
   "inst-create-hugemem": {
     status: 200,
-    contains: "allows no instances with the memory-size",
+    contains: "memory must be at most",
     as: "why no node",
   },
-  "inst-create-bados": { status: 200, contains: "does not offer nope", as: "why no node" },
+  "inst-create-bados": { status: 200, contains: "does not offer image nope", as: "why no node" },
   "inst-create-template-disabled": {
     status: 200,
     contains: "Disk template 'drbd' is not enabled",
@@ -112,7 +116,7 @@ const INTENDED_DIFFERENCES: Readonly<Record<string, Difference>> = {
 
   "job-get-404": { ...NOT_FOUND, as: "GET /2/jobs/J" },
   "job-get-zero": { ...NOT_FOUND, as: "GET /2/jobs/J" },
-  "job-depends": { status: 400, contains: "Relative job ids", as: "depends" },
+  "job-depends": { status: 400, contains: "Relative job IDs", as: "depends" },
   "job-depends-abs": { status: 200, contains: "on which it depends, is not known", as: "depends" },
 
   "network-rename-404": {

@@ -37,7 +37,7 @@ describe("health", () => {
     const running = await get("health/ready", {});
     expect([running.statusCode, running.json()]).toEqual([
       503,
-      { status: "not_ready", reason: "the bootstrap is under way" },
+      { status: "not_ready", reason: "the bootstrap is in progress" },
     ]);
   });
 
@@ -203,16 +203,16 @@ describe("status", () => {
       halted: null,
       disk_full: null,
     });
-    expect(statusTable(body)).toMatch(/^writes +no majority; missing: host-2$/m);
+    expect(statusTable(body)).toMatch(/^writes +no quorum; unreachable voters: host-2$/m);
 
     const diskFull = { host: "host-1.example", path: "/data", free_bytes: 1, needed_bytes: 2 };
     api.registry.status = () => ({ ...status(), config, diskFull });
     expect(statusTable((await get("status")).json())).toMatch(
-      /^writes +refused: the disk under \/data on host-1\.example is full .*make room there$/m,
+      /^writes +refused: the disk under \/data on host-1\.example is full .*free up space on it$/m,
     );
     const late = { replicaset: "s", nodes: ["tnt1", "tnt2"], newest_ms: 0, error: null };
     expect(statusTable(body, [late, late])).toMatch(
-      /^DATABASES +the data of tnt1, tnt2 was backed up on 1970-01-01T00:00:00Z last; muster databases backup tnt1 tries again \(1 more/m,
+      /^DATABASES +database tnt1, tnt2 was last backed up at 1970-01-01T00:00:00Z; run `muster databases backup tnt1` to retry \(1 more/m,
     );
   });
 });

@@ -22,7 +22,7 @@ test("health/ready honours the writes and max_age parameters", async () => {
     return [statusCode, (JSON.parse(body) as { reason?: string | null }).reason];
   };
   expect(await ready("")).toEqual([200, null]);
-  expect(await ready("?writes=true")).toEqual([503, "this host is in no cluster"]);
+  expect(await ready("?writes=true")).toEqual([503, "this host is not in a cluster"]);
   await api.createCluster();
   expect(await ready("?writes=true&max_age=10s")).toEqual([200, null]);
   const status = { ...api.registry.status(), quorum: false, leader: null, ageMs: 30_000 };
@@ -30,9 +30,9 @@ test("health/ready honours the writes and max_age parameters", async () => {
   expect(await ready("")).toEqual([200, null]);
   expect(await ready("?writes=true")).toEqual([
     503,
-    "writes are refused: no majority of the voters can be reached",
+    "writes are refused: a quorum of voters cannot be reached",
   ]);
-  expect(await ready("?max_age=10s")).toEqual([503, "what is served here is 30 s old"]);
+  expect(await ready("?max_age=10s")).toEqual([503, "this agent's copy of the registry is 30 s old"]);
   expect(await ready("?max_age=1m")).toEqual([200, null]);
   expect((await send("GET", "health/ready?max_age=soon")).statusCode).toBe(400);
 });

@@ -257,7 +257,7 @@ describe("a watch request", () => {
     const others = ["/muster/v1/backup", LIVE, `${CURVES}?index=9&wait=5m`, "/muster/v1/hosts/..\\backup"];
     others.push("/2/instances/..", "/2/instances/%2e%2E", `/2/instances/${"x".repeat(1000)}`, "");
     expect((await watch([...others, CURVES])).json().refused).toEqual(
-      others.map((url) => ({ url, message: "this cannot be watched" })),
+      others.map((url) => ({ url, message: "live updates are not available for this path" })),
     );
     expect((await next())?.data.url).toBe(CURVES);
   });

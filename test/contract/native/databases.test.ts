@@ -36,22 +36,22 @@ function completeHostTask(outcome: TaskOutcome, log: readonly string[] = []): Pr
   });
 }
 
-test("databases renew sends the task to the database's host", async () => {
+test("databases resync sends the task to the database's host", async () => {
   const requestedTask = completeHostTask({ ok: true, result: { copy: "/srv/x" } }, [
-    "The data that it had is kept in /srv/x.",
+    "The replica's previous data is retained in /srv/x.",
   ]);
-  expect(await cli.muster("databases renew db")).toBe(
-    "db has the data of its master\nThe data that it had is kept in /srv/x.",
+  expect(await cli.muster("databases resync db")).toBe(
+    "resynced db from its primary\nThe replica's previous data is retained in /srv/x.",
   );
   const params = { node: "db", keeps: true };
   expect(await requestedTask).toMatchObject({ work: "databases.renew", peer: "peer-2", params });
 });
 
-test("databases renew passes on --discard and prints the host's error", async () => {
-  const facts = { what: "make it anew", reason: "it is the master of its set" };
+test("databases resync passes on --discard and prints the host's error", async () => {
+  const facts = { what: "resync the replica", reason: "this replica is the primary" };
   const requestedTask = completeHostTask({ ok: false, error: { kind: "change_refused", facts } });
-  expect(await cli.muster("databases renew DB --discard")).toMatch(
-    /cannot make it anew: it is the master of/,
+  expect(await cli.muster("databases resync DB --discard")).toMatch(
+    /cannot resync the replica: this replica is the primary/,
   );
   expect(await requestedTask).toMatchObject({ params: { node: "db", keeps: false } });
 });
@@ -60,7 +60,7 @@ test("only declared databases can be reinitialized", async () => {
   const { status, json } = await cli.api.call("POST", "/muster/v1/databases/uuid-1/renew", {});
   expect({ status, json }).toMatchObject({ status: 404, json: { error: { code: "not_found" } } });
   await cli.muster("nodes register tnt3 --zone 1 --uri tnt3.public.i:1");
-  expect(await cli.muster("databases renew tnt3")).toMatch(/does not exist|not found|there is no/);
+  expect(await cli.muster("databases resync tnt3")).toMatch(/does not exist|not found|there is no/);
 });
 
 test("database listings show engine warnings and overdue backups", async () => {
@@ -76,11 +76,11 @@ test("database listings show engine warnings and overdue backups", async () => {
   const backup = { newestMs: null, ownMs: null, isLate: false, error: "no room", failedMs: 5 };
   cli.api.databases.set("peer-2", [{ uuid: "db", applied: 1, error: null, report, backup }]);
   await cli.muster("replicasets create db");
-  await cli.muster("version apply");
-  const late = "LATE  the data of db has no backup: no room; muster databases backup db tries again";
+  await cli.muster("topology apply");
+  const late = "LATE  database db has no backup: no room; run `muster databases backup db` to retry";
   const note = "db: the append-only file: /srv lacks 5 MiB";
   const databases = (await cli.muster("databases")).split("\n");
-  expect(databases[1]).toMatch(/^db +tnt2\.public\.i +redis 7\.0\.15 +master +1\.0 MiB /);
+  expect(databases[1]).toMatch(/^db +tnt2\.public\.i +redis 7\.0\.15 +primary +1\.0 MiB /);
   expect(databases.slice(2)).toEqual([note, late]);
   expect((await cli.muster("nodes")).split("\n")).toContain(note);
   const sets = (await cli.muster("replicasets")).split("\n");
@@ -115,7 +115,7 @@ describe("a backup", () => {
 
   beforeEach(async () => {
     await cli.muster("replicasets create db");
-    await cli.muster("version apply");
+    await cli.muster("topology apply");
     const engines = [{ uuid: "spare", name: "spare", engine: "redis" as const }];
     await cli.api.registry.submit({ type: "member.update", peer: "peer-1", engines }, { by: "agent" });
     cli.api.databases.set("peer-2", [{ uuid: "db", applied: 1, error: null, report: null }]);
@@ -131,13 +131,13 @@ describe("a backup", () => {
   test("is restored only with --force, on the named node, from a host that has it", async () => {
     await cli.api.raiseToLevel3();
     expect(await cli.muster("databases restore db")).toBe(
-      "muster: db would get the data of the backup new, of 1970-01-01T00:00:05Z, and lose all later writes but for a copy that each keeps; --force does it",
+      "muster: this would restore db from backup new (taken 1970-01-01T00:00:05Z) and roll back all later writes; each replica would retain its previous data on disk; use --force to confirm",
     );
     const requestedTask = completeHostTask({ ok: true, result: {} }, [
-      "The data that it had is kept in /srv/x.",
+      "The replica's previous data is retained in /srv/x.",
     ]);
     expect(await cli.muster("databases restore db --force")).toBe(
-      "db takes writes with the data of the backup new, of 1970-01-01T00:00:05Z\nThe data that it had is kept in /srv/x.",
+      "db was restored from backup new (taken 1970-01-01T00:00:05Z) and accepts writes\nThe replica's previous data is retained in /srv/x.",
     );
     const params = { node: "db", backup: "new", from: "peer-1" };
     expect(await requestedTask).toMatchObject({ work: "databases.restore", peer: "peer-2", params });
@@ -147,7 +147,7 @@ describe("a backup", () => {
       params: { backup: "old", from: "peer-2" },
     });
     expect(await cli.muster("databases restore db none")).toMatch(
-      /there is no backup none; muster databases/,
+      /backup none was not found; run `muster databases/,
     );
   });
 
@@ -155,19 +155,17 @@ describe("a backup", () => {
     await cli.api.raiseToLevel3();
     const listed = async () => (await cli.api.call("GET", "/muster/v1/databases/backups")).json;
     expect((await listed()).not_reached).toEqual([]);
-    expect(await cli.muster("databases backups")).not.toContain("no answer");
+    expect(await cli.muster("databases backups")).not.toContain("no response");
     cli.api.alive.delete("peer-1");
     expect(await listed()).toMatchObject({ backups: [{ id: "old" }], not_reached: ["tnt1.public.i"] });
     for (const command of ["backups", "restore db", "restore db new"])
-      expect(await cli.muster(`databases ${command}`)).toContain("no answer from tnt1.public.i: backups");
+      expect(await cli.muster(`databases ${command}`)).toContain("no response from tnt1.public.i: backups");
     void completeHostTask({ ok: true, result: {} });
-    expect(await cli.muster("databases restore db --force")).toMatch(/backup old.*\nno answer from tnt1/);
+    expect(await cli.muster("databases restore db --force")).toMatch(/backup old.*\nno response from tnt1/);
     const refused = await cli.api.call("POST", "/muster/v1/databases/db/restore", { backup: "new" });
-    expect(refused.json.error.message).toContain("the backup new (no answer from tnt1.public.i)");
+    expect(refused.json.error.message).toContain("the backup new (no response from tnt1.public.i)");
     cli.api.unresponsiveBackupPeers.add("peer-2");
-    expect(await cli.muster("databases backups")).toMatch(
-      /^the hosts that answer have no backup[^]*tnt1.*tnt2/,
-    );
+    expect(await cli.muster("databases backups")).toMatch(/^no backups on the reachable hosts[^]*tnt1.*tnt2/);
   });
 
   test("cannot be restored below rules level 3 or by viewers", async () => {

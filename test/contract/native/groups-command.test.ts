@@ -21,15 +21,15 @@ afterEach(async () => {
 const groups = (...argv: readonly string[]): Promise<string> => cli.run("groups", ...argv);
 
 test("muster groups creates, populates, changes and deletes a group", async () => {
-  expect(await groups()).toContain("there is no group yet");
-  expect(await groups("create", "hall", "--tag", "ssd,new", "--tag", "old")).toBe("the group hall is made");
+  expect(await groups()).toContain("no host groups");
+  expect(await groups("create", "hall", "--tag", "ssd,new", "--tag", "old")).toBe("created host group hall");
   await groups("add", "hall", "host-2", "host-1.example");
   await groups("change", "hall", "--name", "cellar", "--alloc-policy", "unallocable");
   expect((await groups("list")).split("\n").map((row) => row.split(/ {2,}/))).toEqual([
     ["GROUP", "HOSTS", "TAGS", "PLACEMENT"],
     ["cellar", "host-1.example, host-2", "new, old, ssd", "unallocable"],
   ]);
-  await expect(groups("delete", "cellar")).rejects.toThrow("still has the members");
+  await expect(groups("delete", "cellar")).rejects.toThrow("cellar still contains host-");
   await groups("remove", "host-2", "host-1.example");
-  expect(await groups("delete", "cellar")).toBe("the group cellar is deleted");
+  expect(await groups("delete", "cellar")).toBe("deleted host group cellar");
 });

@@ -52,8 +52,8 @@ beforeEach(async () => {
   await cluster.api.addViewer();
   cli = await CliRunner.start(cluster.api, instanceCommands);
   for (const [name, on] of Object.entries({ here: "node1", there: "node2", young: "node2", old: "node3" }))
-    await instances("create", name, "--system", "dummy+one", "--on", on);
-  await instances("create", "down", "--system", "dummy+one", "--on", "node2", "--stopped");
+    await instances("create", name, "--image", "dummy+one", "--on", on);
+  await instances("create", "down", "--image", "dummy+one", "--on", "node2", "--stopped");
 });
 afterEach(async () => {
   await cli[Symbol.asyncDispose]();
@@ -64,9 +64,9 @@ test("queries each host once and returns each instance's usage or why it is miss
   expect(await reasons()).toEqual({
     here: null,
     there: null,
-    young: "it is not measured yet",
-    old: "the agent of its host is too old to tell",
-    down: "it does not run",
+    young: "usage has not been measured yet",
+    old: "the agent on the instance's host is too old to report usage",
+    down: "the instance is not running",
   });
   expect(queriedPeers.toSorted()).toEqual([SECOND, THIRD]);
   expect((await get("here/usage")).json()).toEqual({
@@ -92,7 +92,7 @@ test("queries each host once and returns each instance's usage or why it is miss
 
 test("times out on a hung host and skips a dead one", async () => {
   mesh.filter = ({ name, from, to }) => (name === "answer" ? from !== SECOND : queriedPeers.push(to) > 0);
-  const silent = { here: null, there: "its host does not answer" };
+  const silent = { here: null, there: "the instance's host is not responding" };
   const waiting = reasons();
   await expect.poll(() => queriedPeers).toContain(SECOND);
   await clock.advance(5000);
@@ -110,12 +110,14 @@ test("the CLI shows instance usage", async () => {
   expect(list).toMatch(/^old .* - +- +-$/m);
   expect((await instances("show", "there")).split("\n").slice(-4)).toEqual([
     "memory use   40.0 MiB",
-    "cpu use      50%, 12.3 s since its start",
-    "disk use     3.0 MiB taken, 1.0 KiB read, 2.0 KiB written",
+    "cpu use      50%, 12.3 s of CPU time since start",
+    "disk use     3.0 MiB used, 1.0 KiB read, 2.0 KiB written",
     "network use  1.0 MiB received, 2.0 MiB sent",
   ]);
   expect(await instances("show", "here")).not.toContain("network");
-  expect(await instances("show", "old")).toMatch(/uses +not known: the agent of its host is too old/);
+  expect(await instances("show", "old")).toMatch(
+    /usage +unknown: the agent on the instance's host is too old/,
+  );
   const there = { name: "there", status: "running", usage: expect.objectContaining({ cpus: 0.5 }) };
   expect(JSON.parse(await instances("show", "there", "--json"))).toMatchObject(there);
   expect(JSON.parse(await instances("list", "--json"))).toContainEqual(expect.objectContaining(there));

@@ -55,7 +55,7 @@ beforeEach(async () => {
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
 
-  await muster("muster instances create web --system dummy+one --on node2");
+  await muster("muster instances create web --image dummy+one --on node2");
   const [web] = registry.state.instances.values();
   const host = [...registry.state.members.values()].find(({ name }) => name.startsWith("node3"));
   const own = registry.state.members.get(web?.host ?? "");
@@ -74,7 +74,7 @@ beforeEach(async () => {
     "zones create z",
     "nodes register shop --zone 1 --uri a:1",
     "replicasets create shop",
-    "version apply",
+    "topology apply",
   ])
     await muster(`muster ${line}`);
   const [{ uuid = "" } = {}] = registry.state.replicaSets.values();
@@ -87,7 +87,7 @@ beforeEach(async () => {
   const verifier = passwords.verifier("mend");
   await registry.submit({ type: "user.create", name: "otto", role: "operator", verifier }, { by: "admin" });
 
-  await muster("muster elastic create farm --system dummy+one --size 0");
+  await muster("muster scaling-groups create farm --image dummy+one --size 0");
   const farm = { name: "farm", uuid: [...registry.state.elasticClusters.keys()][0] ?? "" };
   for (const one of [web, host, farm]) uuids.set(one.name, one.uuid);
   all = {

@@ -76,8 +76,8 @@ test("muster status fits on one screen with 300 hosts, 100 of them dead", async 
   }
   const screen = await muster.run("status");
   expect(screen.split("\n").length).toBeLessThan(50);
-  expect(screen).toMatch(/^h201 .* dead [^]*^and 288 more[^]*and 97 more like it[^]*^100 things are wrong/m);
-  expect((await muster.run("status", "--all")).match(/ does not answer$/gm)).toHaveLength(100);
+  expect(screen).toMatch(/^h201 .* dead [^]*^and 288 more[^]*and 97 more of this kind[^]*^100 issues,/m);
+  expect((await muster.run("status", "--all")).match(/ is down$/gm)).toHaveLength(100);
 });
 
 test("escapes control characters and newlines in host issues", async () => {
@@ -93,7 +93,7 @@ test("escapes control characters and newlines in host issues", async () => {
   });
   for (const argv of [["status"], ["host", "b"]])
     expect(await muster.run(...argv)).toMatch(
-      /^HALTED +the registry on b stands still: \\u001b\[2J\\u000a {2}\$ rm/m,
+      /^HALTED +Registry on b has stopped applying changes: \\u001b\[2J\\u000a {2}\$ rm/m,
     );
 });
 
@@ -127,7 +127,9 @@ test("a host name selects the agent's log unless a workload has the same name", 
     "database",
     "agent",
   ]);
-  await expect(muster.run("logs", "d")).rejects.toThrow("a database, an instance or a host d does not exist");
+  await expect(muster.run("logs", "d")).rejects.toThrow(
+    "a database, instance or host named d does not exist",
+  );
   expect((await get("logs/b", VIEWER)).statusCode).toBe(403);
 });
 
@@ -139,9 +141,9 @@ test("network and tag commands take effect and appear in muster events", async (
   await muster.run("tags", "remove", "a", "--network", "lan");
   expect([await muster.run("tags", "--network", "lan"), await muster.run("tags")]).toEqual([
     "b:c",
-    "there is no tag",
+    "no tags",
   ]);
-  await expect(muster.run("tags", "--host", "nobody")).rejects.toThrow("there is no nobody");
+  await expect(muster.run("tags", "--host", "nobody")).rejects.toThrow("nobody does not exist");
   expect(await muster.run("events")).toMatch(/Z {2}changed {2}networks +lan$/m);
   await expect(muster.run("networks", "delete", "lan")).rejects.toThrow("still in use");
   await muster.run("networks", "disconnect", "lan");

@@ -27,7 +27,9 @@ test("the status names the other incarnation and one of its hosts", async () => 
   const status = (await send("GET", "status")).json();
   expect(Value.Check(AgentStatus, status)).toBe(true);
   expect(status.cluster.split).toEqual({ incarnation: 2, host: "host-2" });
-  expect(statusTable(status)).toMatch(/SPLIT .* incarnation 2 with host-2; .*muster cluster yield/);
+  expect(statusTable(status)).toMatch(
+    /SPLIT .* host-2 runs a separate incarnation \(2\); .*muster cluster yield/,
+  );
 });
 
 test("an administrator can make this incarnation yield", async () => {

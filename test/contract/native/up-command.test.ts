@@ -12,6 +12,6 @@ test("muster up on a member prints the join command and rejects another cluster 
   for (const named of [[], [name], [name.toUpperCase()]]) {
     expect(await line.run("up", ...named, "--hosts", "2")).toContain("\nsudo muster join muster1.");
   }
-  await expect(line.run("up", "another.cluster")).rejects.toThrow(`is in the cluster ${name} already`);
+  await expect(line.run("up", "another.cluster")).rejects.toThrow(`is already in cluster ${name}`);
   expect(api.registry.state.tokens.size).toBe(3);
 });

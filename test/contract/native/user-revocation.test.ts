@@ -41,13 +41,13 @@ const statusOf = async (name: string, password: string): Promise<number> =>
 test("without --yes, lists what the user created and changes nothing", async () => {
   const output = await users("revoke", "ann", "--since", day());
   expect(output.split("\n").map((row) => row.split(/ {2,}/).slice(1))).toEqual([
-    ["WHAT", "NAME", "BY"],
+    ["TYPE", "NAME", "BY"],
     ["user", "backdoor", "ann"],
     ["join token", expect.any(String), "backdoor"],
     [],
     [],
   ]);
-  expect(output).toContain("With --yes it is taken back");
+  expect(output).toContain("Use --yes to revoke");
   expect([await statusOf("ann", "stolen"), await statusOf("backdoor", "stolen")]).toEqual([200, 200]);
 });
 
@@ -61,8 +61,8 @@ test("with --yes, revokes what the user created and resets the password", async 
     { by: "ann" },
   );
   const output = await users("revoke", "Ann", "--since", day(), "--yes");
-  expect(output).toMatch(/taken back:[^]*backdoor[^]*muster remove 'host; reboot' --force/);
-  const [, newPassword = ""] = /ann has another password: (\S+)/.exec(output) ?? [];
+  expect(output).toMatch(/revoked:[^]*backdoor[^]*muster remove 'host; reboot' --force/);
+  const [, newPassword = ""] = /ann has a new password: (\S+)/.exec(output) ?? [];
   expect([await statusOf("ann", "stolen"), await statusOf("ann", newPassword)]).toEqual([401, 200]);
   expect(await statusOf("backdoor", "stolen")).toBe(401);
   expect(api.registry.state.tokens.size).toBe(0);
@@ -87,6 +87,6 @@ test("requires an administrator, a current or former user, and a past time", asy
   expect((await send("POST", "/muster/v1/users/ann/revoke", ADMIN, { since_ms: since })).statusCode).toBe(
     400,
   );
-  await expect(users("revoke", "nobody", "--since", "2099-01-01")).rejects.toThrow("has been");
+  await expect(users("revoke", "nobody", "--since", "2099-01-01")).rejects.toThrow("Expected a past date");
   await expect(users("revoke", "nobody", "--since", "1h")).rejects.toThrow("nobody");
 });

@@ -8,7 +8,7 @@ import { OrchestratorCli } from "./cli-fixture.ts";
 
 // Tests CLI commands that modify an existing configuration. Staged changes are checked in the registry.
 
-const APPLY = "muster version apply applies it";
+const APPLY = "run `muster topology apply` to apply the change";
 const dir = mkdtempSync(join(tmpdir(), "muster-cli-operator-"));
 const file = join(dir, "saved");
 let cli: OrchestratorCli;
@@ -29,16 +29,16 @@ afterAll(() => rmSync(dir, { recursive: true }));
 
 describe("replica sets", () => {
   test("replicasets master stages a new primary", async () => {
-    expect(await muster("replicasets master tnt2")).toBe(`tnt2 is the master of ${set}; ${APPLY}`);
+    expect(await muster("replicasets primary tnt2")).toBe(`chose tnt2 as the primary of ${set}; ${APPLY}`);
     expect(staged().replicaSets.get(set)?.master).toBe("uuid-2");
   });
 
   test("adds, disables, enables and removes nodes of a set identified by uuid or node", async () => {
-    expect(await muster("replicasets add TNT1 tnt3")).toBe(`tnt3 belongs to ${set}; ${APPLY}`);
-    expect(await muster("replicasets off tnt3")).toBe(`tnt3 is off; ${APPLY}`);
+    expect(await muster("replicasets add TNT1 tnt3")).toBe(`added tnt3 to replica set ${set}; ${APPLY}`);
+    expect(await muster("replicasets off tnt3")).toBe(`turned tnt3 off; ${APPLY}`);
     expect(staged().replicaSets.get(set)?.nodes[2]).toEqual({ uuid: "uuid-3", off: true });
     await muster("replicasets on tnt3");
-    expect(await muster("replicasets remove tnt2")).toBe(`tnt2 is taken out of ${set}; ${APPLY}`);
+    expect(await muster("replicasets remove tnt2")).toBe(`removed tnt2 from replica set ${set}; ${APPLY}`);
     expect(staged().replicaSets.get(set)).toEqual({
       uuid: set,
       master: "uuid-1",
@@ -47,15 +47,18 @@ describe("replica sets", () => {
         { uuid: "uuid-3", off: false },
       ],
     });
-    expect(await muster(`replicasets delete ${set}`)).toBe(`the replica set ${set} is deleted; ${APPLY}`);
+    expect(await muster(`replicasets delete ${set}`)).toBe(`deleted replica set ${set}; ${APPLY}`);
     expect(staged().replicaSets.size).toBe(0);
   });
 
   test.each([
-    ["master tnt3", /^muster: tnt3 is in no replica set; muster replicasets add SET tnt3 puts it into one$/],
-    ["remove tnt1", /is the master of its set; muster replicasets master NODE appoints another one first$/],
-    ["add nowhere tnt3", /^muster: there is no replica set nowhere, nor one with such a node/],
-    ["delete tnt3", /^muster: there is no replica set tnt3/],
+    ["primary tnt3", /^muster: tnt3 is not in a replica set; add it with `muster replicasets add SET tnt3`$/],
+    [
+      "remove tnt1",
+      /is the primary of its replica set; first choose another with `muster replicasets primary NODE`$/,
+    ],
+    ["add nowhere tnt3", /^muster: nowhere is neither a replica set nor a node in one/],
+    ["delete tnt3", /^muster: tnt3 is neither a replica set/],
   ])("%s fails with a hint", async (text, expectedMessage) => {
     const before = staged().index;
     expect(await muster(`replicasets ${text}`)).toMatch(expectedMessage);
@@ -64,7 +67,9 @@ describe("replica sets", () => {
 
   test("refuses to remove a set's only node", async () => {
     await muster("replicasets remove tnt2");
-    expect(await muster("replicasets remove tnt1")).toMatch(/replicasets delete tnt1 deletes the set$/);
+    expect(await muster("replicasets remove tnt1")).toMatch(
+      /delete the set with `muster replicasets delete tnt1`$/,
+    );
   });
 
   test("prints database configuration errors below the table", async () => {
@@ -83,15 +88,15 @@ describe("replica sets", () => {
       },
     ]);
     expect((await muster("replicasets")).split("\n").slice(-2)).toEqual([
-      String.raw`db follows no version yet: memtx_memory: must be\u001b more`,
-      "db was made anew on 1970-01-01T00:00:01Z (it differs); the data from before is on tnt1.public.i in /srv/x, 2.0 KiB",
+      String.raw`db has not applied a topology version yet: memtx_memory: must be\u001b more`,
+      "db was resynced at 1970-01-01T00:00:01Z (it differs); its previous data is retained on tnt1.public.i in /srv/x, 2.0 KiB",
     ]);
   });
 });
 
 describe("database options", () => {
   test("parses value types and keeps options that are not given", async () => {
-    expect(await muster("nodes cfg tnt1")).toBe("tnt1 has no options of its own");
+    expect(await muster("nodes cfg tnt1")).toBe("tnt1 has no engine options set");
     await muster("nodes cfg tnt1 readahead=32640 listen=0.0.0.0:3301 maxmemory=512mb checks=true id=007");
     expect(staged().nodes.get("uuid-1")?.cfg).toEqual({
       readahead: 32_640,
@@ -132,9 +137,9 @@ describe("database options", () => {
       ['{"readahead": 1,\n "readahead": 2}', ": `readahead` is given twice: line 2, column 2"],
       [
         '{"readahead": 9007199254740993}',
-        /: holds the number 9007199254740993, which cannot be kept as it is/,
+        /: contains the number 9007199254740993, which cannot be stored exactly/,
       ],
-      ["[1]", ' holds no JSON object such as {"readahead": 32640}'],
+      ["[1]", ' must contain a JSON object, such as {"readahead": 32640}'],
     ] as const) {
       writeFileSync(file, text);
       const output = await muster(`nodes cfg tnt1 --file ${file}`);
@@ -159,15 +164,15 @@ describe("database options", () => {
 });
 
 test("nodes are changed and unregistered", async () => {
-  expect(await muster("nodes change TNT3 --uri other:1 --zone", "Rack B")).toBe(`tnt3 is changed; ${APPLY}`);
+  expect(await muster("nodes change TNT3 --uri other:1 --zone", "Rack B")).toBe(`updated tnt3; ${APPLY}`);
   expect(staged().nodes.get("uuid-3")).toMatchObject({ uri: "other:1", zoneId: 2 });
-  expect(await muster("nodes change tnt3")).toMatch(/^muster: nothing is to change/);
+  expect(await muster("nodes change tnt3")).toMatch(/^muster: no changes were specified/);
   expect(await muster("nodes unregister tnt1")).toMatch(
-    /muster replicasets remove takes it out of that set$/,
+    /run `muster replicasets remove` to remove the node from its replica set$/,
   );
   expect(await muster("nodes unregister tnt3")).toBe("tnt3 is unregistered");
   expect(await muster("nodes change tnt3 --uri a:1")).toMatch(
-    /^muster: tnt3 is not registered yet; muster nodes register/,
+    /^muster: tnt3 is not registered yet; run `muster nodes register/,
   );
 });
 
@@ -197,7 +202,7 @@ test("commands still work on a host that cannot decrypt logins", async () => {
 });
 
 test("adds, lists and removes routers", async () => {
-  expect(await muster("routers")).toBe("there is no router yet; muster routers add NODE makes one");
+  expect(await muster("routers")).toBe("no routers; add one with `muster routers add NODE`");
   expect(await muster("routers add tnt2 tnt3")).toBe(`tnt2 is a router\ntnt3 is a router\n${APPLY}`);
   expect((await muster("routers")).split("\n").map((row) => row.split(/ {2,}/))).toEqual([
     ["NODE", "HOST", "ZONE", "STATUS", "REQUESTS/S", "URI"],
@@ -209,9 +214,11 @@ test("adds, lists and removes routers", async () => {
 });
 
 test("zones are renamed and deleted", async () => {
-  expect(await muster("zones rename 2 hall")).toBe("zone 2 is called hall");
-  expect(await muster("zones delete hall")).toBe("the zone hall is deleted");
-  expect(await muster("zones delete 1")).toMatch(/still stores .*; muster nodes change moves them/);
+  expect(await muster("zones rename 2 hall")).toBe("renamed zone 2 to hall");
+  expect(await muster("zones delete hall")).toBe("deleted zone hall");
+  expect(await muster("zones delete 1")).toMatch(
+    /still contains the nodes .*; move the zone's nodes with `muster nodes change`/,
+  );
 });
 
 describe("zone weights", () => {
@@ -219,15 +226,17 @@ describe("zone weights", () => {
   const BOTH = { 1: { 2: 10 }, 2: { 1: 10 } };
 
   test("sets both directions by default and warns about one-way weights", async () => {
-    expect(await muster("zones weights")).toMatch(/^there are no weights; /);
-    expect(await muster("zones weights set 1 2 10")).toBe(`rack a and rack b are 10 apart; ${APPLY}`);
+    expect(await muster("zones weights")).toMatch(/^no zone weights; /);
+    expect(await muster("zones weights set 1 2 10")).toBe(
+      `changed the weight between rack a and rack b to 10; ${APPLY}`,
+    );
     expect(staged().weights).toEqual(BOTH);
     expect(await muster("zones weights")).toBe(TABLE);
     await muster("zones weights load", writeTempFile("{}"));
     await muster("zones weights set 1 2 10 --one-way");
     expect(staged().weights).toEqual({ 1: { 2: 10 } });
-    expect(await muster("version")).toMatch(
-      /\nwarning: zone 1 has a weight to zone 2, and zone 2 none to zone 1$/,
+    expect(await muster("topology")).toMatch(
+      /\nwarning: zone 1 has a weight to zone 2, but zone 2 has no weight to zone 1$/,
     );
   });
 
@@ -267,15 +276,18 @@ describe("zone weights", () => {
   });
 
   test.each([
-    ['{"1": {"9": 1}}', 'there is no zone "9"; muster zones lists them'],
+    ['{"1": {"9": 1}}', 'zone "9" does not exist; run `muster zones` to list zones'],
     ['{"1": {"2": "far"}}', "the weight from 1 to 2 is far; it must be a number of 0 or more"],
-    ['{"1": {"2": 1}, "rack a": {"2": 2}}', "the weight from rack a to 2 is there twice: 1 and 2"],
-    ['{"1": {"2": 1}', "this is not JSON: line 1, column 15"],
-    ['{"1": 2}', /^these are no weights; they look like /],
-    ['{"1": {"2": 1}, "1": {"2": 2}}', "this `1` is given twice: line 1, column 17"],
-    ["nonsense", "this is neither JSON nor a table with a row and a column for each zone"],
-    [",rack a,rack b\n", "this is neither JSON nor a table with a row and a column for each zone"],
-    [",rack a,\nrack a,0,10\n", 'there is no zone ""; muster zones lists them'],
+    ['{"1": {"2": 1}, "rack a": {"2": 2}}', "the weight from rack a to 2 is specified twice: 1 and 2"],
+    ['{"1": {"2": 1}', "the weights file is not JSON: line 1, column 15"],
+    ['{"1": 2}', /^the file does not contain zone weights; expected JSON such as /],
+    ['{"1": {"2": 1}, "1": {"2": 2}}', "the weights file `1` is given twice: line 1, column 17"],
+    ["nonsense", "the weights file is neither JSON nor a table with a row and a column for each zone"],
+    [
+      ",rack a,rack b\n",
+      "the weights file is neither JSON nor a table with a row and a column for each zone",
+    ],
+    [",rack a,\nrack a,0,10\n", 'zone "" does not exist; run `muster zones` to list zones'],
     ["a,1,2\n1,0,1,5", "the row of 1 has more cells than the first line"],
   ])("%s is refused, and changes nothing", async (text, expectedMessage) => {
     const before = staged().index;
@@ -288,14 +300,12 @@ describe("zone weights", () => {
 
 describe("sharding", () => {
   test("is set, shown, and printed for a role", async () => {
-    expect(await muster("sharding")).toBe(
-      "data is not spread over replica sets; muster sharding set does that",
-    );
-    expect(await muster("sharding set --buckets 100")).toBe(`data is spread over 100 buckets; ${APPLY}`);
+    expect(await muster("sharding")).toBe("sharding is not configured; enable it with `muster sharding set`");
+    expect(await muster("sharding set --buckets 100")).toBe(`staged sharding with 100 buckets; ${APPLY}`);
     expect((await muster("sharding")).split("\n").map((row) => row.split(/ {2,}/))).toEqual([
       ["100 buckets in 1 replica set"],
       ["REPLICASET", "NODE", "ROLE", "ZONE"],
-      [set, "tnt1", "master", "rack a"],
+      [set, "tnt1", "primary", "rack a"],
       [set, "tnt2", "replica", "rack a"],
     ]);
     const storage = JSON.parse(await muster("sharding --role storage"));
@@ -305,28 +315,28 @@ describe("sharding", () => {
       master: true,
     });
     expect(JSON.parse(await muster("sharding --role router --node tnt3"))).toMatchObject({ zone: "1" });
-    expect(await muster("sharding --role router")).toMatch(/^muster: --role router needs --node/);
-    expect(await muster("sharding --node tnt3")).toBe("muster: --node goes with --role router");
+    expect(await muster("sharding --role router")).toMatch(/^muster: --role router requires --node/);
+    expect(await muster("sharding --node tnt3")).toBe("muster: --node requires --role router");
   });
 
   test("changing an applied bucket count requires --force", async () => {
     await muster("sharding set --buckets 100");
-    await muster("version apply");
+    await muster("topology apply");
     await muster("sharding set --buckets 200");
-    expect(await muster("version apply")).toMatch(
+    expect(await muster("topology apply")).toMatch(
       /^muster: bucket_count: must stay 100, .*nothing was applied/,
     );
     await muster("sharding set --buckets 200 --force");
-    expect(await muster("version apply")).toBe("version 2 is applied");
+    expect(await muster("topology apply")).toBe("topology version 2 is applied");
   });
 });
 
 test("version clean is staged and prints how to undo it", async () => {
-  expect(await muster("version clean")).toBe(`the staged configuration is clean; ${APPLY}`);
+  expect(await muster("topology clean")).toBe(`cleared the staged topology; ${APPLY}`);
   expect([staged().replicaSets.size, staged().nodes.size]).toEqual([0, 3]);
-  await muster("version apply");
-  expect(await muster("version clean --nodes")).toBe(
-    `the staged configuration is clean; ${APPLY}; muster version rollback 1 --force brings it back`,
+  await muster("topology apply");
+  expect(await muster("topology clean --nodes")).toBe(
+    `cleared the staged topology; ${APPLY}; to undo, run \`muster topology rollback 1 --force\``,
   );
   expect(staged().nodes.size).toBe(0);
 });

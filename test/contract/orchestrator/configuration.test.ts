@@ -242,7 +242,7 @@ describe("request variants", () => {
     expect((await get("replicaset")).json.data[SET]["uuid-2"]).toMatchObject({ master: true, off: false });
     expect(await post(`replicaset/${SET}/node`, { instance_uuid: "uuid-2", off: true })).toMatchObject({
       status: 400,
-      json: { error: { message: "bad_request", details: "replicaset: the master cannot be off" } },
+      json: { error: { message: "bad_request", details: "replicaset: the primary cannot be switched off" } },
     });
   });
 
@@ -264,7 +264,7 @@ describe("request variants", () => {
     ["replicaset", one({ off: 0 }), /^replicaset.0.off: must be boolean/],
     ["replicaset", { uuid: null, ...one({}) }, /^uuid: must be string/],
     ["replicaset", { uuid: "status", ...one({}) }, /^uuid: must not be status/],
-    [`replicaset/${SET}/master`, {}, /^instance_uuid: is required, or hostname_name/],
+    [`replicaset/${SET}/master`, {}, /^instance_uuid: is required unless hostname_name is set/],
     [`replicaset/${SET}/master`, { instance_uuid: 1 }, /^instance_uuid: must be string/],
     [`replicaset/${SET}/node`, { instance_uuid: "uuid-2", off: null }, /^off: must be boolean/],
     ["routers", { uuid: ["uuid-1"] }, /^uuid: must be string/],
@@ -345,7 +345,7 @@ describe("Setting up configuration versions", () => {
         error: {
           code: 131,
           message: "cfg_error",
-          details: "the uri of the node uuid-2: is also that of the node uuid-1",
+          details: "the uri of the node uuid-2: is already used by node uuid-1",
         },
       },
     });

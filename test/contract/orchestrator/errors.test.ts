@@ -52,7 +52,7 @@ describe("errors that the reference names", () => {
     {
       call: ["DELETE", "/api/v1/zone/1"],
       because: "the specified zone stores at least one node",
-      gives: failure(409, 103, "zone_in_use", "the zone 1 still stores uuid-1"),
+      gives: failure(409, 103, "zone_in_use", "the zone 1 still contains the nodes uuid-1"),
     },
     {
       call: ["POST", "/api/v1/zones/weights", { weights: { 1: { 9: 1 } } }],

@@ -94,7 +94,7 @@ describe("Configuring the zone weights", () => {
 test("accepts a one-way weight with a warning", async () => {
   await zones("a", "b");
   const post = await api.call("POST", "/api/v1/zones/weights", { weights: { 1: { 2: 5 }, 2: { 2: 0 } } });
-  const warnings = ["zone 1 has a weight to zone 2, and zone 2 none to zone 1"];
+  const warnings = ["zone 1 has a weight to zone 2, but zone 2 has no weight to zone 1"];
   expect(post).toMatchObject({ status: 200, json: ok({ warnings }) });
   expect((await api.call("GET", "/api/v1/version/diff")).json.data.warnings).toEqual(warnings);
 });

@@ -257,7 +257,7 @@ describe("POST /v1/bdbs", () => {
     reportHost(other, { engines: [] });
     const refused = await post({ ...MINIMAL_BDB, replication: true });
     expect([refused.status, refused.json.error_code]).toEqual([406, "invalid_replication"]);
-    expect(refused.json.description).toContain("host-2 has no redis: install redis-server");
+    expect(refused.json.description).toContain("host-2 does not have redis (install redis-server)");
   });
 
   test("rack_aware requires replicas in different racks", async () => {

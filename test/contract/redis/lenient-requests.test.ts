@@ -64,7 +64,7 @@ describe("before there is a cluster", () => {
       const response = await send("POST", `/v1/bootstrap/${path}`, CREATE);
       expect([response.statusCode, response.json<{ description: string }>().description]).toEqual([
         404,
-        `the bootstrap action ${path.split("/").at(-1)} does not exist; there are create_cluster, join_cluster, recover_cluster`,
+        `the bootstrap action ${path.split("/").at(-1)} does not exist; valid actions: create_cluster, join_cluster, recover_cluster`,
       ]);
     }
   });
@@ -98,7 +98,7 @@ describe("before there is a cluster", () => {
   test("reports the position of a JSON error without quoting the body", async () => {
     const response = await send("POST", "/v1/bootstrap/create_cluster", '{"password": "hidden",\n "a": }');
     expect(response.json<{ description: string }>().description).toBe(
-      "body: must be valid JSON; the first mistake is in line 2, column 7",
+      "body: must be valid JSON; the first error is at line 2, column 7",
     );
   });
 

@@ -317,7 +317,7 @@ describe("POST /v1/nodes/{uid}/actions/{action}", () => {
     await api.registry.submit({ type: "instance.create", ...instance }, { by: "admin" });
     const refused = await act("remove");
     expect([refused.statusCode, refused.json().error_code]).toEqual([406, "change_refused"]);
-    expect(refused.json().description).toContain("it has the instances web1.example.com; move them");
+    expect(refused.json().description).toContain("the node still has instances web1.example.com; move them");
     expect(api.removals).toEqual([]);
   });
 
@@ -335,7 +335,9 @@ describe("POST /v1/nodes/{uid}/actions/{action}", () => {
     await submit({ type: "master.grant", replicaset: set, term: 0, node: "a", position: null, version: 1 });
     const refused = await act("remove");
     expect(refused.statusCode).toBe(406);
-    expect(refused.json().description).toContain(`it takes the writes of the replica sets ${set}; move them`);
+    expect(refused.json().description).toContain(
+      `the node still hosts the primaries of replica sets ${set}; move them`,
+    );
   });
 
   test("other actions return action_not_supported", async () => {

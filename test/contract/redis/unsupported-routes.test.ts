@@ -53,7 +53,7 @@ describe("unsupported routes and generic errors", () => {
     const response = await send(ADMIN);
     expect([response.statusCode, response.json()]).toEqual([
       501,
-      { error_code: "not_supported", description: expect.stringMatching(/: ./) },
+      { error_code: "not_supported", description: expect.stringMatching(/[:;] ./) },
     ]);
   });
 

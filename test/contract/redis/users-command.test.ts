@@ -24,7 +24,7 @@ const statusFor = async (name: string, password: string): Promise<number> =>
   (await api.app.inject({ url: "/v1/cluster", headers: basic(name, password) })).statusCode;
 
 test("muster users creates, updates and deletes users", async () => {
-  const generatedPassword = /^eve@example\.com may log in: (\S+) \(shown this once\)$/.exec(
+  const generatedPassword = /^created user eve@example\.com with password: (\S+) \(shown only once\)$/.exec(
     await users("create", "eve@example.com"),
   )?.[1];
   expect(await statusFor("eve@example.com", generatedPassword ?? "")).toBe(200);
@@ -33,18 +33,18 @@ test("muster users creates, updates and deletes users", async () => {
   const file = join(cli.directory, "new");
   writeFileSync(file, "\ufeffchosen by Ann\r\n");
   expect(await users("password", "eve@example.com", "--new-password-file", file)).toBe(
-    "eve@example.com has another password",
+    "eve@example.com has a new password",
   );
   expect(await statusFor("eve@example.com", "chosen by Ann")).toBe(200);
   expect(await statusFor("eve@example.com", generatedPassword ?? "")).toBe(401);
 
-  expect(await users("role", "eve@example.com", "admin")).toBe("eve@example.com is admin");
+  expect(await users("role", "eve@example.com", "admin")).toBe("eve@example.com now has the role admin");
   const rows = (await users()).split("\n").map((row) => row.split(/ {2,}/).slice(0, 2));
   expect(rows).toEqual([
     ["USER", "ROLE"],
     ["admin", "admin"],
     ["eve@example.com", "admin"],
   ]);
-  expect(await users("delete", "eve@example.com")).toBe("eve@example.com may log in no more");
+  expect(await users("delete", "eve@example.com")).toBe("deleted user eve@example.com");
   await expect(users("delete", "admin")).rejects.toThrow("last administrator");
 });

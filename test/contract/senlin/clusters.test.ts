@@ -334,7 +334,7 @@ describe("policies", () => {
     const made = await api.requestOk<{ policy: { id: string } }>("POST", "/v1/policies", { policy });
     expect(await runAction({ policy_attach: { policy_id: "lb" } })).toMatchObject({
       status: "FAILED",
-      status_reason: "No host has a load balancer: install haproxy and set balancer_listen.",
+      status_reason: "No host has a load balancer; install haproxy and set balancer_listen.",
     });
     api.balancer = "10.9.8.7";
     await api.settle();
@@ -371,7 +371,7 @@ describe("policies", () => {
     await api.requestOk("POST", "/v1/clusters", { cluster: { name: "c2", profile_id: "p1" } });
     expect(await runAction({ policy_attach: { policy_id: "lb" } }, "c2")).toMatchObject({
       status: "FAILED",
-      status_reason: expect.stringContaining("The port 8080 is that of the cluster c1 already"),
+      status_reason: expect.stringContaining("Port 8080 is already used by scaling group c1"),
     });
   });
 

@@ -105,7 +105,7 @@ test("a Heat stack profile is accepted, but its nodes fail", async () => {
   expect((await createProfile("s", "os.heat.stack", { template })).statusCode).toBe(201);
   expect(await createNode("n1", "s")).toMatchObject({
     status: "ERROR",
-    status_reason: "There is no Heat here that could make a stack.",
+    status_reason: "Creating Heat stacks is not supported; use another profile type.",
   });
   await createProfile("plain", "muster.instance", { system: "i" });
   await api.requestOk("POST", "/v1/clusters", { cluster: { name: "c1", profile_id: "plain" } });
@@ -131,12 +131,14 @@ test("user_data is limited to 1 KiB below rules level 3 and to 64 KiB from it", 
   expect((await make("early", 2000)).statusCode).toBe(201);
   expect(await createNode("n1", "early")).toMatchObject({
     status: "ERROR",
-    status_reason: expect.stringContaining("The 'user_data' may have 1024 characters until") as string,
+    status_reason: expect.stringContaining(
+      "Parameter 'user_data' is limited to 1024 characters until",
+    ) as string,
   });
   await api.registry.submit({ type: "level.raise", to: 3 }, { by: "agent" });
   expect((await make("long", 65_536)).statusCode).toBe(201);
   expect(await createNode("n2", "long")).toMatchObject({ status: "ACTIVE" });
   const refused = await make("longer", 65_537);
   expect(refused.statusCode).toBe(400);
-  expect(refused.payload).toContain("The 'user_data' may have 65536 characters at most");
+  expect(refused.payload).toContain("Parameter 'user_data' must be at most 65536 characters");
 });

@@ -91,7 +91,7 @@ test("a profile with an unknown flavor is stored, and its nodes fail with the re
   const request = { node: { name: "n1", profile_id: "odd" } };
   const made = await api.requestOk<{ node: { id: string } }>("POST", "/v1/nodes", request);
   const { node } = await api.requestOk<{ node: object }>("GET", `/v1/nodes/${made.node.id}`);
-  const status_reason = "The flavor 'huge' is not known; VCPUSxMIB, such as 1x512, is any size.";
+  const status_reason = "The flavor 'huge' is not known; specify a custom size as VCPUSxMIB, such as 1x512.";
   expect(node).toMatchObject({ status: "ERROR", status_reason });
   const spec = { ...PROFILE, properties: { ...PROFILE.properties, flavor: "huge" } };
   const tried = await api.request("POST", "/v1/profiles/validate", { profile: { spec } });

@@ -159,7 +159,9 @@ describe("operator-provided certificate files", () => {
       ["key", "certificate"],
     ] as const) {
       await put({ [there]: own[there] });
-      await expect(ensure()).rejects.toThrow(`${pathOf(missing)}: it is missing beside ${pathOf(there)}`);
+      await expect(ensure()).rejects.toThrow(
+        `${pathOf(missing)}: the file is missing, but ${pathOf(there)} exists`,
+      );
       expect(await readdir(directory)).toEqual([NAMES[there]]);
       expect(await readFile(pathOf(there), "utf8")).toBe(own[there]);
       await rm(pathOf(there));
@@ -168,14 +170,14 @@ describe("operator-provided certificate files", () => {
 
   test("are untouched if they are dangling symlinks", async () => {
     for (const which of ["certificate", "key"] as const) await symlink("/nowhere/live.pem", pathOf(which));
-    await expect(ensure()).rejects.toThrow("it is a link to a file that is not there");
+    await expect(ensure()).rejects.toThrow("the target of this symbolic link does not exist");
     expect((await readdir(directory)).length).toBe(2);
   });
 
   test("are untouched and reported if mismatched or unparsable", async () => {
     await ensure();
     await put({ key: (await issueTestCertificate({ name: "other" })).key });
-    await expect(ensure()).rejects.toThrow(`${pathOf("key")}: it is not the key of`);
+    await expect(ensure()).rejects.toThrow(`${pathOf("key")}: the key does not match`);
     await put({ key: "scribble" });
     await expect(ensure()).rejects.toThrow("cannot be read; remove both");
     expect(await readFile(pathOf("key"), "utf8")).toBe("scribble");

@@ -125,7 +125,7 @@ describe("a dry run", () => {
       [`PATCH ${shop}`, /^$/, { memory_mb: 128 }],
       [`POST ${shop}/switch`, /^$/, {}],
       [`POST ${shop}/upgrade`, /^$/, { restart: true }],
-      ["POST /muster/v1/databases/sets/cache/upgrade", /takes no writes/, { restart: true }],
+      ["POST /muster/v1/databases/sets/cache/upgrade", /accepts no writes/, { restart: true }],
       ["POST /muster/v1/databases/sets/cache/upgrade", /^$/, {}],
       ["POST /muster/v1/databases/shop-b/renew", /former files are deleted/, { keep_copy: false }],
       ["POST /muster/v1/leave", /cache loses its only replica.*web loses its disks/],
@@ -142,7 +142,11 @@ describe("a dry run", () => {
       ["PUT /2/instances/web/shutdown", /^Instance web stops\.$/],
       ["POST /2/instances/web/reboot", /^Instance web restarts\.$/],
       [`DELETE ${farm}`, /is deleted with its directory/],
-      [`POST ${farm}/actions`, /is deleted .* others may go instead/, { scale_in: { count: 1 } }],
+      [
+        `POST ${farm}/actions`,
+        /is deleted .* different instances may be deleted/,
+        { scale_in: { count: 1 } },
+      ],
       [`POST ${farm}/actions`, /^$/, { scale_out: { count: 1 } }],
       [`PATCH ${farm}`, /is replaced .* stay on the host for a day/, { cluster: { profile_id: "new" } }],
       [`POST ${node}/ops`, /reinstall erases the directory/, { rebuild: {} }],
@@ -200,13 +204,13 @@ describe("a dry run", () => {
       databases: "shop",
       "databases scale": "shop 1",
       "databases change": "shop --memory 8M --force",
-      "databases renew": "shop-b",
+      "databases resync": "shop-b",
       "databases delete": "shop --force",
       instances: "web",
       "instances export": `web --to ${api.name}`,
-      elastic: "farm",
-      "elastic resize": "farm 0",
-      "version rollback": "1",
+      "scaling-groups": "farm",
+      "scaling-groups resize": "farm 0",
+      "topology rollback": "1",
     };
     const { index } = api.registry.state;
     const refused: string[] = [];
@@ -273,7 +277,9 @@ test("status names a safe Redis that has no port", async () => {
     { type: "replicaset.create", uuid: SHOP, name: "shop", nodes, promise: "safe" },
     { type: "config.apply" },
   );
-  expect((await call("GET /muster/v1/issues")).body).toContain("shop is not safe, because it has no port");
+  expect((await call("GET /muster/v1/issues")).body).toContain(
+    "shop cannot provide safe durability, because it has no proxy port",
+  );
 });
 
 test("a password change in Redis's API that fails leaves nothing staged", async () => {

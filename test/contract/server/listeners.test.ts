@@ -372,7 +372,7 @@ describe("the unix socket", () => {
   test("does not replace a regular file", async () => {
     const path = join(directory, "s");
     await writeFile(path, "precious");
-    await expect(open([{ type: "unix", path }])).rejects.toThrow(`${path} is there and is no socket`);
+    await expect(open([{ type: "unix", path }])).rejects.toThrow(`${path} exists and is not a socket`);
     expect(await readFile(path, "utf8")).toBe("precious");
   });
 

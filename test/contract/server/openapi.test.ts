@@ -92,7 +92,7 @@ test("an undescribed route is documented from its schemas and gate", async () =>
   const size = { content: { "application/json": { schema: { properties: { size: { type: "integer" } } } } } };
   expect((JSON.parse(text) as Document).paths["/muster/v1/things/{thing}/parts"]?.["post"]).toMatchObject({
     operationId: "postThingsByThingParts",
-    description: "For administrators. Needs a majority.",
+    description: "Available to administrators. Requires quorum.",
     security: expect.arrayContaining([{ basic: [] }]),
     parameters: [{ name: "thing", in: "path" }, { name: "fast", in: "query", required: true }, {}, {}],
     requestBody: { required: true, ...size },

@@ -46,7 +46,7 @@ describe.skipIf(deb === "")("a database from `muster databases create`", () => {
     await untilAlive(hosts, 3);
 
     const created = await hosts.run("h2", printed("START", "muster databases create"));
-    const [, primary = ""] = /^writes +go to (h\d)$/m.exec(created) ?? [];
+    const [, primary = ""] = /^primary +(h\d)$/m.exec(created) ?? [];
     [, password = ""] = /^password +(\S+)$/m.exec(created) ?? [];
     expect([primary, password]).toEqual([expect.stringMatching(/^h\d$/), expect.stringMatching(/.{20}/)]);
     const user = await hosts.run(
@@ -67,7 +67,7 @@ describe.skipIf(deb === "")("a database from `muster databases create`", () => {
     const counted = await hosts.run(client, `${setting}; write last; ask dbsize`);
     expect(counted.trim().split("\n").at(-1)).toBe("42");
     const [, now = ""] =
-      /^writes +go to (h\d)$/m.exec(await hosts.run(client, "muster databases show shop")) ?? [];
+      /^primary +(h\d)$/m.exec(await hosts.run(client, "muster databases show shop")) ?? [];
     expect(now, "another host took the writes").not.toBe(primary);
   }
 
@@ -82,7 +82,7 @@ describe.skipIf(deb === "")("a database from `muster databases create`", () => {
     await hosts.run("h1", "until muster members | grep '^h3 .*failed'; do sleep 0.2; done");
     const joining = printed("OUTAGE", "muster join", { "10.0.0.1": "10.88.0.1", "--uid 3": `--uid ${uid}` });
     const output = await hosts.run("h3", `${joining} --admin-password-file - <<< '${adminPassword}'`);
-    expect(output).toContain(`this host is in the cluster as node ${uid}`);
+    expect(output).toContain(`this host is in the cluster with uid ${uid}`);
     await untilAlive(hosts, 3);
     const hasAll = `[ "$(redis-cli -h 10.88.0.3 -p 20000 --user shop --pass ${password} --no-auth-warning dbsize)" = 42 ]`;
     await hosts.run(
@@ -97,7 +97,7 @@ describe.skipIf(deb === "")("a database from `muster databases create`", () => {
       "h1",
       "ls -A /var/lib/muster/databases; muster databases; muster databases backups",
     );
-    expect(left).toContain("there is no database");
+    expect(left).toContain("no databases;");
     expect(left).toMatch(/ redis 7\S* /);
   }
 

@@ -76,7 +76,7 @@ describe.skipIf(deb === "")("a database under systemd", () => {
        muster nodes; muster zones create a
        ${register.join("\n")}
        for engine in tarantool redis; do muster replicasets create h1:$engine h2:$engine; done
-       muster version apply
+       muster topology apply
        ( ${ONLINE} )
        write() { redis-cli -e -h 10.88.0.$1 --user shop --pass a-long-secret --no-auth-warning set thing 1; }
        until write 1 || write 2; do sleep 0.2; done
@@ -138,7 +138,7 @@ describe.skipIf(deb === "")("a database under systemd", () => {
       const host = await replicaHost(engine);
       const list = `ls /var/lib/muster/${engine}/muster-copies`;
       const before = (await hosts.run(host, `${list} || true`)).split("\n");
-      await hosts.run("h1", `muster databases renew ${host}:${engine}`);
+      await hosts.run("h1", `muster databases resync ${host}:${engine}`);
       const after = (await hosts.run(host, list)).split("\n");
       expect(after.filter((copy) => !before.includes(copy))).toHaveLength(1);
     }
@@ -163,7 +163,7 @@ describe.skipIf(deb === "")("a database under systemd", () => {
   test("has its stored code sandboxed when a backup is verified and restored as a new database", async () => {
     const output = await hosts.run(
       "h1",
-      `muster databases create first --engine tarantool --copies 1 >&2
+      `muster databases create first --engine tarantool --replicas 1 >&2
        cat >/tmp/eval.lua <<'END'
          print(require('net.box').connect(arg[1], {user = arg[2], password = arg[3]}):eval(io.read('*a')))
          os.exit()
@@ -178,7 +178,7 @@ END
          box.space.cold:insert({8})
 END
        muster databases backup first >&2
-       muster databases create second --engine tarantool --copies 1 --from first >&2
+       muster databases create second --engine tarantool --replicas 1 --from first >&2
        echo 'return box.space.THINGS:get(7)[1] + box.space.cold:get(8)[1]' | evaluate second 10001
        for name in first second; do muster databases delete $name --force >&2; done`,
     );

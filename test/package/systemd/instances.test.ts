@@ -12,7 +12,7 @@ import { uncompressedPackage, reinstallAgentScript } from "./package-setup.ts";
 
 const deb = uncompressedPackage();
 const SETTINGS = JSON.stringify({
-  systems: [
+  images: [
     { name: "polite", command: ["/bin/sh", "-c", 'trap "exit 0" TERM; while :; do sleep 0.1; done'] },
     {
       name: "broken",
@@ -62,7 +62,7 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
        printf '[Service]\\nDelegate=cpu memory\\nProtectControlGroups=no\\n' > /etc/systemd/system/muster.service.d/local.conf
        apt-get install -y -o Dpkg::Options::=--force-confold /srv/${basename(deb)}
        muster up
-       muster instances create polite --system polite --memory 128M --vcpus 1
+       muster instances create polite --image polite --memory 128M --vcpus 1
        ( ${until("polite", "running")} )`,
     );
   });
@@ -82,7 +82,7 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
   test("can access its own directory but not the agent's files", async () => {
     await hosts.run(
       "h1",
-      `muster instances create look --system curious --memory 128M --vcpus 1 --param word='a "b" $c'`,
+      `muster instances create look --image curious --memory 128M --vcpus 1 --param word='a "b" $c'`,
     );
     const output = await hosts.run(
       "h1",
@@ -96,7 +96,7 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
   });
 
   test("restarts after a crash, and returns file ownership to the agent when stopped", async () => {
-    await hosts.run("h1", "muster instances create web1 --system web --memory 256M --vcpus 1");
+    await hosts.run("h1", "muster instances create web1 --image web --memory 256M --vcpus 1");
     await hosts.run("h1", until("web1", "running"));
     const pid = `systemctl show --value --property=MainPID muster-instance-${await uuidOf("web1")}`;
     await hosts.run(
@@ -122,14 +122,14 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
     await hosts.run(
       "h1",
       `mount -t tmpfs -o size=100m small ${directory}; chown muster ${directory}; chmod 711 ${directory}; systemctl restart muster
-       muster instances create hog --system hog --memory 128M --vcpus 1`,
+       muster instances create hog --image hog --memory 128M --vcpus 1`,
     );
     const details = await hosts.run(
       "h1",
       `( ${until("hog", "USER_down")} ); muster instances show hog; muster instances
        muster instances delete hog; umount --lazy ${directory}; systemctl restart muster`,
     );
-    expect(details).toMatch(/it took the last of its host's disk/);
+    expect(details).toMatch(/stopped for filling the host's disk/);
     expect(details).toMatch(/^polite .* running/m);
     await hosts.run("h1", until("polite", "running"));
   });
@@ -189,12 +189,12 @@ END
   });
 
   test("reports why it exited and leaves nothing behind when deleted", async () => {
-    await hosts.run("h1", "muster instances create shop --system broken --memory 128M --vcpus 1");
+    await hosts.run("h1", "muster instances create shop --image broken --memory 128M --vcpus 1");
     const details = await hosts.run(
       "h1",
-      `for _ in $(seq 100); do muster instances show shop | grep -A9 'last end' && exit 0; sleep 0.1; done; muster instances show shop; exit 1`,
+      `for _ in $(seq 100); do muster instances show shop | grep -A9 'last exit' && exit 0; sleep 0.1; done; muster instances show shop; exit 1`,
     );
-    expect(details).toMatch(/it ended with exit code 78[^]*no \/etc\/shop/);
+    expect(details).toMatch(/exited with code 78[^]*no \/etc\/shop/);
     // Poll, because the crash-looping instance may be in the middle of printing its long line.
     await expect
       .poll(() => hosts.run("h1", "muster logs shop -n 1"), { timeout: 60_000, interval: 200 })

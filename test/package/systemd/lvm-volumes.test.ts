@@ -73,8 +73,10 @@ describe.skipIf(deb === "" || !existsSync("/dev/loop-control"))(
       await hosts.run("h1", `echo '{"volume_group": "guests"}' >/etc/muster/muster.json`);
       // Root has granted all permissions, so the check can fail only if the kernel lacks device-mapper.
       const checked = await hosts.run("h1", `${mentioned("muster config check")} 2>&1 || true`);
-      expect(checked).toMatch(/the settings can be used|device.mapper/);
-      expect(await hosts.run("h1", printed("VOLUMES", "muster instances allow"))).toMatch(/may have .*plain/);
+      expect(checked).toMatch(/the settings are valid|device.mapper/);
+      expect(await hosts.run("h1", printed("VOLUMES", "muster instances allow"))).toMatch(
+        /allowed for new instances: .*plain/,
+      );
     });
 
     test("cannot be modified in a volume group that root has not allowed", async () => {

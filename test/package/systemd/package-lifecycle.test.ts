@@ -35,7 +35,7 @@ describe.skipIf(deb === "")("Debian package", () => {
 
   /** Waits until the host serves a certificate from the cluster's authority. */
   async function untilCertified(name: string): Promise<void> {
-    const check = `muster authority > /srv/ca.pem && curl -s --fail --cacert /srv/ca.pem https://10.88.0.${name.slice(1)}:9443/muster/v1/health/live`;
+    const check = `muster ca > /srv/ca.pem && curl -s --fail --cacert /srv/ca.pem https://10.88.0.${name.slice(1)}:9443/muster/v1/health/live`;
     await hosts.run(name, `timeout 120 sh -c 'until ${check}; do sleep 0.2; done'`);
   }
 
@@ -58,7 +58,7 @@ describe.skipIf(deb === "")("Debian package", () => {
 
   test("is ready when systemctl returns, and restarts after a kill or hang", async () => {
     const output = await hosts.run("h1", `${printed("OPERATIONS", "muster agent --help")}\nmuster status`);
-    expect(output).toMatch(/--data-dir[^]*the settings can be used/);
+    expect(output).toMatch(/--data-dir[^]*the settings are valid/);
     const log = await hosts.run("h1", `journalctl --sync; ${mentioned("journalctl -u muster")}`);
     expect(log).toContain('"agent has stopped"');
     const [dropIn, quick] = ["/run/systemd/system/muster.service.d", "[Service]\\nWatchdogSec=6\\n"];
@@ -142,7 +142,7 @@ describe.skipIf(deb === "")("Debian package", () => {
       "h4",
       `mkdir -p /etc/systemd/system/muster.service.d
        sed -E 's#=([^:]+):/PATH/OF/THE/FILE#=\\1:/etc/secrets/\\1#' /srv/lines > /etc/systemd/system/muster.service.d/local.conf
-       $(grep -o 'install -d .*' /srv/advice)
+       $(grep -o 'install -d [^\`]*' /srv/advice)
        systemctl daemon-reload; muster config check
        systemctl reset-failed muster; systemctl start muster
        curl -sk --fail -u jack:choose-a-long-one https://127.0.0.1/2/info
@@ -203,7 +203,7 @@ describe.skipIf(deb === "")("Debian package", () => {
       `mkdir -m 0700 /etc/secrets; cp /var/lib/muster/api-*.pem /etc/secrets
        ${printed("OPERATIONS", "mkdir -p /etc/systemd")}
        muster config check; readlink /var/lib/muster/api-key.pem
-       muster authority > /srv/ca.pem; curl -s --fail --cacert /srv/ca.pem https://10.88.0.1:9443/muster/v1/health/live`,
+       muster ca > /srv/ca.pem; curl -s --fail --cacert /srv/ca.pem https://10.88.0.1:9443/muster/v1/health/live`,
     );
     expect(output).toContain("/run/credentials/muster.service/api-key.pem");
     await untilAlive(hosts, 3);

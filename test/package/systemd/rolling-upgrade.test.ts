@@ -113,7 +113,10 @@ describe.skipIf(deb === "")("rolling upgrade from 0.1.0", () => {
     expect(new Set(names).size).toBe(names.length);
     expect(acknowledged.filter((zone) => !names.includes(zone))).toEqual([]);
     expect(acknowledged.length).toBeGreaterThan(10);
-    await hosts.run("h1", `until muster status | grep -E '^level +${SUPPORTED_LEVEL}$'; do sleep 0.2; done`);
+    await hosts.run(
+      "h1",
+      `until muster status | grep -E '^rules level +${SUPPORTED_LEVEL}$'; do sleep 0.2; done`,
+    );
   }
 
   test("survives interrupted installations, loses no acknowledged write and raises the rules level", async () => {

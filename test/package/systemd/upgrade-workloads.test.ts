@@ -128,7 +128,7 @@ describe.skipIf(deb === "" || (VM_SKIP_REASON ?? CONTAINER_SKIP_REASON) !== null
       await eventually(`for pid in $(${DATABASE_PIDS}); do ps -o user:12= $pid; done | xargs`).toMatch(
         /^(?:\d{10} ){4}muster\n$/,
       );
-      await eventually(NOT_ISOLATED).toMatch(/^.*its command failed in a unit.*\n$/);
+      await eventually(NOT_ISOLATED).toMatch(/^.*the command failed in an isolated systemd unit.*\n$/);
       await eventually("muster replicasets | grep -c ' online '").toBe("5\n");
       await eventually(redis("get kept")).toBe("1\n1\n1\n");
       await run("for name in blank custom app hidden; do muster databases backup $name; done");

@@ -84,7 +84,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
   };
   /** Runs the command that checks the settings and restarts the agent, then waits until both hosts offer the OS. */
   const restartAgent = async (line: string, os: string): Promise<void> => {
-    expect(await hosts.run("h1", line)).toContain("the settings can be used");
+    expect(await hosts.run("h1", line)).toContain("the settings are valid");
     await untilOffered(os);
   };
   const fetchNote = (at: string): Promise<string> =>
@@ -93,7 +93,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
   beforeAll(async () => {
     const directory = await mkdtemp(join(tmpdir(), "muster-guest-"));
     const { kernel, initrd, kernel_args } = await makeGuest(directory);
-    const systems = [
+    const images = [
       { name: "small", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args },
       { name: "box", image: "/srv/root.tar.gz", command: CONTAINER_COMMAND },
       { name: "own", definition: "/srv/os" },
@@ -103,7 +103,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
         image: "/srv/root.tar.gz",
         command: ["sh", "-c", "echo serves; exec httpd -f -p $PORT -h /etc"],
       },
-      ...(documentedSetting("OS-DEFINITIONS", "systems") as object[]),
+      ...(documentedSetting("OS-DEFINITIONS", "images") as object[]),
     ];
     const archive = makeRootArchive(directory);
     hosts = await SystemdHosts.boot(HOSTS.length);
@@ -112,7 +112,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
         for (const file of [deb, kernel, initrd, archive]) await hosts.put(host, file, "/srv");
         await hosts.run(
           host,
-          `mkdir -p /etc/muster; echo '${JSON.stringify({ systems })}' >/etc/muster/muster.json
+          `mkdir -p /etc/muster; echo '${JSON.stringify({ images })}' >/etc/muster/muster.json
            ${printed("MACHINES", "apt-get install")}
            ${printed("CONTAINERS", "apt-get install")}
            ${printed("OS-DEFINITIONS", "apt-get install")}
@@ -138,10 +138,10 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
   afterAll(() => hosts?.[Symbol.asyncDispose]());
 
   async function createBridgedVm(): Promise<void> {
-    expect(await hosts.run("h1", "muster config check")).toContain("the settings can be used");
+    expect(await hosts.run("h1", "muster config check")).toContain("the settings are valid");
     await hosts.run(
       "h1",
-      `${mentioned("muster instances create")} vm --system small --disk 1G --bridge br0 --on h1`,
+      `${mentioned("muster instances create")} vm --image small --disk 1G --bridge br0 --on h1`,
     );
     expect(Number(await hosts.run("h1", QEMU))).toBeGreaterThanOrEqual(0x70_00_00_00);
     const ping =
@@ -197,7 +197,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
        sed -i 's|^{|{"shared_path": "/var/lib/muster/shared",|' /etc/muster/muster.json
        systemctl restart muster
        until ${curl("/2/modify", { ipolicy: { "disk-templates": ["file", "sharedfile"] } })}; do sleep 0.2; done
-       until muster instances create other --system small --disk 1G --disk-template sharedfile --on h1; do
+       until muster instances create other --image small --disk 1G --disk-template sharedfile --on h1; do
          ! muster instances show other || exit 1
        done
        muster jobs wait $(${curl("/2/instances/other/shutdown", { timeout: 0 })})
@@ -269,7 +269,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     expect(Number(users)).toBeGreaterThanOrEqual(0x70_00_00_00);
     await hosts.run("h1", inGuest("echo kept | dd of=/dev/vda conv=fsync", "vm1"));
     expect(await hosts.run("h1", `${migrate}; ${mentioned("muster instances replica vm1")}`)).toMatch(
-      new RegExp(`is on ${replica}\n.*is on (?!${replica})h\\d, and up to date`),
+      new RegExp(`is now on ${replica}\n.*is on (?!${replica})h\\d, and up to date`),
     );
     const read = "dd if=/dev/vda iflag=direct count=1 2>&- | head -c 4";
     expect(await hosts.run("h1", inGuest(read, "vm1"))).toContain("said:kept:");
@@ -278,7 +278,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
   });
 
   test("an OS definition runs as root, stops on cancellation and requires root's permission", async () => {
-    const create = "muster instances create --system own+default --disk 1G --on h1 --stopped";
+    const create = "muster instances create --image own+default --disk 1G --on h1 --stopped";
     const made = `${create} made --param 'word="$HOME"'; head -n 1 $(find /var/lib/muster -user muster -name 'disk-*')`;
     expect(await hosts.run("h1", made)).toContain('0 made "$HOME"\n');
     await hosts.run(
@@ -293,7 +293,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
        mv ${DEFINITIONS} /srv/allowed`,
     );
     await expect(hosts.run("h1", `${mentioned("muster instances start")} slow`)).rejects.toThrow(
-      "root has to allow",
+      "the OS definition is not allowed on this host",
     );
     await expect(hosts.run("h1", "muster config check")).rejects.toThrow(`echo /srv/os >>${DEFINITIONS}`);
     await hosts.run(
@@ -331,7 +331,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
         "h1",
         `muster jobs wait $(${curl("/2/networks", { network_name: "lan", network: "192.0.2.0/24", gateway: "192.0.2.1", add_reserved_ips: ["192.0.2.2"] }, "POST")})
          muster jobs wait $(${curl("/2/networks/lan/connect", { group_name: "default", network_mode: "bridged", network_link: "br0" })})
-         muster instances create box --system box --disk 1G --network lan --on h1 --param 'do=${script}'`,
+         muster instances create box --image box --disk 1G --network lan --on h1 --param 'do=${script}'`,
       );
       expect(await page("h1")).toMatch(/^33 default via 192.0.2.1 dev eth0[^\n]*\n$/);
       await expectOwnIds("h1");
@@ -368,7 +368,9 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
 
     async function expectNoStartWithoutPermission(): Promise<void> {
       await hosts.run("h2", `rm ${ALLOW_CONTAINERS_FILE}; muster instances stop box`);
-      await expect(hosts.run("h2", "muster instances start box")).rejects.toThrow("root has not allowed");
+      await expect(hosts.run("h2", "muster instances start box")).rejects.toThrow(
+        "containers are not allowed on this host",
+      );
       await expect(hosts.run("h2", "muster config check")).rejects.toThrow(`touch ${ALLOW_CONTAINERS_FILE}`);
       await hosts.run("h2", `muster instances delete box; touch ${ALLOW_CONTAINERS_FILE}`);
       await untilOffered("web");
@@ -403,7 +405,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     test("cannot attach to a bridge that root has not allowed, nor can a VM", async () => {
       await hosts.run("h1", "ip link add br1 up type bridge");
       for (const system of ["box", "small"]) {
-        const create = `muster instances create stray --system ${system} --disk 1G --bridge br1 --on h1`;
+        const create = `muster instances create stray --image ${system} --disk 1G --bridge br1 --on h1`;
         await expect(hosts.run("h1", create)).rejects.toThrow("echo br1 >>/etc/muster/allow-bridges");
         await hosts.run("h1", "! muster instances show stray || muster instances delete stray");
       }
