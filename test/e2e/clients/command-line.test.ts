@@ -74,17 +74,17 @@ async function exerciseReplicaSet(agent: AgentProcess): Promise<void> {
     return cluster.next_level === null && cluster.level > 1;
   });
   const script = printed("DATABASES", "(umask 077; printf", { tnt: "host-", "10.0.0.": "127.0.0." });
-  expect(await runShellOn(agent, script, fleet.root)).toContain("version 1 is applied");
+  expect(await runShellOn(agent, script, fleet.root)).toContain("topology version 1 is applied");
   const { out } = await muster(agent, "replicasets");
   expect(out.match(/ host-\d +\w+ +online /g)?.map((row) => row.trim().split(/ +/).slice(0, 2))).toEqual(
     expect.arrayContaining([
-      ["host-1", "master"],
+      ["host-1", "primary"],
       ["host-2", "replica"],
       ["host-3", "replica"],
     ]),
   );
-  expect(await runOrFail(agent, "version", "rollback", "1")).toBe(
-    "version 2 is applied, which is version 1 again",
+  expect(await runOrFail(agent, "topology", "rollback", "1")).toBe(
+    "topology version 2 is applied (a rollback to version 1)",
   );
   const change = mentioned("muster nodes change NODE --login-file FILE --repl-login-file FILE", {
     NODE: "host-2",
@@ -101,13 +101,13 @@ test("`muster up` and two `muster join` commands form a cluster of three hosts",
   expect([up.code, up.err, up.out]).toEqual([
     0,
     "",
-    expect.stringMatching(/^user admin, password \S{20} \(shown this once\)$/m) as string,
+    expect.stringMatching(/^user admin, password \S{20} \(shown only once\)$/m) as string,
   ]);
   const tokens = [...up.out.matchAll(/^sudo muster join (\S+)$/gm)].map(([, token = ""]) => token);
   expect(tokens).toHaveLength(2);
   for (const [at, host] of others.entries()) {
     expect(await runOrFail(host, "join", tokens[at] ?? "")).toBe(
-      `this host is in the cluster as node ${at + 2}`,
+      `this host is in the cluster with uid ${at + 2}`,
     );
   }
   await first.until("three hosts are alive", async () => {
@@ -126,22 +126,22 @@ test("the CLI creates, joins, backs up and recovers a cluster", async () => {
   const [first, second, third] = await Promise.all([startAgent(), startAgent(), startAgent()]);
 
   expect(await runOrFail(first, "create", "my.cluster", ...admin)).toBe(
-    "this host is in the cluster as node 1",
+    "this host is in the cluster with uid 1",
   );
   const token = join(fleet.root, "token");
   await writeFile(token, await runOrFail(first, "token", "create", "--ttl", "1h"));
   expect(await runOrFail(second, "join", "--token-file", token)).toBe(
-    "this host is in the cluster as node 2",
+    "this host is in the cluster with uid 2",
   );
   const used = await muster(third, "join", "--token-file", token);
   expect([used.code, used.err]).toEqual([1, expect.stringMatching(/^muster: access_denied: /) as string]);
-  expect(await runOrFail(third, "join", at(first), ...admin)).toBe("this host is in the cluster as node 3");
+  expect(await runOrFail(third, "join", at(first), ...admin)).toBe("this host is in the cluster with uid 3");
   await untilVoters([first, second, third], 3);
   await exerciseReplicaSet(first);
 
   const backup = join(fleet.root, "my.cluster.backup");
   expect(await runOrFail(third, "backup", "save", backup, "--newest")).toMatch(
-    /: my\.cluster as of index \d+, checked$/,
+    /: saved and verified the registry of my\.cluster as of index \d+$/,
   );
   expect((await stat(backup)).mode & 0o777).toBe(0o600);
   const inspected = await muster(null, "backup", "inspect", backup);
@@ -165,10 +165,10 @@ test("the CLI creates, joins, backs up and recovers a cluster", async () => {
   });
   const outline = await runShellOn(first, dryRunScript);
   expect(outline).toContain(
-    "This host would restart my.cluster as node 1, incarnation 2. Nothing has been changed.",
+    "This host (uid 1) would recover cluster my.cluster as incarnation 2. Nothing has been changed.",
   );
   expect(outline).toContain("host-2 (--uid 2), host-3 (--uid 3)");
-  expect(await runOrFail(first, "recover")).toBe("this host is in the cluster as node 1");
+  expect(await runOrFail(first, "recover")).toBe("this host is in the cluster with uid 1");
   expect(await readdir(join(first.dir, "persist", "backups"))).toEqual([
     expect.stringMatching(/^muster-my\.cluster-.*\.backup$/) as string,
   ]);
@@ -186,10 +186,10 @@ test("the CLI creates, joins, backs up and recovers a cluster", async () => {
   const plain = await muster(second, "join", at(first), ...admin);
   expect([plain.code, plain.err]).toEqual([
     1,
-    expect.stringMatching(/repair_required: .*\(here: --uid \d\)\n$/) as string,
+    expect.stringMatching(/repair_required: .*\(use --uid \d\)\n$/) as string,
   ]);
   expect(await runOrFail(second, "join", at(first), ...admin, "--uid", "2")).toBe(
-    "this host is in the cluster as node 2",
+    "this host is in the cluster with uid 2",
   );
   expect((await muster(first, "cluster", "get")).out).toMatch(/^incarnation +2, recovered /m);
 
@@ -203,10 +203,10 @@ test("the CLI creates, joins, backs up and recovers a cluster", async () => {
     expect.stringMatching(/^muster: config_error: recovery_filename/) as string,
   ]);
   const fromFile = printed("OUTAGE", "install", { "-o muster ": "", "/var/lib/muster": first.dir });
-  expect(await runShellOn(first, fromFile, fleet.root)).toContain("this host is in the cluster as node 1");
+  expect(await runShellOn(first, fromFile, fleet.root)).toContain("this host is in the cluster with uid 1");
   await second.start();
   expect(await runOrFail(second, "join", at(first), ...admin, "--uid", "2")).toBe(
-    "this host is in the cluster as node 2",
+    "this host is in the cluster with uid 2",
   );
   await second.until("lists who leads and who has failed", async () => {
     const members = (await muster(second, "members")).out;

@@ -69,7 +69,7 @@ beforeAll(async () => {
   settings = {
     MUSTER_GANETI_USERS: users,
     MUSTER_GANETI_DOMAIN_SECRET: secret,
-    MUSTER_SYSTEMS: JSON.stringify(SYSTEMS),
+    MUSTER_IMAGES: JSON.stringify(SYSTEMS),
   };
   agents = await startCluster(fleet);
   const leader = await leaderOf(agents);
@@ -306,7 +306,7 @@ test("Ganeti's move-instance moves an instance to another cluster", async () => 
     [destinationAgent, "b"],
   ] as const) {
     await writeFile(join(fleet.root, `pw-${side}`), LOGIN.password);
-    await runShellOn(agent, `${mentioned("muster authority")} > ${side}.pem`, fleet.root);
+    await runShellOn(agent, `${mentioned("muster ca")} > ${side}.pem`, fleet.root);
   }
   const script = printed("api/ganeti", "openssl", {
     "src-rapi-port 9443": `src-rapi-port ${apiAgent.apiPort}`,

@@ -22,7 +22,7 @@ function runNode(cwd: string, ...args: string[]): Promise<string> {
 
 test("clients generated from the served OpenAPI documents compile, create a cluster, and use every API", async () => {
   await using fleet = await TestFleet.create();
-  const agent = await fleet.add({ MUSTER_SYSTEMS: JSON.stringify([{ name: "nothing", kind: "fake" }]) });
+  const agent = await fleet.add({ MUSTER_IMAGES: JSON.stringify([{ name: "nothing", kind: "fake" }]) });
   await agent.start();
   const directory = join(fleet.root, "client");
   await mkdir(directory);

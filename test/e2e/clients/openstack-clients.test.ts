@@ -125,7 +125,7 @@ describe("a service cluster on two hosts", () => {
 
   test("works with the commands in the Cinder API docs", async () => {
     const [agent] = agents as [AgentProcess];
-    await runShellOn(agent, mentioned("muster authority > ca.pem"), fleet.root);
+    await runShellOn(agent, mentioned("muster ca > ca.pem"), fleet.root);
     const script = printed("api/cinder", "export", {
       "https://127.0.0.1:9443": agent.url,
       "=admin": `=${USER}`,

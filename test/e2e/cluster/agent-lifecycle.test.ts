@@ -107,7 +107,7 @@ test("stopping aborts a join in progress, and the error is reported after a rest
   await restarted.stop();
   expect(bootstrap_status).toMatchObject({
     state: "error",
-    error_details: { message: expect.stringContaining("was stopped during the attempt") as string },
+    error_details: { message: expect.stringContaining("was stopped during bootstrap") as string },
   });
 });
 

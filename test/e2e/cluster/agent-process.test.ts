@@ -59,7 +59,7 @@ test("notifies systemd of readiness and shutdown, and pings the watchdog across 
   expect(await leaving.stop("SIGCONT")).toBe(0);
   await leaving.until("has said that it stops", async () => manager.messages.at(-1)?.[0] === "STOPPING=1");
   const [ready, ...others] = manager.messages;
-  const out = `STATUS=in no cluster; ${leaving.url} ${leaving.plainUrl}`;
+  const out = `STATUS=not in a cluster; ${leaving.url} ${leaving.plainUrl}`;
   expect(ready).toEqual(["READY=1", out]);
   const pings = others.slice(0, -1);
   expect(new Set(pings.map(([first]) => first))).toEqual(new Set(["WATCHDOG=1"]));
@@ -82,8 +82,8 @@ test("reports the cause of a startup failure to systemd", async () => {
   await expect
     .poll(statuses, { timeout: 30_000 })
     .toEqual([
-      expect.stringMatching(/^STATUS=.* is in use by another process; give this agent other addresses/),
-      expect.stringMatching(/^STATUS=MUSTER_LOG_LEVEL: "loud" is none of/),
+      expect.stringMatching(/^STATUS=.* is in use by another process; choose a different address/),
+      expect.stringMatching(/^STATUS=MUSTER_LOG_LEVEL: "loud" is not one of/),
     ]);
 });
 

@@ -72,9 +72,9 @@ beforeAll(async () => {
 });
 afterAll(() => fleet[Symbol.asyncDispose]());
 
-/** Checks that a new cluster has a CA, and keeps self-signed certificates until `muster authority extend`. */
+/** Checks that a new cluster has a CA, and keeps self-signed certificates until `muster ca extend`. */
 async function extendDefaultCa(): Promise<void> {
-  await writeFile(pathOf("ca.pem"), await muster(operated, "authority"));
+  await writeFile(pathOf("ca.pem"), await muster(operated, "ca"));
   await untilVerified("ca.pem", fresh);
   await untilVerified("older.pem", older);
   await expect(verifyCertificate(older, "ca.pem")).rejects.toThrow();
@@ -85,10 +85,12 @@ async function extendDefaultCa(): Promise<void> {
   const expectedIssue = {
     kind: "certificate_self_signed",
     hosts: [older.name],
-    command: "muster authority extend",
+    command: "muster ca extend",
   };
   await expect.poll(listed, SOON).toMatchObject([expectedIssue]);
-  expect(await runShellOn(older, mentioned("muster authority extend"))).toContain("issues to all hosts");
+  expect(await runShellOn(older, mentioned("muster ca extend"))).toContain(
+    "issues certificates to all hosts",
+  );
   await untilVerified("ca.pem", older);
   await expect.poll(listed, SOON).toEqual([]);
 }
@@ -102,10 +104,10 @@ async function installCustomCa(): Promise<void> {
     cat root.pem own.pem >chain.pem`;
   await run("sh", ["-ec", script], { cwd: fleet.root });
   const set = (certificate: string, key: string) =>
-    muster(older, "authority", "set", pathOf(certificate), pathOf(key));
-  await expect(set("own.pem", "root.key")).rejects.toThrow("is not that of the certificate");
+    muster(older, "ca", "set", pathOf(certificate), pathOf(key));
+  await expect(set("own.pem", "root.key")).rejects.toThrow("does not match the certificate");
   await expect(set("operated.pem", join(operated.name, "api-key.pem"))).rejects.toThrow(
-    "none of an authority",
+    "is not a CA certificate",
   );
   await set("chain.pem", "saved.key");
   await untilVerified("root.pem", fresh, older);
@@ -125,7 +127,7 @@ test("the default CA is extended to all hosts, then replaced by a custom CA", as
 test("the remote CLI needs only the CA file and a login token", async () => {
   const [agent] = (await fleet.startCluster(1)) as [AgentProcess];
   await untilCertified([agent]);
-  await writeFile(pathOf("remote-ca.pem"), await muster(agent, "authority"));
+  await writeFile(pathOf("remote-ca.pem"), await muster(agent, "ca"));
   await writeFile(pathOf("password"), ADMIN.password);
   const remote = [MUSTER, "--url", agent.url, "--ca", pathOf("remote-ca.pem")];
   const login = ["--user", ADMIN.username, "--password-file", pathOf("password")];

@@ -47,7 +47,7 @@ const key = (): string => join(agent.dir, "peer-key.json");
 const store = (name: string): string => join(agent.dir, "store", name);
 
 test.each([
-  ["without its key", () => unlink(key()), () => `missing, but this data folder belongs to peer ${peer}`],
+  ["without its key", () => unlink(key()), () => `missing, but this data directory belongs to peer ${peer}`],
   [
     "with another agent's key",
     async () => {
@@ -56,14 +56,14 @@ test.each([
       await otherAgent.stop();
       await rename(join(otherAgent.dir, "peer-key.json"), key());
     },
-    () => `but this data folder belongs to peer ${peer}`,
+    () => `but this data directory belongs to peer ${peer}`,
   ],
   [
     "with a corrupt key file",
     () => writeFile(key(), "garbage"),
-    () => "or move the whole data folder away and join anew",
+    () => "or move the whole data directory away and join the cluster again",
   ],
-  ["without CURRENT", () => unlink(store("CURRENT")), () => "has lost its file CURRENT"],
+  ["without CURRENT", () => unlink(store("CURRENT")), () => "is missing its CURRENT file"],
   [
     "whose database is older than its journal",
     async () => {
@@ -119,7 +119,7 @@ test("a byte flipped at runtime halts consensus with recovery advice, while read
     await file.close();
   }
   expect((await status()).halted).toMatch(
-    /file \d+\.log of the database has changed.*join it to the cluster again/,
+    /file \d+\.log of the registry store has changed.*join it to the cluster again/,
   );
   expect((await agent.get("/api/v1/zone/21")).json.data).toEqual([{ id: 21, name: "zone 21" }]);
   expect((await agent.post("/api/v1/zone", { name: "refused" })).status).toBe(503);

@@ -161,10 +161,12 @@ describe.skipIf(reason !== null)(
 
         await fill(victim);
         await writeUntilHalted(other, victim, written);
-        expect(await halted(victim)).toMatch(/waits for its disk .*No space left on device/);
+        expect(await halted(victim)).toMatch(
+          /is paused because a disk write failed .*No space left on device/,
+        );
         const ready = await victim.call("/muster/v1/health/ready");
         expect(ready.status).toBe(503);
-        expect(ready.json.reason).toContain("waits for its disk");
+        expect(ready.json.reason).toContain("is paused because a disk write failed");
         const refused = await victim.post("/api/v1/zone", { name: "refused" });
         expect([refused.status, refused.json.error.message]).toEqual([503, "disk_full"]);
         expect(await zones(victim)).toContain("before");

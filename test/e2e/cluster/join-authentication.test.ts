@@ -111,7 +111,7 @@ test("a join token admits only one host and is never logged", async () => {
   expect((await joinWith(third, { token })).status).toBe(200);
   expect(await untilJoinFails(third)).toMatchObject({
     error_code: "access_denied",
-    error_details: { message: "this join token was used by host-2 already; each host needs its own" },
+    error_details: { message: "this join token was already used by host-2; each host needs its own token" },
   });
 
   const list = (await second.get("/muster/v1/tokens")).json;
@@ -165,7 +165,7 @@ test("an administrator's certificate admits a host through an agent certified by
   await joinWith(second, certCredentials, [first]);
   expect(await untilJoinFails(second)).toMatchObject({
     error_code: "access_denied",
-    error_details: { message: expect.stringContaining("trusts no certificate authority yet") },
+    error_details: { message: expect.stringContaining("has no trusted CA for client certificates") },
   });
 
   const trusting = { method: "PUT", body: { mtls_trusted_ca: root.certificate }, auth: AUTH };
@@ -177,7 +177,7 @@ test("an administrator's certificate admits a host through an agent certified by
   );
   expect(await untilJoinFails(second)).toMatchObject({
     error_code: "access_denied",
-    error_details: { message: expect.stringContaining("no authority that the cluster trusts") },
+    error_details: { message: expect.stringContaining("not issued by a CA that the cluster trusts") },
   });
 
   await joinWith(second, certCredentials, [first]);
@@ -190,7 +190,7 @@ test("an administrator's certificate admits a host through an agent certified by
   expect(await untilJoinFails(third)).toMatchObject({
     error_code: "connect_error",
     error_details: {
-      tried: [{ cause: "its certificate does not come from credentials.trusted_ca" }],
+      tried: [{ cause: "the server's certificate is not signed by credentials.trusted_ca" }],
     },
   });
 
@@ -215,7 +215,7 @@ test("old and new agents admit each other by certificate, and CA path length lim
   const second = await startIdleAgent();
   await joinWith(second, certCredentials, [first]);
   const { bootstrap_status: status } = (await second.untilState("completed")).json;
-  expect(status.reason).toContain("nobody has proven");
+  expect(status.reason).toContain("the cluster's identity was not verified");
 
   const third = await fleet.add(TRACE_LOGGING);
   third.main = released.main;

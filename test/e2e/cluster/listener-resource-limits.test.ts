@@ -169,7 +169,7 @@ beforeAll(async () => {
   sourceCluster = secret.identityOf(secret.generateKeyName(Date.now()));
   agent = await fleet.add({
     MUSTER_GANETI_DOMAIN_SECRET: secretPath,
-    MUSTER_SYSTEMS: JSON.stringify([{ name: "idle", command: ["/bin/sleep", "1000"] }]),
+    MUSTER_IMAGES: JSON.stringify([{ name: "idle", command: ["/bin/sleep", "1000"] }]),
   });
   await agent.start();
   await formCluster([agent]);

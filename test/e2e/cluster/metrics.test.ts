@@ -12,7 +12,7 @@ let text: string;
 beforeAll(async () => {
   const fleet = stack.use(await TestFleet.create());
   const agent = await fleet.add({
-    MUSTER_SYSTEMS: JSON.stringify([{ name: "nothing", kind: "fake" }]),
+    MUSTER_IMAGES: JSON.stringify([{ name: "nothing", kind: "fake" }]),
     MUSTER_SERVICES: JSON.stringify([
       { binary: "web", cluster: "front", check: { script: ["/bin/sh", "-c", "exit 2"] } },
     ]),

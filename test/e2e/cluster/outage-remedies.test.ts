@@ -54,7 +54,7 @@ beforeAll(async () => {
     await writeFile(at("bin", name), `#!/bin/sh\n${line}\n`, { mode: 0o755 });
   const web = `test -e ${at("web.conf")} || { printf '\\033]0;x\\007no web.conf\\n'; exit 3; }; echo serves; exec tail -n 0 -F ${at("web.conf")}`;
   const settings = {
-    MUSTER_SYSTEMS: JSON.stringify([
+    MUSTER_IMAGES: JSON.stringify([
       { name: "web", command: ["sh", "-c", web] },
       { name: "idle", command: ["sh", "-c", "exec sleep 1000"] },
     ]),
@@ -72,7 +72,7 @@ beforeAll(async () => {
   await untilSettled(fleet.agents);
   await untilCertified([two]);
   shop = JSON.parse(
-    await runOrFail("muster databases create shop --copies 3 --memory 16M --json"),
+    await runOrFail("muster databases create shop --replicas 3 --memory 16M --json"),
   ) as DatabaseAccess;
 });
 afterAll(() => stack.disposeAsync());
@@ -190,7 +190,7 @@ async function injectFaults(): Promise<AgentProcess> {
   await putCertificate(two, { from: -30, to: -1 });
   two.signal("SIGHUP");
   await runOrFail(
-    "muster instances create web1 --system web --memory 128M --disk-template diskless --on host-3",
+    "muster instances create web1 --image web --memory 128M --disk-template diskless --on host-3",
   );
   await one.until("the services are known", async () =>
     (await one.get("/muster/v1/service-clusters")).text.includes("batch"),
@@ -252,9 +252,7 @@ async function repairCorruptReplica(broken: AgentProcess): Promise<void> {
   expect(await runOrFail(`muster logs shop --on ${broken.name}`, four)).toMatch(/Bad file format|signature/);
   await applyRemedy(
     "database_down",
-    new RegExp(
-      `copy of shop on ${broken.name} does not answer: its process ends.*(Bad file format|signature)`,
-    ),
+    new RegExp(`Replica of shop on ${broken.name} is down: .*exited.* \\(a data file is corrupt\\)`),
   );
   await untilReplicating();
 }
@@ -265,13 +263,16 @@ async function restoreWritesToFullDatabase(): Promise<void> {
 }
 
 async function takeMissingBackup(): Promise<void> {
-  await applyRemedy("database_not_backed_up", /nobody backs up shop: database.backup_interval_h is 0/);
+  await applyRemedy(
+    "database_not_backed_up",
+    /Database shop has no recent backup: database.backup_interval_h is 0/,
+  );
 }
 
 async function freeFillingDisk(): Promise<void> {
   const largest = await applyRemedy(
     "disk_filling",
-    new RegExp(`the disk ${small} on host-3 fills: .* of 10.0 MiB`),
+    new RegExp(`Disk ${small} on host-3 is almost full: .* of 10.0 MiB`),
   );
   expect(largest).toContain("forgotten.core");
   await rm(join(small, "forgotten.core"));
@@ -287,36 +288,31 @@ async function repairCrashLoopingInstance(): Promise<void> {
   follower.stdout.on("data", (chunk) => (printed += String(chunk)));
   await vi.waitFor(() => expect(printed).toContain("no web.conf\n"), LONG);
   // Read the status before fixing the cause, because the host may then restart the instance by itself.
-  await applyRemedy(
-    "instance_failing",
-    /instance web1 on host-3 ends again and again: .*exit code 3: no web.conf/,
-    {
-      before: () => writeFile(at("web.conf"), ""),
-    },
-  );
+  await applyRemedy("instance_failing", /Instance web1 on host-3 is crash-looping: exited with code 3$/, {
+    before: () => writeFile(at("web.conf"), ""),
+  });
   await vi.waitFor(() => expect(printed).toContain("serves\n"), LONG);
   expect(printed).not.toContain("\u001b");
 }
 
 async function replaceExpiredCertificate(): Promise<void> {
   const { code, out } = await runShell("muster doctor --config settings.json", two);
-  expect([code, out]).toEqual([
-    2,
-    expect.stringMatching(/^WRONG +certificate +that of the API has expired/m),
-  ]);
-  expect(out).toMatch(/^ok +ports +API and mesh are open between this host and host-\d, host-\d, host-\d$/m);
-  await applyRemedy("certificate_expired", /certificate on host-2 has expired/, {
+  expect([code, out]).toEqual([2, expect.stringMatching(/^FAIL +certificate +the API certificate expired/m)]);
+  expect(out).toMatch(
+    /^ok +ports +API and mesh ports are open between this host and host-\d, host-\d, host-\d$/m,
+  );
+  await applyRemedy("certificate_expired", /certificate on host-2 expired/, {
     before: () => putCertificate(two, { from: -1, to: 90 }),
   });
   await untilListed("certificate_expired", false);
 }
 
 async function enableDisabledServices(): Promise<void> {
-  await applyRemedy("service_disabled", /the services batch are out of use: new disks/);
+  await applyRemedy("service_disabled", /Service group batch is disabled: new disks/);
 }
 
 async function correctClockSkew(): Promise<void> {
-  await applyRemedy("clock_off", /the clock of host-4 is \d\.\d s ahead/);
+  await applyRemedy("clock_off", /Clock of host host-4 is \d\.\d s ahead/);
 }
 
 /** Checks that the remedied issues are no longer listed. */
@@ -336,7 +332,7 @@ async function drainAndRestoreHost(): Promise<void> {
   const writer = (await copies())[0]?.host ?? "";
   if (writer !== "host-3") await runOrFail(`muster instances move web1 --to ${writer}`);
   const drainOutput = await runOrFail(`muster drain ${writer}`);
-  expect(drainOutput).toContain("another copy takes the writes of shop\nmoved to other hosts: web1\n");
+  expect(drainOutput).toContain("moved the primary of shop to another host\nmoved to other hosts: web1\n");
   const output = await runOrFail(`muster host ${writer}`);
   expect(output).toMatch(/^state +alive,drained$[^]*^databases +shop\ninstances +none$/m);
   expect(await runOrFail("muster events -n 200")).toMatch(new RegExp(`changed +members +${writer}$`, "m"));
@@ -351,12 +347,12 @@ async function loseAndReplacePrimary(): Promise<void> {
   await runOrFail("muster cluster set --automatic-failover off");
   await lost.stop("SIGKILL");
   await untilListed("host_down", true, asked);
-  await applyRemedy("database_no_writer", /nobody takes the writes of shop/, { asked });
+  await applyRemedy("database_no_writer", /Database shop has no primary/, { asked });
   await asked.until("another copy takes the writes", async () => {
     const { nodes } = (await asked.get("/muster/v1/databases/sets/shop")).json as DatabaseAccess;
     return nodes.some(({ takes_writes: writes, host }) => writes && host !== lost.name);
   });
-  await resolveIssue("host_down", new RegExp(`${lost.name} does not answer`), asked);
+  await resolveIssue("host_down", new RegExp(`Host ${lost.name} is down`), asked);
   await untilListed("database_no_writer", false, asked);
 }
 
@@ -368,19 +364,19 @@ async function loseAndRestoreQuorum(): Promise<void> {
   using _ = { [Symbol.dispose]: () => void watcher.kill() };
   let output = "";
   watcher.stdout.on("data", (chunk) => (output += String(chunk)));
-  await vi.waitFor(() => expect(output).toMatch(/^majority +yes: 3 of 3 voters answer; 1 may fail$/m), LONG);
+  await vi.waitFor(
+    () => expect(output).toMatch(/^quorum +yes: 3 of 3 voters reachable; can tolerate 1 voter failure$/m),
+    LONG,
+  );
   const { voters } = (await one.get("/muster/v1/status")).json.registry as { voters: string[] };
   const lost = voters.filter((name) => name !== one.name).slice(0, 2);
   await Promise.all(lost.map((name) => agentNamed(name).stop("SIGKILL")));
-  await vi.waitFor(
-    () => expect(output).toMatch(/^majority +NO: 1 of 3 voters answer, and it takes 2$/m),
-    LONG,
-  );
+  await vi.waitFor(() => expect(output).toMatch(/^quorum +NO: 1 of 3 voters reachable, 2 required$/m), LONG);
   const { out } = await runShell("muster doctor --config settings.json");
   expect(out).toMatch(
-    new RegExp(`^WRONG +ports +host-1 does not reach the mesh of ${lost[0]} at .*ECONNREFUSED`, "m"),
+    new RegExp(`^FAIL +ports +host-1 cannot reach the mesh port of ${lost[0]} at .*ECONNREFUSED`, "m"),
   );
-  await resolveIssue("majority_lost", /no majority: 2 of 3 voters are needed; missing: host-\d, host-\d/);
+  await resolveIssue("majority_lost", /no quorum: 2 of 3 voters are needed; unreachable: host-\d, host-\d/);
   await one.until(
     "writes succeed",
     async () => (await one.post("/muster/v1/groups", { name: "after" })).status === 201,
@@ -426,25 +422,32 @@ test("the CLI prompts for the password without echo, and --ca sets the trusted c
   const closed = once(terminal, "close");
   let output = "";
   terminal.stdout.on("data", (chunk) => (output += String(chunk)));
-  await vi.waitFor(() => expect(output).toContain(`password of ${ADMIN.username}: `), LONG);
+  await vi.waitFor(() => expect(output).toContain(`password for ${ADMIN.username}: `), LONG);
   terminal.stdin.write(`${ADMIN.password}\r`);
   expect([(await closed)[0], output]).toEqual([0, expect.stringContaining("host-3")]);
   expect(output).not.toContain(ADMIN.password);
   const other = await runShell(`muster bootstrap --url ${one.url} --ca ${two.dir}/api-certificate.pem`);
-  expect(other).toMatchObject({ code: 1, err: expect.stringContaining("not trusted here") as unknown });
+  expect(other).toMatchObject({
+    code: 1,
+    err: expect.stringContaining("issued by an untrusted CA") as unknown,
+  });
 });
 
-test("the CLI covers routine elastic cluster and instance operations", async () => {
-  expect(await runOrFail("muster elastic create farm --system idle --memory 128M --size 1")).toMatch(
-    /^nodes +1 of 1/m,
+test("the CLI covers routine scaling group and instance operations", async () => {
+  expect(await runOrFail("muster scaling-groups create farm --image idle --memory 128M --size 1")).toMatch(
+    /^instances +1 of 1/m,
   );
-  expect((await runShell("muster elastic create farm --system idle")).err).toContain("already exists");
-  expect(await runOrFail("muster elastic resize farm 2")).toMatch(/^status +ACTIVE[^]*^nodes +2 of 2/m);
-  expect(await runOrFail("muster elastic recover farm && muster elastic")).toMatch(/^farm +ACTIVE +2 +2/m);
-  await runOrFail("muster elastic delete farm --force");
+  expect((await runShell("muster scaling-groups create farm --image idle")).err).toContain("already exists");
+  expect(await runOrFail("muster scaling-groups resize farm 2")).toMatch(
+    /^status +ACTIVE[^]*^instances +2 of 2/m,
+  );
+  expect(await runOrFail("muster scaling-groups recover farm && muster scaling-groups")).toMatch(
+    /^farm +ACTIVE +2 +2/m,
+  );
+  await runOrFail("muster scaling-groups delete farm --force");
 
   await runOrFail(
-    "muster instances create kept --system idle --memory 128M --disk 1G --disk-template file --stopped",
+    "muster instances create kept --image idle --memory 128M --disk 1G --disk-template file --stopped",
   );
   const { job } = JSON.parse(await runOrFail("muster instances grow kept 2G --no-wait --json")) as {
     job: number;

@@ -120,37 +120,37 @@ describe("an issue's remedy", () => {
           - listitem:
             - text: Critical
             - paragraph:
-              - link "disks of the instance web are missing on node1.gnt.test":
+              - link "Disks of instance web are missing on node1.gnt.test":
                 - /url: "#/instances/web"
               - text: ·
               - time
-            - paragraph: It is not started without them.
+            - paragraph: The instance cannot start without its disks.
             - group:
               - text: What to do
-              - paragraph: "Mount or restore them, and it starts by itself. If they are lost for good, give it EMPTY ones:"
-              - code: muster instances remake web
+              - paragraph: "Mount or restore the disks; the instance then starts automatically. If they are permanently lost, rebuild the instance with EMPTY disks:"
+              - code: muster instances rebuild web
               - button "Copy the command"
               - status
-            - button "Give it empty disks""
+            - button "Rebuild with empty disks""
     `);
     const viewer = await logIn("eve", "look");
     await issuesRegion(viewer).getByText("What to do").click();
-    await waitForText(issuesRegion(viewer), "muster instances remake web");
+    await waitForText(issuesRegion(viewer), "muster instances rebuild web");
     expect(await issuesRegion(viewer).getByRole("button").count()).toBe(1);
     await viewer.close();
   });
 
   test("requires confirmation if it loses data, then runs its jobs in order", async () => {
     const before = jobs();
-    await press(page, "Give it empty disks");
-    await waitForText(page.getByRole("dialog"), "Their data is lost for good");
+    await press(page, "Rebuild with empty disks");
+    await waitForText(page.getByRole("dialog"), "Their data is permanently lost");
     await auditPage(page, "remedy");
     await page.keyboard.press("Enter");
     await page.getByRole("dialog").waitFor({ state: "detached" });
     expect(jobs()).toEqual(before);
 
-    await press(page, "Give it empty disks");
-    await press(page.getByRole("dialog"), "Give it empty disks");
+    await press(page, "Rebuild with empty disks");
+    await press(page.getByRole("dialog"), "Rebuild with empty disks");
     expect(await nextNotice(page)).toBe("web has new disks");
     expect(jobs().slice(before.length)).toEqual([
       "OP_INSTANCE_SHUTDOWN",
@@ -165,8 +165,8 @@ describe("an issue's remedy", () => {
     const before = jobs();
     // Stub out the shutdown request, so that recreating the running instance's disks fails.
     await page.route(`${url}/2/**/shutdown`, (route) => route.fulfill({ json: 1 }), { times: 1 });
-    await press(page, "Give it empty disks");
-    await press(page.getByRole("dialog"), "Give it empty disks");
+    await press(page, "Rebuild with empty disks");
+    await press(page.getByRole("dialog"), "Rebuild with empty disks");
     await waitForText(page.getByRole("dialog").getByRole("alert"), /recreate disks/);
     expect(jobs().slice(before.length)).toEqual(["OP_INSTANCE_RECREATE_DISKS"]);
     await press(page, "Cancel");
@@ -177,9 +177,9 @@ describe("an issue's remedy", () => {
       await issuesRegion().waitFor({ state: "detached" });
       await route.fulfill({ status: 502, json: { message: "no room" } });
     });
-    await press(page, "Give it empty disks");
-    await press(page.getByRole("dialog"), "Give it empty disks");
-    expect(await nextNotice(page)).toBe("Give it empty disks failed: no room");
+    await press(page, "Rebuild with empty disks");
+    await press(page.getByRole("dialog"), "Rebuild with empty disks");
+    expect(await nextNotice(page)).toBe("Rebuild with empty disks failed: no room");
   });
 });
 
@@ -241,7 +241,7 @@ test("a user can log in on a VM's serial console", async () => {
   await auditPage(page, "console", ["dark-360"]);
 
   await keyboard.press("Control+d");
-  await waitForText(page.getByRole("alert"), "The instance has ended");
+  await waitForText(page.getByRole("alert"), "The instance stopped");
   await tabTo(page.getByRole("button", { name: "Close console" }), "Shift+Tab");
 });
 
@@ -304,12 +304,12 @@ describe("with 300 hosts", () => {
   test("issues of one kind are collapsed so that other kinds stay visible", async () => {
     const summaries = () => issuesRegion().getByRole("link").allTextContents();
     expect(await summaries()).toEqual([
-      "h241.dc.example.com does not answer",
-      "h50.dc.example.com does not keep up with the registry",
-      "h130.dc.example.com is drained",
+      "Host h241.dc.example.com is down",
+      "Host h50.dc.example.com lags behind the registry",
+      "Host h130.dc.example.com is drained",
     ]);
     await press(page, "19 similar issues");
-    await waitForText(issuesRegion(), "h260.dc.example.com does not answer");
+    await waitForText(issuesRegion(), "Host h260.dc.example.com is down");
     await press(page, "19 similar issues");
   });
 

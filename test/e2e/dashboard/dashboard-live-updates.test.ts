@@ -72,7 +72,7 @@ beforeAll(async () => {
   await near.until("goes by the newest rules", async () => {
     return (await near.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
   });
-  shop = await new MusterCommand(near).databases("create", "shop", "--copies", "2");
+  shop = await new MusterCommand(near).databases("create", "shop", "--replicas", "2");
   if (shop.nodes[0]?.host === near.name) [near, far] = [far, near];
 });
 afterAll(() => stack.disposeAsync());

@@ -29,7 +29,7 @@ import { MusterCommand } from "#test/support/clients/muster-command.ts";
 const VIEW_VARIANTS = ["light", "dark-360"] as const;
 const MARKUP = "<img src=x onerror=alert(1)>";
 const ENV = {
-  MUSTER_SYSTEMS: JSON.stringify([
+  MUSTER_IMAGES: JSON.stringify([
     { name: "web", command: ["/bin/sh", "-c", `echo '${MARKUP}'; exec sleep infinity`] },
   ]),
 };
@@ -258,7 +258,7 @@ async function killHosts(): Promise<void> {
   );
   const lost = page
     .getByRole("listitem")
-    .filter({ has: page.getByText(`${first?.name} does not answer`, { exact: true }) });
+    .filter({ has: page.getByText(`Host ${first?.name} is down`, { exact: true }) });
   await lost.getByText(`What to do on ${first?.name}`).click();
   await press(lost, "Copy the command");
   await waitForText(lost.getByRole("status"), "Copied");
@@ -308,7 +308,7 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
     await startAgents();
     await formCluster(agents);
     await untilLevelRaised();
-    await new MusterCommand(agents[0]).databases("create", "shop", "--copies", "3");
+    await new MusterCommand(agents[0]).databases("create", "shop", "--replicas", "3");
     page = await browser.open(agents[0].url);
     await logIn(page, ADMIN);
     await waitForText(page, "4 of 4");
@@ -355,10 +355,10 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
 
   test("a scaling group can be resized, and an instance's console shows its output", async () => {
     await new MusterCommand(agents[0]).runJson(
-      "elastic",
+      "scaling-groups",
       "create",
       "web",
-      "--system",
+      "--image",
       "web",
       "--size",
       "2",
@@ -416,9 +416,9 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
       "muster-agent",
     );
     await go("Overview");
-    await press(page, "Put back in use");
-    await expectNotice("test.cluster is back in use");
-    await page.getByText("are out of use").waitFor({ state: "detached" });
+    await press(page, "Enable");
+    await expectNotice("Service group test.cluster is enabled");
+    await page.getByText("Service group test.cluster is disabled").waitFor({ state: "detached" });
     await go("Jobs");
     await waitForText(page, /^Create database/);
     await auditPage(page, "jobs");

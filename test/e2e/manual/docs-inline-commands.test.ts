@@ -40,13 +40,13 @@ const untilReplicating = () =>
 async function switchFromTwo(): Promise<void> {
   await untilReplicating();
   if ((await shop()).nodes[0]?.host === two.name)
-    await runScript(`muster databases switch shop --to ${one.name}`);
+    await runScript(`muster databases switchover shop --to ${one.name}`);
   await untilReplicating();
 }
 
 beforeAll(async () => {
   const systems = [{ name: "web", command: ["sh", "-c", "echo serves; exec sleep 1000"] }];
-  fleet = await TestFleet.create({ env: { MUSTER_SYSTEMS: JSON.stringify(systems) } });
+  fleet = await TestFleet.create({ env: { MUSTER_IMAGES: JSON.stringify(systems) } });
   [one, two, three] = [await fleet.add(), await fleet.add(), await fleet.add()];
   await Promise.all(fleet.agents.map((agent) => agent.start()));
   await formCluster(fleet.agents);
@@ -55,7 +55,7 @@ beforeAll(async () => {
     async () => (await one.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL,
   );
   await runScript("muster databases create shop --memory 16M");
-  await runScript(`muster instances create web1 --system web --on ${one.name}`);
+  await runScript(`muster instances create web1 --image web --on ${one.name}`);
   await untilReplicating();
   const { replicaset, password, nodes } = await shop();
   uuid = replicaset;
@@ -92,11 +92,11 @@ async function inspectCluster(): Promise<void> {
 /** Checks that commands that change instances and databases work as documented. */
 async function changeWorkloads(): Promise<void> {
   await runScript(mentioned("muster instances restart web1"));
-  await runScript(mentioned("muster version rollback 1"));
+  await runScript(mentioned("muster topology rollback 1"));
   await runScript(mentioned("muster sharding set --buckets 3000"));
-  await runScript(mentioned("muster version apply"));
+  await runScript(mentioned("muster topology apply"));
   await switchFromTwo();
-  await runScript(mentioned("muster databases switch shop --to two --force", { two: two.name }));
+  await runScript(mentioned("muster databases switchover shop --to two --force", { two: two.name }));
   await untilReplicating();
   expect((await shop()).nodes[0]?.host).toBe(two.name);
   await runScript(mentioned("muster databases change shop --read-port 10100"));
@@ -109,7 +109,7 @@ async function changeWorkloads(): Promise<void> {
   await runScript(mentioned("muster databases create shop2 --from shop"));
   await runScript("muster databases delete shop2 --force");
   await switchFromTwo();
-  await runScript(mentioned("muster databases renew two:shop", { two: two.name }));
+  await runScript(mentioned("muster databases resync two:shop", { two: two.name }));
   await untilReplicating();
   await runScript(mentioned("muster cluster set --automatic-failover off"));
 }

@@ -53,7 +53,7 @@ beforeAll(async () => {
   const shared = join(fleet.root, "shared");
   await mkdir(shared);
   const env = {
-    MUSTER_SYSTEMS: JSON.stringify(documentedSetting("INSTANCES", "systems")),
+    MUSTER_IMAGES: JSON.stringify(documentedSetting("INSTANCES", "images")),
     MUSTER_SHARED_PATH: shared,
   };
   [one] = [await fleet.add(env), await fleet.add(env)];
@@ -65,7 +65,7 @@ beforeAll(async () => {
     "there can be instances",
     async () => (await one.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL,
   );
-  await runScript("muster authority > ca.pem");
+  await runScript("muster ca > ca.pem");
 });
 afterAll(() => fleet[Symbol.asyncDispose]());
 
@@ -100,7 +100,7 @@ test("an instance gets an address from a network and disks on shared storage", a
   await runScript(printed("INSTANCES", "muster networks create"));
   await runScript(mentioned("muster instances allow sharedfile"));
   await runScript(
-    "muster instances create far --system web --network lan --disk 1G --disk-template sharedfile --stopped",
+    "muster instances create far --image web --network lan --disk 1G --disk-template sharedfile --stopped",
   );
   expect(await instance("far")).toMatchObject({
     "nic.ips": ["10.1.0.2"],
@@ -109,8 +109,8 @@ test("an instance gets an address from a network and disks on shared storage", a
   });
 });
 
-test("an elastic cluster grows, and gets a health policy and a load balancer", async () => {
-  await runScript(printed("INSTANCES", "muster elastic create"));
+test("a scaling group grows, and gets a health policy and a load balancer", async () => {
+  await runScript(printed("INSTANCES", "muster scaling-groups create"));
   expect((await farm()).nodes).toHaveLength(5);
   await withOpenStack(printed("INSTANCES", "cat > heal.yaml"));
   await untilPolicies(1);

@@ -34,11 +34,11 @@ const member = async ({ name }: AgentProcess) => (await membersOf(one)).find((fo
 /** Returns the user and host substitutions for the docs' curl examples. */
 const adminAtOne = () => ({ "-u admin": `-u ${ADMIN.username}`, "HOST:9443": at(one) });
 const statusFor = async (auth: string) => (await one.call("/muster/v1/members", { auth })).status;
-const passwordIn = (output: string) => /(\S+) \(shown this once\)/.exec(output)?.[1] ?? expect.fail(output);
+const passwordIn = (output: string) => /(\S+) \(shown only once\)/.exec(output)?.[1] ?? expect.fail(output);
 
 async function joinByPasswordAndToken(): Promise<void> {
   const own = { "10.0.0.1": at(one), "--admin admin": `--admin ${ADMIN.username}` };
-  expect(await asAdmin(mentioned("muster join 10.0.0.1 --admin admin", own), two)).toContain("as node 2");
+  expect(await asAdmin(mentioned("muster join 10.0.0.1 --admin admin", own), two)).toContain("with uid 2");
 
   const [create, joinByToken] = commandsOf(printed("OPERATIONS", "(umask 077; muster token"), 2);
   await runScript(create);
@@ -61,7 +61,7 @@ beforeAll(async () => {
   );
   await joinByPasswordAndToken();
   await untilCertified([one, two, three]);
-  await runScript("muster authority > ca.pem");
+  await runScript("muster ca > ca.pem");
 });
 beforeEach(() => untilSettled([one, two, three]));
 afterAll(() => fleet[Symbol.asyncDispose]());
@@ -125,7 +125,7 @@ test("the cluster's settings are listed, and changed", async () => {
 describe("the APIs", () => {
   test("serve an OpenAPI document from which a client can be generated", async () => {
     await symlink(join(ROOT, "node_modules"), join(fleet.root, "node_modules"));
-    const script = printed("api/COMMON", "muster authority", { "127.0.0.1:9443": at(one) });
+    const script = printed("api/COMMON", "muster ca", { "127.0.0.1:9443": at(one) });
     await runScript(`export npm_config_offline=true\n${script}`);
     expect(await file("client.ts")).toContain("/muster/v1/members");
   });
@@ -228,9 +228,9 @@ describe("services", () => {
       return (await one.get("/muster/v1/service-clusters")).text.includes('"web"');
     });
     await runScript(disable);
-    expect(await runScript("muster services clusters")).toMatch(/^web .* disabled +new certificates$/m);
+    expect(await runScript("muster services groups")).toMatch(/^web .* disabled +new certificates$/m);
     await runScript(enable);
-    expect(await runScript("muster services clusters")).toMatch(/^web .* enabled/m);
+    expect(await runScript("muster services groups")).toMatch(/^web .* enabled/m);
   });
 
   test("register themselves", async () => {
@@ -256,15 +256,15 @@ test("the CA is printed, replaced by a custom CA, and renewed", async () => {
     agent.until(`${ca} proves it`, () =>
       runScript(`curl -s --cacert ${ca} ${agent.url}/muster/v1/health/live`).then(() => true),
     );
-  const [print, set, renew] = commandsOf(printed("OPERATIONS", "muster authority >"), 3);
+  const [print, set, renew] = commandsOf(printed("OPERATIONS", "muster ca >"), 3);
   await runScript(`rm ca.pem; ${print}`);
   await untilTrusted("ca.pem");
   await runScript(
     `openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout own.key -out own.pem -subj /CN=own -addext keyUsage=keyCertSign\n${set}`,
   );
   await untilTrusted("own.pem");
-  expect(renew).toBe(mentioned("muster authority renew"));
-  await runScript(`${renew}\nmuster authority > new.pem`);
+  expect(renew).toBe(mentioned("muster ca renew"));
+  await runScript(`${renew}\nmuster ca > new.pem`);
   expect(await file("new.pem")).not.toBe(await file("own.pem"));
   for (const agent of [one, two, three]) await untilTrusted("new.pem", agent);
   await runScript("cp new.pem ca.pem");

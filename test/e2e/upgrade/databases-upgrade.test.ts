@@ -181,7 +181,7 @@ async function untilNewestRules({ agents }: Cluster): Promise<void> {
   const { socketPath } = agents[0] as AgentProcess;
   const status = [MUSTER, "status", "--url", `unix:${socketPath}`];
   await vi.waitFor(
-    async () => expect((await run(process.execPath, status)).stdout).toMatch(/^level +4$/m),
+    async () => expect((await run(process.execPath, status)).stdout).toMatch(/^rules level +4$/m),
     LONG,
   );
 }

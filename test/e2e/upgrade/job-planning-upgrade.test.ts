@@ -88,7 +88,9 @@ test("agents of each version execute orders submitted through any other version"
     await expectOrders(agents, `led-by-${leader.name}`);
   }
   await third.until("says that the other agent cannot tell what an instance uses", async () =>
-    (await third.get("/muster/v1/instances/usage")).text.includes("the agent of its host is too old"),
+    (await third.get("/muster/v1/instances/usage")).text.includes(
+      "the agent on the instance's host is too old",
+    ),
   );
   await replace(first, MAIN);
   await expectOrders(agents, "with-one-of-0-2");

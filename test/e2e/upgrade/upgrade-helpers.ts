@@ -88,7 +88,7 @@ export async function expectAgreement(agents: readonly AgentProcess[]): Promise<
 }
 
 /** Matches log lines of an agent whose registry has diverged or that cannot apply a committed entry. */
-const DIVERGENCE_PATTERN = /quarantine|stands still|has halted|differs/;
+const DIVERGENCE_PATTERN = /quarantine|stands still|stopped applying changes|has halted|differs/;
 
 /** Asserts that no agent has ever logged a diverged or halted registry, even temporarily. */
 export function expectNoDivergence(agents: readonly AgentProcess[]): void {
