@@ -123,7 +123,7 @@ test.each(IS_EXTENDED ? ["tarantool", "redis", "old"] : ["old"])(
     const changed = await cli.databases("change", name, "--new-password", "--memory", "300M");
     expect(changed.password).not.toBe(APPLICATION.password);
     await cli.runJson("databases", "backup", name);
-    const moved = await cli.databases("switch", name);
+    const moved = await cli.databases("switchover", name);
     expect(moved.nodes[0]?.host).toBe(before.nodes[1]?.host);
     await using client = await clientFor(changed.password ?? "");
     expect(await client.missing(moved.nodes[0]?.address ?? "", ["a"])).toEqual([]);
@@ -140,9 +140,9 @@ test("a TLS-only Redis can be adopted and gets a rediss:// URL", async () => {
   );
   const named = await cli.databases("change", uuid, "--name", "shop-secure", "--memory", "300M");
   expect(named.urls[0]).toMatch(/^rediss:\/\/[^/]+@127\.0\.0\.1:1\d{4}$/);
-  const safe = await cli.run("databases", "change", "shop-secure", "--promise", "safe");
-  expect(safe).toMatchObject({ code: 1, err: expect.stringContaining("it speaks TLS") });
+  const safe = await cli.run("databases", "change", "shop-secure", "--durability", "safe");
+  expect(safe).toMatchObject({ code: 1, err: expect.stringContaining("when Redis uses TLS") });
   expect((await cli.databases("show", "shop-secure")).promise).toBe("fast");
-  const moved = await cli.databases("switch", "shop-secure");
+  const moved = await cli.databases("switchover", "shop-secure");
   expect(moved.nodes[0]?.host).toBe(named.nodes[1]?.host);
 });

@@ -51,7 +51,7 @@ const accessTo = async (agent: AgentProcess, name: string): Promise<DatabaseAcce
 async function createDatabase(agent: AgentProcess, spec: object): Promise<void> {
   const create = async () => untilJobSucceeds(agent, await agent.post("/muster/v1/databases", spec));
   await create().catch(async (error: unknown) => {
-    expect(String(error)).toContain("the next try gets another one");
+    expect(String(error)).toContain("try again to get a different port");
     await agent.until(
       "nothing is left",
       async () => (await agent.get("/muster/v1/databases")).json.databases.length === 0,
@@ -71,7 +71,7 @@ test("creation rolls back on all hosts if one fails, and a retry succeeds", asyn
   const spec = { name: "once", copies: 3 };
   const ordered = await first.post("/muster/v1/databases", spec);
   // The leader may not have received the list of ports in use yet.
-  await expect(untilJobSucceeds(first, ordered)).rejects.toThrow(/EEXIST|another program has the port/);
+  await expect(untilJobSucceeds(first, ordered)).rejects.toThrow(/EEXIST|is in use by another program/);
   const listed = async () => (await second.get("/muster/v1/databases")).json.databases as unknown[];
   await second.until("nothing is left", async () => (await listed()).length === 0);
   for (const directory of directories) await rm(join(directory, "once"));

@@ -120,12 +120,14 @@ test.each(CHANGED_PORTS.filter(([engine]) => IS_EXTENDED || engine === "tarantoo
 
     if (engine === "tarantool") {
       // Tarantool applies a lower memory limit only at startup.
-      const less = await muster("databases", "change", name, "--memory", "64M", "--copies", "2");
+      const less = await muster("databases", "change", name, "--memory", "64M", "--replicas", "2");
       expect(less.err).toContain(`muster databases upgrade ${name} --restart`);
       const restarted = await databases("upgrade", name, "--restart");
       expect(restarted.nodes.map(({ error }) => error)).toEqual([null, null, null]);
     }
-    expect((await databases("change", name, "--promise", "safe", "--copies", "2")).nodes).toHaveLength(2);
+    expect((await databases("change", name, "--durability", "safe", "--replicas", "2")).nodes).toHaveLength(
+      2,
+    );
 
     // An invalid option rejects the whole change on all nodes, including the new port.
     const wrong = await muster(
@@ -149,7 +151,7 @@ test.each(CHANGED_PORTS.filter(([engine]) => IS_EXTENDED || engine === "tarantoo
 // test/integration/engines/replica-set-failover.test.ts switches under writes, and
 // test/unit/shared/databases/plans/switchover.test.ts covers the rejections.
 test.runIf(IS_EXTENDED).each(["redis", "tarantool"])(
-  "%s: `databases switch` promotes a replica without losing acknowledged writes",
+  "%s: `databases switchover` promotes a replica without losing acknowledged writes",
   async (engine) => {
     const name = `moved-${engine}`;
     const before = await databases("create", name, "--engine", engine, "--memory", "64M");
@@ -171,21 +173,21 @@ test.runIf(IS_EXTENDED).each(["redis", "tarantool"])(
         }
       }
     })();
-    const moved = await databases("switch", name, "--to", third?.host ?? "");
+    const moved = await databases("switchover", name, "--to", third?.host ?? "");
     expect(moved.nodes[0]).toMatchObject({ host: third?.host, takes_writes: true, state: "writes" });
-    const again = await databases("switch", name);
+    const again = await databases("switchover", name);
     expect(again.nodes[0]?.host).not.toBe(third?.host);
     over.abort();
     await writes;
     expect(written.length).toBeGreaterThan(0);
     expect(await client.missing(again.nodes[0]?.address ?? "", written)).toEqual([]);
 
-    const nowhere = await muster("databases", "switch", name, "--to", "elsewhere");
-    expect(nowhere).toMatchObject({ code: 1, err: expect.stringContaining("elsewhere has no copy") });
+    const nowhere = await muster("databases", "switchover", name, "--to", "elsewhere");
+    expect(nowhere).toMatchObject({ code: 1, err: expect.stringContaining("elsewhere has no replica") });
     const spare = again.nodes.find(({ takes_writes }) => !takes_writes)?.host ?? "";
     await must("databases", "change", name, "--option", "replica-priority=0");
-    const barred = await muster("databases", "switch", name, "--to", spare);
-    expect(barred).toMatchObject({ code: 1, err: expect.stringContaining("may not lead") });
+    const barred = await muster("databases", "switchover", name, "--to", spare);
+    expect(barred).toMatchObject({ code: 1, err: expect.stringContaining("cannot be promoted") });
     expect((await databases("show", name)).nodes[0]?.host).toBe(again.nodes[0]?.host);
     await must("databases", "delete", name, "--no-backup", "--force");
   },
@@ -196,7 +198,7 @@ test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["tarantool"])(
   "%s: a backup can be restored in place or into a new database",
   async (engine) => {
     const name = `kept-${engine}`;
-    const created = await databases("create", name, "--engine", engine, "--copies", "2", "--memory", "64M");
+    const created = await databases("create", name, "--engine", engine, "--replicas", "2", "--memory", "64M");
     const addressOf = async () => (await databases("show", name)).nodes[0]?.address ?? "";
     await using client = await clientOf(created);
     await client.write(await addressOf(), "a", "x");
@@ -212,7 +214,7 @@ test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["tarantool"])(
     const asked = await muster("databases", "restore", name);
     expect(asked).toMatchObject({
       code: 1,
-      err: expect.stringMatching(`${name} would get .* --force does it`),
+      err: expect.stringMatching(`would restore ${name} from .* use --force to confirm`),
     });
     await must("databases", "restore", name, "--force");
     await vi.waitFor(
@@ -233,7 +235,7 @@ test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["tarantool"])(
       "backup.json",
     );
     const about = await readFile(path, "utf8");
-    const create = () => muster("databases", "create", `${name}-anew`, "--from", name, "--copies", "1");
+    const create = () => muster("databases", "create", `${name}-anew`, "--from", name, "--replicas", "1");
     // A failed create leaves the database name available.
     await writeFile(path, about.replaceAll('"sha256": "', '"sha256": "0'));
     expect(await create()).toMatchObject({ code: 1, err: expect.stringContaining("is damaged") });
@@ -242,7 +244,7 @@ test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["tarantool"])(
     const { code, out, err } = await create();
     expect(code, err).toBe(0);
     expect(out.match(/^(?!port).* in the backup, .*/gm)).toEqual([
-      "copies: 2 in the backup, 1 now",
+      "replicas: 2 in the backup, 1 now",
       "option snapshot_count: 3 in the backup, not set now",
     ]);
     expect(JSON.parse(about).settings).toMatchObject({
@@ -288,7 +290,7 @@ test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["redis"])(
     const again = await muster("databases", "upgrade", name);
     expect(again).toMatchObject({
       code: 0,
-      out: expect.stringContaining("all copies run the newest version already"),
+      out: expect.stringContaining("all replicas already run the latest installed version"),
     });
     await must("databases", "delete", name, "--no-backup", "--force");
   },
@@ -297,7 +299,7 @@ test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["redis"])(
 test("the manual's commands work as written", async () => {
   const [agent] = agents as [AgentProcess];
   const typed = (script: string) => runShellOn(agent, script);
-  await typed(printed("DATABASES", "muster databases create shop --copies"));
+  await typed(printed("DATABASES", "muster databases create shop --replicas"));
   const { password, port } = await databases("show", "shop");
   // Debian's system Python has the Redis client. Test agents share `localhost`, so use the agent's address.
   const application = printed("START", "python3", {
@@ -308,7 +310,7 @@ test("the manual's commands work as written", async () => {
   // Retry, as an application would after a dropped connection.
   const visit = () => vi.waitFor(() => typed(application), LONG);
   expect(await visit()).toBe("1\n");
-  await typed(printed("DATABASES", "muster databases switch"));
+  await typed(printed("DATABASES", "muster databases switchover"));
   await typed(printed("DATABASES", "muster databases backup"));
   expect(await typed(printed("DATA-LOSS", "muster databases delete"))).toMatch(/^Database shop \(1 key, /);
   expect(await typed("muster databases restore shop --force --dry-run")).toMatch(/is replaced by backup/);
@@ -322,7 +324,7 @@ test("the manual's commands work as written", async () => {
 
 test("a destructive command prompts in an interactive shell, but not in a script", async () => {
   const [agent] = agents as [AgentProcess];
-  await databases("create", "asked", "--copies", "2");
+  await databases("create", "asked", "--replicas", "2");
   await using script = terminalOn(agent, "muster databases scale asked 1; echo done");
   expect(await script.ended).toBe(0);
   for (const [input, code] of [
@@ -338,8 +340,8 @@ test("a destructive command prompts in an interactive shell, but not in a script
   }
 });
 
-test("`databases switch --force` promotes a stale replica when there is no primary", async () => {
-  const created = await databases("create", "left", "--copies", "2");
+test("`databases switchover --force` promotes a stale replica when there is no primary", async () => {
+  const created = await databases("create", "left", "--replicas", "2");
   const [writer, other] = created.nodes.map(
     (node) => agents.find(({ name }) => name === node.host) as AgentProcess,
   );
@@ -365,12 +367,12 @@ test("`databases switch --force` promotes a stale replica when there is no prima
   const thirdCli = new MusterCommand(third);
   await other?.start();
   const refused = await vi.waitFor(async () => {
-    const result = await thirdCli.run("databases", "switch", "left");
-    expect(result.err).toContain("nobody takes its writes now");
+    const result = await thirdCli.run("databases", "switchover", "left");
+    expect(result.err).toContain("the database has no primary");
     return result;
   }, LONG);
-  expect(refused.err).toContain("muster databases switch left --to HOST --force");
-  const now = await thirdCli.databases("switch", "left", "--to", other?.name ?? "", "--force");
+  expect(refused.err).toContain("muster databases switchover left --to HOST --force");
+  const now = await thirdCli.databases("switchover", "left", "--to", other?.name ?? "", "--force");
   expect(now.nodes[0]).toMatchObject({ host: other?.name, takes_writes: true });
   expect(await client.missing(now.nodes[0]?.address ?? "", ["a", "b"])).toEqual(["b"]);
   await writer?.start();

@@ -169,7 +169,7 @@ test("a host reports a port conflict, and binds the port once it is free", async
   await once(other, "listening");
   await done(await first.post("/muster/v1/databases", { name: "taken", port }));
   const closed = async () => (await accessTo(first, "taken")).closed;
-  const reason = `${second.address}:${port}: another program has the port`;
+  const reason = `${second.address}:${port}: the port is in use by another program`;
   await vi.waitFor(async () => expect(await closed()).toEqual([{ host: second.name, reason }]), LONG);
   const access = await accessTo(first, "taken");
   await using client = await clientFor("redis", access);

@@ -164,7 +164,7 @@ async function recoverOnEmptyHostAndRestoreKey(): Promise<void> {
   const path = `/api/v1/registry/node/${uuid}`;
   await empty.until("names the nodes whose logins cannot be read", async () => {
     const { logins } = (await empty.get("/muster/v1/status")).json.cluster;
-    return logins.unreadable.length === 1 && logins.reason.startsWith("no member has their key");
+    return logins.unreadable.length === 1 && logins.reason.startsWith("no member has the encryption key");
   });
   const refused = await empty.get(path);
   expect([refused.status, refused.json.error.message]).toEqual([503, "logins_unavailable"]);

@@ -63,6 +63,6 @@ test.skipIf(valkey === undefined)("a Valkey database is created, backed up and r
     async () => expect(await client.missing(now?.address ?? "", ["a", "b"])).toEqual(["b"]),
     LONG,
   );
-  await cli.databases("switch", "shop");
+  await cli.databases("switchover", "shop");
   await cli.runJson("databases", "delete", "shop", "--no-backup", "--force");
 });

@@ -53,7 +53,7 @@ let fleet: TestFleet;
 let agents: [AgentProcess, AgentProcess, AgentProcess];
 beforeAll(async () => {
   const env = {
-    MUSTER_SYSTEMS: JSON.stringify(SYSTEMS),
+    MUSTER_IMAGES: JSON.stringify(SYSTEMS),
     MUSTER_OPENSTACK_IDENTITY: "on",
     MUSTER_SENLIN_WEBHOOKS_TO: "127.0.0.0/8",
   };
@@ -160,7 +160,7 @@ async function attachPolicy(name: string, spec: object): Promise<void> {
 test("the commands in the Senlin API docs work as written", async () => {
   onTestFinished(() => deleteCluster("farm"));
   const [agent, other] = agents;
-  await runShellOn(agent, mentioned("muster authority > ca.pem"), fleet.root);
+  await runShellOn(agent, mentioned("muster ca > ca.pem"), fleet.root);
   const script = printed("api/senlin", "export", {
     "https://127.0.0.1:9443": agent.url,
     "=admin": `=${USER}`,

@@ -45,7 +45,7 @@ beforeAll(async () => {
       : []),
   ];
   const settings = {
-    MUSTER_SYSTEMS: JSON.stringify(systems),
+    MUSTER_IMAGES: JSON.stringify(systems),
     MUSTER_SHARED_PATH: join(directory, "shared"),
   };
   agents = await Promise.all([1, 2, 3].map(() => fleet.add(settings)));
@@ -121,7 +121,7 @@ async function abandonHost(host: AgentProcess, asked: AgentProcess): Promise<voi
     async () => (await asked.get("/2/instances/anew")).json?.status === "ERROR_nodedown",
   );
   expect(await runShellOn(asked, `${mentioned("muster instances show")} anew`)).toContain("ERROR_nodedown");
-  await runShellOn(asked, `${mentioned("muster instances remake")} anew`);
+  await runShellOn(asked, `${mentioned("muster instances rebuild")} anew`);
   await asked.until("it runs on another host", async () => {
     const { status, pnode } = (await asked.get("/2/instances/anew")).json;
     return status === "running" && pnode !== host.name;
@@ -199,7 +199,7 @@ test("an instance on shared storage fails over with its disks", async () => {
   for (const own of ["anew", "gone"])
     await runShellOn(
       asked,
-      `muster instances create ${own} --system one --disk 1G --disk-template file --on ${host.name}`,
+      `muster instances create ${own} --image one --disk 1G --disk-template file --on ${host.name}`,
     );
   await host.stop("SIGKILL");
   // Abandon the host concurrently with the failover, since both wait for the same fence.
@@ -248,7 +248,7 @@ test.skipIf(!HAS_CONTAINERS)(
     await asked.untilLogged('"action":"console.open","objects":"instances/first from/unix"');
     expect((await asked.get("/2/instances/first/console")).json.command).toContain("console");
     await box.runJob("shutdown");
-    expect(await watched.all).toMatch(/^life 1\n.*the instance has ended/m);
+    expect(await watched.all).toMatch(/^life 1\n.*the instance stopped/m);
     await box.runJob("export", { mode: "local", destination: asked.name });
     const spec = { mode: "import", src_path: "first", disks: [], disk_template: "file", pnode: asked.name };
     (await openConsole(await createInstance("copy", asked, spec), "life 2")).leave();

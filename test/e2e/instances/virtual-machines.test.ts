@@ -72,7 +72,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     await mkdir(join(directory, "shared"));
     fleet = await TestFleet.create();
     const settings = {
-      MUSTER_SYSTEMS: JSON.stringify([{ name: "small", ...(await makeGuest(directory)) }]),
+      MUSTER_IMAGES: JSON.stringify([{ name: "small", ...(await makeGuest(directory)) }]),
       MUSTER_SHARED_PATH: join(directory, "shared"),
     };
     for (let n = 1; n <= 3; n += 1) agents.push(await fleet.add(settings));
@@ -114,7 +114,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       serial.input.write("echo $((6 * 7))\n");
       await serial.says(/^42\r$/m);
       const second = openConsole(guest.asked, "own");
-      await serial.says(/somebody else has opened it/);
+      await serial.says(/another client opened the console/);
       second.input.write("\u001D");
       expect([await serial.code, await second.code]).toEqual([1, 0]);
 
@@ -149,7 +149,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       await guest.whileWriting(async () => {
         const args = [MUSTER, "instances", "migrate", "own", "--to", to.name, ...flags(guest.asked)];
         expect((await promisify(execFile)(process.execPath, args)).stdout).toBe(
-          `the instance own is on ${to.name}\n`,
+          `instance own is now on ${to.name}\n`,
         );
       });
       await guest.untilRunningOnlyOn(to);
@@ -166,10 +166,10 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     test("stays on its host when the migration is canceled or the target QEMU is killed", async () => {
       const { from, to } = await pickHosts();
       await guest.whileWriting(async () => {
-        const canceled = await guest.beginMigration(to, "its memory");
+        const canceled = await guest.beginMigration(to, "migrating memory");
         await guest.asked.call(`/muster/v1/jobs/${canceled}`, { method: "DELETE", auth: AUTH });
         await expectStaysOn(from, canceled, "canceled");
-        const killed = await guest.beginMigration(to, "its memory");
+        const killed = await guest.beginMigration(to, "migrating memory");
         for (const pid of await guest.qemuPids(to)) process.kill(pid, "SIGKILL");
         await expectStaysOn(from, killed);
       });
@@ -178,7 +178,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     test("stays on its host when the source agent is killed during migration", async () => {
       const { from, to } = await pickHosts();
       await guest.whileWriting(async () => {
-        const id = await guest.beginMigration(to, "its memory");
+        const id = await guest.beginMigration(to, "migrating memory");
         await from.stop("SIGKILL");
         await from.start();
         await expectStaysOn(from, id);
@@ -193,7 +193,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       async () => {
         const { from, to } = await pickHosts();
         await (await guest.shell()).run("touch /count");
-        const id = await guest.beginMigration(to, "its memory");
+        const id = await guest.beginMigration(to, "migrating memory");
         for (const pid of await guest.qemuPids(from)) process.kill(pid, "SIGKILL");
         await expectStaysOn(from, id);
         expect(await (await guest.shell()).run("ls /count")).toContain("No such file");
@@ -222,7 +222,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
           hypervisors: ["kvm"],
           usual: [100, false, "paravirtual"],
           own: { migration_bandwidth: 0, migration_downtime: 250 },
-          refused: expect.stringContaining("files of a host are named in its `systems`"),
+          refused: expect.stringContaining("configure host files in the host's `images` setting"),
           console: ["ssh", "muster", "instances", "console"],
           nodes: [from.name, to.name, expect.not.stringMatching(to.name)],
         });

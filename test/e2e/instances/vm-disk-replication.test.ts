@@ -140,7 +140,7 @@ async function migrateAndReplaceDisks(): Promise<void> {
     await guest.runJob("migrate");
     expect(await guest.info()).toMatchObject({ pnode: secondary.name, snodes: [primary.name] });
     await guest.runJob("replace-disks", { mode: "replace_on_primary" }, "POST");
-    expect(await runShellOn(third, `${mentioned("muster instances replica")} twice --anew`)).toBe(
+    expect(await runShellOn(third, `${mentioned("muster instances replica")} twice --resync`)).toBe(
       `the replica of twice is on ${primary.name}, and up to date\n`,
     );
     expect(await instances("replica", "twice", "--elsewhere")).toBe(
@@ -211,7 +211,7 @@ async function losePrimaryHostWithStaleReplica(): Promise<void> {
   // Retry until the two remaining hosts have elected a leader that has reports from both.
   const SOON = { timeout: 60_000, interval: 500 };
   await vi.waitFor(
-    () => expect(instances("move", "twice")).rejects.toThrow("has a replica that is behind"),
+    () => expect(instances("move", "twice")).rejects.toThrow("has only an outdated replica of its disks"),
     SOON,
   );
   await third.until("it is moved", () =>
@@ -239,13 +239,13 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "a virtual machine wi
   beforeAll(async () => {
     directory = await mkdtemp(join(tmpdir(), "muster-guests-"));
     fleet = await TestFleet.create();
-    const settings = { MUSTER_SYSTEMS: JSON.stringify([{ name: "small", ...(await makeGuest(directory)) }]) };
+    const settings = { MUSTER_IMAGES: JSON.stringify([{ name: "small", ...(await makeGuest(directory)) }]) };
     for (let n = 1; n <= 3; n += 1) agents.push(await fleet.add(settings));
     await Promise.all(agents.map((agent) => agent.start()));
     await formCluster(agents);
     guest.asked = agents[0] as AgentProcess;
     await guest.enableDiskTemplates(["file"]);
-    const create = ["create", "twice", "--system", "small", "--disk", "1G", "--disk-template", "drbd"];
+    const create = ["create", "twice", "--image", "small", "--disk", "1G", "--disk-template", "drbd"];
     await expect(instances(...create)).rejects.toThrow("muster instances allow drbd");
     await instances("allow", "drbd");
   });

@@ -31,7 +31,7 @@ class InstanceFixture implements AsyncDisposable {
     const agents: AgentProcess[] = [];
     for (let i = 0; i < 3; i += 1) {
       const agent = await harness.add();
-      agent.env["MUSTER_SYSTEMS"] = systems;
+      agent.env["MUSTER_IMAGES"] = systems;
       await agent.start();
       agents.push(agent);
     }

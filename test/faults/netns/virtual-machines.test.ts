@@ -30,10 +30,10 @@ async function startGuestCluster(
 ) {
   const directory = await mkdtemp(join(tmpdir(), "muster-guests-"));
   await mkdir(join(directory, "shared"));
-  const MUSTER_SYSTEMS = JSON.stringify([{ name: "small", ...(await makeGuest(directory)) }]);
+  const MUSTER_IMAGES = JSON.stringify([{ name: "small", ...(await makeGuest(directory)) }]);
   for (let host = 1; host <= 3; host += 1) {
     Object.assign((await harness.add()).env, {
-      MUSTER_SYSTEMS,
+      MUSTER_IMAGES,
       MUSTER_SHARED_PATH: join(directory, "shared"),
     });
     await harness.network.bridge(host, "br0");
@@ -84,11 +84,11 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
         await fixture.isReached();
       };
       await guest.whileWriting(async () => {
-        await cutOff(await guest.beginMigration(to, "its memory"));
+        await cutOff(await guest.beginMigration(to, "migrating memory"));
         // With this downtime limit, the VM is paused for nearly the whole memory transfer and QEMU is unresponsive.
         await guest.runJob("modify", { hvparams: { migration_downtime: 900_000 } });
         await harness.network.throttle(1, 40);
-        const id = await guest.beginMigration(to, "its memory");
+        const id = await guest.beginMigration(to, "migrating memory");
         const sent = async () =>
           Number(await runOn(harness, 1, "cat /sys/class/net/eth0/statistics/tx_bytes"));
         const before = await sent();

@@ -70,7 +70,7 @@ describe("adopting an unmanaged Redis", () => {
 
   test("authenticates with `login_file`, and names that setting in errors", async () => {
     const old = stack.use(await UnmanagedRedis.start(["requirepass Old-pass-1"]));
-    const advice = "`login_file` has to name a file with a login";
+    const advice = "set `login_file` to a file with valid credentials";
     await expect((await adopt(old)).configure(DESIRED)).rejects.toThrow(advice);
     const login_file = join(old.directory, "login");
     const engine = await adopt(old, { login_file });
@@ -94,20 +94,22 @@ describe("adopting an unmanaged Redis", () => {
       ...DESIRED,
       replicaSet: { uuid: "set", master, peers: [], promise: "safe", writesViaPort: true },
     });
-    expect((await engine.report()).warning).toContain("writes as default, queue at its own address");
+    expect((await engine.report()).warning).toContain(
+      "writes sent directly to this replica as default, queue;",
+    );
   });
 
   test("reports included config files that would undo muster's settings", async () => {
     const include = ["include FOLDER/more.conf"];
     const users = { "more.conf": "user other on nopass ~* +@all\n" };
     const named = stack.use(await UnmanagedRedis.start(include, { files: users }));
-    const advice = `Redis would not start again with users in ${join(named.directory, "more.conf")}`;
+    const advice = `Redis would fail to restart with users defined in the included file ${join(named.directory, "more.conf")}`;
     await expect((await adopt(named)).configure(DESIRED)).rejects.toThrow(advice);
     const files = { "more.conf": "replicaof 127.0.0.1 1\n" };
     const replica = stack.use(await UnmanagedRedis.start(include, { files }));
     const engine = await adopt(replica);
     await engine.configure(DESIRED);
-    expect((await engine.report()).warning).toContain("it follows another master after a restart");
+    expect((await engine.report()).warning).toContain("after a restart, Redis would replicate from");
   });
 
   test("stays logged in as the administrator when anonymous reads are allowed", async () => {
@@ -130,10 +132,10 @@ describe("adopting an unmanaged Redis", () => {
       "tls-key-file FOLDER/redis.key",
     ];
     const old = stack.use(await UnmanagedRedis.start(lines, { files }));
-    await expect((await adopt(old)).report()).rejects.toThrow("`tls_ca_file` has to name its authority");
+    await expect((await adopt(old)).report()).rejects.toThrow("set `tls_ca_file` to its CA certificate");
     const tls_ca_file = join(old.directory, "ca.crt");
     const anonymous = await adopt(old, { tls_ca_file });
-    await expect(anonymous.report()).rejects.toThrow("it may want `tls_cert_file` and `tls_key_file`");
+    await expect(anonymous.report()).rejects.toThrow("it may require `tls_cert_file` and `tls_key_file`");
     const all = {
       tls_ca_file,
       tls_cert_file: join(old.directory, "redis.crt"),
@@ -210,6 +212,6 @@ describe("adopting an unmanaged Redis", () => {
     stack.defer(() => void server.close());
     const { port } = server.address() as AddressInfo;
     const { directory } = stack.use(await UnmanagedRedis.start());
-    await expect((await adopt({ directory, port })).report()).rejects.toThrow("is no Redis");
+    await expect((await adopt({ directory, port })).report()).rejects.toThrow("is not Redis");
   });
 });

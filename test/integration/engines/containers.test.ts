@@ -234,7 +234,10 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
       await vi.waitFor(async () => expect(await printed()).toContain("refused"), LONG);
       expect(await printed()).not.toContain("granted");
       await succeeds(changeInstance(host.clusterView, container(), { memory: { min: 256, max: 256 } }));
-      const end = { why: "it took more than 256 MiB of memory", said: expect.stringContaining("granted") };
+      const end = {
+        why: "killed for exceeding the memory limit of 256 MiB",
+        said: expect.stringContaining("granted"),
+      };
       await vi.waitFor(() => expect(report()).toMatchObject({ end }), LONG);
     });
 
@@ -244,9 +247,9 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
     });
 
     test.each<[Partial<NewInstance>, string]>([
-      [{ system: "text" }, "its image cannot be unpacked: tar: This does not look like a tar archive"],
+      [{ system: "text" }, "the image cannot be unpacked: tar: This does not look like a tar archive"],
       [{ system: "layers" }, "docker export"],
-      [{ disks: [diskOf(2, 1)] }, "its image needs a larger first disk"],
+      [{ disks: [diskOf(2, 1)] }, "the image needs a larger first disk"],
       [{ disks: [], disk_template: "diskless" }, "small needs a disk"],
     ])("%j is refused: %s", async (more, reason) => {
       const { status, ops } = await create(2, more);

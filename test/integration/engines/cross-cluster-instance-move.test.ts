@@ -182,7 +182,7 @@ test("the source instance stays down while the outcome of the move is unknown", 
   const sent = await from.runJob(
     sendInstance(from.clusterView, sourceInstance(), destination.to, { leaves: true }),
   );
-  expect(reasonOf(sent)).toContain("look there before you start it here");
+  expect(reasonOf(sent)).toContain("check there before you start or delete the instance here");
   expect(sourceStatus()).toBe("ADMIN_down");
   createUnblocked.resolve();
   expect((await to.waitForJob(destination.id)).status).toBe("success");
@@ -234,7 +234,7 @@ test("partially received disks are removed after the destination agent restarts"
     await mkdir(join(to.root, "disks", `${uuid}.arriving`), { recursive: true });
   await to.start();
   expect(await destinationDisks()).not.toContain("i-9.arriving");
-  expect(reasonOf(await to.waitForJob(id))).toContain("restarted while its disks came");
+  expect(reasonOf(await to.waitForJob(id))).toContain("restarted during the disk transfer");
   expect(await destinationDisks()).toEqual([]);
 });
 
@@ -319,8 +319,8 @@ test("a transfer fails with a wrong, short or world-readable domain secret", asy
   const refused = await prepareImport((offer) => ({ ...offer, handshake: [100, "00", "00"] }));
   expect(reasonOf(await to.waitForJob(refused.id))).toContain("don't share the same domain secret");
   for (const [text, mode, expectedError] of [
-    ["short", 0o600, "shorter than 20 characters"],
-    [SECRET, 0o644, "every user of this host may read it"],
+    ["short", 0o600, "must have at least 20 characters"],
+    [SECRET, 0o644, "accessible to every user of this host"],
   ] as const) {
     await other(text, mode);
     expect(reasonOf(await from.runJob(prepareInstance(from.clusterView, sourceInstance())))).toContain(

@@ -111,10 +111,14 @@ describe.each([
       await expect(a.restore(backup, b, job)).rejects.toThrow(reason);
       await writeFile(path, text);
     };
-    await refused({ engine: engine === "redis" ? "tarantool" : "redis" }, "this database is a", 6);
-    await refused({ engineVersion: "99.1.2" }, "upgrade that first", 7);
-    await refused({ bytes: 1e15 }, "make room", 8);
-    if (engine === "tarantool") await refused({ memoryBytes: 1e15 }, "raise that first", 9);
+    await refused(
+      { engine: engine === "redis" ? "tarantool" : "redis" },
+      `but this database runs ${engine}`,
+      6,
+    );
+    await refused({ engineVersion: "99.1.2" }, "upgrade the database first", 7);
+    await refused({ bytes: 1e15 }, "free up space", 8);
+    if (engine === "tarantool") await refused({ memoryBytes: 1e15 }, "raise the limit first", 9);
     await expect(a.restore("no-such-backup", b, 10)).rejects.toThrow("no-such-backup");
     expect(await client.read(a.address, "new")).toBe("x");
     await untilWritten(a, "still");

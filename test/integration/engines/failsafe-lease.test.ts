@@ -44,7 +44,9 @@ describe.each([
     await vi.waitFor(() => expect(client.write(primary.address, "late", "x")).rejects.toThrow(), LONG);
     await vi.waitFor(
       async () =>
-        expect((await primary.status()).error).toMatch(/^it may not take writes: .*others of the set agree/),
+        expect((await primary.status()).error).toMatch(
+          /^the primary cannot accept writes: .*not all replicas agreed/,
+        ),
       LONG,
     );
     all.mesh.heal();

@@ -152,7 +152,7 @@ test("a unit's exit code, exit time and last output are reported", async () => {
   await vi.waitFor(async () => expect((await harness.driver.inspect("drv-1")).state).toBe("ended"), LONG);
   const ended = await harness.reopen().inspect("drv-1");
   const outputTail = expect.stringContaining("OSP_CODE=3") as string;
-  expect(ended).toMatchObject({ well: false, why: "it ended with exit code 3", code: 3, outputTail });
+  expect(ended).toMatchObject({ well: false, why: "exited with code 3", code: 3, outputTail });
   const { at = 0 } = ended as { readonly at?: number };
   expect(at).toBeGreaterThanOrEqual(before);
   expect(at).toBeLessThanOrEqual(Date.now());
@@ -188,7 +188,7 @@ test.each(["started.json", "apart.json"])(
     expect(await harness.reopen().inspect("drv-1")).toMatchObject({
       state: "ended",
       well: false,
-      why: "its host was restarted",
+      why: "the host was restarted",
     });
     // A corrupt start record counts as absent, so it does not block a start.
     await writeFile(path, "\0\0");
@@ -207,7 +207,7 @@ describe.skipIf(groups === null)("process in cgroups (skipped if none can be cre
     await vi.waitFor(async () => {
       expect((await harness.driver.inspect(launch.uuid)).state).toBe("ended");
     }, LONG);
-    const why = "it took more than 32 MiB of memory";
+    const why = "killed for exceeding the memory limit of 32 MiB";
     expect(await harness.driver.inspect(launch.uuid)).toMatchObject({ well: false, why });
   });
 });
@@ -228,7 +228,7 @@ test("without cgroups, a process that exceeds its memory limit is killed and the
   const launch = { ...(await harness.launch(1)), system: "hoarder", memory: 64 };
   await harness.driver.start(launch);
   await vi.waitFor(async () => {
-    const why = "it took more than 64 MiB of memory";
+    const why = "killed for exceeding the memory limit of 64 MiB";
     expect(await harness.driver.inspect(launch.uuid)).toMatchObject({ state: "ended", well: false, why });
   }, LONG);
 });
@@ -265,7 +265,7 @@ test("a program gets its instance's variables and user, and its exit status surv
     state: "ended",
     run: 7,
     well: false,
-    why: "it ended with exit code 3",
+    why: "exited with code 3",
     code: 3,
     outputTail: expect.stringContaining("OSP_CODE=3"),
   });
@@ -357,8 +357,10 @@ test("each program gets a unique port, or the requested one", async () => {
 test("a failed start is rejected with the reason", async () => {
   await using harness = await createProcessHarness(null);
   const launch = await harness.launch(1);
-  await expect(harness.driver.start({ ...launch, system: "rm" })).rejects.toThrow("does not offer rm");
-  await expect(harness.driver.start({ ...launch, system: "missing" })).rejects.toThrow("no program");
+  await expect(harness.driver.start({ ...launch, system: "rm" })).rejects.toThrow("does not offer image rm");
+  await expect(harness.driver.start({ ...launch, system: "missing" })).rejects.toThrow(
+    /the executable .+ was not found/,
+  );
   await expect(harness.driver.start({ ...launch, untilMs: uptimeMs() })).rejects.toThrow("lease");
   expect(await harness.driver.inspect(launch.uuid)).not.toMatchObject({ state: "up" });
 });

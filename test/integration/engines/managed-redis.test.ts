@@ -55,7 +55,7 @@ describe("the driver names the owner and changes nothing when a database's port 
     await own.reopen();
     const file = join(foreign.directory, "redis.conf");
     const before = await readFile(file, "utf8");
-    const who = `127.0.0.1:${foreign.port} is taken by redis-server (process ${foreign.pid} of ${userInfo().username}): end it, or give this database another port; or have it adopted, with "managed": false in \`engines\``;
+    const who = `127.0.0.1:${foreign.port} is in use by redis-server (process ${foreign.pid} of ${userInfo().username}); stop that process, or use another port for this database; to adopt the running Redis instead, set "managed": false in \`engines\``;
     for (const act of [own.engine.report(), own.engine.configure(DESIRED), own.engine.fenceWrites()])
       await expect(act).rejects.toMatchObject({
         name: "EngineUnreachable",
@@ -78,7 +78,7 @@ describe("the driver names the owner and changes nothing when a database's port 
     const own = await hosted(port);
     await expect(own.engine.report()).rejects.toThrow(
       new RegExp(
-        `^127\\.0\\.0\\.1:${port} is taken by \\S+ \\(process ${process.pid} of root\\), which is no Redis: end it`,
+        `^127\\.0\\.0\\.1:${port} is in use by \\S+ \\(process ${process.pid} of root\\), which is not Redis; stop that process`,
       ),
     );
   });
@@ -89,7 +89,7 @@ describe("the driver names the owner and changes nothing when a database's port 
     stack.defer(() => void server.close());
     const { port } = server.address() as AddressInfo;
     const own = await hosted(port, { listen: { address: "0.0.0.0", port } });
-    await expect(own.engine.report()).rejects.toThrow(`127.0.0.5:${port} is taken by`);
+    await expect(own.engine.report()).rejects.toThrow(`127.0.0.5:${port} is in use by`);
   });
 });
 
@@ -183,7 +183,7 @@ describe("a Redis started by a custom command", () => {
     );
     const own = await hosted(foreign.port, { command: ["sleep", "1000"] });
     await expect(own.engine.configure(DESIRED)).rejects.toThrow(
-      `is taken by redis-server (process ${foreign.pid} of`,
+      `is in use by redis-server (process ${foreign.pid} of`,
     );
     expect(await foreign.unexpectedCommands()).toEqual([]);
   });
@@ -215,7 +215,9 @@ test("a managed Redis requires a login unless protected mode is turned off", asy
     await own.reopen();
     expect(await own.engine.configure(unprotected)).toEqual([]);
     expect(await readAnonymously()).toBeNull();
-    expect((await own.engine.report()).warning).toContain("whoever reaches it can change all its data");
+    expect((await own.engine.report()).warning).toContain(
+      "any client that can connect can change all its data",
+    );
     await own.engine.configure({ ...DESIRED, user });
     expect(await readAnonymously()).toContain("NOAUTH");
   }

@@ -35,7 +35,7 @@ test("a foreign Tarantool in a database's directory is reported and not modified
     ),
   );
   for (const act of [own.engine.report(), own.engine.configure(DESIRED), own.engine.fenceWrites()])
-    await expect(act).rejects.toThrow(`${own.workDir} is taken by a Tarantool (process ${pid})`);
+    await expect(act).rejects.toThrow(`${own.workDir} is in use by a Tarantool (process ${pid})`);
   expect(await new AdminConsole(join(own.workDir, "admin.sock")).run(IS_UNCONFIGURED, ["", {}], 5000)).toBe(
     true,
   );

@@ -104,8 +104,8 @@ describe.skipIf(!IS_SUPPORTED)("OS definitions (with root, loop devices and gane
       { name: "gone", definition: root },
     ];
     expect(await checkGuestPrerequisites(settings, false)).toEqual([
-      `${own} has no variant c, but a, b`,
-      `${root} is no OS definition: it has no ganeti_api_version`,
+      `${own} has no variant c; available variants: a, b`,
+      `${root} is not a valid OS definition: the file ganeti_api_version is missing`,
     ]);
   });
 
@@ -149,10 +149,10 @@ describe.skipIf(!IS_SUPPORTED)("OS definitions (with root, loop devices and gane
     const reinstall = (system: string, params = {}) =>
       host.runJob(reinstallInstance(host.clusterView, vm(6), { system, params }));
     expect(errorOf(await reinstall("own+a", { "to-do": "nonsense" }))).toContain(
-      "exit code 1: that is nonsense",
+      "exited with code 1: that is nonsense",
     );
     expect(errorOf(await reinstall("own+a", { todo: "a" }))).toContain("did you mean to-do?");
-    expect(errorOf(await reinstall("own+c"))).toContain("does not offer that");
+    expect(errorOf(await reinstall("own+c"))).toContain("does not offer this image");
     expect(await scriptEnvOf(6)).toMatchObject({ OS_VARIANT: "b" });
     expect(await reinstall("own+a")).toMatchObject({ status: "success" });
     expect(await scriptEnvOf(6)).toMatchObject({ OS_VARIANT: "a", INSTANCE_REINSTALL: "1" });
@@ -160,9 +160,9 @@ describe.skipIf(!IS_SUPPORTED)("OS definitions (with root, loop devices and gane
 
   test("the job fails with a failed script's last output, or on timeout", async () => {
     const failed = await host.runJob(creation(3, "own+a", { "to-do": "fail" }));
-    expect(errorOf(failed)).toContain("create has ended with exit code 3: no mirror");
+    expect(errorOf(failed)).toContain("create exited with code 3: no mirror");
     const late = await host.runJob(creation(4, "hasty+a", { "to-do": "hang" }));
-    expect(errorOf(late)).toContain("has not ended within 1 s");
+    expect(errorOf(late)).toContain("did not finish within 1 s");
   });
 
   test("a job that is canceled leaves no process, loop device or file of its script", async () => {
@@ -201,10 +201,10 @@ describe.skipIf(!IS_SUPPORTED)("OS definitions (with root, loop devices and gane
 
     test.each<[Partial<InstallOsRequest>, string]>([
       [{ variant: "../a" }, "has no variant"],
-      [{ parameters: { other: "a" } }, "cannot be told the parameter"],
-      [{ facts: { BASH_ENV: "a" } }, "no script is told"],
-      [{ disks: [{ path: "/srv/disk", size: -1 }] }, "no disks"],
-      [{ seconds: 0 }, "no time"],
+      [{ parameters: { other: "a" } }, "does not accept the parameter"],
+      [{ facts: { BASH_ENV: "a" } }, "cannot be passed to an OS definition's scripts"],
+      [{ disks: [{ path: "/srv/disk", size: -1 }] }, "bad disk list"],
+      [{ seconds: 0 }, "bad timeout"],
     ])("a request with %j", (change, reason) => {
       expect(orderWith(change)).toThrow(reason);
     });
@@ -218,7 +218,7 @@ describe.skipIf(!IS_SUPPORTED)("OS definitions (with root, loop devices and gane
       await cp(own, directory, { recursive: true });
       expect(orderWith({ folder: directory })).not.toThrow();
       await spoil(directory);
-      expect(orderWith({ folder: directory })).toThrow("has to belong to root");
+      expect(orderWith({ folder: directory })).toThrow("must be owned by root");
     });
   });
 });

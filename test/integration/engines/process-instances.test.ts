@@ -32,6 +32,7 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import { call } from "#test/support/clients/http-client.ts";
 import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
+import { documentedSetting } from "#test/support/manual/doc-commands.ts";
 import { LONG, SingleHostCluster, SELF } from "#test/support/single-host-cluster.ts";
 import { mountSmallDisk } from "#test/support/small-disk.ts";
 
@@ -161,12 +162,12 @@ test("an instance is restarted after a failure, but not after a clean exit", asy
   await order(stopInstance(clusterView(), web()));
   await order(reinstallInstance(clusterView(), web(), { params: { code: "3" } }));
   const before = Date.now();
-  const why = "it ended with exit code 3: no /etc/shop";
+  const why = "exited with code 3: no /etc/shop";
   // Retry: on a busy machine, the process may exit only after the start job has stopped watching it.
   await vi.waitFor(async () => {
     await order(stopInstance(clusterView(), web()));
     const { log } = await order(startInstance(clusterView(), web()));
-    expect(log.map(({ text }) => text)).toEqual([`it was started, and runs no more: ${why}`]);
+    expect(log.map(({ text }) => text)).toEqual([`the instance started but is no longer running: ${why}`]);
   }, LONG);
   await vi.waitFor(() => expect(host.instances.reports().instances[0]?.why).toBe(why), LONG);
   const { end } = host.instances.reports().instances[0] ?? {};
@@ -259,11 +260,11 @@ test("a missing disk is reported and recreated on request, keeping the other dis
   await writeFile(instancePath("disk-d-1"), "precious");
   await rm(instancePath("disk-d-2"));
   const failed = await order(startInstance(clusterView(), web()));
-  expect(JSON.stringify(failed.ops[0]?.error)).toContain("its disks are missing");
+  expect(JSON.stringify(failed.ops[0]?.error)).toContain("disks are missing from");
   expect(host.instances.reports().instances).toMatchObject([{ state: "failed", lost: ["d-2"] }]);
   await order(stopInstance(clusterView(), web()));
   const job = await order(recreateDisks(clusterView(), web()));
-  expect(job).toMatchObject({ status: "success", log: [{ text: "made anew, empty: disk 1" }] });
+  expect(job).toMatchObject({ status: "success", log: [{ text: "recreated empty: disk 1" }] });
   expect((await order(startInstance(clusterView(), web()))).status).toBe("success");
   expect(await readDiskHead(instancePath("disk-d-1"))).toBe("precious");
   expect((await stat(instancePath("disk-d-2"))).size).toBe(1024 ** 3);
@@ -311,11 +312,12 @@ test("a host that leaves its cluster stops its instances", async () => {
 
 test("two instances of the manual's example run on one host (needs python3)", async ({ skip }) => {
   skip(!(await hasProgram("python3")), "there is no python3");
-  const manual = await readFile(new URL("../../../docs/INSTANCES.md", import.meta.url), "utf8");
-  const [, text = ""] = /## An instance in a minute\n[^]*?```json\n([^]*?)```/.exec(manual) ?? [];
-  const { systems } = JSON.parse(text) as { systems: { name: string; command: [string, ...string[]] }[] };
+  const images = documentedSetting("INSTANCES", "images") as {
+    name: string;
+    command: [string, ...string[]];
+  }[];
   await using other = await SingleHostCluster.create({
-    systems: systems.map((one) => ({ ...one, kind: "process", user: null })),
+    systems: images.map((one) => ({ ...one, kind: "process", user: null })),
   });
   for (const n of [31, 32]) await other.runJob(createInstance(other.clusterView, makeInstanceSpec(n)));
   const { instances } = other.instances.reports();
@@ -342,7 +344,7 @@ test.skipIf(process.getuid?.() !== 0)(
     const reports = () => Object.fromEntries(own.instances.reports().instances.map((one) => [one.uuid, one]));
     await vi.waitFor(() => expect(reports()["i-1"]?.state).toBe("ended"), LONG);
     expect(reports()["i-1"]?.end?.why).toMatch(
-      /^it took the last of its host's disk, of which 6 MiB stay free/,
+      /^stopped for filling the host's disk, where 6 MiB must stay free/,
     );
     expect(reports()["i-2"]?.state).toBe("up");
     const { bavail, bsize } = await statfs(disk.path);

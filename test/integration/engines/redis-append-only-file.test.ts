@@ -118,7 +118,7 @@ describe("the append-only file", () => {
       await small.send(["SAVE"]);
       await small.engine.configure(DESIRED);
       expect(await small.option("appendonly")).toBe("no");
-      const warning = expect.stringMatching(/^the append-only file: .* lacks \d+ MiB of free space/);
+      const warning = expect.stringMatching(/^append-only file: .* needs another \d+ MiB of free space/);
       expect(await small.engine.report()).toMatchObject({ takesWrites: true, warning });
       await small.write("new", "x");
     },

@@ -71,7 +71,7 @@ test("an empty password allows anonymous access until another user is configured
   await configureUser({ ...USER, password: "" });
   expect(await replyTo(SET)).toBe("OK");
   expect(await replyTo(["CONFIG", "GET", "port"])).toBe("NOPERM");
-  expect((await own.engine.report()).warning).toContain("asks for no login");
+  expect((await own.engine.report()).warning).toContain("requires no password");
   await restart();
   expect(await replyTo(SET)).toBe("OK");
   await configureUser(APPLICATION);

@@ -129,7 +129,9 @@ describe("Redis-specific behaviour", () => {
     await vi.waitFor(async () => expect(String(await one.send(["ACL", "LOG"]))).toContain("copier"), LONG);
     expect(await two.read("a")).toBe("on no disk");
     const { position } = await two.engine.report();
-    await expect(one.engine.promote({ after: position, timeoutMs: 0 })).rejects.toThrow("the data goes to");
+    await expect(one.engine.promote({ after: position, timeoutMs: 0 })).rejects.toThrow(
+      "the replica is at position",
+    );
   });
 
   test("a promoted replica does not follow its former primary after a crash", async () => {
@@ -253,7 +255,9 @@ describe("Redis-specific behaviour", () => {
   test("a timed-out call has no effect after Redis resumes", async () => {
     await one.engine.configure(DESIRED);
     await one.freeze();
-    await expect(one.engine.configure({ ...DESIRED, cfg: { hz: 20 } })).rejects.toThrow("no answer in time");
+    await expect(one.engine.configure({ ...DESIRED, cfg: { hz: 20 } })).rejects.toThrow(
+      "the request timed out",
+    );
     one.thaw();
     for (let n = 0; n < 50; n += 1) await one.engine.report();
     expect(await one.option("hz")).toBe("10");

@@ -185,6 +185,6 @@ test("`safe` mode overrides unsafe options, and disconnects and reports users th
   ]);
   const { warning, otherWriters } = await one.engine.report();
   expect(otherWriters).toEqual(["tester"]);
-  expect(warning).toContain("writes as tester at its own address are not safe");
+  expect(warning).toContain("a failover can lose writes sent directly to this replica as tester;");
   await untilInfo(one, "aof_rewrite_in_progress:0");
 });

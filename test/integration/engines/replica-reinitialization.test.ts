@@ -52,7 +52,10 @@ describe.each([
   async function repairWithoutAnotherCopy(): Promise<void> {
     await corruptSnapshots(b.setting.workDir);
     b.signal("SIGKILL");
-    await vi.waitFor(async () => expect((await b.status()).error).toMatch(/its process ends .*: .+/), LONG);
+    await vi.waitFor(
+      async () => expect((await b.status()).error).toMatch(/(?:exited|killed).* \(a data file is corrupt\)/),
+      LONG,
+    );
     const before = (await b.status()).copies;
     await b.reinitialize({ keeps: false }, 3);
     await untilReplicated(b, "second");
@@ -65,7 +68,7 @@ describe.each([
   }, 180_000);
 
   test("is rejected on the primary", async () => {
-    await expect(a.reinitialize({ keeps: true }, 2)).rejects.toThrow("it is the master");
+    await expect(a.reinitialize({ keeps: true }, 2)).rejects.toThrow("this replica is the primary");
     expect(await client.read(a.address, "first")).toBe("x");
     expect(await a.status()).toMatchObject({ applied: 1, error: null });
   });

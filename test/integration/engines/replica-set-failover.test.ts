@@ -288,7 +288,10 @@ test("a Redis with existing data keeps it and reports why it cannot join", async
   const anonymous = stack.use(new RedisClient(null));
   await vi.waitFor(() => anonymous.write(b.address, "old", "x"), LONG);
   await all.apply(a);
-  await vi.waitFor(async () => expect((await b.status()).error).toContain("data of its own"), LONG);
+  await vi.waitFor(
+    async () => expect((await b.status()).error).toMatch(/this replica has data that \S+ lacks/),
+    LONG,
+  );
   expect((await b.status()).report?.history).toHaveLength(1);
   const reader = stack.use(new RedisClient(APPLICATION));
   const read = () => reader.read(b.address, "old").catch(() => anonymous.read(b.address, "old"));
@@ -350,7 +353,7 @@ test("a foreign Redis on a database's port is reported and not modified", async 
   const others = stack.use(await UnmanagedRedis.start([], { port: a.setting.listen.port }));
   await a.start();
   await vi.waitFor(async () => {
-    const error = expect.stringContaining(`is taken by redis-server (process ${others.pid} of`) as string;
+    const error = expect.stringContaining(`is in use by redis-server (process ${others.pid} of`) as string;
     expect(await a.status()).toMatchObject({ report: null, error });
   }, LONG);
   await all.clock.sleep(ENGINE_LEASE_MS); // Prove that the foreign Redis is not fenced.

@@ -145,7 +145,9 @@ test("a backup corrupted during upload fails and is not listed", async () => {
   const flipped = (body: Buffer) => Buffer.from(body.map((byte, at) => (at === 3 ? byte ^ 1 : byte)));
   await using changed = await startFaultProxy({ sent: flipped });
   const backup = await createBackup("spoilt", { "1.snap": randomBytes(100) });
-  await expect(new S3Store({ clock }, changed).save(backup, signal)).rejects.toThrow("does not keep");
+  await expect(new S3Store({ clock }, changed).save(backup, signal)).rejects.toThrow(
+    "differs from what was uploaded",
+  );
   expect(await store.list(signal)).toEqual([]);
 });
 
@@ -163,11 +165,11 @@ test("reports a wrong key without leaking it", async () => {
   const keyFile = join(directory, "wrong");
   await writeFile(keyFile, "S3RVER:not-the-Secret");
   const failure = await new S3Store({ clock }, { ...setting, keyFile }).list(signal).catch(String);
-  expect(failure).toMatch(/the bucket backups at 127\.0\.0\.1:\d+ answers SignatureDoesNotMatch/);
+  expect(failure).toMatch(/bucket backups at 127\.0\.0\.1:\d+ returned SignatureDoesNotMatch/);
   expect(failure).not.toContain("not-the-Secret");
   await writeFile(keyFile, "not-the-Secret");
   await expect(new S3Store({ clock }, { ...setting, keyFile }).list(signal)).rejects.toThrow(
-    `${keyFile} does not hold ACCESS_KEY:SECRET_KEY`,
+    `${keyFile} must contain ACCESS_KEY:SECRET_KEY`,
   );
 });
 

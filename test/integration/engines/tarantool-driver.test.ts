@@ -32,8 +32,8 @@ test("a restarted process does not get the configuration meant for the previous 
   const { engine } = await harness.start();
   const replaced = new AbortController();
   const configured = engine.configure(STANDALONE_SPEC, replaced.signal);
-  replaced.abort(new EngineUnreachable("it has started anew"));
-  await expect(configured).rejects.toThrow("it has started anew");
+  replaced.abort(new EngineUnreachable("the database process restarted"));
+  await expect(configured).rejects.toThrow("the database process restarted");
   expect(await engine.report()).toMatchObject({ configured: false });
 });
 
@@ -91,7 +91,7 @@ describe("a primary that is paused or busy when its lease expires", () => {
   test("stays read-only if promoted with an expired lease, even after a renewal", async () => {
     await a.engine.fenceWrites();
     const late = { after: null, timeoutMs: 0, lease: { term: 1, untilMs: uptimeMs() - 1 } };
-    await expect(a.engine.promote(late)).rejects.toThrow("its lease has run out");
+    await expect(a.engine.promote(late)).rejects.toThrow("the primary lease has expired");
     expect(await a.engine.renewLease({ term: 1, untilMs: uptimeMs() + LONG_MS })).toBe(false);
     expect((await a.engine.report()).takesWrites).toBe(false);
   });
@@ -148,7 +148,10 @@ test("an application that calls box.cfg itself is fenced on detection, with a wa
   await a.restart();
   await a.process.evalAsAdmin("box.cfg({listen = (...)})", a.self.address);
   const { takesWrites, warning } = await a.engine.report();
-  expect([takesWrites, warning]).toEqual([true, expect.stringContaining("its program calls box.cfg itself")]);
+  expect([takesWrites, warning]).toEqual([
+    true,
+    expect.stringContaining("the Tarantool application calls box.cfg itself"),
+  ]);
   expect(a.engine.isSelfConfigured).toBe(true);
   expect(await a.engine.renewLease({ term: 1, untilMs: uptimeMs() + LONG_MS })).toBe(false);
   expect((await a.engine.report()).takesWrites).toBe(false);

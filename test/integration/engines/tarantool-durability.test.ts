@@ -216,7 +216,7 @@ describe("divergence detection", () => {
     await takeWritesAgain("new");
     expect(await a.engine.report()).not.toHaveProperty("reloaded");
     await untilDiverged(b);
-    await expect(follow(b, a)).rejects.toMatchObject({ name: "Diverged", message: /that its master lacks/ });
+    await expect(follow(b, a)).rejects.toMatchObject({ name: "Diverged", message: /that the primary lacks/ });
     await b.loseData();
     await follow(b, a);
     await untilReplicated(b, "new", "9");
@@ -502,7 +502,7 @@ describe("`safe` durability mode", () => {
     await a.process.evalAsAdmin(WRITERS);
     for (const each of [b, c]) await each.kill();
     await vi.waitFor(async () => {
-      expect((await a.engine.report()).warning).toContain("--promise fast");
+      expect((await a.engine.report()).warning).toContain("--durability fast");
     }, LONG_MS);
     for (const each of [b, c]) await each.loseData();
     // A failed write during a join crashes the joining process; restart it as an agent would.
@@ -557,7 +557,7 @@ describe("`safe` durability mode", () => {
     for (const each of [b, c]) await each.kill();
     await expect(a.write("alone", "yes")).rejects.toThrow("timed out");
     expect(await a.read("alone")).toBeNull();
-    await vi.waitFor(() => expect(a.write("alone", "yes")).rejects.toThrow("too few nodes"), LONG_MS);
+    await vi.waitFor(() => expect(a.write("alone", "yes")).rejects.toThrow("too few replicas"), LONG_MS);
     await configureSafe(a, [a, b, c], false);
     await a.write("alone", "yes");
   });

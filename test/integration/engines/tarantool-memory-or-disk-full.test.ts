@@ -65,7 +65,7 @@ test("a primary reports full memory and can be switched over", async () => {
   await vi.waitFor(
     async () => {
       await a.write("another", ballast).catch(() => {});
-      expect(await refusal(a)).toContain("memory is full");
+      expect(await refusal(a)).toContain("the memory limit is reached");
     },
     { timeout: LONG_MS },
   );
@@ -99,7 +99,7 @@ test("a primary reports a full disk, can be switched over, and replicates once s
   await vi.waitFor(
     async () => {
       await write().catch(() => {});
-      expect(await refusal(a)).toContain("journal");
+      expect(await refusal(a)).toContain("write-ahead log");
     },
     { timeout: LONG_MS },
   );

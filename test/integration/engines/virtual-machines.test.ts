@@ -255,7 +255,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       await rename(join(home, vnc), join(home, "aside"));
       onTestFinished(() => rename(join(home, "aside"), join(home, vnc)));
       await symlink(monitor, join(home, vnc));
-      await expect(host.instances.consoles.open(SELF, "i-1", "vnc")).rejects.toThrow("open its console");
+      await expect(host.instances.consoles.open(SELF, "i-1", "vnc")).rejects.toThrow("open the console");
     });
 
     test("a VM is restarted after a kernel panic, but not after a power-off", async () => {
@@ -263,7 +263,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       await vi.waitFor(() => expect(view().report).toMatchObject({ state: "up", end: { code: 1 } }), SLOW);
       await (await shellOf()).type("poweroff -f");
       await vi.waitFor(() => expect(view().status).toBe("USER_down"), SLOW);
-      expect(view().report?.end?.why).toBe("its guest has powered off");
+      expect(view().report?.end?.why).toBe("the guest powered off");
       await succeeds(startInstance(host.clusterView, vm()));
     });
 
@@ -306,13 +306,13 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     });
 
     test.each<[Partial<NewInstance>, string]>([
-      [{ system: "forged" }, "/image.raw does not have its checksum"],
-      [{ system: "gone" }, "its server answers 404"],
-      [{ system: "part" }, "needs another file"],
-      [{ system: "packed" }, "is packed by gzip"],
-      [{ disks: [{ ...DISK, size: 4 }] }, "needs a first disk of 8 MiB or more"],
+      [{ system: "forged" }, "/image.raw does not match the configured checksum"],
+      [{ system: "gone" }, "the server responded with HTTP 404"],
+      [{ system: "part" }, "depends on a backing or data file"],
+      [{ system: "packed" }, "is compressed with gzip"],
+      [{ disks: [{ ...DISK, size: 4 }] }, "needs a first disk of at least 8 MiB"],
       [{ disks: [], disk_template: "diskless" }, "small needs a disk"],
-      [{ hvparams: { machine_version: "pc-i440fx-99.0" } }, "has no machine pc-i440fx-99.0"],
+      [{ hvparams: { machine_version: "pc-i440fx-99.0" } }, "does not support machine type pc-i440fx-99.0"],
       [{ hvparams: { cpu_type: "Abacus" } }, "Abacus"],
     ])("%j is refused: %s", async (more, reason) => {
       const { status, ops } = await create(2, more);

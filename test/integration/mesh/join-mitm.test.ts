@@ -143,7 +143,7 @@ test("token join: does not dial a peer whose key is not in the token", async () 
   const stale = encodeToken({ ...decodeToken(text), peers: gone });
   const end = await attempt(joinWith({ token: stale }, { nodes: [ADDRESS] }), addressOf(attacker));
   expect(end).toMatchObject(errorState("connect_error"));
-  expect(JSON.stringify(end)).toContain(`(${attacker.self}) is none of those that the token names`);
+  expect(JSON.stringify(end)).toContain(`(${attacker.self}) is not listed in the join token`);
   expect(intercepted).toEqual([]);
   expectNothingHappened();
 });
@@ -158,7 +158,7 @@ test("token join: sends nothing to an attacker at the real agent's address", asy
     addressOf(sponsor),
   );
   expect(end).toMatchObject(errorState("connect_error"));
-  expect(JSON.stringify(end)).toContain("another agent answers there");
+  expect(JSON.stringify(end)).toContain("a different agent is listening at that address");
   expect(intercepted).toEqual([]);
   expectNothingHappened();
 });
@@ -172,7 +172,7 @@ test("token join: sends nothing to an attacker that advertises the real agent's 
   const end = await attempt(body, advertised);
   expect(end).toMatchObject(errorState("connect_error"));
   expect(JSON.stringify(end)).toContain("the connection was refused");
-  expect(JSON.stringify(end)).toContain("another agent answers there");
+  expect(JSON.stringify(end)).toContain("a different agent is listening at that address");
   expect(intercepted).toEqual([]);
   expectNothingHappened();
 });

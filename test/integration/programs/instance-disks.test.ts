@@ -61,9 +61,9 @@ describe.skipIf(WITHOUT_QEMU !== null)(WITHOUT_QEMU ?? "qcow2", () => {
         disks[0]?.path ?? "",
         "4M",
       );
-      await expect(storage.ensure(instance)).rejects.toThrow("names another file");
+      await expect(storage.ensure(instance)).rejects.toThrow("refers to another file");
       await expect(storage.pack(instance, new AbortController().signal)).rejects.toThrow(
-        "names another file",
+        "refers to another file",
       );
     },
   );

@@ -24,11 +24,11 @@ afterEach(async () => {
 test("sends READY with a status, then STOPPING", async () => {
   const notifier = new Notifier({ log: quiet, clock: new FakeClock() }, { socket, watchdogMs: null });
   await notifier.ready(
-    () => "in no cluster",
+    () => "not in a cluster",
     () => true,
   );
   await notifier.stopping();
-  expect(await manager.next()).toEqual(["READY=1", "STATUS=in no cluster"]);
+  expect(await manager.next()).toEqual(["READY=1", "STATUS=not in a cluster"]);
   expect(await manager.next()).toEqual(["STOPPING=1"]);
 });
 

@@ -45,6 +45,6 @@ export const UNTESTED_COMMANDS: readonly { readonly why: string; readonly comman
   },
   {
     why: "the kernel of the CI has no device mapper, so no logical volume can be made",
-    commands: ["muster instances create vm1 --system debian --disk 10G --disk-template plain"],
+    commands: ["muster instances create vm1 --image debian --disk 10G --disk-template plain"],
   },
 ];

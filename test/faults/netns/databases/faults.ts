@@ -218,7 +218,7 @@ const FAULTS = {
       const set = world.sets.get(kind);
       if (set === undefined) return nothing;
       await set.fillMemory();
-      await world.waitForWritesOrReason(set, "memory is full");
+      await world.waitForWritesOrReason(set, "the memory limit is reached");
       return () => set.freeMemory();
     },
   },
