@@ -166,6 +166,11 @@ const RECORD_LABELS: Readonly<Record<string, string>> = {
   routers: "router",
   shardings: "sharding",
 };
+const FIELD_LABELS: Readonly<Record<string, string>> = {
+  master: "primary",
+  promise: "durability",
+  copies: "replicas",
+};
 
 function diffTable(diff: VersionDiff, names: ReadonlyMap<string, string>): string {
   const warnings = (diff.warnings ?? []).map((text) => `warning: ${escapeControls(text)}`);
@@ -180,7 +185,7 @@ function changesTable({ version, changes }: VersionDiff, names: ReadonlyMap<stri
     op,
     RECORD_LABELS[what] ?? what,
     names.get(`${what} ${id}`) ?? (id === "" ? "-" : id),
-    fields.join(" ") || "-",
+    fields.map((field) => FIELD_LABELS[field] ?? field).join(" ") || "-",
   ]);
   return `${applied}; \`muster topology apply\` would change:\n${table(["CHANGE", "TYPE", "NAME", "FIELDS"], rows)}`;
 }

@@ -139,7 +139,7 @@ export function formatOverdueBackup(set: OverdueBackupSet): string {
   const last = newest === null ? "has no backup" : `was last backed up at ${formatTime(newest)}`;
   const reason = error === null ? "" : `: ${error}`;
   return escapeControls(
-    `database ${name ?? (nodes.join(", ") || replicaset)} ${last}${reason}; run \`muster databases backup ${node}\` to retry`,
+    `database ${name ?? (nodes.join("/") || replicaset)} ${last}${reason}; run \`muster databases backup ${node}\` to retry`,
   );
 }
 

@@ -8,11 +8,14 @@ import { bytes, table } from "./format-table.ts";
 const ISSUES_PER_KIND_MAX = 3;
 const HOSTS_SHOWN_MAX = 12;
 const INDENT = 13;
-/** Issue labels that scripts match at the start of a line. Other issue kinds are labelled with their first word. */
+/** An issue's label is the first word of its kind, except for these. */
 const KIND_LABELS: Readonly<Record<string, string>> = {
   clock: "CLOCKS",
   backup: "BACKUPS",
   database: "DATABASES",
+  authority: "CA",
+  elastic: "SCALING",
+  majority: "QUORUM",
 };
 
 /** Formats each issue with its cause first and the suggested command last, on its own line for copying. */

@@ -40,7 +40,7 @@ export function parseZoneWeights(text: string, zones: readonly Zone[]): ZoneWeig
 
 function cellsOfJson(text: string): readonly Cell[] {
   const json = parseLenientJson(text);
-  if ("fault" in json) throw new CliError(`the weights file ${json.fault}`);
+  if ("fault" in json) throw new CliError(`the weights file: ${json.fault}`);
   const saved = validOrNull(SavedWeights, unwrapped(json.value));
   if (saved === null)
     throw new CliError(

@@ -174,7 +174,9 @@ function choose(
   }
   const rejections = [
     ...violations,
-    ...[...reasons].map(([reason, names]) => `${formatNames(names)} ${reason}`),
+    ...[...reasons].map(
+      ([reason, names]) => `${names.length > 1 ? "each of " : ""}${formatNames(names)} ${reason}`,
+    ),
   ];
   const [best] = candidates.sort(byScore);
   if (best === undefined)

@@ -21,7 +21,7 @@ export function authorityIssues(context: IssueContext): DetectedIssue[] {
         meaning:
           "These hosts cannot issue or renew their API certificates, so clients reject them now or within 90 days.",
         remedy:
-          "Restore your backup of the file login-keys to the data directory of any host. If you have no backup, create a new CA, which all clients must then trust:",
+          "Restore your backup of `login-keys` to the data directory of any host. If you have no backup, create a new CA, which all clients must then trust:",
         command: "muster ca renew",
       },
     ];

@@ -157,7 +157,8 @@ function replicaIssues({ set, name, cliName, replicas }: SetInfo, hasPrimary: bo
                   ...reinitialize,
                 }
               : {
-                  remedy: `See \`${logs}\`. If the replica's files are corrupt and there is no other replica, restore a backup. To read the log:`,
+                  remedy:
+                    "If the replica's files are corrupt and there is no other replica, restore a backup. Check its log:",
                   command: logs,
                 }),
           },

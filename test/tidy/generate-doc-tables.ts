@@ -75,15 +75,19 @@ type Rows = readonly (readonly string[])[];
 export const TABLES: readonly (readonly [page: string, head: string, rowsOf: () => Rows])[] = [
   [
     "docs/OPERATIONS.md",
-    "| setting | default | meaning |\n|---|---|---|\n",
+    "| Setting | Default | Meaning |\n|---|---|---|\n",
     () => NAMED_SETTINGS.map(settingRow),
   ],
   [
     "docs/OPERATIONS.md",
-    "| at most | |\n|---|---|\n",
+    "| Resource | Maximum |\n|---|---|\n",
     () => LIMITS.map(([what, most, unit = ""]) => [what, `${most.toLocaleString("en")} ${unit}`.trim()]),
   ],
-  ["docs/MEASURED.md", "| what | measured | beside it | part, machine |\n|---|---|---|---|\n", measuredRows],
+  [
+    "docs/MEASURED.md",
+    "| Measurement | Result | Comparison | Benchmark, machine |\n|---|---|---|---|\n",
+    measuredRows,
+  ],
 ];
 
 /** Returns the page's text with the table's rows replaced. */

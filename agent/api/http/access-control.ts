@@ -318,7 +318,11 @@ export class AccessControl {
         "this request requires a cluster administrator (see `muster users`); an account in one host's Ganeti users file is not enough",
       );
     if (gate.auth === "ask" && principal?.basicReadsOnly === true)
-      throw new AppError("forbidden", { needs: "ask" }, "this request requires the `read` or `write` option in the Ganeti users file");
+      throw new AppError(
+        "forbidden",
+        { needs: "ask" },
+        "this request requires the `read` or `write` option in the Ganeti users file",
+      );
     const status = this.#queries.status();
     const { quarantined, halted, diskFull } = status;
     // A quarantined registry may be corrupt, so it serves nothing, not even stale reads.

@@ -1,5 +1,8 @@
 import { execFile } from "node:child_process";
 
+/** Also covers scripts of several OpenStack commands, each of which can take 15 s to start on a busy machine. */
+const TIMEOUT_MS = 240_000;
+
 export interface CliResult {
   readonly code: number;
   readonly out: string;
@@ -13,7 +16,7 @@ export function run(
   env: Record<string, string> = {},
 ): Promise<CliResult> {
   const { PATH = "", HOME = "" } = process.env;
-  const options = { env: { PATH, HOME, NO_PROXY: "*", LANG: "C.UTF-8", ...env }, timeout: 60_000 };
+  const options = { env: { PATH, HOME, NO_PROXY: "*", LANG: "C.UTF-8", ...env }, timeout: TIMEOUT_MS };
   return new Promise((resolve) => {
     execFile(program, args, options, (error, out, err) => {
       resolve({ code: error === null ? 0 : Number(error.code ?? -1), out, err });

@@ -57,7 +57,7 @@ const tag = (agent: AgentProcess, name: string) =>
   agent.call(`/2/tags?tag=${name}`, { method: "PUT", auth: AUTH });
 
 scenario(
-  "in a full partition only the majority accepts writes, and both sides converge afterwards",
+  "in a full partition only the side with a quorum accepts writes, and both sides converge afterwards",
   "short",
   async (harness) => {
     const agents = await harness.startCluster(3);

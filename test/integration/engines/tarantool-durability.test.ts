@@ -168,7 +168,10 @@ describe("divergence detection", () => {
       await follow(b, b);
       await follow(c, b);
       for (let n = 0; n < 2; n += 1)
-        await expect(follow(a, b)).rejects.toMatchObject({ name: "Diverged", message: /1 change / });
+        await expect(follow(a, b)).rejects.toMatchObject({
+          name: "Diverged",
+          message: expect.stringMatching(/1 change /),
+        });
       const { replication } = await a.engine.report();
       expect(replication).toMatchObject([{ state: "disconnected", error: expect.stringContaining("lacks") }]);
       await b.write("later", "yes");
@@ -216,7 +219,10 @@ describe("divergence detection", () => {
     await takeWritesAgain("new");
     expect(await a.engine.report()).not.toHaveProperty("reloaded");
     await untilDiverged(b);
-    await expect(follow(b, a)).rejects.toMatchObject({ name: "Diverged", message: /that the primary lacks/ });
+    await expect(follow(b, a)).rejects.toMatchObject({
+      name: "Diverged",
+      message: expect.stringMatching(/that the primary lacks/),
+    });
     await b.loseData();
     await follow(b, a);
     await untilReplicated(b, "new", "9");

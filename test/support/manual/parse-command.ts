@@ -56,7 +56,9 @@ export function validateQuotedCommand(words: readonly string[]): string | null {
 
 /** Returns the `muster` commands in a page's scripts and prose, each split into words. */
 export function commandsIn(page: string): readonly (readonly string[])[] {
-  const scripts = [...page.matchAll(/```sh\n([^`]*)```/g)].flatMap(([, script = ""]) => script.replaceAll("\\\n", "").split("\n"));
+  const scripts = [...page.matchAll(/```sh\n([^`]*)```/g)].flatMap(([, script = ""]) =>
+    script.replaceAll("\\\n", "").split("\n"),
+  );
   const inText = [...page.replaceAll(/```[^`]*```/g, "").matchAll(/`((?:sudo )?muster [^`]+)`/g)];
   const lines = [...scripts, ...inText.map(([, text = ""]) => text)];
   return lines
