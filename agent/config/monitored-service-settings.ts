@@ -5,7 +5,9 @@ import { isRecord } from "#shared/lib/json.ts";
 /** Parses the `number`th entry of the `services` setting, or returns its validation errors. */
 export function parseServiceEntry(item: unknown, number: number): ServiceSetting | readonly string[] {
   if (!isRecord(item)) {
-    return [`entry ${number} is no object like {"binary": "nginx", "check": {"http": "http://127.0.0.1/"}}`];
+    return [
+      `entry ${number} is not an object like {"binary": "nginx", "check": {"http": "http://127.0.0.1/"}}`,
+    ];
   }
   const parsed = parseService(item);
   if (!isErrorList(parsed)) return parsed;

@@ -16,7 +16,7 @@ import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-/** Minimum interval between checks of elastic cluster nodes while no node operation is in progress. */
+/** Minimum interval between checks of scaling group instances while no node operation is in progress. */
 const IDLE_INTERVAL_MS = 1000;
 /** Operations on elastic cluster nodes that complete within this window are handled in one batch. */
 const DEBOUNCE_MS = 20;

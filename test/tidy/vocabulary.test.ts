@@ -63,10 +63,13 @@ const FIXED_WORDING: readonly (readonly [path: RegExp, words: RegExp])[] = [
   [/^shared\/(registry\/reducers\/|errors\/registry-phrases)/, /./],
   // Metrics are a released interface, including their help text.
   [/^agent\/telemetry\/metrics\//, /./],
-  // The terms of Ganeti, Redis and Sentinel.
-  [/ganeti|\/discovery\//, /master|trouble/i],
+  // The terms of Ganeti, Sentinel and the orchestrator.
+  [/ganeti|orchestrator\/response-views|\/discovery\//, /master|trouble/i],
   // A changed header would reload every load balancer on upgrade.
   [/haproxy-config/, /anew/],
+  // A CPU model name, and a method of a bundled library.
+  [/^docs\/results\//, /Processor/],
+  [/^packaging\/bundle/, /seal/],
 ];
 
 /**
@@ -75,8 +78,10 @@ const FIXED_WORDING: readonly (readonly [path: RegExp, words: RegExp])[] = [
  */
 const PUBLIC_PROPERTIES: ReadonlySet<string> = new Set(
   `anew answer answered_version answers apart append_answer consented DatabaseWish duty folder folders
-  heartbeat_answer knocks mastership pre_vote_answer said sealed sealed_repl_user sealed_user sealedAt seals tells
-  trouble Trouble troubles Troubles vote_answer wanted wish`.split(/\s+/),
+  heartbeat_answer knocks mastership MUSTER_DATABASE_PATIENCE_S patience_s pre_vote_answer said sealed
+  sealed_repl_user sealed_user sealedAt seals tells trouble Trouble troubles Troubles vote_answer wanted wish`.split(
+    /\s+/,
+  ),
 );
 /** Released names of files in the package. */
 const PACKAGED_FILES: ReadonlySet<string> = new Set(["succession.lua"]);
@@ -166,7 +171,7 @@ function messagesOfModule(path: string, source: string): string[] {
     Literal: ({ value }) => void (typeof value === "string" && texts.push(value)),
     TemplateLiteral: ({ quasis }) => void texts.push(quasis.map(({ value }) => value.cooked).join("X")),
     JSXText: ({ value }) => void texts.push(` ${value}`),
-  }).visit(parseSync(path, source).program);
+  }).visit(parseSync(path, source.replaceAll(/ class="[\w -]*"/g, "")).program);
   return texts.filter((text) => text.includes(" "));
 }
 

@@ -82,7 +82,7 @@ export class Balancer implements AsyncDisposable {
         const outputTail = await this.#haproxy.outputTail();
         this.#deps.log.warn(
           { err: error, said: outputTail },
-          "failed to configure the load balancer of an elastic cluster; retrying",
+          "failed to configure the load balancer of a scaling group; retrying",
         );
       }
       return backoffMs(this.#failures, RETRY_MS, RECONCILE_INTERVAL_MS);

@@ -212,7 +212,7 @@ describe("status", () => {
     );
     const late = { replicaset: "s", nodes: ["tnt1", "tnt2"], newest_ms: 0, error: null };
     expect(statusTable(body, [late, late])).toMatch(
-      /^DATABASES +database tnt1, tnt2 was last backed up at 1970-01-01T00:00:00Z; run `muster databases backup tnt1` to retry \(1 more/m,
+      /^DATABASES +database tnt1\/tnt2 was last backed up at 1970-01-01T00:00:00Z; run `muster databases backup tnt1` to retry \(1 more/m,
     );
   });
 });

@@ -109,10 +109,10 @@ test("the CLI shows instance usage", async () => {
   expect(list).toMatch(/^there .* 40\.0 MiB +50%$/m);
   expect(list).toMatch(/^old .* - +- +-$/m);
   expect((await instances("show", "there")).split("\n").slice(-4)).toEqual([
-    "memory use   40.0 MiB",
-    "cpu use      50%, 12.3 s of CPU time since start",
-    "disk use     3.0 MiB used, 1.0 KiB read, 2.0 KiB written",
-    "network use  1.0 MiB received, 2.0 MiB sent",
+    "memory use     40.0 MiB",
+    "cpu use        50%, 12.3 s of CPU time since start",
+    "disk use       3.0 MiB used, 1.0 KiB read, 2.0 KiB written",
+    "network use    1.0 MiB received, 2.0 MiB sent",
   ]);
   expect(await instances("show", "here")).not.toContain("network");
   expect(await instances("show", "old")).toMatch(

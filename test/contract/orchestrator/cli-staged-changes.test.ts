@@ -279,9 +279,9 @@ describe("zone weights", () => {
     ['{"1": {"9": 1}}', 'zone "9" does not exist; run `muster zones` to list zones'],
     ['{"1": {"2": "far"}}', "the weight from 1 to 2 is far; it must be a number of 0 or more"],
     ['{"1": {"2": 1}, "rack a": {"2": 2}}', "the weight from rack a to 2 is specified twice: 1 and 2"],
-    ['{"1": {"2": 1}', "the weights file is not JSON: line 1, column 15"],
+    ['{"1": {"2": 1}', "the weights file: is not JSON: line 1, column 15"],
     ['{"1": 2}', /^the file does not contain zone weights; expected JSON such as /],
-    ['{"1": {"2": 1}, "1": {"2": 2}}', "the weights file `1` is given twice: line 1, column 17"],
+    ['{"1": {"2": 1}, "1": {"2": 2}}', "the weights file: `1` is given twice: line 1, column 17"],
     ["nonsense", "the weights file is neither JSON nor a table with a row and a column for each zone"],
     [
       ",rack a,rack b\n",

@@ -71,7 +71,7 @@ test("builds a replica set from scratch, applies it and rolls back a change", as
     [uuid, "tnt3", "tnt3.public.i", "replica", "unreachable", "-", "tnt3.public.i:3301"],
   ]);
   await api.call("POST", `/api/v1/replicaset/${uuid}/master`, { instance_uuid: "uuid-1" });
-  expect(await muster("topology")).toMatch(/change {2}replica set {2}\S+ {2}master$/);
+  expect(await muster("topology")).toMatch(/change {2}replica set {2}\S+ {2}primary$/);
   expect(await muster("topology apply")).toBe("topology version 2 is applied");
   expect(await muster("topology rollback 1")).toBe("topology version 3 is applied (a rollback to version 1)");
   expect(await muster("replicasets")).toMatch(/tnt2\.public\.i {2}primary/);
@@ -84,7 +84,7 @@ test("replicasets durability stages the durability mode", async () => {
   expect(await muster("replicasets durability tnt1 safe")).toMatch(
     /^changed the durability of \S+ to safe; run `muster topology apply`/,
   );
-  expect(await muster("topology")).toMatch(/change {2}replica set {2}\S+ {2}promise$/);
+  expect(await muster("topology")).toMatch(/change {2}replica set {2}\S+ {2}durability$/);
 });
 
 test("replicasets name assigns a valid, unique name", async () => {
@@ -187,7 +187,7 @@ describe("errors suggest the next step", () => {
     await makeSet();
     await api.call("PUT", "/api/v1/registry/node/uuid-1", { uri: "nowhere" });
     expect(await muster("topology apply")).toBe(
-      "muster: the uri of the node uuid-1: must be HOST:PORT, without a login; nothing was applied; fix the staged topology with `muster nodes change`, `muster replicasets` or `muster sharding`",
+      "muster: the uri of the node uuid-1: must be HOST:PORT, without credentials; nothing was applied; fix the staged topology with `muster nodes change`, `muster replicasets` or `muster sharding`",
     );
   });
 

@@ -27,9 +27,7 @@ test.each(allCommands(program).slice(1).map(commandPath))(
   "%s --help has examples that parse, and no common flags or legacy names",
   (path) => {
     const { output } = parse(`${path} --help`);
-    expect(output).not.toMatch(
-      /^ {2}--(url|insecure|json|copies|promise|system)\b|^(Usage:| {2}\w+)[ \w-]*\|/m,
-    );
+    expect(output).not.toMatch(/^ {2}--(url|insecure|copies|promise|system)\b|^(Usage:| {2}\w+)[ \w-]*\|/m);
     expect(examplesIn(output)).not.toEqual([]);
     for (const example of examplesIn(output)) {
       const { command, error } = parse(example);

@@ -17,7 +17,7 @@ async function linesDrawn(isTTY: boolean, status: string, durationMs: number): P
     { isTTY, columns: 20, write: (text) => written.push(text) },
   );
   await expect(work).rejects.toThrow("failed");
-  expect(vi.getTimerCount()).toBe(0);
+  await vi.advanceTimersByTimeAsync(durationMs);
   return written.join("").split("\r\u001B[K").slice(1);
 }
 

@@ -86,7 +86,7 @@ test("renewal fails without quorum, and the next one retries", async () => {
 test("renewal fails in quarantine despite a recent read barrier", async () => {
   await manager.renew();
   quarantined = true;
-  await expect(manager.renew()).rejects.toThrow("damaged");
+  await expect(manager.renew()).rejects.toThrow("quarantined");
 });
 
 test("all lease holders share one read barrier per interval, whenever they started", async () => {
