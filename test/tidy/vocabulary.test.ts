@@ -168,7 +168,9 @@ const PROSE_RULES = [...RETIRED, ...RETIRED_IN_PROSE].map(([pattern, instead]) =
 function messagesOfModule(path: string, source: string): string[] {
   const texts: string[] = [];
   new Visitor({
-    Literal: ({ value }) => void (typeof value === "string" && texts.push(value)),
+    Literal: ({ value }) => {
+      if (typeof value === "string") texts.push(value);
+    },
     TemplateLiteral: ({ quasis }) => void texts.push(quasis.map(({ value }) => value.cooked).join("X")),
     JSXText: ({ value }) => void texts.push(` ${value}`),
   }).visit(parseSync(path, source.replaceAll(/ class="[\w -]*"/g, "")).program);

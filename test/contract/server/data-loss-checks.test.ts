@@ -1,5 +1,5 @@
 import type { InjectOptions } from "fastify";
-import { afterEach, beforeEach, describe, expect, test } from "vitest";
+import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { DryRunExit, RISKY_COMMANDS } from "#agent/cli/confirm-data-loss.ts";
 import { musterCommand } from "#agent/cli/root-command.ts";
@@ -252,6 +252,34 @@ describe("a memory limit below current usage", () => {
     expect((await change({ memory_mb: 128 })).statusCode).toBe(409);
     report({ keys: 0, memory: 2 * MIB });
     expect((await change({ memory_mb: 1 })).statusCode).toBe(202);
+  });
+});
+
+describe.each([
+  [
+    "POST /muster/v1/databases",
+    "replicas",
+    "copies",
+    2,
+    { set: { copies: [expect.any(String), expect.any(String)] } },
+  ],
+  ["POST /muster/v1/databases", "durability", "promise", "safe", { set: { promise: "safe" } }],
+  ["POST /muster/v1/databases/sets/shop/scale", "replicas", "copies", 3, { count: 3 }],
+  ["PATCH /muster/v1/databases/sets/shop", "replicas", "copies", 3, { count: 3 }],
+  ["PATCH /muster/v1/databases/sets/shop", "durability", "promise", "safe", { promise: "safe" }],
+])("%s with %s", (request, current, older, value, order) => {
+  const base = request.endsWith("databases") ? { name: "new" } : {};
+
+  test("submits the same order under either field name, and refuses both together", async () => {
+    using submitted = vi.spyOn(api.registry, "submit");
+    for (const field of [current, older]) {
+      submitted.mockClear();
+      expect((await call(request, { ...base, [field]: value })).statusCode).toBe(202);
+      const job = submitted.mock.calls.find(([{ type }]) => type === "job.submit")?.[0];
+      expect(job).toMatchObject({ ops: [{ steps: [{ order }] }] });
+    }
+    const refused = await call(request, { ...base, [current]: value, [older]: value });
+    expect([refused.statusCode, refused.body]).toEqual([400, expect.stringContaining("send only one")]);
   });
 });
 

@@ -36,7 +36,7 @@ test.skipIf(deb === "")(
 
     // Run the table generator in the copied checkout, since it modifies the manual.
     const page = "docs/OPERATIONS.md";
-    shell(`cd ${dir.path}; sed -i '/^| zones |/d' ${page}; ! cmp -s ${page} ${ROOT}/${page} || exit 1
+    shell(`cd ${dir.path}; sed -i '/^| Zones |/d' ${page}; ! cmp -s ${page} ${ROOT}/${page} || exit 1
     ${mentioned("node test/tidy/generate-doc-tables.ts")}; diff ${page} ${ROOT}/${page}`);
   },
 );
@@ -45,4 +45,17 @@ test.skipIf(deb === "")("lintian finds no errors", () => {
   execFileSync("lintian", ["--allow-root", "--fail-on=error", deb], {
     stdio: ["ignore", "inherit", "inherit"],
   });
+});
+
+test.skipIf(deb === "")("the package has man pages for the commands and the settings", async () => {
+  await using dir = await mkdtempDisposable(join(tmpdir(), "muster-man-"));
+  execFileSync("dpkg-deb", ["--extract", deb, dir.path]);
+  const render = (page: string): string =>
+    execFileSync("sh", ["-c", `zcat ${page}.gz | groff -k -man -Tascii -P-cbou`], {
+      cwd: join(dir.path, "usr/share/man"),
+      encoding: "utf8",
+    });
+  expect(render("man1/muster.1")).toMatch(/Daily work\s+muster-status\(1\)/);
+  expect(render("man1/muster-databases.1")).toMatch(/Example:\s+muster databases create shop/);
+  expect(render("man5/muster.json.5")).toContain("log.level, MUSTER_LOG_LEVEL, --log-level");
 });

@@ -1,6 +1,12 @@
+import { mkdtempDisposable, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
 import { expect, test } from "vitest";
 
-import { extractLogErrors } from "#agent/databases/exit-reason.ts";
+import { ExitReason, extractLogErrors } from "#agent/databases/exit-reason.ts";
+import { outputLogPath } from "#agent/host/supervision/output-log.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 
 test.each([
   [
@@ -40,4 +46,21 @@ wrong number of arguments
   ["a clean log", "21300:M 21 Dec 2026 05:03:13.992 * Ready to accept connections\n", ""],
 ])("extracts the engine's error lines for %s", (_, output, expected) => {
   expect(extractLogErrors(output)).toBe(expected);
+});
+
+test.each([
+  [["SIGKILL"], "Diskless rdb transfer, done reading from pipe", "killed by SIGKILL"],
+  [["SIGKILL"], "No space left on device", "killed by SIGKILL"],
+  [["exit code 1"], "an error that muster does not know", "exited with code 1"],
+  [["exit code 1"], "bind: Address already in use", "exited with code 1 (the port is in use)"],
+  [["exit code 1"], "XlogError: tx checksum mismatch", "exited with code 1 (a data file is corrupt)"],
+  [["ended", "ended", "SIGSEGV"], "", "crash-looping, killed by SIGSEGV"],
+])("the exits %j after the output %j are described as %j", async (exits, output, expected) => {
+  await using dir = await mkdtempDisposable(join(tmpdir(), "muster-exit-"));
+  await writeFile(outputLogPath(dir.path), `${output}\n`);
+  const reason = new ExitReason(dir.path, new RecordingLog());
+  for (const exit of exits) reason.record(exit);
+  expect(await reason.describe()).toBe(expected);
+  reason.clear();
+  expect(await reason.describe()).toBeNull();
 });
