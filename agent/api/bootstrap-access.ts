@@ -32,7 +32,7 @@ export class BootstrapAccess {
       throw new AppError(
         "forbidden",
         { needs: "start a bootstrap" },
-        "bootstrap.callers allows a bootstrap only through the agent's unix socket; use the `muster` command on this host",
+        "the setting bootstrap.callers allows a bootstrap only through the agent's unix socket; use the `muster` command on this host",
       );
     }
     const local = isLocal(caller);

@@ -45,7 +45,7 @@ const HEADERS_MS_MAX = 10_000;
 const CHECK_MS = 10_000;
 const KEEP_ALIVE_MS = 75_000;
 const PLAINTEXT_WARNING =
-  "api serves plain HTTP beyond this host, exposing passwords in transit; listen with https:// or on a loopback address";
+  "api serves plain HTTP beyond this host, exposing passwords in transit; configure an https:// or loopback listen address";
 /** Socket inactivity timeout; longer than any blocking read. */
 const IDLE_MS_MAX = 15 * 60_000;
 /** How long held requests wait for the agent to restart. */

@@ -81,7 +81,7 @@ export function statusTable(status: AgentStatus, late: readonly OverdueBackupSet
   const rows = agentRows(status);
   const other = cluster?.split ?? null;
   if (other !== null) {
-    const text = `the cluster is split: ${other.host} runs a separate incarnation (${other.incarnation}); run \`muster cluster yield\` on the side whose changes you want to discard`;
+    const text = `the cluster is split: ${other.host} belongs to a side that runs independently (incarnation ${other.incarnation}); run \`muster cluster yield\` on the side whose changes you want to discard`;
     rows.push(["SPLIT", text]);
   }
   const logins = cluster?.logins ?? null;
@@ -93,7 +93,7 @@ export function statusTable(status: AgentStatus, late: readonly OverdueBackupSet
     ({ host, offset_ms }) => `${host} is ${formatDuration(offset_ms)} ${offset_ms > 0 ? "ahead" : "behind"}`,
   );
   if (clocks.length > 0)
-    rows.push(["CLOCKS", `${clocks.join(", ")}; run chrony or another NTP client there`]);
+    rows.push(["CLOCKS", `${clocks.join(", ")}; run chrony or another NTP client on each host listed`]);
   const backupFailure = backups?.failure ?? null;
   if (backupFailure !== null) rows.push(["BACKUPS", backupFailure]);
   const [first] = late;

@@ -35,13 +35,13 @@ export function yieldResultTable({ cluster, incarnation, hosts, not_reached }: Y
   const more = most === undefined || most.more === 0 ? "" : ` and ${most.more} more`;
   const only =
     most === undefined
-      ? "The changes that existed only on these hosts could not be determined."
-      : `${most.entries} log entries existed only on these hosts. The entries changed: ${most.records.join(", ") || "nothing"}${more}`;
+      ? "Could not determine which changes existed only on the hosts above."
+      : `${most.entries} log entries existed only on these hosts. Records affected: ${most.records.join(", ") || "none"}${more}`;
   const missed = `Unreachable hosts: ${not_reached.join(", ")}; run this command on each of them when it is back`;
   return [
     table(["HOST", "BACKUP"], backups),
     escapeControls(only),
-    `cluster ${escapeControls(cluster)} continues as incarnation ${incarnation}; run \`muster join\` on each of these hosts, with its previous uid as --uid`,
+    `cluster ${escapeControls(cluster)} continues as incarnation ${incarnation} on the other side of the split; to rejoin, run \`muster join\` on each host above, with that host's previous uid as --uid`,
     ...(not_reached.length === 0 ? [] : [escapeControls(missed)]),
   ].join("\n");
 }

@@ -46,7 +46,7 @@ const flags = (): readonly Option[] => [
   new Option("--user <name>", "user name; prompts for the password on a terminal"),
   new Option("--password-file <file>", "read the password from this file (- for stdin)"),
   new Option("--login-token-file <file>", "log in with the token in this file"),
-  new Option("--ca <file>", "certificate to trust: the output of `muster ca`, or the agent's own"),
+  new Option("--ca <file>", "certificate to trust: the output of `muster ca`, or the agent's certificate"),
   new Option("--timeout <time>", "stop waiting after this time, such as 30s or 5m").argParser(parseTimeout),
   new Option("--insecure", "do not verify the agent's TLS certificate"),
   new Option("--json", "print JSON"),

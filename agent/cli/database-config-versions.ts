@@ -67,7 +67,10 @@ export function versionCommands(program: Command): void {
     });
 
   clientCommand(version, "apply", "apply the staged changes as a new topology version")
-    .option("--force", "apply even if that removes a managed database or evicts data")
+    .option(
+      "--force",
+      "apply even if the changes evict data or remove a database created by `muster databases create`",
+    )
     .action(async (options: ConnectionOptions & Scope) => {
       const created = await post(await targetOf(options), options, "version");
       print(options, created, () => `topology version ${created.version} is applied`);
@@ -115,7 +118,7 @@ export function versionCommands(program: Command): void {
 function databaseOption(): Option {
   return listOption(
     "--database <name>",
-    "include this managed database (one created by `muster databases create`); others stay unchanged",
+    "also change this database; by default, databases created by `muster databases create` are skipped",
   );
 }
 
@@ -126,7 +129,7 @@ function queryOf({ database = [] }: Scope): string {
 function unchangedDatabasesText({ unchanged_databases: names }: UnchangedDatabases): string {
   return names === undefined
     ? ""
-    : `\nManaged databases are unchanged: ${escapeControls(names.join(", "))}. Use --database NAME to include one.`;
+    : `\nDatabases created by \`muster databases create\` are unchanged: ${escapeControls(names.join(", "))}. Use --database NAME to include one.`;
 }
 
 function readDiff(target: Target): Promise<VersionDiff> {

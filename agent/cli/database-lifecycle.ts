@@ -94,7 +94,7 @@ export function databaseLifecycleCommands(databases: Command): void {
   clientCommand(databases, "scale", "change the number of replicas of a database")
     .argument("<name>", DATABASE_HELP)
     .argument("<replicas>", "number of replicas including the primary, one per host")
-    .option("--force", "scale even if a staged memory limit would evict data")
+    .option("--force", "scale even if that also applies a pending memory limit that evicts data")
     .action(
       async (name: string, replicas: string, options: ConnectionOptions & Pick<ChangeOptions, "force">) => {
         const target = await targetOf(options);

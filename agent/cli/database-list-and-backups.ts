@@ -47,11 +47,11 @@ export function databaseCommands(program: Command): void {
   clientCommand(
     databases,
     "restore",
-    "restore a backup to all replicas of a database; each retains its previous data on disk",
+    "restore a backup to all replicas of a database; the replaced data is retained on disk",
   )
     .argument(
       "<name>",
-      `${DATABASE_OR_NODE_HELP}; a replica named here becomes the primary, and the others resync from it`,
+      `${DATABASE_OR_NODE_HELP}; if you name a replica, it becomes the primary and the others resync from it`,
     )
     .argument("[backup]", "backup ID from `muster databases backups` (default: the database's latest backup)")
     .option("--force", "confirm the operation without a prompt")
@@ -67,7 +67,7 @@ export function databaseCommands(program: Command): void {
         const database = known.find((one) => (isSet ? one.replicaset : one.uuid) === uuid);
         if (database === undefined || database.replicaset === null)
           throw new CliError(
-            `${name} is not in an applied replica set; run \`muster replicasets create ${name}\`, then \`muster topology apply\``,
+            `${name} is not in a replica set of the applied topology; run \`muster replicasets create ${name}\`, then \`muster topology apply\``,
           );
         const set = known.filter((one) => one.replicaset === database.replicaset);
         const listed = await listBackups(target);

@@ -86,7 +86,7 @@ function riskOf(
 ): string {
   // Redis itself acknowledges writes before replicating them, so only writes through the proxy port are safe.
   if (risk === 0 && promise === "safe" && engine === "redis")
-    return `nothing written through port ${port}; applications must write to that port, not directly to a replica`;
+    return `nothing, provided that applications write through port ${port} and not directly to a replica`;
   if (risk === 0 && promise === "safe")
     return "nothing: writes are acknowledged only after they are replicated";
   if (risk === 0) return "only the most recent writes: another replica is caught up";

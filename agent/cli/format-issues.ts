@@ -8,7 +8,7 @@ import { bytes, table } from "./format-table.ts";
 const ISSUES_PER_KIND_MAX = 3;
 const HOSTS_SHOWN_MAX = 12;
 const INDENT = 13;
-/** An issue's label is the first word of its kind, except for these. */
+/** An issue's label is the first word of its kind, except for these. Scripts may match labels at the start of a line. */
 const KIND_LABELS: Readonly<Record<string, string>> = {
   clock: "CLOCKS",
   backup: "BACKUPS",

@@ -58,7 +58,7 @@ export async function checkGuestPrerequisites(
       if (code !== null) problems.push(`the ${key} of ${system.name}, ${path}, cannot be read (${code})`);
       else if (isService && hidden !== undefined)
         problems.push(
-          `the systemd service cannot access the ${key} of ${system.name} in ${hidden}; move it to /srv`,
+          `the systemd service cannot access the ${key} of ${system.name} in ${hidden}; move the ${key} to /srv`,
         );
     }
   return problems;
@@ -73,7 +73,7 @@ export async function checkVolumePrerequisites(
   try {
     requireVolumeSupport(group, isService);
     if (process.getuid?.() === 0) await createVolumeRequester(null)({ do: "volume", to: "room", group });
-    else printLine(`only root can check the volume group ${group}`);
+    else printLine(`only root can check the volume group ${group}; rerun as root to include this check`);
     return [];
   } catch (error) {
     return [errorMessage(error).replaceAll(/\s*\n\s*/g, ": ")];

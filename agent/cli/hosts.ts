@@ -47,7 +47,7 @@ export function hostCommands(program: Command): void {
       const { done, left } = await drain(target, host, row, options.keepInstances === true);
       if (overview.hosts.filter((one) => one !== row && one.out_of_service === null).length === 2)
         done.push(
-          "warning: until this host is back, only one of the two remaining hosts is a voter; if that voter fails, the cluster loses quorum",
+          "warning: until the drained host is back in service, only one of the two remaining hosts is a voter; if that voter fails, the cluster loses quorum",
         );
       const typed = cliNameOrId(host.name, host.peer);
       const last = `${host.name} is drained; run \`muster undrain ${typed}\` to return it to service`;
@@ -72,7 +72,7 @@ export function hostCommands(program: Command): void {
     .addArgument(
       new Argument(
         "<role>",
-        "candidate: a voter or standby; regular: never votes; offline: intentionally shut down",
+        "candidate: may be chosen as a voter; regular: never votes; offline: intentionally shut down",
       ).choices(Object.keys(ROLES)),
     )
     .action(async (text: string, role: keyof typeof ROLES, options: ConnectionOptions) => {

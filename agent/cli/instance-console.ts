@@ -18,12 +18,12 @@ export function consoleCommand(instances: Command): void {
   clientCommand(
     instances,
     "console",
-    "attach to a VM's serial console, or follow the output of any other instance",
+    "attach to a VM's serial console, or follow the output of a container or process",
   )
     .argument("<instance>", "instance name, short name or UUID")
     .option(
       "--vnc <port>",
-      "serve the VM's screen to one VNC viewer on this port of 127.0.0.1 instead",
+      "serve the VM's screen, instead of the serial console, to one VNC viewer on this port of 127.0.0.1",
       wholeNumber(0, 65_535),
     )
     .action(async (instance: string, options: ConnectionOptions & { readonly vnc?: number }) => {

@@ -152,7 +152,7 @@ export function instanceCommands(program: Command): void {
   clientCommand(
     instances,
     "rebuild",
-    "replace an instance's lost disks with empty ones, on another host if its own is unreachable",
+    "replace an instance's lost disks with empty ones; moves the instance if its host is unreachable",
   )
     .argument("<instance>", INSTANCE_HELP)
     .option("--to <host>", "destination host (default: the host with the most free capacity)")

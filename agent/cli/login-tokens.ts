@@ -26,7 +26,7 @@ export function loginTokenCommands(users: Command): void {
   clientCommand(tokens, "create", "create a login token for a user; it is shown only once")
     .argument(
       "<user>",
-      "user that the token authenticates as; must be you, unless you use an agent's local socket",
+      "user that the token authenticates as; a token for another user requires an agent's local socket",
     )
     .requiredOption("--note <text>", "purpose of the token, shown in the token list")
     .option("--ttl <time>", "lifetime of the token, such as 12h or 30d (default: 90d)", parseTtlSeconds)

@@ -24,7 +24,7 @@ export function parseZoneWeights(text: string, zones: readonly Zone[]): ZoneWeig
     if (typeof weight === "string" && isAmbiguous(weight, text)) {
       const choices = `${weight.replace(/[.,]/, "")} or ${weight.replace(",", ".")}0`;
       throw new CliError(
-        `the weight from ${from} to ${to} is ${weight}, which may have a thousands or a decimal separator; write ${choices}`,
+        `the weight from ${from} to ${to} is ${weight}, which is ambiguous (thousands or decimal separator); write ${choices}`,
       );
     }
     const value = typeof weight === "string" ? parseNumber(weight) : weight;
@@ -70,7 +70,7 @@ function cellsOfTable(text: string): readonly Cell[] {
     throw new CliError("the weights file is neither JSON nor a table with a row and a column for each zone");
   return lines.flatMap(([from = "", ...weights]) => {
     if (weights.slice(columns.length).some((cell) => cell !== ""))
-      throw new CliError(`the row of ${from} has more cells than the first line`);
+      throw new CliError(`the row for zone ${from} has more cells than the header row`);
     return columns.flatMap((to, i): Cell[] => {
       const weight = weights[i] ?? "";
       return to === "" && weight === "" ? [] : [[from, to, NO_WEIGHT.test(weight) ? null : weight]];

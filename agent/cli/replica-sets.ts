@@ -106,7 +106,9 @@ function durabilityText({ wanted: desired, holds, may_lose, unit, port }: Durabi
     holds === "safe"
       ? `safe: a failover loses no writes${port === undefined ? "" : ` sent to port ${port}`}`
       : `fast: a failover now may lose ${loss}`;
-  return desired === holds ? now : `${now} (${desired} is staged or not in effect yet)`;
+  return desired === holds
+    ? now
+    : `${now} (the change to ${desired} is not in effect yet; it may still be staged)`;
 }
 
 function replicasTable(replicas: readonly Replica[]): string {

@@ -31,7 +31,7 @@ export function revokeCommand(users: Command): void {
     .argument("<name>", "user whose password was stolen; may be a deleted user")
     .requiredOption(
       "--since <when>",
-      "earliest possible time of the theft, such as 2026-12-20, 2026-12-20T14:00 or 36h (ago)",
+      "earliest possible time of the theft, such as 2026-12-20, 2026-12-20T14:00 or 36h for 36 hours ago",
       parsePastTime,
     )
     .option("--yes", "revoke the listed items, end the user's sessions and reset the password")

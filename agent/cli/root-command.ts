@@ -121,7 +121,7 @@ export function musterCommand(): Command {
   clientCommand(program, "leave", "remove this host from its cluster")
     .option(
       "--force",
-      "leave even if this host holds the only copy of an instance's disks, or is the last member (which dissolves the cluster and keeps a registry backup)",
+      "leave even if this host holds the only copy of an instance's disks; on the last member, back up the registry and dissolve the cluster",
     )
     .action(async (options: ConnectionOptions & { force?: true }) => {
       const target = await targetOf(options);
@@ -131,7 +131,7 @@ export function musterCommand(): Command {
     });
 
   clientCommand(program, "leader", "transfer leadership to another host")
-    .option("--to <host>", "the new leader (default: the best candidate)")
+    .option("--to <host>", "host to make the leader (default: chosen automatically)")
     .action(async (options: ConnectionOptions & { to?: string }) => {
       const leader = await transferLeadership(await targetOf(options), options.to);
       print(options, leader, () => `${leader.leader} is now the leader`);
@@ -144,16 +144,20 @@ export function musterCommand(): Command {
   );
 
   clientCommand(cluster, "set", "change cluster-wide settings")
-    .option("--candidate-pool-size <n>", "maximum number of voters and standbys", wholeNumber(1, 1024))
+    .option(
+      "--candidate-pool-size <n>",
+      "maximum number of hosts that vote in leader elections or stand by to replace a voter",
+      wholeNumber(1, 1024),
+    )
     .option(
       "--failed-after-ms <ms>",
-      "time until a dead member is marked as failed",
+      "time until an unreachable member is marked as failed",
       wholeNumber(1000, 86_400_000),
     )
     .addOption(
       new Option(
         "--repair-policy <policy>",
-        "which hosts may join while a member is marked as failed: only its replacement, or any",
+        "which hosts may join while a member is marked as failed: `replace` allows only its replacement; `open` allows any host",
       ).choices(["replace", "open"]),
     )
     .addOption(
@@ -182,7 +186,7 @@ export function musterCommand(): Command {
   clientCommand(
     cluster,
     "yield",
-    "resolve a split brain: the hosts on this side discard their registry and join the other side",
+    "resolve a split brain: the hosts on this side back up their registry and leave; rejoin each with `muster join`",
   ).action(async (options: ConnectionOptions) => {
     const target = await targetOf(options);
     await reviewLosses(target, options, { method: "POST", path: "/muster/v1/cluster/yield" });

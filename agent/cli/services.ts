@@ -46,7 +46,7 @@ export function serviceCommands(program: Command): void {
 function addClusterCommand(services: Command, name: string, about: string): Command {
   return clientCommand(services, name, about)
     .argument("<group>")
-    .option("--binary <binary>", "binary of the service group, if several groups have the same name");
+    .option("--binary <binary>", "select the group by its binary name, if several groups have the same name");
 }
 
 async function changeCluster(name: string, options: ClusterSelector, body: object): Promise<void> {

@@ -54,7 +54,7 @@ export function shardingCommands(program: Command): void {
     )
     .option(
       "--force",
-      "change the bucket count anyway; use only after deleting the sharded data on all storage nodes",
+      "force a change of the bucket count; use only after deleting the sharded data on all storage nodes",
     )
     .action(async (options: ConnectionOptions & { buckets?: number; force?: true }) => {
       const target = await targetOf(options);

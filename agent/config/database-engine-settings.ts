@@ -18,7 +18,7 @@ const FIELDS: Fields = {
   engine: { schema: EngineKind, rule: `is not one of ${Object.keys(ENGINES).join(", ")}` },
   name: {
     schema: Type.String({ pattern: NAME, maxLength: 63 }),
-    rule: "is not a name of at most 63 letters, digits, dots, dashes and underscores",
+    rule: "is not a valid name; use at most 63 letters, digits, dots, dashes and underscores",
   },
   uuid: { schema: Type.String({ pattern: UUID }), rule: "is not a UUID in lower case" },
   work_dir: Path,

@@ -39,7 +39,7 @@ const BOOT_FIELDS: Fields = {
 const FIELDS: Fields = {
   name: {
     schema: Type.String({ pattern: "^[A-Za-z0-9]([A-Za-z0-9._+-]*[A-Za-z0-9])?$", maxLength: 64 }),
-    rule: "is not a name of at most 64 letters, digits, dots, dashes, underscores and plus signs",
+    rule: "is not a valid name; use at most 64 letters, digits, dots, dashes, underscores and plus signs",
   },
   kind: { schema: InstanceKind, rule: `is not one of ${InstanceKind.enum.join(", ")}` },
   command: {

@@ -16,7 +16,7 @@ export function helpText(): string {
   return [
     "Usage: muster agent [flags]",
     "",
-    "Runs the agent of this host. Settings come from the file, then from MUSTER_* variables",
+    "Runs the agent of this host. Settings come from the configuration file, then from MUSTER_* variables",
     "(--log-level is MUSTER_LOG_LEVEL; lists are comma-separated), then from flags; later sources override earlier ones.",
     "",
     ...rows.map(([left, right]) => `  ${left.padEnd(width)}  ${right}`),

@@ -112,7 +112,7 @@ const TABLE = {
     "path",
   ),
   "database.backup_encryption_key_file": path(
-    "key file created by age-keygen; its last key encrypts database backups",
+    "key file created by age-keygen; database backups are encrypted with the last key in the file",
     "none",
   ),
   "database.backup_interval_h": integer(
@@ -138,7 +138,7 @@ const TABLE = {
     kind: "list",
     schema: LIST,
     description:
-      "IP addresses on which this host opens each database's port, which proxies to the primary; or an empty list",
+      "IP addresses on which this host proxies each database's port to its primary; an empty list disables the proxy",
     defaultText: "the addresses of api_listen, and loopback",
   },
   "database.end_with_agent": choice(
@@ -176,7 +176,7 @@ const TABLE = {
     "none",
   ),
   volume_group: optionalText(
-    "LVM volume group for VM disks (disk template plain); see docs/VOLUMES.md",
+    "LVM volume group for the disks of VMs that use the `plain` disk template; see docs/VOLUMES.md",
     Type.String({ pattern: String.raw`^[\w+][\w+.-]{0,63}$` }),
   ),
   balancer_listen: optionalText(
@@ -190,15 +190,15 @@ const TABLE = {
     60,
   ),
   "bootstrap.allow_from": list(
-    "networks (CIDR) that may bootstrap this host before it has users, in addition to local clients",
+    "networks (CIDR) from which remote clients may bootstrap this host (make it create or join a cluster)",
   ),
   "bootstrap.callers": choice(
-    "who may bootstrap this host before it has users; local: all local clients and bootstrap.allow_from; socket: only clients that can open its unix socket",
+    "who may bootstrap this host (make it create or join a cluster); local: clients on this host or in bootstrap.allow_from; socket: only clients of the agent's unix socket",
     ["local", "socket"],
     "local",
   ),
   "bootstrap.open_status": choice(
-    "if local, clients on this host can read its bootstrap status without credentials, even after it has joined a cluster",
+    "set to local to let local clients read the bootstrap status without credentials, even after this host has joined a cluster",
     ["off", "local"],
     "off",
   ),
@@ -261,7 +261,7 @@ const TABLE = {
     "networks (CIDR) that webhooks of scaling groups may reach despite the default block on loopback, link-local and cloud metadata addresses; see docs/SECURITY.md",
   ),
   "senlin.delete_in_use": choice(
-    "what DELETE does to a scaling group that has policies or receivers; refuse: responds with 409; detach: deletes the group, as Senlin has done since 2019 and Heat requires",
+    "how the Senlin API handles deleting a scaling group that still has policies or receivers; refuse: respond with 409; detach: delete it anyway, which OpenStack Heat requires",
     ["refuse", "detach"],
     "refuse",
   ),

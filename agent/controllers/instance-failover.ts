@@ -145,7 +145,7 @@ export class InstanceFailoverController implements Controller {
       const text =
         command.type === "instance.place"
           ? "assigned an instance to a new host"
-          : "released an instance from a lost host";
+          : "unassigned an instance from a lost host";
       log.info({ ...command }, text);
       done(index);
     } catch (error) {

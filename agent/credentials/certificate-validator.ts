@@ -90,7 +90,7 @@ const REASONS: Readonly<Record<string, string>> = {
   CERT_HAS_EXPIRED: "a CA in the certificate chain has expired",
   CERT_NOT_YET_VALID: "a CA in the certificate chain is not valid yet",
   INVALID_PURPOSE:
-    "the certificate, or a CA in its chain, is not valid for client authentication (extended key usage clientAuth), or its issuer is not a CA",
+    "the certificate, or a CA in its chain, is not valid for client authentication (extended key usage clientAuth); alternatively, the certificate's issuer is not a CA",
   INVALID_CA: "the certificate's issuer is not a CA",
   PATH_LENGTH_EXCEEDED: "the certificate chain is longer than one of its CAs allows (pathlen)",
 };
@@ -101,7 +101,7 @@ function describeRejection(
 ): string {
   const now = Date.now();
   if (now < validFromDate.getTime() || validToDate.getTime() < now)
-    return `the certificate is valid from ${validFrom} to ${validTo} only`;
+    return `the certificate has expired or is not valid yet; it is valid from ${validFrom} to ${validTo} only`;
   return (
     REASONS[reason] ??
     `the certificate violates a restriction of its CA chain, such as a name constraint (OpenSSL: ${reason})`

@@ -180,7 +180,7 @@ export class Services implements LocalServices, AsyncDisposable {
     if (heartbeat === null) {
       throw new AppError("change_refused", {
         what: `accept a heartbeat from ${name}`,
-        reason: "the service has another type of health check; define it with a `heartbeat` check",
+        reason: "the service has no `heartbeat` check; set one in the service definition",
       });
     }
     const before = monitor.health;

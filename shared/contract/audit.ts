@@ -17,7 +17,7 @@ export const AuditQuery = Type.Object({
 export const AuditEntry = Type.Object({
   id: Type.Integer(),
   at_ms: Type.Integer(),
-  user: text("`local` for a caller on the unix socket, `-` for refused logins."),
+  user: text("The caller's user name: `local` on the unix socket, `-` for refused logins."),
   token: textOrNull("ID of the login token that was sent."),
   host: text("The host whose agent received the request."),
   api: textOrNull("The API that was called. Null if the entry records a host joining."),

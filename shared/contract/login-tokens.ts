@@ -13,7 +13,7 @@ export const LoginTokenRequest = Type.Object({
     Type.String({
       maxLength: 256,
       description:
-        "The user who owns the token. Required on the unix socket; otherwise the owner is the caller.",
+        "The user who owns the token. Required on the unix socket. Over the network, the caller owns the token.",
     }),
   ),
 });

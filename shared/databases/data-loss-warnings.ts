@@ -132,7 +132,7 @@ function bypassLosses(
   // Skip Redis servers with TLS, for which the `safe` durability mode never takes effect.
   const reports = set.nodes.flatMap(({ uuid }) => statusOf(uuid)?.report ?? []).filter(({ tls }) => !tls);
   const users = new Set(reports.flatMap(({ otherWriters = [] }) => otherWriters));
-  const text = `Writes as ${formatNameList([...users])} can bypass the port of database ${nameOf(set)}, and a failover can lose them. Let applications use the database's credentials, and make other users read-only.`;
+  const text = `Clients logged in as ${formatNameList([...users])} can bypass the proxy port of database ${nameOf(set)}, so a failover can lose their writes. Connect applications with the database's credentials, and make other users read-only.`;
   return users.size > 0 ? [sideEffectLoss(text)] : [];
 }
 

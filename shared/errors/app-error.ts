@@ -40,7 +40,7 @@ type MessageFormatters = { readonly [K in ErrorKind]: (facts: ErrorFacts[K]) => 
 const MESSAGES: MessageFormatters = {
   bad_request: ({ field, rule }) => `${field}: ${rule}`,
   not_found: ({ what }) => `${what} does not exist`,
-  method_not_allowed: ({ allowed }) => `this method is not allowed here; allowed: ${allowed.join(", ")}`,
+  method_not_allowed: ({ allowed }) => `this HTTP method is not allowed for this path; allowed: ${allowed.join(", ")}`,
   too_large: ({ what, limit_bytes }) => `${what} is larger than ${limit_bytes} bytes`,
   unauthenticated: () => "valid credentials are required",
   forbidden: ({ needs }) => `you do not have permission to ${needs}`,
@@ -58,11 +58,11 @@ const MESSAGES: MessageFormatters = {
       ? "the write was sent but its outcome is unknown; it had no Idempotency-Key, so check whether it took effect before you retry"
       : `the write was sent but its outcome is unknown; retry it with Idempotency-Key ${key}`,
   index_not_reached: ({ index, wanted: desired }) =>
-    `this agent has applied index ${index}, not yet ${desired}`,
+    `this agent's registry is at index ${index} and has not reached index ${desired} yet; try again`,
   disk_full: ({ host, path, free_bytes, needed_bytes }) =>
     `the disk under ${path} on ${host} is full (${free_bytes} bytes free, ${needed_bytes} required); free up space on it`,
-  request_expired: () => "this request has already been completed or abandoned",
-  unknown_command: ({ type }) => `this version does not know the command ${type}`,
+  request_expired: () => "this request has already been completed or abandoned; check whether it took effect before you retry",
+  unknown_command: ({ type }) => `this version of muster does not support the registry command ${type}`,
   upgrade_required: ({ needs, members }) =>
     members.length === 0
       ? `the cluster has not enabled ${needs} on all members yet; try again in a moment`
@@ -75,7 +75,7 @@ const MESSAGES: MessageFormatters = {
   config_error: ({ field, rule }) => `${field}: ${rule}`,
   connect_error: ({ tried }) => {
     const causes = tried.map(({ address, cause }) => `${address}: ${cause}`).join("; ");
-    const where = "cluster.nodes must name hosts of the cluster whose agents can be reached from here";
+    const where = "cluster.nodes must list cluster members that this host can reach";
     return tried.length === 0
       ? `no address of the cluster is known; ${where}`
       : `could not connect to the cluster: ${causes}; ${where}`;
@@ -84,7 +84,7 @@ const MESSAGES: MessageFormatters = {
   invalid_license: ({ violation }) =>
     `the license is not valid: ${violation}; pass it unmodified, including its start and end lines, or omit it`,
   repair_required: ({ replace_candidate }) =>
-    `the cluster is degraded and accepts only replacements for failed hosts; join with node.identity.uid ${replace_candidate}, or remove the failed hosts`,
+    `the cluster is degraded and accepts only replacements for failed hosts; join with node.identity.uid ${replace_candidate} to replace the host with that ID, or remove the failed hosts first`,
   insufficient_node_memory: ({ required_memory }) =>
     `this host needs at least ${required_memory} bytes of memory to replace the failed host; use a larger host`,
   insufficient_node_flash: ({ required_flash }) =>
@@ -92,7 +92,7 @@ const MESSAGES: MessageFormatters = {
   time_not_sync: ({ offset_ms, limit_ms }) =>
     `this host's clock differs from the cluster's by ${offset_ms} ms, and the limit is ${limit_ms} ms; synchronize it with chrony or NTP`,
   rack_id_required: ({ current_rack_ids }) =>
-    `the cluster is rack-aware; set node.identity.rack_id (in use: ${current_rack_ids.join(", ")})`,
+    `the cluster is rack-aware; set node.identity.rack_id to this host's rack (existing racks: ${current_rack_ids.join(", ")})`,
   socket_directory_mismatch: ({ expected, actual }) =>
     `the cluster's socket directory is ${expected}, this host's is ${actual}; set api_listen to a unix socket in ${expected}`,
   node_config_mismatch: ({ setting, expected, actual }) =>
@@ -121,7 +121,7 @@ const MESSAGES: MessageFormatters = {
   node_in_use: ({ node, replicaset }) => `the node ${node} is in use by the replica set ${replicaset}`,
   replicaset_exists: ({ replicaset }) => `the replica set ${replicaset} already exists`,
   replicaset_not_found: ({ replicaset }) => `the replica set ${replicaset} does not exist`,
-  replicaset_empty: () => "a replica set needs at least one node",
+  replicaset_empty: () => "a replica set needs at least one database node",
   node_not_in_replicaset: ({ node, replicaset }) =>
     `the node ${node} is not in the replica set ${replicaset}; add it first`,
   cfg_error: ({ where, reason }) => `${where}: ${reason}`,
@@ -153,7 +153,7 @@ const MESSAGES: MessageFormatters = {
   tags_not_found: ({ tags }) => `these tags do not exist: ${tags.join(", ")}`,
   member_leads: ({ name }) => `${name} is the leader; transfer leadership first with \`muster leader\``,
   too_few_candidates: ({ left, needed }) =>
-    `at least ${needed} hosts must be eligible to vote, but only ${left} would remain; pass auto-promote to make another host eligible`,
+    `at least ${needed} hosts must be eligible to vote, but only ${left} would remain; add `auto-promote=1` to the request to make another host eligible`,
   policy_refused: ({ reason }) => `invalid instance policy: ${reason}`,
   limit_reached: ({ what, limit }) => `the limit is ${limit} ${what}; remove some first`,
 };

@@ -26,7 +26,7 @@ export function instanceLosses(before: Instance, state: State): Loss[] {
   if (after === before || before.deleting) return [];
   if (after === undefined || after.deleting) {
     const text = isReplaced(state, before)
-      ? `Instance ${name} is replaced by a new one, without ${contentOf(disks)}. ${retention(state, before)}`
+      ? `Instance ${name} is replaced by a new instance and loses ${contentOf(disks)}. ${retention(state, before)}`
       : `Instance ${name} is deleted with ${contentOf(disks)}.`;
     return [dataLoss(text)];
   }
@@ -113,7 +113,7 @@ function contentOf(disks: Instance["disks"]): string {
 function retention(state: State, instance: Instance): string {
   return keepsFiles(state, instance) && !DISK_TEMPLATES[instance.diskTemplate].inVolumes
     ? "The previous files stay on the host for a day, if there is free space."
-    : "The previous content is not kept.";
+    : "The instance's previous data is not kept.";
 }
 
 function keepsFiles({ members }: State, instance: Instance): boolean {

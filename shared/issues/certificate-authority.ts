@@ -19,7 +19,7 @@ export function authorityIssues(context: IssueContext): DetectedIssue[] {
         kind: "authority_unreadable",
         summary: `Private key of the cluster CA cannot be read on ${formatNameList(unreadable.hosts)}`,
         meaning:
-          "These hosts cannot issue or renew their API certificates, so clients reject them now or within 90 days.",
+          "These hosts cannot issue or renew their API certificates, and clients reject a host without a valid one. Existing certificates expire within 90 days.",
         remedy:
           "Restore your backup of `login-keys` to the data directory of any host. If you have no backup, create a new CA, which all clients must then trust:",
         command: "muster ca renew",
@@ -54,7 +54,7 @@ export function constraintIssues(context: IssueContext): DetectedIssue[] {
         summary: `Cluster CA is not permitted to sign these names of host ${name}: ${why}`,
         meaning: "Clients that trust the CA reject the host under these names.",
         remedy:
-          "Use permitted names in api_listen and api_advertise, or set a CA whose name constraints permit these. To see the constraints:",
+          "Change api_listen and api_advertise to names that the CA permits, or install a CA that permits the current names. To see the CA's name constraints:",
         command: "muster ca | openssl x509 -noout -ext nameConstraints",
       })),
   );

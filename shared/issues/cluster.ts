@@ -20,10 +20,10 @@ function splitIssues({ split, registry }: IssueContext): DetectedIssue[] {
       subject: "",
       hosts: [host],
       since: null,
-      summary: `Cluster is split in two: host ${host} is on the other side (incarnation ${split.incarnation})`,
+      summary: `Cluster is split in two: host ${host} is on the other side, in incarnation (cluster generation) ${split.incarnation}`,
       meaning: "Both sides of the split accept writes, and neither stops automatically.",
       remedy:
-        "Choose the side to keep. Then run this on one host of the OTHER side, which loses its changes:",
+        "Choose the side to keep. Then run this on one host of the OTHER side; that side loses its changes since the split:",
       ...yieldTo(host),
     },
   ];
@@ -43,7 +43,7 @@ function quorumIssues({ consensus, registry, self, now }: IssueContext): Detecte
     hosts: missing,
     since: ageMs === null ? null : now - ageMs,
     meaning:
-      "The cluster accepts no changes and cannot fail over. Instances that could be restarted on another host are stopped.",
+      "The cluster accepts no changes and cannot fail over. Instances that could be restarted on another host are stopped, so that they never run on two hosts.",
   } as const;
   if (first === undefined)
     return [

@@ -132,7 +132,7 @@ function noPrimaryIssues(
         command: `muster databases show ${cliName}`,
       },
     ];
-  const remedy = `An up-to-date replica is normally promoted within seconds. If none is, bring host ${awaited.host} back online:`;
+  const remedy = `An up-to-date replica is normally promoted within seconds. If that does not happen, bring host ${awaited.host} back online:`;
   return [{ ...issue, meaning, remedy, command: START_AGENT, on: awaited.host }];
 }
 
@@ -225,7 +225,7 @@ function ignoredOptionIssues({ set, name, cliName, replicas }: SetInfo): Detecte
       subject: name,
       hosts: replicas.filter((replica) => ignoredBy(replica).length > 0).map(({ host }) => host),
       since: null,
-      summary: `Database ${name} ignores its setting of ${options.join(", ")}, because its durability is safe`,
+      summary: `Database ${name} ignores its setting of ${options.join(", ")}, because it uses durability mode safe`,
       meaning: "With that setting, acknowledged writes could be lost.",
       remedy: "Change the durability to fast, or remove the setting:",
       command: `muster databases change ${cliName} ${options.map((option) => `--option ${option}=`).join(" ")}`,

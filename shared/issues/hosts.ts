@@ -191,7 +191,7 @@ function describeHostIssue(
         summary: `Host ${name} cannot back up the registry: ${why}`,
         meaning: "If the registry is lost on all hosts, this host has only an older backup to recover from.",
         remedy:
-          "Fix the cause; the agent retries automatically. To save a backup in the current directory now:",
+          "Fix the reported error; the agent retries the backup automatically. To save a backup in the current directory now:",
         command: "muster backup save registry.backup",
       };
     case "logins_unreadable":

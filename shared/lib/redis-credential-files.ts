@@ -33,7 +33,8 @@ const PARSERS: { readonly [File in RedisFile]: (text: string) => RedisFileConten
     const renamed = new Map(
       [...lines].map(([, from = "", to = ""]) => [unquoted(from).toUpperCase(), unquoted(to)] as const),
     );
-    if (renamed.size === 0) return "has no line `rename-command COMMAND OTHER-NAME`, as in redis.conf";
+    if (renamed.size === 0)
+      return "has no line `rename-command COMMAND OTHER-NAME`; copy these lines from redis.conf";
     const disabled = REQUIRED_COMMANDS.filter((command) => renamed.get(command) === "");
     return disabled.length === 0
       ? renamed

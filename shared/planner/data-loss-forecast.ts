@@ -79,7 +79,7 @@ export function forecast(
 
 const OTHER_VICTIMS = requestedLoss(
   "data",
-  "Instances are chosen when the action runs. Unless a deletion policy sets the order, different instances may be deleted.",
+  "This list is a forecast: the instances to delete are chosen when the action runs. Unless a deletion policy sets the order, different instances may be deleted.",
 );
 
 function choosesVictims(step: StepSpec): boolean {

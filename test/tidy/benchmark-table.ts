@@ -114,7 +114,7 @@ const ROWS: readonly Row[] = [
     ["Sentinel", ["Redis Sentinel, switchover, redis-py, p50", "ms"]],
   ],
   [
-    "SET throughput at a database's port, 50 clients",
+    "SET throughput at a database's proxy port, 50 clients",
     "forwarding",
     ["SET, through muster", "req/s", MANY],
     ["HAProxy", ["SET, through HAProxy (TCP)", "req/s", MANY]],

@@ -182,7 +182,7 @@ function Replica({ set, node }: { readonly set: DatabaseAccess; readonly node: N
 function Connect({ urls, sentinels, password, port, read_port, user }: DatabaseAccess) {
   const masked = (url: string) => url.replace(/(:\/\/[^:/@]*:|^[^:/@]+:(?!\/\/)).*@/, "$1••••••@");
   return (
-    <Card title="Connect" aside={port !== null && "Every host proxies to the primary"}>
+    <Card title="Connect" aside={port !== null && "Every host proxies connections to the primary"}>
       <div class="stack tight">
         {urls.slice(0, 3).map((url, at) => (
           <CopyableText key={url} text={url} shown={masked(url)} what={`connection string ${at + 1}`} />

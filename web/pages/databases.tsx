@@ -92,7 +92,7 @@ function Create() {
       run={create}
       done="The database is ready"
     >
-      <Field label="Name" name="name" hint="Applications use this to find the database." />
+      <Field label="Name" name="name" hint="Applications use this name to find the database." />
       <SelectField label="Engine" name="engine" hint="The engine must be installed on the hosts.">
         <option value="redis">Redis</option>
         <option value="valkey">Valkey</option>

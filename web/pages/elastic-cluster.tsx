@@ -87,7 +87,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
               type="number"
               min={one.min_size}
               defaultValue={String(one.desired_capacity)}
-              hint="Scaling in deletes instances and their disks."
+              hint="Shrinking the group deletes instances and their disks."
             />
           </Action>
         )

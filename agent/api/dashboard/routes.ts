@@ -80,7 +80,7 @@ A patch has one of three forms. \`{is}\` replaces the value. \`{at}\` patches an
     .describe("watchPaths", "Set the paths that one of your event streams watches")
     .with({ pathParams: { id: "Stream ID, from the `stream` event." } })
     .about(
-      "Accepts up to 64 paths. Only dashboard data that changes independently of the registry can be watched: hosts, graphs, databases, instances, usage, services, status and logs. Each path is read with the permissions of the stream's user.",
+      "Accepts up to 64 paths. Only these kinds of dashboard data can be watched: hosts, graphs, databases, instances, usage, services, status and logs. Each path is read with the permissions of the user who opened the stream.",
     )
     .handle(async (request) => {
       const refused = (await loaded)?.watch(request.params.id, request, request.body.watch) ?? null;

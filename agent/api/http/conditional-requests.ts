@@ -43,15 +43,12 @@ export function expectationOf(
   target: Target | null,
 ): Expectation | undefined {
   if (request.headers["if-none-match"] !== undefined) {
-    throw bad(
-      "If-None-Match",
-      "is supported only on reads; omit it, since an existing object is never created twice",
-    );
+    throw bad("If-None-Match", "is supported only on reads; repeat the request without this header");
   }
   const header = request.headers["if-match"];
   if (header === undefined) return undefined;
   if (target === null)
-    throw bad("If-Match", "is not supported here, because the target has no ETag; omit the header");
+    throw bad("If-Match", "is not supported for this resource, which has no ETag; omit the header");
   if (header.trim() === "*") return undefined;
   const [tag, ...others] = parseTags("If-Match", header);
   if (tag === undefined || others.length > 0) throw bad("If-Match", "must be one entity tag, or *");

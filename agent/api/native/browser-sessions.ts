@@ -23,7 +23,7 @@ export const sessionRoutes = defineRoutes("Dashboard", (route, _deps, app) => {
   route("POST /session", LOG_IN, { body: SessionRequest, response: { 201: NewSession } })
     .describe("logIn", "Start a browser session on this agent")
     .about(
-      "Sets a session cookie. Every API accepts the cookie, sent together with `token`, instead of the password. The session expires after 12 hours, when the password changes, or when the agent stops.",
+      "Sets a session cookie and returns a `token`. Send both to any API of this agent instead of the password. The session expires after 12 hours, when the password changes, or when the agent stops.",
     )
     .handle(async (request, reply) => {
       const user = await app.accessControl.logIn(request, request.body);

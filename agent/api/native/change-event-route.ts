@@ -73,7 +73,10 @@ export const eventRoutes = defineRoutes("Diagnostics", (route, { registry, clock
 
   const recent = { querystring: Recent, response: { 200: RecentEvents } };
   route("GET /events/recent", { ...READ_CLUSTER, routine: "probe" }, recent)
-    .describe("listRecentEvents", "List the latest registry changes, or those after the index `after`")
+    .describe(
+      "listRecentEvents",
+      "List the latest registry changes; `after` sets the log index to start after",
+    )
     .handle(async ({ query }) => {
       const { after = 0, limit = RECENT } = query;
       const all = feed

@@ -27,9 +27,9 @@ export const clusterRoutes = defineRoutes("Cluster", (route, { commands, queries
     });
 
   route("POST /cluster/yield", ADMIN_RECOVERY, { response: { 200: YieldedCluster } })
-    .describe("yieldCluster", "Resolve a split brain in favor of the other side")
+    .describe("yieldCluster", "Resolve a split brain by discarding the changes on this host's side")
     .about(
-      "If the cluster has split into two independent clusters, all hosts on this side write a backup and leave.",
+      "If the cluster has split into two independent clusters, the hosts on this host's side back up their copy of the registry and leave. They can then join the other side.",
     )
     .handle(async (request) => {
       if (isDryRun(request)) throw new DryRunEnded(yieldLosses(queries.registry, queries.split()));

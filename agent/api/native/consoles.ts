@@ -56,7 +56,7 @@ export const consoleRoutes = defineRoutes("Instances", (route, { queries, consol
   route("GET /consoles/:session", IN_SESSION, read)
     .describe("readConsole", "Read console output")
     .about(
-      "Waits up to 15 s for data after the byte offset `from`. Continue reading from `next`. A session that is not read closes within a minute.",
+      "Waits up to 15 s for data after the byte offset `from`. To continue, pass the response's `next` as `from`. A session that is not read closes within a minute.",
     )
     .handle(({ params, query }) => consoles.read(...splitSessionId(params.session), query.from ?? 0));
 

@@ -22,7 +22,7 @@ export const issueRoutes = defineRoutes("Diagnostics", (route, { queries, clock,
   route("GET /issues", config, { response: { 200: IssueList } })
     .describe("listIssues", "List current issues, root causes first")
     .about(
-      "`kind` and `subject` together identify an issue. To fix the issue, run `command` on the host `run_on`, or on any host if none is named. `action`, if present, lists the equivalent API calls.",
+      "`kind` and `subject` together identify an issue. To fix the issue, run `command` on the host `run_on`, or on any host if `run_on` is not set. `action`, if present, lists the equivalent API calls.",
     )
     .handle(async () => listed());
 

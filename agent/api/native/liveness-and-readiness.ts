@@ -25,10 +25,10 @@ export const healthRoutes = defineRoutes("Agent", (route, { queries }) => {
   route("GET /health/ready", PROBE, ready)
     .describe("checkReady", "Check that this agent is ready for requests", {
       query: {
-        writes: described(Flag, "Ready only while writes can succeed."),
+        writes: described(Flag, "Report ready only if the cluster can accept writes through this agent."),
         max_age: described(
           Text,
-          "Ready only while this agent's copy of the registry is no older than this duration, such as `10s`.",
+          "Report ready only if this agent's copy of the registry is no older than this duration, such as `10s`.",
         ),
       },
       responses: { 503: { means: "Not ready; `reason` explains why.", body: Health } },
@@ -71,6 +71,7 @@ function notReadyReason(queries: Queries): string | null {
   if (halted !== null) return halted;
   if (state.name === "initiated" || state.name === "running") return "the bootstrap is in progress";
   if (state.name !== "completed") return null;
-  if (queries.registry.cluster === null || ageMs === null) return "the registry has not caught up yet";
+  if (queries.registry.cluster === null || ageMs === null)
+    return "this agent's copy of the registry has not caught up yet";
   return null;
 }

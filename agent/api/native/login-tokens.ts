@@ -94,7 +94,10 @@ function isVisibleTo({ note, user }: LoginToken, to: Principal | null): boolean 
 function ownerOf(request: FastifyRequest, { registry }: Queries, by: Principal, name: string | undefined) {
   if (callerOf(request).kind === "unix") {
     if (name === undefined)
-      throw new AppError("bad_request", { field: "user", rule: "is required on the unix socket" });
+      throw new AppError("bad_request", {
+        field: "user",
+        rule: "is required on the unix socket, to name the token's owner",
+      });
     const user = registry.users.get(name);
     if (user === undefined) throw new AppError("user_not_found", { name });
     return { user: name, login: loginOf(user) };

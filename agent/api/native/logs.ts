@@ -27,7 +27,7 @@ export const logRoutes = defineRoutes("Diagnostics", (route, { queries, diagnost
     .describe("readLog", "Get the log of a database, an instance or an agent")
     .with({ pathParams: { name: "Name or UUID of a database, an instance or a host." } })
     .about(
-      "Returns the last `lines` lines. Pass the `cursor` of an earlier response to get only newer lines. `host` selects a replica. The name refers to a host if no database or instance has that name, or with `kind=agent`.",
+      "Returns the last `lines` lines. Pass the `cursor` of an earlier response to get only newer lines. For a database, `host` selects the replica. Database and instance names take precedence over host names; use `kind=agent` to get a host's agent log.",
     )
     .handle(async ({ params, query }) => {
       const { kind, uuid, member } = resolveLogSource(queries, params.name, query);

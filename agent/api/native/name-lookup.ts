@@ -13,7 +13,7 @@ export function findMember({ registry, membership }: Queries, text: string): Mem
     members.find(({ name }) => name === text) ?? members.find(({ name }) => areEquivalentNames(name, text));
   const byUid = members.find(({ uid }) => String(uid) === text);
   if (byName !== undefined && byUid !== undefined && byName !== byUid) {
-    const rule = `${text} is both the name of the host with uid ${byName.uid} and the uid of the host ${byUid.name}; specify the host by its UUID or peer ID`;
+    const rule = `${text} is ambiguous: it is the name of one host (uid ${byName.uid}) and the uid of another (${byUid.name}); specify the host by its UUID or peer ID`;
     throw new AppError("bad_request", { field: "name", rule });
   }
   const found =

@@ -44,7 +44,7 @@ export const revocationRoutes = defineRoutes("Access", (route, { commands, queri
   route("GET /users/:name/made", ADMIN_READ, listRoute)
     .describe(
       "listMadeByUser",
-      "List what a user, and anyone they gave access to, has created since a given time",
+      "List what was created since a given time by a user or by anyone that user granted access",
       USER_PATH,
     )
     .handle(async ({ params, query }) => {

@@ -59,7 +59,7 @@ export class ClusterCa implements Authorities, AsyncDisposable {
     const { certificate, key } = given === null ? await this.#generate() : validateCa(given, clock.now());
     const { isUsable, forbidden } = await renewer.namesUnder(certificate);
     if (!isUsable) {
-      const rule = `has name constraints that permit no certificate for this host (OU=muster agent; ${forbidden.join(", ")}); add a permitted name to api_advertise, or use another CA`;
+      const rule = `has name constraints that permit no certificate for this host (requested names: OU=muster agent; ${forbidden.join(", ")}); add a permitted name to api_advertise, or use another CA`;
       throw new AppError("bad_request", { field: "certificate", rule });
     }
     return { certificate, key: await secrets.encrypt(key, ENCRYPTION_CONTEXT) };

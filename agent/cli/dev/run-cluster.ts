@@ -159,7 +159,7 @@ function instructions(
     `  curl -s ${login} ${url(1)}/api/v1/zone`,
     `  curl -s ${login} ${url(2)}/muster/v1/members`,
     "",
-    `To test a host failure, kill ${killed.name} with \`kill -9 ${String(children.pid(killed.name))}\` and keep writing.`,
+    `To test a host failure, kill ${killed.name} with \`kill -9 ${String(children.pid(killed.name))}\` and send writes to the other agents.`,
     "Ctrl-C stops all agents. Start again with the same directory to resume this cluster.",
   ].join("\n");
 }

@@ -237,7 +237,8 @@ export class BootstrapDriver implements Bootstrap, AsyncDisposable {
       failure = failureOf(stop.signal.aborted ? stop.signal.reason : error, log);
       const recovered = await this.#recoveredIdentity();
       if (recovered !== null) {
-        const text = "recovery was persisted but interrupted; restart the agent if it does not become leader";
+        const text =
+          "recovery was interrupted after it was saved to disk; restart the agent if it does not become leader";
         log.error({ failure }, text);
         this.#applyIdentity(recovered);
         failure = null;

@@ -58,7 +58,7 @@ export async function loadIdentity(
 }
 
 function wrongKeyError(path: string, owner: MemberId, what: string): AppError {
-  const cause = `${what}, but this data directory belongs to peer ${owner}; restore its peer-key.json, ${REJOIN_ADVICE}`;
+  const cause = `${what}, but this data directory belongs to peer ${owner}; restore the original peer-key.json, ${REJOIN_ADVICE}`;
   return new AppError("path_error", { path, cause });
 }
 

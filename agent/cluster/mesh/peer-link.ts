@@ -126,7 +126,7 @@ export class Link {
   /** Attaches a control or bulk stream to the link. A second one of the same class violates the protocol. */
   attach(kind: StreamClass, stream: Stream): void {
     if (this.#state === "ended" || this.#lanes[kind] !== null) {
-      stream.abort(new Error("this link has that stream already"));
+      stream.abort(new Error("the link already has a stream of this type"));
       return;
     }
     const lane = new LinkStream(stream, {

@@ -33,7 +33,10 @@ export function readEntry(index: number, record: Uint8Array): LinkedEntry | "tor
   if (text === null) return "torn";
   const match = ENTRY.exec(text);
   if (match === null || Number(match[1]) !== index) {
-    throw new StoreDamaged(`the record of log entry ${index} is not the one that was written`, REJOIN_ADVICE);
+    throw new StoreDamaged(
+      `the record of log entry ${index} is malformed or belongs to another entry`,
+      REJOIN_ADVICE,
+    );
   }
   const kind = match[4] as Entry["kind"];
   const entry = { index, term: Number(match[2]), kind, data: text.slice(match[0].length) };

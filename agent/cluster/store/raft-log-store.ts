@@ -190,7 +190,7 @@ export class LevelLogStore implements LogStore {
       last = { index, hash: read.hash };
     }
     if (record === undefined && entries.length > 0) {
-      throw new StoreDamaged("the log has entries but no record of term and vote", REJOIN_ADVICE);
+      throw new StoreDamaged("the Raft log has entries but no record of term and vote", REJOIN_ADVICE);
     }
     // Never truncate a corrupt committed entry: that could silently lose an acknowledged write.
     if (torn[0] !== undefined && torn[0] <= hardState.commit) throw failsChecksum(torn[0]);

@@ -12,7 +12,7 @@ const CHECK_INTERVAL_MS = 2000;
 const IDLE_MS = 3_600_000;
 
 const STANDALONE_WARNING =
-  "the database runs as the agent's user until it restarts, so an intruder could read the agent's files; stop its process when a brief outage is acceptable, and the agent restarts it isolated";
+  "the database runs as the agent's user until it restarts, so an intruder could read the agent's files; stop its process when a brief outage is acceptable, and the agent restarts it as a separate user";
 
 interface Deps {
   readonly registry: Pick<Registry, "state">;
@@ -74,7 +74,10 @@ export class LegacyIsolator implements AsyncDisposable {
       if ((await this.#nextToRestart()) !== this.#uuid || signal.aborted) return CHECK_INTERVAL_MS;
       const own = await this.#deps.statusOf(this.#uuid);
       if (own?.report?.takesWrites === true) {
-        await switchOver("the primary must restart to be isolated from the agent", signal);
+        await switchOver(
+          "the primary must restart to run as a separate user, isolated from the agent",
+          signal,
+        );
         return CHECK_INTERVAL_MS;
       }
       log.info({}, "restarting a database to isolate it from the agent");

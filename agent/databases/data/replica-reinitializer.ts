@@ -210,7 +210,7 @@ export class Reinitializer implements AsyncDisposable {
     // After a restore, even an empty primary is authoritative.
     const isRestored = (report.generation?.index ?? 0) > (localState.current.generation?.index ?? 0);
     if ((report.history ?? []).length === 0 && !isRestored)
-      return "the replica keeps its data because the primary is empty";
+      return "the replica is not resynced and keeps its data, because the primary is empty";
     return this.#checkResyncSpace(report.dataBytes ?? 0);
   }
 

@@ -60,13 +60,15 @@ export class PrimaryLease {
     const others = failsafeGrantorsOf(registry.state, { replicaset, node: this.#node, announced });
     if (others === null)
       throw new Error(
-        "the primary lease cannot be extended without quorum because the list of replicas is uncertain",
+        "without cluster quorum, every replica must agree to extend the primary lease, but the list of replicas cannot be confirmed",
       );
     const responses = await Promise.all(
       others.map(({ peer, node }) => failsafeLeases.request(peer, { node, replicaset, term })),
     );
     if (responses.includes(false))
-      throw new Error("not all replicas agreed to extend the primary lease without quorum");
+      throw new Error(
+        "not all replicas agreed to extend the primary lease, which is required while the cluster has no quorum",
+      );
     return fromMs + ENGINE_LEASE_MS - ENGINE_FENCE_MS;
   }
 }

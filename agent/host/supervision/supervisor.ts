@@ -18,7 +18,7 @@ interface SupervisorDeps {
 }
 
 const NOT_YET_TRIED =
-  "the agent will try to isolate the process at its next start; stop the process when a brief outage is acceptable";
+  "the agent will try to run the process as a separate user at the next restart; to trigger one, stop the process when a brief outage is acceptable";
 const OUTPUT_CHECK_MS = 10_000;
 const EXIT_POLL_MS = 20;
 

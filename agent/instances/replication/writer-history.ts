@@ -39,7 +39,9 @@ export async function readHistory(directory: string, uuid: string): Promise<Writ
       `${path} has format ${format}, and this agent reads format ${FORMAT}; upgrade muster`,
     );
   if (format !== FORMAT || !Value.Check(WriterHistory, found))
-    throw new Error(`${path} is damaged; remove it if these disks are the newest`);
+    throw new Error(
+      `${path} is damaged; remove that file if this host's disks have the instance's newest data`,
+    );
   return found.uuid === uuid ? found : null;
 }
 

@@ -85,7 +85,7 @@ export class RemoteSender {
       if (!isDown || !isKind(error, "change_refused")) throw error;
       const { what, reason } = error.facts;
       const advice =
-        "the instance stays stopped: check whether the other cluster has it before you start it here";
+        "the instance stays stopped: check whether the other cluster has it before you start it in this cluster";
       throw new AppError("change_refused", { what, reason: `${reason}; ${advice}` });
     }
     return null;

@@ -123,7 +123,9 @@ export class Exports {
       const found = await readManifest(directory).catch(() => null);
       const isOwn = [undefined, this.#deps.registry.state.cluster?.id].includes(found?.cluster);
       if (!isOwn || found?.name.toLowerCase() !== name.toLowerCase())
-        throw new Error(`${directory} is not this cluster's export of that instance: move it away first`);
+        throw new Error(
+          `${directory} already exists and holds something other than this cluster's export of ${name}; move it away first`,
+        );
     } catch (error) {
       throw new AppError("change_refused", { what: `export ${name}`, reason: errorMessage(error) });
     }

@@ -45,7 +45,7 @@ export async function download(source: string, signal: AbortSignal): Promise<Dow
       });
     } catch (error) {
       if (!(error instanceof BlockedAddressError)) throw error;
-      const remedy = "if that is intended, use the final URL in the settings";
+      const remedy = "if that is intended, replace the configured URL with the redirect target";
       throw new Error(`the server redirects to ${url.host}, a local or reserved address; ${remedy}`, {
         cause: error,
       });

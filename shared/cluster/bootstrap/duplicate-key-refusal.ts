@@ -25,7 +25,7 @@ export function knownKeyRefusal({ owner, isResponsive, votes }: KnownKey): AppEr
   if (owner === null) {
     return votes
       ? refuse(
-          `this host has the key of a voter, but not that voter's registry log; ${NEW_KEY_ADVICE}, then join`,
+          `this host has the key of a voter (a voting cluster member), but not that member's data; ${NEW_KEY_ADVICE}, then join`,
         )
       : null;
   }
@@ -38,6 +38,6 @@ export function knownKeyRefusal({ owner, isResponsive, votes }: KnownKey): AppEr
   if (status !== "active" && !votes) return null;
   const when = failedAt === null ? `, once \`muster members\` shows ${name} as failed` : "";
   return refuse(
-    `this host has the key of ${name} (uid ${uid}), but not its data; ${NEW_KEY_ADVICE}, then replace ${name} by running \`muster join HOST --uid ${uid}\` (node.identity.uid)${when}`,
+    `this host has the key of ${name} (uid ${uid}), but not its data; ${NEW_KEY_ADVICE}, then replace ${name} by running \`muster join HOST --uid ${uid}\` (API field: node.identity.uid)${when}`,
   );
 }

@@ -198,7 +198,7 @@ function refuseRecovered(chosen: CopyInfo, members: readonly AgentClusterStatus[
   if (later === undefined) return;
   const { where, incarnation } = later;
   throw refused(
-    `the cluster was already recovered (${where} reports incarnation ${incarnation}); rejoin it with \`muster join HOST --uid UID\` (node.identity.uid)`,
+    `the cluster was already recovered (${where} reports incarnation ${incarnation}, a number that each recovery increases); rejoin it with \`muster join HOST --uid UID\` (API field: node.identity.uid)`,
   );
 }
 

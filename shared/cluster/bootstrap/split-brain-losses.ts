@@ -9,7 +9,7 @@ import type { Split } from "./split-brain.ts";
 export function yieldLosses(state: Readonly<RegistryState>, split: Split | null): Loss[] {
   if (split === null) return [];
   const hosts = membersByUid(state).filter(({ peer, failedAt }) => peer !== split.peer && failedAt === null);
-  const leaving = `These hosts leave the cluster, each with a backup: ${formatNameList(hosts.map(({ name }) => name))}.`;
+  const leaving = `These hosts leave the cluster, and each saves a registry backup: ${formatNameList(hosts.map(({ name }) => name))}.`;
   return [requestedLoss("uptime", leaving), requestedLoss("data", lostChanges(state, split))];
 }
 
@@ -18,5 +18,5 @@ function lostChanges(state: Readonly<RegistryState>, { partedAt }: Split): strin
     return "Registry changes since the split are lost. The start time of the split is unknown.";
   const { entries, records, more } = changesSince(state, partedAt);
   const changed = [...records, ...(more > 0 ? [`${more} more`] : [])].join(", ");
-  return `Log entries since the split are lost: ${entries}. They changed ${changed || "no existing record"}.`;
+  return `Registry log entries written since the split are lost (${entries} in total). They changed ${changed || "no existing record"}.`;
 }

@@ -105,7 +105,7 @@ function rulesOfSource({ nodes, recoveryFilename }: BootstrapRequest, { member }
     [
       none,
       "recovery_filename",
-      "is required unless cluster.nodes is set, because this host is not in a cluster and has no copy of the registry",
+      "is required because this host is not in a cluster and has no copy of the registry; alternatively, list former members in cluster.nodes",
     ],
   ];
 }

@@ -43,7 +43,7 @@ export function describeBlockedElection(
     const losesPositionOnCrash =
       engine !== undefined && !ENGINES[engine].comparator.survivesCrash && last !== null;
     const awaited = losesPositionOnCrash
-      ? `for ${nameOf(last)}, or until ${enough} that have not restarted`
+      ? `for its last primary ${nameOf(last)}, or until ${enough} that have not restarted`
       : `until ${enough}`;
     return `the replica set waits ${awaited} report their position, because each write is stored on ${quorum} replicas; to promote this replica and lose any writes it lacks, run \`${command}\``;
   }

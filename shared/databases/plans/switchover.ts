@@ -147,7 +147,7 @@ function forcedPromotionSteps(
 function whyNotPromotable(view: ClusterView, { off, node, place }: PlacedReplica): string | null {
   if (off) return "is disabled";
   const host = view.registry.members.get(place?.peer ?? "");
-  if (place === undefined || host === undefined) return "is not reported by any cluster member";
+  if (place === undefined || host === undefined) return "has not been detected on any host of the cluster";
   return whyUnschedulable(view, host) ?? whyExcluded({ ...place, priority: priorityOf(node.cfg) });
 }
 

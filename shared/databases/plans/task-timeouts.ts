@@ -53,10 +53,10 @@ export function overdueOutcome(
     }
     case CHANGE_TASK:
       if (state.level < ROLLBACK_SINCE)
-        return unconfirmed("part of the change may be stored; repeat the command");
+        return unconfirmed("the change may be only partly stored; repeat the command to complete it");
       return isCommitted(state, job, params as SetChange) ? { ok: true, result: null } : null;
     case FOLLOW_TASK:
-      return unconfirmed("the change is stored, and that replica applies it when it can");
+      return unconfirmed("the change is stored, and the replica on that host applies it when it can");
     case SWITCHOVER_TASK:
       if (primary === undefined || primary.node === node) return null;
       return unconfirmed(

@@ -169,7 +169,7 @@ describe("os-services", () => {
     const refused = await volume.request("/v3/P/os-services/disable", { method: "PUT", body });
     expect([refused.statusCode, refused.json()]).toEqual([
       400,
-      { badRequest: { code: 400, message: expect.stringContaining("Disable its cluster") as string } },
+      { badRequest: { code: 400, message: expect.stringContaining("Disable the cluster") as string } },
     ]);
   });
 });

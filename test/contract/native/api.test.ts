@@ -46,7 +46,9 @@ describe("health", () => {
     expect((await get("health/ready", {})).statusCode).toBe(200);
     const status = api.registry.status.bind(api.registry);
     api.registry.status = () => ({ ...status(), ageMs: null });
-    expect((await get("health/ready", {})).json().reason).toBe("the registry has not caught up yet");
+    expect((await get("health/ready", {})).json().reason).toBe(
+      "this agent's copy of the registry has not caught up yet",
+    );
     // Once caught up, an agent stays ready without a quorum and serves its local state.
     api.registry.status = () => ({ ...status(), ageMs: 60_000, quorum: false });
     expect((await get("health/ready", {})).statusCode).toBe(200);

@@ -28,7 +28,7 @@ test("the status names the other incarnation and one of its hosts", async () => 
   expect(Value.Check(AgentStatus, status)).toBe(true);
   expect(status.cluster.split).toEqual({ incarnation: 2, host: "host-2" });
   expect(statusTable(status)).toMatch(
-    /SPLIT .* host-2 runs a separate incarnation \(2\); .*muster cluster yield/,
+    /SPLIT .* host-2 belongs to a side that runs independently \(incarnation 2\); .*muster cluster yield/,
   );
 });
 

@@ -288,7 +288,7 @@ describe("zone weights", () => {
       "the weights file is neither JSON nor a table with a row and a column for each zone",
     ],
     [",rack a,\nrack a,0,10\n", 'zone "" does not exist; run `muster zones` to list zones'],
-    ["a,1,2\n1,0,1,5", "the row of 1 has more cells than the first line"],
+    ["a,1,2\n1,0,1,5", "the row for zone 1 has more cells than the header row"],
   ])("%s is refused, and changes nothing", async (text, expectedMessage) => {
     const before = staged().index;
     const output = await muster("zones weights load", writeTempFile(text));

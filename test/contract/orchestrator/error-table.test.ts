@@ -29,7 +29,7 @@ const actual = errorExamples().map((error): Row => {
 const numbered = actual.filter(({ code }) => code < 1000);
 
 /** Codes reserved for errors of other APIs, as written in the docs: `210 to 215, 217`. */
-const [, takenText = ""] = /^Taken by errors of other APIs: (.*)\.$/m.exec(PAGE) ?? [];
+const [, takenText = ""] = /^Error numbers reserved for other APIs: (.*)\.$/m.exec(PAGE) ?? [];
 const taken = takenText.split(", ").flatMap((range) => {
   const [first = 0, last = first] = range.split(" to ").map(Number);
   return Array.from({ length: last - first + 1 }, (_, n) => first + n);

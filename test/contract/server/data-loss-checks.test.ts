@@ -286,7 +286,7 @@ describe.each([
 test("a change to safe needs force while an unmanaged user may write, whatever applies it", async () => {
   report({ keys: 1, memory: MIB }, { otherWriters: ["legacy"] });
   const change = (path: string) => call(`PATCH ${path}/muster/v1/databases/sets/shop`, { promise: "safe" });
-  expect((await change("")).body).toMatch(/Writes as legacy can bypass .* --force/);
+  expect((await change("")).body).toMatch(/logged in as legacy can bypass .* --force/);
   await submit({
     type: "replicaset.update",
     uuid: SHOP,

@@ -143,7 +143,7 @@ describe("read consistency parameters", () => {
       503,
       {
         code: "index_not_reached",
-        message: "this agent has applied index 1, not yet 99",
+        message: "this agent's registry is at index 1 and has not reached index 99 yet; try again",
         facts: { index: 1, wanted: 99 },
       },
     ]);

@@ -222,7 +222,7 @@ test.runIf(IS_EXTENDED)(
 
     // A host on the old incarnation detects the recovery, reports it, and rejoins with its uid.
     expect(await untilRemoved(ahead, peer)).toContain(
-      `recovered without this host (incarnation 2); to rejoin, run \`muster join HOST --uid ${uid}\` (node.identity.uid ${uid})`,
+      `recovered without this host (incarnation 2); to rejoin, run \`muster join HOST --uid ${uid}\` (in the API, set node.identity.uid to ${uid})`,
     );
     await write(behind, "zone 3");
     await rejoin(ahead, uid, behind);

@@ -55,7 +55,7 @@ export const serviceRoutes = defineRoutes("Clusters", (route, { queries, clock }
 
   app.put<{ Params: { readonly action: string } }>("/os-services/:action", { config: WRITE }, async () => {
     const why =
-      "This API cannot change a single service. Disable its cluster, or disable the service in its host's settings.";
+      "This API cannot change a single service. Disable the cluster that the service belongs to, or disable the service in its host's settings.";
     throw new AppError("bad_request", { field: "host", rule: "cannot be changed through this API" }, why);
   });
 });

@@ -18,7 +18,7 @@ export const clusterRoutes = defineRoutes("Cluster", (route, { queries, jobs }) 
   const opcodeRoute = opcodeRoutes(route, jobs);
   // The registry replicates automatically, so redistributing only verifies each host's replica.
   opcodeRoute("PUT /2/redistribute-config", OPERATE, "OP_CLUSTER_REDIST_CONF")
-    .describe("checkCopies", "Have every node check its copy of the registry")
+    .describe("checkCopies", "Have every node check its copy of the registry (the cluster's state)")
     .handle(() => {
       const { registry, agent, membership } = queries;
       const reachable = [...registry.members.values()].filter(

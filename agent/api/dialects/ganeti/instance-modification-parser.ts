@@ -214,7 +214,11 @@ function disksOf({ disks: before, diskTemplate }: Instance, given: readonly Chan
       const name = (how["name"] ?? known.name) as string | null;
       disks.splice(index, 1, { ...known, name: name === "none" ? null : name });
       summary.push([`disk.name/${index}`, name]);
-    } else throw badRequest("disks", `Disks cannot be ${action}ed: they belong to their instance`);
+    } else
+      throw badRequest(
+        "disks",
+        `Disks cannot be ${action}ed: a disk always belongs to one instance; use add, modify or remove`,
+      );
   }
   return { changes: { disks }, summary };
 }

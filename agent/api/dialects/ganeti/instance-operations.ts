@@ -157,7 +157,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
   )
     .describe("replaceDisks", "Resync an instance's disk replica, or move the replica to another node", {
       body: orNull({ ...parametersOf("OP_INSTANCE_REPLACE_DISKS"), required: [] }),
-      query: { mode: described(Text, "Required in either the query or the body.") },
+      query: { mode: described(Text, "Specify `mode` in either the query string or the body.") },
     })
     .handle((instance, params) => {
       const message = "The instance has a strange layout, expected one secondary but found 0";

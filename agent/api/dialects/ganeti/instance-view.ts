@@ -61,11 +61,11 @@ export const InstanceResponse = object(
   {
     last_end: described(
       object({ reason: Text, exit_code: orNull(Integer), time: Type.Number(), output: Texts }),
-      "The instance's last unexpected exit. Lists omit this field and the following ones.",
+      "The instance's last unexpected exit. Instance lists omit `last_end`, `trouble`, `replica` and `port`.",
     ),
     trouble: described(Text, "The instance's current problem."),
     replica: described(Text, "State of the disk replica, if any: `up to date` or `behind`."),
-    port: described(Integer, "The port that the instance listens on at its node."),
+    port: described(Integer, "The port on the node where the instance accepts connections."),
   },
 );
 

@@ -70,7 +70,9 @@ export const jobRoutes = defineRoutes("Jobs", (route, { queries, jobs }) => {
         ),
       }),
     )
-    .about("A client that cannot send a body with GET passes `index` to `GET /2/jobs/{job}` instead.")
+    .about(
+      "If your client cannot send a body with GET, wait with the `index` parameter of `GET /2/jobs/{job}` instead.",
+    )
     .handle(async (request) => {
       const { hasChanged, format } = parseWaitRequest(queries, await readGetBody(request));
       const { by, signal } = writeContext(request);

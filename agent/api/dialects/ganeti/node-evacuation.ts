@@ -33,7 +33,7 @@ export const nodeMoveRoutes = defineRoutes("Nodes", (route, { queries, jobs }) =
         query: each("iallocator remote_node", Text),
       }),
     )
-    .about("The body is optional if the query specifies the target.")
+    .about("The body is optional if the query string sets `iallocator` or `remote_node`.")
     .handle((request) => {
       const name = "OP_NODE_EVACUATE";
       // Ganeti's 2010 documentation puts the evacuation parameters in the URL query.

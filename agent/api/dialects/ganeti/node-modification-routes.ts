@@ -39,7 +39,9 @@ export const nodeChangeRoutes = defineRoutes("Nodes", (route, { queries, command
         body: RoleName,
         query: {
           force: flagParam("accepted but ignored."),
-          "auto-promote": flagParam("allow another node to be promoted to candidate."),
+          "auto-promote": flagParam(
+            "allow another node to be promoted to `master_candidate` if too few would remain.",
+          ),
         },
       }),
     )

@@ -132,7 +132,12 @@ export const returnsList = (full: TSchema): OperationDetails =>
 
 export const returnsListWithEtag = (full: TSchema): OperationDetails => {
   const { responses, ...details } = returnsList(full);
-  const headers = { "If-None-Match": described(Text, "With `bulk`: the `ETag` of an earlier response.") };
+  const headers = {
+    "If-None-Match": described(
+      Text,
+      "The `ETag` of an earlier `bulk` response; returns 304 if the list is unchanged.",
+    ),
+  };
   return { ...details, headers, responses: { ...responses, 304: { means: "Unchanged." } } };
 };
 

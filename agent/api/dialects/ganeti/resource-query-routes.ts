@@ -39,7 +39,7 @@ export const QueryResult = object({
   fields: Type.Array(FieldView),
   data: described(
     Type.Array(Type.Array(Type.Tuple([Integer, Type.Unknown()]))),
-    "Rows of `[status, value]`: 0 known, 1 no such field, 2 no data, 4 offline.",
+    "One row per object, with a `[status, value]` pair per field. Status: 0 value known, 1 no such field, 2 no data, 4 offline.",
   ),
 });
 const FIELD_NAMES = { fields: described(Text, "Comma-separated field names.") };

@@ -44,7 +44,7 @@ export function registerTagRoutes(
     return submit(jobs, request, { name: opcode, params, commands: [command], result: null });
   };
   const details = returnsJob({
-    query: { tag: described(Texts, "The tags, unless the body lists them.") },
+    query: { tag: described(Texts, "The tags to add or remove. They can be sent in the body instead.") },
     body: orNull(Texts),
   });
   route(`GET ${path}/tags`, read)

@@ -16,7 +16,7 @@ const RETRY_TIME_S = 15;
 export function toBootstrapRequest(action: BootstrapAction, body: BootstrapBody): BootstrapRequest {
   const { action: bodyAction = "" } = body;
   if (bodyAction !== "" && bodyAction !== action) {
-    throw new AppError("config_error", { field: "action", rule: `must be ${action}, as in the path` });
+    throw new AppError("config_error", { field: "action", rule: `must be ${action} to match the URL path` });
   }
   const { cluster = {}, node = {}, credentials = {}, policy = {}, dns_suffixes = [] } = body;
   const { limits = {}, paths = {} } = node;

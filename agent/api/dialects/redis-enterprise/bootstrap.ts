@@ -40,7 +40,7 @@ const START_DOCS = {
   recover_cluster: [
     "recoverCluster",
     "Recover a cluster that has lost quorum",
-    "Restores the best surviving copy of the registry, or the backup named by `recovery_filename`.",
+    "Restores the registry (the cluster's state) from the best surviving copy, or from the backup named by `recovery_filename`.",
   ],
 } as const;
 
@@ -58,7 +58,7 @@ export const bootstrapRoutes = defineRoutes("Bootstrap", (route, { commands, que
     route(`GET ${path}`, { dialect: "redis", gate: BOOTSTRAP_STATUS, waitsFor }, schema)
       .describe("getBootstrap", "Get the bootstrap status and this host's details")
       .about(
-        "With `wait`, such as `30s`, the request blocks until the state differs from `state` (default: the current state).",
+        "Set `wait` to a duration, such as `30s`, to block until the bootstrap leaves the state named by `state` (default: the current state).",
       )
       .handle(async ({ principal }) => {
         const { state, uid } = queries.bootstrap;

@@ -41,7 +41,12 @@ export const checkRoutes = defineRoutes("Nodes", (route, { queries }, app) => {
       return {
         cluster_test_result: hasLeader && nodes.every(({ result }) => result),
         nodes: nodes.map((node) => ({ ...node, node_uid: String(node.node_uid) })),
-        ...(hasLeader ? {} : { error: "no leader is known; check for voters that are down" }),
+        ...(hasLeader
+          ? {}
+          : {
+              error:
+                "no leader is known; check whether any voters (the nodes that elect the leader) are down",
+            }),
       };
     });
 

@@ -34,7 +34,7 @@ export const jsonSchemaRoutes = defineRoutes("Cluster", (route) => {
   route("GET /v1/jsonschema", READ, { querystring: SchemaQuery })
     .describe(
       "getJsonSchema",
-      "Get the JSON Schema of one object type, or of all types by name",
+      "Get the JSON Schema of the type named by `object`, or of all types",
       returns(AnyObject),
     )
     .handle(async ({ query }) => {

@@ -34,7 +34,8 @@ export const licenseRoutes = defineRoutes("Cluster", (route, { commands, queries
     .describe("setLicense", "Store a license", {
       responses: {
         200: {
-          means: "The stored license. An empty string removes the license and returns no body.",
+          means:
+            "The stored license. If `license` is an empty string, the license is removed and the response has no body.",
           body: LicenseView,
         },
       },

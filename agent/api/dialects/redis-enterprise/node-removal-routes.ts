@@ -37,7 +37,7 @@ export const nodeActionRoutes = defineRoutes("Nodes", (route, { commands, querie
     .handle(async (request) => {
       const { uid, action } = request.params;
       if (action !== "remove") {
-        const rule = "must be remove: no other node action is supported";
+        const rule = "must be 'remove': no other node action is supported";
         throw new NotAcceptable("action_not_supported", { field: "action", rule });
       }
       const member = memberOf(queries, uid);

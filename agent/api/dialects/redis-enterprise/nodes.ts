@@ -96,7 +96,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }) =
         livenessOf(queries, member) !== "down" &&
         !isAddressCorrection(queries, member, addr)
       ) {
-        const rule = `cannot be changed while node ${uid} is online, except to replace a wrong address with one of the node's own; stop its agent first`;
+        const rule = `cannot be changed while node ${uid} is online; stop its agent first (not needed to correct a wrong address to one that the node already has)`;
         throw new NotAcceptable("node_not_offline", { field: "addr", rule });
       }
       const changes = omitUnset({

@@ -30,5 +30,5 @@ export function refuseUnsupported(requested: SecuritySettings): void {
   if (requested.encrypt_pkeys === true)
     throw refusal("encrypt_pkeys", "must be false: keys on disk are protected by file permissions");
   if (requested.min_control_TLS_version === "1.3")
-    throw refusal("min_control_TLS_version", "must be 1.2 or lower: TLS 1.2 and 1.3 are always accepted");
+    throw refusal("min_control_TLS_version", "must be 1.2 or lower: TLS 1.2 cannot be turned off");
 }

@@ -105,7 +105,7 @@ export const userRoutes = defineRoutes("Users", (route, { commands, queries }, a
 
   /** In Redis Enterprise this replaces a user's password list; a Muster user has exactly one password. */
   route("PUT /v1/users/password", WRITE, { body: NewPassword })
-    .describe("changePassword", "Replace the password of `username`, or the caller's", EMPTY_RESPONSE)
+    .describe("changePassword", "Change the password of `username` (default: your own)", EMPTY_RESPONSE)
     .handle(async (request, reply) => {
       const { username, new_password: password } = request.body;
       const context = contextOf(request, password);
@@ -154,7 +154,7 @@ function userOf({ registry }: Queries, uid: string): User {
 
 function toChanges({ name, role, role_uids, email_alerts, auth_method }: Static<typeof UserChanges>) {
   if (auth_method !== undefined && auth_method !== "" && auth_method !== "regular") {
-    const rule = "must be regular: only password authentication is supported";
+    const rule = "must be 'regular': only password authentication is supported";
     throw new NotAcceptable("auth_method_not_supported", { field: "auth_method", rule });
   }
   const found = roleOf({ role, role_uids });

@@ -45,7 +45,7 @@ const upper = (words: readonly string[]): TSchema =>
 
 const SPEC = {
   ...OWNED,
-  id: described(orNull(Text), "Null if the spec was only validated."),
+  id: described(orNull(Text), "Null in the response to a validation request, which stores nothing."),
   type: Text,
   spec: AnyObject,
 };

@@ -191,10 +191,15 @@ export const webhookRoutes = defineRoutes("Receivers", (route, deps, app) => {
     .describe("triggerWebhook", "Call a webhook", {
       ...startsAction(orNull(partial(each("count number", NumberOrString)))),
       pathParams: { id: "The full ID of the receiver, which acts as its secret." },
-      query: { V: described(Text, "Webhook version: `2`, or `1` if the body is nested under `params`.") },
+      query: {
+        V: described(
+          Text,
+          "Webhook version. `2` reads parameters from the top level of the body; `1` reads them from the body's `params`.",
+        ),
+      },
       needs: ["V"],
     })
-    .about("The body is used only if the receiver's `params` do not specify a number of nodes.")
+    .about("The body can specify the number of nodes. A number in the receiver's `params` takes precedence.")
     .handle(async (request, reply) => {
       const { version, receiver, target, name } = webhookOf(request);
       request.principal = ownerOf(queries, receiver);

@@ -38,7 +38,8 @@ const Scope = Type.Object({
 });
 
 const SPARES_MANAGED = {
-  about: "Databases created by `muster databases create` are not changed unless `database` names them.",
+  about:
+    "A database created by `muster databases create` is changed only if the `database` parameter names it.",
 };
 
 /**

@@ -96,7 +96,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }) =
 
   // Returns a one-entry map: the API reference uses the same shape for one node and for all.
   route("GET /api/v1/registry/node/:node", READ_NODE, { params: NodePath })
-    .describe("getNode", "Get a node, as a map with one entry", withLogins(byUuid(NodeView)))
+    .describe("getNode", "Get a node, in an object keyed by the node's UUID", withLogins(byUuid(NodeView)))
     .handle(async (request) => {
       const uuid = request.params.node;
       const found = queries.registry.nodes.get(uuid);

@@ -53,7 +53,10 @@ export const replicaSetRoutes = defineRoutes("Replica sets", (route, { commands,
     });
 
   route(`GET /api/v1/replicaset/${STATUS}`, READ_STATUS)
-    .describe("getClusterStatus", "Get the status of routers and replica sets; a storage is a set's primary")
+    .describe(
+      "getClusterStatus",
+      "Get the status of routers and replica sets (`storages` lists the primaries)",
+    )
     .with(
       withLogins(
         object({ cluster: object({ routers: Type.Array(RouterView), storages: Type.Array(StorageView) }) }),

@@ -50,7 +50,12 @@ export const ConfigurationView = object(
     routers: Texts,
     bucket_count: orNull(Integer),
   },
-  { restores: described(Integer, "The earlier topology version that this version restored.") },
+  {
+    restores: described(
+      Integer,
+      "For a version created by a rollback, the topology version that was restored.",
+    ),
+  },
 );
 
 export function ok<T>(data: T): Envelope<T> {

@@ -35,7 +35,9 @@ export const ShardingView = partial({
 export const shardingRoutes = defineRoutes("Configuration", (route, { commands, queries }) => {
   route("POST /api/v1/sharding/cfg", WRITE, { body: ShardingBody })
     .describe("setSharding", "Shard data across all replica sets", NO_DATA)
-    .about("To change `bucket_count`, delete the data of all storages, then confirm with `force`.")
+    .about(
+      "To change `bucket_count`, first delete the data on all storage nodes, then send this request with `force`.",
+    )
     .handle(async (request) => {
       const { bucket_count, force } = request.body ?? {};
       const requested = {
@@ -47,9 +49,13 @@ export const shardingRoutes = defineRoutes("Configuration", (route, { commands, 
     });
 
   route("GET /api/v1/sharding/cfg", READ_STAGED, { querystring: ShardingQuery })
-    .describe("getSharding", "Get the vshard configuration; empty without sharding", withLogins(ShardingView))
+    .describe(
+      "getSharding",
+      "Get the vshard configuration, which is empty if sharding is off",
+      withLogins(ShardingView),
+    )
     .about(
-      "With `role`, returns the configuration for that kind of node; a router also requires `uuid`. Without `version`, uses the staged topology.",
+      "With `role`, returns the configuration for that kind of node; for a router, also pass the router's `uuid`. `version` selects a topology version (default: the staged topology, including unapplied changes).",
     )
     .handle(async (request) => {
       const { role, uuid, version } = request.query;

@@ -49,7 +49,7 @@ export function unresponsiveNameHolderError({
   name,
   uid,
 }: Pick<Member, "name" | "uid">): AppError<"config_error"> {
-  const rule = `${name} is already a member (uid ${uid}) and is not responding; to replace it with this host, for example after a reinstall, run \`muster join HOST --uid ${uid}\` (node.identity.uid ${uid}) once \`muster members\` shows it as failed, or run \`muster remove ${name}\` first`;
+  const rule = `${name} is already a member (uid ${uid}) and is not responding; to replace it with this host, wait until \`muster members\` shows it as failed, then run \`muster join HOST --uid ${uid}\` (in the API, set node.identity.uid to ${uid}); alternatively, run \`muster remove ${name}\` first`;
   return new AppError("config_error", { field: "node.identity.uid", rule });
 }
 

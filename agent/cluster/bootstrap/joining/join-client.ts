@@ -51,7 +51,7 @@ export async function authenticate(
 
   const { server_signature } = await receiveResponse(channel, JoinAcceptance, signal);
   if (!confirmedBy(server_signature)) {
-    const text = `${channel.remote} did not prove that it knows these credentials; either the credentials are wrong or that host is not a cluster member`;
+    const text = `mutual authentication with ${channel.remote} failed; either the credentials are wrong or that host is not a cluster member`;
     throw new AppError("access_denied", {}, text);
   }
   return { clusterId: challenge.cluster_id, incarnation: challenge.incarnation };

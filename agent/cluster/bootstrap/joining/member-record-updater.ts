@@ -96,7 +96,7 @@ export class MemberRecordUpdater implements AsyncDisposable {
     if (this.#loggedNameConflict !== facts.name) {
       const known = registry.state.members.get(facts.peer)?.name;
       const text =
-        "host name conflicts with another member; keeping the former name; rename the host or set `name`";
+        "another member uses this host's new name, so the cluster keeps the old one; change the host name or the `name` setting";
       log.warn({ name: facts.name, member: found.taken, known }, text);
     }
     this.#loggedNameConflict = facts.name;

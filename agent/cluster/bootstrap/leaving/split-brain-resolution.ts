@@ -69,7 +69,7 @@ export class ClusterYield implements AsyncDisposable {
     split.isYielding = true;
     try {
       const other = split.current;
-      if (other === null) throw refused("no other running incarnation of the cluster is known");
+      if (other === null) throw refused("this agent does not detect a split brain");
       await this.#requireAlive(other);
       const members = membersByUid(registry.state).filter(({ peer }) => peer !== self && peer !== other.peer);
       const name = nameOf(registry.state, self);
@@ -105,7 +105,9 @@ export class ClusterYield implements AsyncDisposable {
     }
     // Agents of version 0.1.0 do not report whether their cluster is live, so `lives` may be absent.
     if (reply.lives === false)
-      throw refused(`${where} has no leader or is also yielding; run \`muster status\` on that host first`);
+      throw refused(
+        `${where} has no leader or is also giving up its side; run \`muster status\` on that host first`,
+      );
   }
 
   async #requestYield(peer: MemberId, other: Split): Promise<YieldResponse | null> {
@@ -147,5 +149,5 @@ export class ClusterYield implements AsyncDisposable {
 }
 
 function refused(reason: string): AppError {
-  return new AppError("change_refused", { what: "yield to the other side of a split brain", reason });
+  return new AppError("change_refused", { what: "give up this side of a split brain", reason });
 }

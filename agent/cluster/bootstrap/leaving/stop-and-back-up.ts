@@ -77,7 +77,7 @@ function reasonFor(
     incarnation > own
       ? "the cluster was recovered without this host"
       : `the recovered cluster yielded ${gaveWay}`;
-  const back = `to rejoin, run \`muster join HOST --uid ${uid}\` (node.identity.uid ${uid})`;
+  const back = `to rejoin, run \`muster join HOST --uid ${uid}\` (in the API, set node.identity.uid to ${uid})`;
   const lacking = onlyHere?.entries ?? 0;
   const what =
     lacking === 0

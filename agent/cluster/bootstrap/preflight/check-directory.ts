@@ -57,7 +57,7 @@ async function nearestDirectory(path: string): Promise<string> {
 
 async function checkSpace(directory: string): Promise<{ totalBytes: number }> {
   const { totalBytes, freeBytes, hasFreeFiles } = await readDiskSpace(directory);
-  if (totalBytes === 0) throw new PathProblem("ENOENT", "the file system has no storage capacity");
+  if (totalBytes === 0) throw new PathProblem("ENOENT", "the file system reports a total size of 0 bytes");
   if (freeBytes < FREE_BYTES_MIN) {
     const text = `the file system has ${freeBytes} bytes free, but at least ${FREE_BYTES_MIN} are needed`;
     throw new PathProblem("ENOSPC", text);

@@ -45,7 +45,7 @@ export async function authenticateForCopy(
   await channel.send({ proof });
   const head = await receiveResponse(channel, CopyHead, signal);
   if (!confirmedBy(head.server_signature)) {
-    const text = `${channel.remote} did not prove that it knows this user; either the password is wrong or that host is not a cluster member`;
+    const text = `mutual authentication with ${channel.remote} failed; either the password is wrong or that host is not a cluster member`;
     throw new AppError("access_denied", {}, text);
   }
   return head;

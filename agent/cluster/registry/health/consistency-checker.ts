@@ -140,7 +140,9 @@ export class ConsistencyChecker {
     const { machine, transport, leader, log } = this.#deps;
     const own = machine.hashAt(index);
     if (own === null)
-      throw new Error(`copies of the registry differ, but index ${index} is too old to compare`);
+      throw new Error(
+        `copies of the registry differ, but this agent no longer has the hash at log index ${index} to compare them`,
+      );
     const referees = this.#referees();
     const responses = await Promise.all(
       referees.map((peer) => this.#queryHash(peer, [{ index, hash: own }])),
@@ -167,7 +169,7 @@ export class ConsistencyChecker {
       return;
     }
     this.#quarantine(
-      `at index ${index} it differs from the registry on ${holders.length} of the other members`,
+      `at index ${index}, this copy differs from the registry on ${holders.length} of the other members`,
     );
     await this.#repair(holders);
   }

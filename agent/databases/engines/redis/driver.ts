@@ -76,7 +76,7 @@ export { configFileOf, prepareStart, clearUpstream, prepareCustomStart } from ".
 const POSITION_POLL_INTERVAL_MS = 10;
 
 const NOT_SAFE_OVER_TLS =
-  "durability mode safe has no effect because muster cannot confirm writes to a Redis that uses TLS; run `muster databases change NAME --durability fast`";
+  "durability mode `safe` has no effect because muster cannot confirm writes to a Redis that uses TLS; run `muster databases change NAME --durability fast`";
 
 interface RedisEngineOptions {
   /** The database's uuid. Assigned by the agent, because Redis has none of its own. */

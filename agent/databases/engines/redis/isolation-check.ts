@@ -16,13 +16,13 @@ export async function whyNotIsolable(
   command: readonly [string, ...string[]],
 ): Promise<string | null> {
   if (!ENGINES.redis.programs.some((program) => basename(command[0]).startsWith(program)))
-    return "the database's command does not start Redis directly, so its files are unknown";
+    return "the database's command does not start Redis directly, so muster cannot determine which files Redis uses";
   const options = await startOptions({ workDir, locate }, command).catch(() => null);
   if (options === null) return "the Redis configuration file cannot be read";
   if (resolve(workDir, options.get("dir") ?? ".") !== workDir)
     return "the Redis option `dir` differs from the database's `work_dir`";
   if (options.get("unixsocket"))
-    return "other programs could not reach the `unixsocket` of an isolated Redis";
+    return "other programs would lose access to the `unixsocket` if Redis ran as a separate user";
   for (const name of [configFileOf(command, workDir), options.get("aclfile")]) {
     if (!name) continue;
     const path = resolve(workDir, name);
@@ -31,7 +31,7 @@ export async function whyNotIsolable(
       .stat()
       .catch(() => null);
     if (found?.uid === 0 || /^muster[.-]/.test(basename(path)))
-      return `an isolated Redis could not rewrite ${path}`;
+      return `Redis would be unable to rewrite ${path} as a separate user`;
   }
   const secret = Object.values(files).find((path) => isUnder(path, workDir));
   return secret === undefined ? null : `the agent's file ${secret} is in the database's \`work_dir\``;

@@ -20,10 +20,13 @@ export class LeaseExpiry {
 
   /** Sends the watchdog the lease expiry, retrying until then: a dead watchdog restarts with its previous lease. */
   async send({ untilMs }: Lease): Promise<void> {
-    if (this.#watchdogDirectory === null) throw new EngineUnreachable("this Redis has no lease watchdog");
+    if (this.#watchdogDirectory === null)
+      throw new EngineUnreachable("this Redis has no watchdog to stop writes when the primary lease expires");
     while (!notifyWatchdog(this.#watchdogDirectory, untilMs)) {
       if (uptimeMs() >= untilMs - ENGINE_FENCE_MS)
-        throw new Error("the lease watchdog of this Redis is not running");
+        throw new Error(
+          "the lease watchdog, which stops Redis writes when the primary lease expires, is not running",
+        );
       await this.#clock.sleep(WATCHDOG_RETRY_MS);
     }
   }

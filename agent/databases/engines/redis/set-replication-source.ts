@@ -23,6 +23,6 @@ export async function requireNoForeignData(
   const isMember = [master, ...peers].some(({ address }) => address === upstream);
   if (isMember || (await localState.read()).set === uuid || historiesOf(info).length === 0) return;
   const advice =
-    "make it the primary if its data is the newest; otherwise empty its data directory and stop it without saving, so that it joins the replica set";
+    "if this replica has the newest data, make it the primary; otherwise empty its data directory and stop Redis without saving, and it joins the replica set at its next start";
   throw new CfgRefused("replicaof", `this replica has data that ${master.address} lacks; ${advice}`);
 }

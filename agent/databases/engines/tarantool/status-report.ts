@@ -48,7 +48,7 @@ export function reportOf(state: InstanceState): EngineReport {
 }
 
 const SELF_CONFIGURED_WARNING =
-  "the Tarantool application calls box.cfg itself, so after each start it accepts writes that the primary may lack; call box.cfg with read_only = true and without replication";
+  "the Tarantool application calls box.cfg itself, so after each start this replica accepts writes that the primary may lack; call box.cfg with read_only = true and without replication";
 
 function warningOf(state: RunningState): Pick<EngineReport, "warning"> {
   if (state.own_start === "open") return { warning: SELF_CONFIGURED_WARNING };

@@ -13,8 +13,8 @@ test("prints the backups and lost changes of the side that yielded after a split
     expect.stringMatching(/^HOST +BACKUP$/),
     expect.stringMatching(/^one +\/persist\/backups\/a$/),
     expect.stringMatching(/^two +\/persist\/backups\/b$/),
-    "4 log entries existed only on these hosts. The entries changed: zones/hall 3, users/eve and 2 more",
-    "cluster my.cluster continues as incarnation 2; run `muster join` on each of these hosts, with its previous uid as --uid",
+    "4 log entries existed only on these hosts. Records affected: zones/hall 3, users/eve and 2 more",
+    "cluster my.cluster continues as incarnation 2 on the other side of the split; to rejoin, run `muster join` on each host above, with that host's previous uid as --uid",
     "Unreachable hosts: three; run this command on each of them when it is back",
   ]);
 });

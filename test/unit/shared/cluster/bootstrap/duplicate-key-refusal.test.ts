@@ -29,7 +29,7 @@ test.each<[string, KnownKey, string | RegExp]>([
   [
     "a failed member without its store",
     { ...quiet, owner: { ...owner, failedAt: epochMs(1) } },
-    /`muster join HOST --uid 4` \(node\.identity\.uid\)$/,
+    /`muster join HOST --uid 4` \(API field: node\.identity\.uid\)$/,
   ],
   ["a rejoining voter", { owner: joining, isResponsive: false, votes: true }, /the key of h4/],
   ["a voter without a record", { owner: null, isResponsive: false, votes: true }, /the key of a voter/],

@@ -26,7 +26,7 @@ const CODES: {
   insufficient_node_memory: [{ required_memory: 1024 }, /1024 bytes of memory.*use a larger host/],
   insufficient_node_flash: [{ required_flash: 1024 }, /1024 bytes of flash.*use a larger disk/],
   time_not_sync: [{ offset_ms: 7000, limit_ms: 5000 }, /by 7000 ms.*5000 ms.*synchronize it/],
-  rack_id_required: [{ current_rack_ids: ["a", "b"] }, /set node\.identity\.rack_id \(in use: a, b\)/],
+  rack_id_required: [{ current_rack_ids: ["a", "b"] }, /set node\.identity\.rack_id .*racks: a, b\)/],
   socket_directory_mismatch: [
     { expected: "/run/a", actual: "/run/b" },
     /set api_listen to a unix socket in \/run\/a/,

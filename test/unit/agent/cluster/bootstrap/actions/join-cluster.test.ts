@@ -614,7 +614,7 @@ describe("a rejection explains the fix", () => {
     );
     expect(end).toMatchObject({ name: "error", failure: { code: "config_error" } });
     const captured = end.name === "error" ? end.failure.details.message : "";
-    expect(captured).toContain("`muster join HOST --uid 2` (node.identity.uid 2)");
+    expect(captured).toContain("`muster join HOST --uid 2` (in the API, set node.identity.uid to 2)");
     expect(captured).not.toContain("a different name");
     const early = await attempt(
       reinstalled,

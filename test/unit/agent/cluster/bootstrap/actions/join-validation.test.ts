@@ -178,7 +178,7 @@ describe("replacing a failed member", () => {
   });
 
   test.each([
-    ["that has failed", true, /`muster join HOST --uid 2` \(node.identity.uid\)$/],
+    ["that has failed", true, /`muster join HOST --uid 2` \(API field: node.identity.uid\)$/],
     ["that has not failed yet", false, /once `muster members` shows host-oWDead as failed$/],
   ])(
     "explains how to rejoin to a member %s and returns with its key but no store",
