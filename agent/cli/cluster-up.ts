@@ -57,8 +57,7 @@ export function upCommand(program: Command): void {
 async function requireClusterName(target: Target, name: string): Promise<void> {
   const { cluster } = await readStatus(target);
   if (cluster === null || areEquivalentNames(cluster.name, name)) return;
-  const hint =
-    "run `muster up` without a name to print join commands, or `muster leave` to leave the cluster";
+  const hint = "omit the cluster name to get join commands, or run `muster leave` first";
   throw new CliError(`this host is already in cluster ${cluster.name}; ${hint}`);
 }
 

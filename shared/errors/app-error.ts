@@ -40,7 +40,8 @@ type MessageFormatters = { readonly [K in ErrorKind]: (facts: ErrorFacts[K]) => 
 const MESSAGES: MessageFormatters = {
   bad_request: ({ field, rule }) => `${field}: ${rule}`,
   not_found: ({ what }) => `${what} does not exist`,
-  method_not_allowed: ({ allowed }) => `this HTTP method is not allowed for this path; allowed: ${allowed.join(", ")}`,
+  method_not_allowed: ({ allowed }) =>
+    `this HTTP method is not allowed for this path; allowed: ${allowed.join(", ")}`,
   too_large: ({ what, limit_bytes }) => `${what} is larger than ${limit_bytes} bytes`,
   unauthenticated: () => "valid credentials are required",
   forbidden: ({ needs }) => `you do not have permission to ${needs}`,
@@ -61,7 +62,8 @@ const MESSAGES: MessageFormatters = {
     `this agent's registry is at index ${index} and has not reached index ${desired} yet; try again`,
   disk_full: ({ host, path, free_bytes, needed_bytes }) =>
     `the disk under ${path} on ${host} is full (${free_bytes} bytes free, ${needed_bytes} required); free up space on it`,
-  request_expired: () => "this request has already been completed or abandoned; check whether it took effect before you retry",
+  request_expired: () =>
+    "this request has already been completed or abandoned; check whether it took effect before you retry",
   unknown_command: ({ type }) => `this version of muster does not support the registry command ${type}`,
   upgrade_required: ({ needs, members }) =>
     members.length === 0
@@ -153,7 +155,7 @@ const MESSAGES: MessageFormatters = {
   tags_not_found: ({ tags }) => `these tags do not exist: ${tags.join(", ")}`,
   member_leads: ({ name }) => `${name} is the leader; transfer leadership first with \`muster leader\``,
   too_few_candidates: ({ left, needed }) =>
-    `at least ${needed} hosts must be eligible to vote, but only ${left} would remain; add `auto-promote=1` to the request to make another host eligible`,
+    `at least ${needed} hosts must be eligible to vote, but only ${left} would remain; add auto-promote=1 to the request to make another host eligible`,
   policy_refused: ({ reason }) => `invalid instance policy: ${reason}`,
   limit_reached: ({ what, limit }) => `the limit is ${limit} ${what}; remove some first`,
 };

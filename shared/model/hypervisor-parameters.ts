@@ -21,7 +21,7 @@ const oneOf = (defaultValue: string, ...others: readonly string[]): Parameter =>
 const HOST_PATH: Parameter = {
   defaultValue: "",
   pattern: /^$/,
-  rule: "empty, because an instance cannot specify a path on its host; configure host files in the host's `images` setting",
+  rule: "empty, because an instance cannot specify a path on its host; set such paths in the host's `images` setting",
 };
 const flag = (defaultValue: boolean): Parameter => ({
   defaultValue,
