@@ -222,7 +222,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
           hypervisors: ["kvm"],
           usual: [100, false, "paravirtual"],
           own: { migration_bandwidth: 0, migration_downtime: 250 },
-          refused: expect.stringContaining("configure host files in the host's `images` setting"),
+          refused: expect.stringContaining("set such paths in the host's `images` setting"),
           console: ["ssh", "muster", "instances", "console"],
           nodes: [from.name, to.name, expect.not.stringMatching(to.name)],
         });

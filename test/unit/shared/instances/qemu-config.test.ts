@@ -74,7 +74,7 @@ test.each([
   [{ kvm_extra: "-drive file=/etc/shadow" }, "Unknown parameter 'kvm_extra'"],
   [{ constructor: "x" }, "Unknown parameter 'constructor'"],
   [{ cpu_type: "host,+vmx" }, "must be a CPU model"],
-  [{ cdrom_image_path: "/etc/shadow" }, "configure host files"],
+  [{ cdrom_image_path: "/etc/shadow" }, "set such paths"],
   [{ kernel_args: "a\nb" }, "one line"],
 ])("hvparams %j are refused", (given, reason) => {
   expect(parameterError(given)).toContain(reason);
