@@ -197,8 +197,10 @@ export function responseError(
     validOrNull(NativeError, json)?.error.message ?? validOrNull(BootstrapErrorBody, json)?.description;
   if (status === 404 && message === `${path.split("?", 1)[0]} does not exist`)
     return new CliError(`${message}; the agent at ${url} may be too old for this command`);
+  // The CLI sends the older field names, which all agent versions know, but the user typed the current ones.
+  const renamed = message?.replace(/^copies: /, "replicas: ").replace(/^promise: /, "durability: ");
   return new CliError(
-    message ?? `${url} returned HTTP ${status} for ${method} ${path}: ${text.slice(0, 500)}`,
+    renamed ?? `${url} returned HTTP ${status} for ${method} ${path}: ${text.slice(0, 500)}`,
   );
 }
 

@@ -129,7 +129,7 @@ export class ElasticClusterController implements Controller {
     try {
       for (const command of commands) await registry.submit(command, { by: "agent" });
     } catch (error) {
-      log.warn({ err: error }, "failed to record the status of elastic cluster nodes");
+      log.warn({ err: error }, "failed to record the status of scaling group instances");
     }
     this.#isChanging = false;
     this.#isDue = true;

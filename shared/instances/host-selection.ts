@@ -175,7 +175,7 @@ function choose(
   const rejections = [
     ...violations,
     ...[...reasons].map(
-      ([reason, names]) => `${names.length > 1 ? "each of " : ""}${formatNames(names)} ${reason}`,
+      ([reason, names]) => `${formatNames(names)} ${names.length > 1 ? withPluralVerb(reason) : reason}`,
     ),
   ];
   const [best] = candidates.sort(byScore);
@@ -185,6 +185,13 @@ function choose(
   const percent = Math.round(best.fullness * 100);
   const chosen = `selected ${host.name} for ${guest.name} (eligible hosts: ${candidates.length}); the host will be ${percent} % full`;
   return { host, memoryCapacity: capacity.memory, log: [chosen, ...rejections] };
+}
+
+function withPluralVerb(phrase: string): string {
+  return phrase
+    .replace(/^is /, "are ")
+    .replace(/^has /, "have ")
+    .replace(/^does /, "do ");
 }
 
 /** Scores a host for an instance, or returns why it is unsuitable. A string is a phrase to follow the host's name. */

@@ -9,6 +9,7 @@ import { pathOf } from "./request-log.ts";
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { ErrorClass } from "#shared/errors/error-categories.ts";
 import type { BadField } from "#shared/errors/kinds.ts";
+import { SET_NAME } from "#shared/registry/limits.ts";
 
 /** An error response in one API's format. */
 export interface WireError {
@@ -179,6 +180,8 @@ function depthOf({ instancePath }: Violation): number {
 function ruleOf(first: Violation, all: readonly Violation[]): string {
   if (first.keyword === "required") return "is required";
   if (first.keyword === "additionalProperties") return "is not a known field";
+  if (first.params["pattern"] === SET_NAME)
+    return "must be 1 to 63 letters, digits, dots, dashes or underscores, and start with a letter or digit";
   const allowed = first.params["allowedValues"];
   if (Array.isArray(allowed)) return `must be one of ${allowed.join(", ")}`;
   const alike = all.filter((error) => error.instancePath === first.instancePath && error.keyword !== "anyOf");

@@ -283,6 +283,16 @@ describe.each([
   });
 });
 
+test("the CLI's refusal of a new database names the flag and its limit", async () => {
+  await using muster = await CliRunner.start(api, (program) => {
+    for (const command of musterCommand().commands) program.addCommand(command);
+  });
+  const attempt = (line: string) => muster.run("databases", "create", ...line.split(" "));
+  await expect(attempt("a --replicas 99")).rejects.toThrow("replicas: must be <= 31");
+  await expect(attempt("a --durability x")).rejects.toThrow("durability: must be one of fast, safe");
+  await expect(attempt("a/b")).rejects.toThrow("name: must be 1 to 63 letters");
+});
+
 test("a change to safe needs force while an unmanaged user may write, whatever applies it", async () => {
   report({ keys: 1, memory: MIB }, { otherWriters: ["legacy"] });
   const change = (path: string) => call(`PATCH ${path}/muster/v1/databases/sets/shop`, { promise: "safe" });

@@ -77,7 +77,7 @@ describe("detection of valid but misplaced records", () => {
         await db.put(key(4), fifth);
         await db.put(key(5), fourth);
       },
-      "the record of log entry 4 is not the one",
+      "the record of log entry 4 is malformed or belongs to another entry",
     ],
     ["an entry missing", (db) => db.del(key(4)), "log entries 4 to 4 are missing"],
     ["first entry missing", (db) => db.del(key(1)), "log entries 1 to 1 are missing"],

@@ -88,7 +88,7 @@ describe("a live cluster split from a recovered incarnation", () => {
       expect(saved).toBe(2);
       expect(reasonOf({ backups, n, ...agent })).toMatch(
         new RegExp(
-          `recovered without this host \\(incarnation 2\\); .*uid ${n}\\).*entries that the cluster lacks .*/backups/1`,
+          `recovered without this host \\(incarnation 2\\); .*uid to ${n}\\).*entries that the cluster lacks .*/backups/1`,
         ),
       );
       expect(agent.disk.durable.cluster).toBeNull();
@@ -109,7 +109,7 @@ describe("a live cluster split from a recovered incarnation", () => {
     const { to, hosts } = await harness.wait(third.departure.yieldIncarnation());
     expect([to, hosts.length]).toEqual([1, 1]);
     expect(hosts[0]?.onlyHere).toMatchObject({ records: ["zones/after"], more: 0 });
-    expect(reasonOf(third)).toMatch(/yielded to the original cluster \(incarnation 1\); .*uid 3\)/);
+    expect(reasonOf(third)).toMatch(/yielded to the original cluster \(incarnation 1\); .*uid to 3\)/);
     await harness.write(first, "lives on");
     expect(zonesOf(first)).toEqual(["before", "kept", "lives on"]);
     expect(second.bootstrap.state.name).toBe("completed");
@@ -187,7 +187,7 @@ describe("a leftover member of a lost cluster", () => {
     await harness.write(third, "after");
     harness.mesh.heal();
     await harness.clock.until(() => straggler.bootstrap.state.name === "idle");
-    expect(reasonOf(straggler)).toMatch(/recovered without this host \(incarnation 2\); .*uid 2\)/);
+    expect(reasonOf(straggler)).toMatch(/recovered without this host \(incarnation 2\); .*uid to 2\)/);
     expect(straggler.backups.files.size).toBe(1);
     expect(third.split.current).toBeNull();
     expect(third.replica.status()).toMatchObject({ role: "leader", config: { voters: [third.peer] } });

@@ -124,7 +124,7 @@ test("renames the member and its nodes after a hostname change, unless the name 
     }
     expect(memberName()).toBe("db1.example.com");
   }
-  expect(log.matching("conflicts with another member")).toHaveLength(1);
+  expect(log.matching("another member uses this host")).toHaveLength(1);
   await announcer[Symbol.asyncDispose]();
 });
 

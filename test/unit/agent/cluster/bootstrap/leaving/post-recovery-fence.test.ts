@@ -79,7 +79,7 @@ const reportIncarnation = async (peer: string, incarnation: number): Promise<voi
 };
 const FENCED_STEPS = [
   "stop",
-  expect.stringMatching(/recovered without this host \(incarnation 4\).*uid 2\)/),
+  expect.stringMatching(/recovered without this host \(incarnation 4\).*uid to 2\)/),
 ];
 
 test("leaves with rejoin instructions when a member reports a later incarnation", async () => {
