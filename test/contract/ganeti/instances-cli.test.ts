@@ -82,7 +82,7 @@ test("an instance on a dead host can be recreated elsewhere or deleted with --fo
 
 test("failed commands report the reason", async () => {
   await expect(instances("show", "web")).rejects.toThrow("the instance does not exist");
-  await expect(instances("create", "web", "--image", "nope")).rejects.toThrow("does not offer image nope");
+  await expect(instances("create", "web", "--image", "nope")).rejects.toThrow("do not offer image nope");
   await expect(instances("create", "no name!", "--image", "dummy+one")).rejects.toThrow(
     "letters, digits, '_'",
   );
