@@ -167,7 +167,7 @@ describe("an issue's remedy", () => {
     await page.route(`${url}/2/**/shutdown`, (route) => route.fulfill({ json: 1 }), { times: 1 });
     await press(page, "Rebuild with empty disks");
     await press(page.getByRole("dialog"), "Rebuild with empty disks");
-    await waitForText(page.getByRole("dialog").getByRole("alert"), /cannot recreate the disks of/);
+    await waitForText(page.getByRole("dialog").getByRole("alert"), /Cannot recreate the disks of/);
     expect(jobs().slice(before.length)).toEqual(["OP_INSTANCE_RECREATE_DISKS"]);
     await press(page, "Cancel");
   });
