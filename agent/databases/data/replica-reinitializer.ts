@@ -32,6 +32,8 @@ export const STOP_OPTIONS = { timeoutMs: 60_000, sigtermIntervalMs: 1000 };
 const RELEASE_POLL_INTERVAL_MS = 100;
 /** The reason recorded with a database's old data when it is set aside to restore a backup. */
 export const RESTORE_REASON = "a backup took its place";
+/** The obstacle to a resync while the primary is read-only or misses a status request. */
+export const PRIMARY_UNAVAILABLE = "the replica cannot resync until the primary accepts writes";
 /** Disk space to leave free: a fraction of the disk, up to a maximum. */
 const RESERVE = { part: 0.05, bytesMax: 1024 ** 3 };
 
@@ -206,7 +208,7 @@ export class Reinitializer implements AsyncDisposable {
     if (primaryRoleOf(registry.state, uuid, self).type !== "none")
       return "this replica is the primary; switch over to another replica first";
     if (primary === null || primary === uuid) return "the replica has no primary to resync from";
-    if (report?.takesWrites !== true) return "the replica cannot resync until the primary accepts writes";
+    if (report?.takesWrites !== true) return PRIMARY_UNAVAILABLE;
     // After a restore, even an empty primary is authoritative.
     const isRestored = (report.generation?.index ?? 0) > (localState.current.generation?.index ?? 0);
     if ((report.history ?? []).length === 0 && !isRestored)

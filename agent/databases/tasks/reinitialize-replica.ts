@@ -5,9 +5,15 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { ReinitializeParams } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import type { Configurator } from "#agent/databases/ha/engine-config-reconciler.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
-import type { Reinitializer, ReinitializeRequest } from "#agent/databases/data/replica-reinitializer.ts";
+import {
+  PRIMARY_UNAVAILABLE,
+  type Reinitializer,
+  type ReinitializeRequest,
+} from "#agent/databases/data/replica-reinitializer.ts";
 
 const FIND_PRIMARY_TIMEOUT_MS = 60_000;
+/** How long to retry while the primary is unavailable; one slow command can make it miss a status request. */
+const PRIMARY_RETRY_MS = 15_000;
 const POLL_INTERVAL_MS = 500;
 
 interface Parts {
@@ -27,7 +33,12 @@ export async function runReinitializeTask(
   const { keeps } = params as unknown as ReinitializeParams;
   if (localState.current.renewedBy !== job) {
     const spec = { job, keeps, reason: "an operator asked for a resync" };
-    const obstacle = await requestReinitialize(spec, signal, parts);
+    const deadlineMs = clock.monotonicMs() + PRIMARY_RETRY_MS;
+    let obstacle = await requestReinitialize(spec, signal, parts);
+    while (obstacle === PRIMARY_UNAVAILABLE && clock.monotonicMs() < deadlineMs) {
+      await clock.sleep(POLL_INTERVAL_MS, signal);
+      obstacle = await requestReinitialize(spec, signal, parts);
+    }
     if (obstacle !== null)
       throw new AppError("change_refused", { what: "resync the replica", reason: obstacle });
   }
