@@ -12,7 +12,7 @@ import {
 } from "#agent/databases/data/replica-reinitializer.ts";
 
 const FIND_PRIMARY_TIMEOUT_MS = 60_000;
-/** How long to retry while the primary is unavailable; one slow command can make it miss a status request. */
+/** How long to retry while the primary is unavailable, as during a stall or a failover. */
 const PRIMARY_RETRY_MS = 15_000;
 const POLL_INTERVAL_MS = 500;
 
