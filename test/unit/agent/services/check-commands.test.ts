@@ -37,6 +37,11 @@ async function until(condition: () => boolean): Promise<void> {
   while (!condition()) await new Promise((resolve) => setTimeout(resolve, 10));
 }
 
+/** Waits until a process runs `sleep`. Its environment reads as empty during `exec`, so a scan would miss it. */
+async function untilSleeping(pid: number): Promise<void> {
+  await until(() => readFileSync(`/proc/${pid}/stat`, "utf8").includes("(sleep) S"));
+}
+
 /** Waits for a PID to be written to the file and returns it. */
 async function pidIn(path: string): Promise<number> {
   const read = (): number => {
@@ -114,6 +119,7 @@ test("leaves no process behind, even one in its own session", async () => {
     turn(),
   );
   const stray = await pidIn(hidden);
+  await untilSleeping(stray);
   await clock.advance(20_000);
   await until(() => !isAlive(stray));
 });
@@ -127,6 +133,7 @@ test("kills orphans of a previous run but not other agents' processes", async ()
   onTestFinished(() => {
     for (const child of [others, own]) child?.kill("SIGKILL");
   });
+  for (const child of [others, own]) await untilSleeping(child?.pid ?? 0);
   await clock.advance(10_000);
   await until(() => !isAlive(own?.pid ?? 0));
   expect(isAlive(others?.pid ?? 0)).toBe(true);
