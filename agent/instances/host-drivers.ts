@@ -35,6 +35,7 @@ interface Deps {
   readonly log: Log;
   readonly timings?: Timings;
   readonly onEnd: (uuid: string) => void;
+  readonly rulesLevel: () => number;
 }
 
 interface Options {
@@ -55,7 +56,7 @@ export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, 
 
 /** Creates the drivers and probes which configured systems this host can run. Touches no instance. */
 export async function openDrivers(deps: Deps, options: Options): Promise<HostDrivers> {
-  const { clock, log, timings, onEnd } = deps;
+  const { clock, log, timings, onEnd, rulesLevel } = deps;
   const { self, dataDir } = options;
   const directory = join(dataDir, "instances");
   const isUsed = options.systems.length > 0;
@@ -81,7 +82,10 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
   await images.retainOnly(systems.flatMap(({ boot }) => boot?.image ?? []));
   const tag = createHash("sha256").update(self).digest("hex").slice(0, 8);
   const taps = new TapDevices({ privileged }, { host: self });
-  const machines = new QemuDriver({ runner, images, taps, ports }, { directory, systems, hypervisor, tag });
+  const machines = new QemuDriver(
+    { runner, images, taps, ports, rulesLevel },
+    { directory, systems, hypervisor, tag },
+  );
   const probe = { uuid: `probe-${tag}`, local: options.local, memo: join(dataDir, "container-runtime") };
   const runtime = systems.some(({ kind }) => kind === "container")
     ? await findRuntimes(privileged !== null)

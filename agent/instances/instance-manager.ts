@@ -209,7 +209,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     };
     const { self } = deps.transport;
     const hostDrivers = await openDrivers(
-      { ...deps, onEnd },
+      { ...deps, onEnd, rulesLevel: () => deps.registry.state.level },
       { self, dataDir, systems, local: directory, homeMb },
     );
     const name =

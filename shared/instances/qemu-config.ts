@@ -38,6 +38,8 @@ export const VmHardware = Type.Object({
   accelerator: Type.Enum(["kvm", "tcg"]),
   /** Guest memory in MiB. */
   memory: Type.Integer({ minimum: 1 }),
+  /** Set if the guest has `PADDING_KIB` of extra memory. */
+  isPadded: Type.Optional(Type.Literal(true)),
   vcpus: Type.Integer({ minimum: 1 }),
   localTime: Type.Boolean(),
   disks: Type.Array(Disk),
@@ -59,6 +61,21 @@ export interface Hypervisor {
   readonly whyEmulated: string | null;
   /** Whether QEMU supports exiting when the guest kernel panics. */
   readonly exitsOnPanic: boolean;
+}
+
+/**
+ * While it migrates an emulated guest, QEMU 7.2 can miss writes to memory whose size is a multiple of 256 KiB, and so
+ * corrupts the guest. It tracks any other size correctly.
+ */
+const PADDING_KIB = 8;
+/** The first rules level at which every host can receive a VM with padded memory. */
+const PADDING_LEVEL = 4;
+
+/** Makes an emulated VM safe to live-migrate. */
+export function withMemoryPadding(machine: VmHardware, rulesLevel: number): VmHardware {
+  return machine.accelerator === "tcg" && rulesLevel >= PADDING_LEVEL
+    ? { ...machine, isPadded: true }
+    : machine;
 }
 
 /** Returns the hardware for a cold start of a VM. Throws if this host cannot run it. */
@@ -241,7 +258,7 @@ export function qemuArguments(machine: VmHardware, environment: VmEnvironment): 
     ["accel", machine.accelerator === "kvm" ? "kvm" : `tcg,tb-size=${TRANSLATION_CACHE_MIB}`],
     ["cpu", machine.cpu],
     ["smp", String(machine.vcpus)],
-    ["m", `${machine.memory}M`],
+    ["m", machine.isPadded ? `${machine.memory * 1024 + PADDING_KIB}K` : `${machine.memory}M`],
     ["rtc", `base=${machine.localTime ? "localtime" : "utc"}`],
     ["monitor", "stdio"],
     ...monitorAt("monitor", files.monitor),

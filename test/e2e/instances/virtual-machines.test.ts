@@ -153,6 +153,10 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
         );
       });
       await guest.untilRunningOnlyOn(to);
+      const command = await readFile(`/proc/${(await guest.qemuPids(to))[0]}/cmdline`, "utf8");
+      expect(command, "only emulated memory is padded").toContain(
+        command.includes("tcg,") ? "131080K" : "128M",
+      );
       const { uuid } = await guest.info();
       await vi.waitFor(
         async () => expect((await readdir(from.dir, { recursive: true })).join()).not.toContain(uuid),

@@ -51,7 +51,12 @@ describe.skipIf(CONTAINER_SKIP_REASON !== null)(CONTAINER_SKIP_REASON ?? "contai
     driverSuite(async () => {
       const dataDir = await mkdtemp(join(directory, "host-"));
       await mkdir(join(dataDir, "instances"));
-      const deps = { clock: new SystemClock(), log: new RecordingLog(), onEnd: () => undefined };
+      const deps = {
+        clock: new SystemClock(),
+        log: new RecordingLog(),
+        onEnd: () => undefined,
+        rulesLevel: () => 4,
+      };
       const options = { self: SELF, dataDir, systems: [systemOf("small")], local: dataDir, homeMb: 0 };
       const driver = (await openDrivers(deps, options)).drivers.container;
       const next = (await openDrivers(deps, options)).drivers.container;

@@ -55,7 +55,12 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
     driverSuite(async () => {
       const dataDir = await mkdtemp(join(directory, "host-"));
       await mkdir(join(dataDir, "instances"));
-      const deps = { clock: new SystemClock(), log: new RecordingLog(), onEnd: () => undefined };
+      const deps = {
+        clock: new SystemClock(),
+        log: new RecordingLog(),
+        onEnd: () => undefined,
+        rulesLevel: () => 4,
+      };
       const options = { self: SELF, dataDir, systems: [systemOf("small")], local: dataDir, homeMb: 0 };
       const [driver, next] = [await openDrivers(deps, options), await openDrivers(deps, options)].map(
         (one) => one.drivers.vm,

@@ -23,6 +23,7 @@ import {
   isUnchanged,
   type VmHardware,
   newVmHardware,
+  withMemoryPadding,
   type Devices,
 } from "#shared/instances/qemu-config.ts";
 import type { MigrationRole } from "#shared/instances/migration-outcome.ts";
@@ -53,6 +54,7 @@ interface Deps {
   readonly images: Pick<ImageCache, "find">;
   readonly taps: TapDevices;
   readonly ports: InstancePortAllocator;
+  readonly rulesLevel: () => number;
 }
 
 /** The parameters of one migration, shared by its source and target hosts. */
@@ -103,11 +105,12 @@ export class QemuDriver implements Driver {
 
   async start(launch: LaunchSpec): Promise<RunningStatus> {
     const { memory, vcpus, hvparams } = launch;
-    const machine = newVmHardware(
+    const hardware = newVmHardware(
       { memory, vcpus, disks: sizesOf(launch.disks), cards: nicsOf(launch) },
       parametersOf(hvparams),
       this.#launcher.hypervisor,
     );
+    const machine = withMemoryPadding(hardware, this.#deps.rulesLevel());
     return this.#launcher.run(launch, { machine, home: launch.home });
   }
 

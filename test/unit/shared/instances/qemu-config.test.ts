@@ -3,7 +3,12 @@ import { describe, expect, test } from "vitest";
 import { allocate } from "#shared/instances/host-selection.ts";
 import type { ResolvedNic } from "#shared/instances/nics.ts";
 import { seedFiles } from "#shared/instances/cloud-init.ts";
-import { diffDevices, newVmHardware, type Hypervisor } from "#shared/instances/qemu-config.ts";
+import {
+  diffDevices,
+  newVmHardware,
+  withMemoryPadding,
+  type Hypervisor,
+} from "#shared/instances/qemu-config.ts";
 import { normalizeParameter, parameterError, parametersOf } from "#shared/model/hypervisor-parameters.ts";
 import type { Network } from "#shared/registry/records/network.ts";
 import {
@@ -29,6 +34,12 @@ describe("a new VM", () => {
     const all = [build({}), build({}, WITHOUT), build({ kvm_flag: "disabled" })];
     expect(all.map(({ accelerator }) => accelerator)).toEqual(["kvm", "tcg", "tcg"]);
     expect(() => build({ kvm_flag: "enabled" }, WITHOUT)).toThrow("the VM needs KVM, but there is none");
+  });
+
+  test("has padded memory only if it is emulated and no host runs an older version", () => {
+    expect(withMemoryPadding(build({}, WITHOUT), 4).isPadded).toBe(true);
+    expect(withMemoryPadding(build({}, WITHOUT), 3).isPadded).toBeUndefined();
+    expect(withMemoryPadding(build({}), 4).isPadded).toBeUndefined();
   });
 
   test("has a versioned machine type", () => {
