@@ -14,6 +14,7 @@ import type { Timings } from "#agent/ports/metrics.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { findPrivileged, type Privileged } from "#agent/host/supervision/root-helper-client.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { inClearText, type DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
@@ -229,6 +230,8 @@ export class Databases implements AsyncDisposable {
         registry,
         self,
         clock,
+        uptimeMs,
+        driver: DRIVERS[setting.engine],
         log: log.child({ engine: setting.name }),
         supervisor: await this.#ensureSupervisor(),
         leaseManager,

@@ -13,7 +13,7 @@ import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts"
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { BackupScheduler } from "./backups/scheduler.ts";
 import type { BackupSource } from "./backups/store-interface.ts";
-import type { HostedEngine } from "./engines/engine-hosting-interface.ts";
+import type { EngineDriver, HostedEngine } from "./engines/engine-hosting-interface.ts";
 import { Configurator } from "#agent/databases/ha/engine-config-reconciler.ts";
 import { FAILSAFE_LEASE_MS, FailsafeGrant } from "#shared/databases/ha/failsafe-lease.ts";
 import type { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
@@ -21,7 +21,6 @@ import { describeBlockedElection } from "#shared/databases/ha/blocked-election-m
 import { HangMonitor } from "#agent/databases/ha/hang-monitor.ts";
 import { InSyncMonitor } from "#agent/databases/ha/in-sync-monitor.ts";
 import { fence } from "#agent/databases/ha/fence-unresponsive-database.ts";
-import { DRIVERS } from "./engines/supported-engines.ts";
 import { ExitReason } from "./exit-reason.ts";
 import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import { PrimaryRoleReconciler } from "#agent/databases/ha/primary-reconciler.ts";
@@ -33,7 +32,6 @@ import { runRestoreTask } from "#agent/databases/tasks/restore-backup.ts";
 import { PrimaryLease, type ServingTerm } from "#agent/databases/ha/primary-lease.ts";
 import { Sharder } from "#agent/databases/tasks/apply-sharding.ts";
 import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts";
-import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
 
 const REPORT_MS_MAX = 2000;
@@ -43,10 +41,12 @@ interface Deps {
   readonly registry: Registry;
   readonly self: MemberId;
   readonly clock: Clock;
+  readonly uptimeMs: () => number;
   readonly log: Log;
+  readonly driver: Pick<EngineDriver, "host">;
   readonly supervisor: Supervisor;
   readonly leaseManager: LeaseManager;
-  readonly failsafeLeases: FailsafeLeaseRpc;
+  readonly failsafeLeases: Pick<FailsafeLeaseRpc, "request">;
   readonly localState: LocalStateStore;
   readonly openLogins: DecryptLogins;
   readonly timings?: Timings;
@@ -93,6 +93,7 @@ export class Database implements AsyncDisposable {
   readonly locate: Locate;
   readonly engine: Engine;
   readonly #clock: Clock;
+  readonly #uptimeMs: () => number;
   readonly #localState: LocalStateStore;
   readonly #registry: Registry;
   readonly #hosted: HostedEngine;
@@ -127,6 +128,7 @@ export class Database implements AsyncDisposable {
     this.locate = options.locate;
     this.engine = engine;
     this.#clock = deps.clock;
+    this.#uptimeMs = deps.uptimeMs;
     this.#localState = deps.localState;
     this.#registry = deps.registry;
     this.#hosted = hosted;
@@ -156,15 +158,14 @@ export class Database implements AsyncDisposable {
       { uuid },
     );
     this.#failsafeLease = new FailsafeGrant(
-      deps.localState.current.consented === null ? undefined : uptimeMs() + FAILSAFE_LEASE_MS,
+      deps.localState.current.consented === null ? undefined : this.#uptimeMs() + FAILSAFE_LEASE_MS,
     );
     const reportedReplicas = () => this.#inSyncMonitor.reported;
     this.#primaryRole = new PrimaryRoleReconciler({
       ...deps,
-      uptimeMs,
       engine,
-      leases: new PrimaryLease({ ...deps, uptimeMs, reportedReplicas }, { node: uuid }),
-      hasGrantedFailsafeLease: () => this.#failsafeLease.isActive(uptimeMs()),
+      leases: new PrimaryLease({ ...deps, reportedReplicas }, { node: uuid }),
+      hasGrantedFailsafeLease: () => this.#failsafeLease.isActive(this.#uptimeMs()),
       findCandidate: (waitMs) => this.#inSyncMonitor.bestCandidate(waitMs),
       isActive: activityProbe(deps.supervisor, workDir),
       startWatchdog: () => hosted.startWatchdog(),
@@ -193,7 +194,7 @@ export class Database implements AsyncDisposable {
     // Process events can arrive before the components that handle them are constructed.
     const ready = Promise.withResolvers<Database>();
     const exitReason = new ExitReason(setting.workDir, deps.log);
-    const hosted = await DRIVERS[setting.engine].host(deps, setting, {
+    const hosted = await deps.driver.host(deps, setting, {
       uuid: deps.localState.current.uuid,
       directory,
       locate,
@@ -233,7 +234,7 @@ export class Database implements AsyncDisposable {
    * the grant lasts, the replica accepts none.
    */
   async grantFailsafeLease({ replicaset, term }: ServingTerm): Promise<boolean> {
-    if (!this.#failsafeLease.grant(this.#registry.state.masters.get(replicaset), term, uptimeMs()))
+    if (!this.#failsafeLease.grant(this.#registry.state.masters.get(replicaset), term, this.#uptimeMs()))
       return false;
     await this.#localState.change({ consented: { replicaset, term } });
     return true;
@@ -356,7 +357,7 @@ export class Database implements AsyncDisposable {
       ...report,
       ...(warning === null ? {} : { warning }),
       ...(generation === undefined ? {} : { generation }),
-      ...(this.#failsafeLease.isActive(uptimeMs()) ? { agreed: true } : {}),
+      ...(this.#failsafeLease.isActive(this.#uptimeMs()) ? { agreed: true } : {}),
       ...(this.#configurator.hasDiverged ? { diverged: true } : {}),
       replication,
     };

@@ -4,7 +4,7 @@ import { Type, type Static } from "typebox";
 
 import { StoreDamaged } from "#agent/ports/cluster-stores.ts";
 import { Generation } from "#shared/model/engine-status.ts";
-import { StateFile } from "#agent/databases/engines/state-file.ts";
+import { StateFile, type StateStorage } from "#agent/databases/engines/state-file.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
 /** Engine-independent state that the agent persists for each database. */
@@ -53,8 +53,12 @@ export interface AdoptableStateStore extends LocalStateStore {
  *
  * @param givenUuid The uuid from the settings or the data files, or null.
  */
-export async function openLocalState(path: string, givenUuid: string | null): Promise<AdoptableStateStore> {
-  const file = new StateFile(path, { schema: LocalState, defaults: DEFAULTS });
+export async function openLocalState(
+  path: string,
+  givenUuid: string | null,
+  storage?: StateStorage,
+): Promise<AdoptableStateStore> {
+  const file = new StateFile(path, { schema: LocalState, defaults: DEFAULTS }, storage);
   const before = await file.read().catch((error: unknown) => {
     const cause = errorMessage(error);
     throw new StoreDamaged(cause, "remove the file, and set the database's `uuid` in the configuration");

@@ -2,7 +2,6 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { Loop } from "#agent/lib/wakeable-loop.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
@@ -238,15 +237,14 @@ export class Reinitializer implements AsyncDisposable {
 
   /** Frees space by deleting old retained copies if that helps. Returns a message if space is still short. */
   async #checkSpace(bytes: number): Promise<string | null> {
-    const directory = (await this.#deps.data()).directory.text;
-    const { totalBytes } = await readDiskSpace(directory);
+    const { directory } = await this.#deps.data();
+    const { totalBytes } = await directory.diskSpace();
     const neededBytes = bytes + Math.min(totalBytes * RESERVE.part, RESERVE.bytesMax);
-    const missingBytes = async (): Promise<number> =>
-      neededBytes - (await readDiskSpace(directory)).freeBytes;
+    const missingBytes = async (): Promise<number> => neededBytes - (await directory.diskSpace()).freeBytes;
     await this.#pruneCopies(await missingBytes());
     if ((await missingBytes()) <= 0) return null;
-    const [free, needed] = [(await readDiskSpace(directory)).freeBytes, neededBytes].map(mib);
-    return `${directory} has ${free} free but needs ${needed}`;
+    const [free, needed] = [(await directory.diskSpace()).freeBytes, neededBytes].map(mib);
+    return `${directory.text} has ${free} free but needs ${needed}`;
   }
 
   async #restartEmpty(

@@ -18,9 +18,26 @@ export async function readIfExists(path: string): Promise<string | null> {
   }
 }
 
+/** Where a state file's text is kept. */
+export interface StateStorage {
+  /** Returns null if the file does not exist. */
+  read(path: string): Promise<string | null>;
+  /** Replaces the file atomically and durably. */
+  write(path: string, text: string): Promise<void>;
+}
+
+const FILE_SYSTEM: StateStorage = {
+  read: readIfExists,
+  async write(path, text) {
+    await makeDirectory(dirname(path), 0o700);
+    await writeFileAtomic(path, text, 0o600);
+  },
+};
+
 /** Persists a database's local state as JSON, readable only by the agent because it may hold passwords. */
 export class StateFile<S extends TObject> {
   readonly #path: string;
+  readonly #storage: StateStorage;
   readonly #schema: S;
   readonly #defaults: Readonly<Static<S>>;
   #current: Readonly<Static<S>> | null = null;
@@ -31,8 +48,10 @@ export class StateFile<S extends TObject> {
   constructor(
     path: string,
     { schema, defaults }: { readonly schema: S; readonly defaults: Readonly<Static<S>> },
+    storage = FILE_SYSTEM,
   ) {
     this.#path = path;
+    this.#storage = storage;
     this.#schema = schema;
     this.#defaults = defaults;
   }
@@ -69,13 +88,12 @@ export class StateFile<S extends TObject> {
   async #save(): Promise<void> {
     const current = this.#current;
     if (isDeepStrictEqual(current, this.#stored)) return;
-    await makeDirectory(dirname(this.#path), 0o700);
-    await writeFileAtomic(this.#path, `${JSON.stringify(current)}\n`, 0o600);
+    await this.#storage.write(this.#path, `${JSON.stringify(current)}\n`);
     this.#stored = current;
   }
 
   async #load(): Promise<Readonly<Static<S>>> {
-    const text = await readIfExists(this.#path);
+    const text = await this.#storage.read(this.#path);
     if (text === null) return this.#defaults;
     try {
       const stored: unknown = JSON.parse(text);

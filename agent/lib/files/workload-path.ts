@@ -18,6 +18,7 @@ import { basename, dirname, join } from "node:path";
 
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { writeFileAtomic } from "./atomic-write.ts";
+import { readDiskSpace, type DiskSpace } from "./disk-space.ts";
 
 const {
   COPYFILE_EXCL,
@@ -128,6 +129,10 @@ export class WorkloadPath {
 
   stat(): Promise<Stats | null> {
     return this.#withPinnedParent((path) => lstat(path)).catch(ifMissing(null));
+  }
+
+  diskSpace(): Promise<DiskSpace> {
+    return readDiskSpace(this.text);
   }
 
   list(): Promise<string[]> {

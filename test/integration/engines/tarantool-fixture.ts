@@ -6,6 +6,7 @@ import { totalmem, tmpdir } from "node:os";
 import { join } from "node:path";
 
 import type { Login, Peer } from "#agent/databases/engines/engine-interface.ts";
+import { consoleChannel } from "#agent/databases/engines/tarantool/control-channel.ts";
 import { AdminConsole } from "#agent/databases/engines/tarantool/admin-console.ts";
 import { INIT_FILE, TarantoolEngine } from "#agent/databases/engines/tarantool/driver.ts";
 import type { EngineHarness, TestInstance } from "#test/support/suites/database-engines.ts";
@@ -323,7 +324,11 @@ export class TestTarantool implements TestInstance {
   #open(): TarantoolEngine {
     const { adminSocket } = this.process;
     const { uuid, address } = this.self;
-    return new TarantoolEngine({ uuid, listen: address, adminSocket, hostMemoryBytes: totalmem() });
+    return new TarantoolEngine(consoleChannel({ adminSocket }), {
+      uuid,
+      listen: address,
+      hostMemoryBytes: totalmem(),
+    });
   }
 }
 

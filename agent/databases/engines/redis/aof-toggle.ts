@@ -1,5 +1,4 @@
-import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
-import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
+import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { CfgRefused, EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
 import type { RedisCommands, TemporaryOverride } from "./typed-command-wrappers.ts";
@@ -21,13 +20,15 @@ type Step = "none" | "on" | "complete" | "off";
  */
 export class AppendOnlyFile {
   readonly #clock: Clock;
+  readonly #locate: Locate;
   #isDesired: boolean | null = null;
   #retryMs = -Infinity;
   readonly #dump: DumpState = { started: false };
   /** Why the append-only file is not in the desired state. */
   problem: string | null = null;
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, locate: Locate) {
+    this.#locate = locate;
     this.#clock = clock;
   }
 
@@ -59,7 +60,7 @@ export class AppendOnlyFile {
   async #enable({ redis, localState }: RedisContext, info: Info): Promise<Step> {
     if (this.#clock.monotonicMs() < this.#retryMs) return "none";
     const { dir = "", dbfilename = "" } = await redis.options(["dir", "dbfilename"]);
-    const missing = await missingBytes(dir, dbfilename, info);
+    const missing = await missingBytes(this.#locate, dir, dbfilename, info);
     if (missing > 0)
       return this.#fail(`${dir} needs another ${Math.ceil(missing / 2 ** 20)} MiB of free space`);
     await localState.change({ firstAppending: info.get("run_id") ?? "" });
@@ -114,14 +115,15 @@ function hasFailed(info: Info): boolean {
 }
 
 /** Returns how much more disk space an append-only file would need; 0 if unknown. */
-async function missingBytes(directory: string, dump: string, info: Info): Promise<number> {
+async function missingBytes(locate: Locate, dir: string, dump: string, info: Info): Promise<number> {
   try {
-    const found = await new WorkloadPath(directory)
+    const directory = await locate(dir);
+    const found = await directory
       .below(dump)
       .stat()
       .catch(() => null);
     const saved = found?.size ?? Number(info.get("used_memory_dataset") ?? 0);
-    return Math.max(0, saved * SPACE_FACTOR - (await readDiskSpace(directory)).freeBytes);
+    return Math.max(0, saved * SPACE_FACTOR - (await directory.diskSpace()).freeBytes);
   } catch {
     return 0;
   }

@@ -19,13 +19,27 @@ interface ConnectionOptions {
   readonly port: number;
   /** Loads the Redis credentials. Called for each new connection. */
   readonly access: () => Promise<Access>;
+  readonly createClient: typeof socketClient;
   readonly ownership: Ownership;
   readonly localState: RedisStateFile;
   /** Has the lease watchdog raise `maxclients` briefly. Returns false if no watchdog is running. */
   readonly requestExtraConnections: () => boolean;
 }
 
-const connect = ({ host, port }: ConnectionOptions, { tls }: Access) => {
+/** The part of the Redis library's client that the driver uses. */
+export interface Client {
+  readonly isOpen: boolean;
+  readonly isReady: boolean;
+  connect(): Promise<unknown>;
+  sendCommand(command: string[]): Promise<unknown>;
+  destroy(): void;
+}
+
+/** Creates a client that is not connected yet. */
+export function socketClient(
+  { host, port }: Pick<ConnectionOptions, "host" | "port">,
+  { tls }: Access,
+): Client {
   const endpoint = { host, port, reconnectStrategy: false } as const;
   // Redis is on this host, so skip hostname verification, as Redis's own tools do.
   const secure = { ...endpoint, ...tls, tls: true, checkServerIdentity: () => undefined } as const;
@@ -34,9 +48,8 @@ const connect = ({ host, port }: ConnectionOptions, { tls }: Access) => {
     socket: tls === null ? endpoint : secure,
     disableClientInfo: true,
     maintNotifications: "disabled",
-  });
-};
-type Client = ReturnType<typeof connect>;
+  }).on("error", () => {}); // Pending Redis commands reject with the connection error.
+}
 
 interface OpenConnection {
   readonly client: Client;
@@ -125,10 +138,9 @@ export class RedisConnection implements AsyncDisposable {
     const isProven = await this.#options.ownership.checkSocket();
     const access = await this.access();
     signal.throwIfAborted();
-    const client = connect(this.#options, access);
+    const client = this.#options.createClient(this.#options, access);
     const opened = { client, access };
     this.#opened = opened;
-    client.on("error", () => {}); // Pending Redis commands reject with the connection error.
     try {
       await client.connect();
       await this.#authenticate(opened, isProven);

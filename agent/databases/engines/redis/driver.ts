@@ -18,10 +18,9 @@ import { ENGINE_RESPONSE_MS_MAX, ENGINE_CALL_MS, ENGINE_LEASE_RESPONSE_MS_MAX } 
 import type { Access } from "./connection-credentials.ts";
 import { AppendOnlyFile } from "./aof-toggle.ts";
 import { RedisCommands, type ConfigFilesState } from "./typed-command-wrappers.ts";
-import { RedisConnection } from "./connection.ts";
+import { RedisConnection, socketClient } from "./connection.ts";
 import { pollDump, pollFlush, type DumpState } from "./save-to-disk.ts";
 import { requireNoForeignData, replicateFrom } from "./set-replication-source.ts";
-import { writeFenceCommands, RAISE_CLIENT_LIMIT, notifyWatchdog } from "./lease-watchdog.ts";
 import { checkIncludes } from "./config-includes.ts";
 import {
   isAtOrAfter,
@@ -33,7 +32,7 @@ import {
   type Info,
   type StartupPosition,
 } from "./parse-info.ts";
-import { LeaseExpiry } from "./lease-expiry.ts";
+import { LeaseExpiry, type LeaseWatchdog } from "./lease-expiry.ts";
 import {
   requirePeerAccess,
   evictUnauthenticated,
@@ -78,6 +77,14 @@ const POSITION_POLL_INTERVAL_MS = 10;
 const NOT_SAFE_OVER_TLS =
   "durability mode `safe` has no effect because muster cannot confirm writes to a Redis that uses TLS; run `muster databases change NAME --durability fast`";
 
+/** The driver's channels to Redis and its watchdog. They default to the real ones. */
+interface Deps {
+  readonly clock: Clock;
+  readonly createClient?: typeof socketClient;
+  readonly isIdleAfter?: typeof isIdleAfter;
+  readonly watchdog?: LeaseWatchdog;
+}
+
 interface RedisEngineOptions {
   /** The database's uuid. Assigned by the agent, because Redis has none of its own. */
   readonly uuid: string;
@@ -108,8 +115,8 @@ export class RedisEngine implements Engine {
   readonly #connection: RedisConnection;
   /** A separate connection, so that slow operations do not delay lease renewal. */
   readonly #leaseConnection: RedisConnection;
-  readonly #watchdogDirectory: string | null;
-  readonly #leaseExpiry: LeaseExpiry;
+  readonly #watchdog: LeaseWatchdog;
+  readonly #isIdleAfter: typeof isIdleAfter;
   readonly #options: RedisEngineOptions;
   readonly #appendOnlyFile: AppendOnlyFile;
   readonly #positionTracker: PositionTracker;
@@ -120,18 +127,17 @@ export class RedisEngine implements Engine {
   readonly #files: ConfigFilesState = { isDirty: true };
   readonly #dump: DumpState = { started: false };
 
-  constructor(deps: { readonly clock: Clock }, options: RedisEngineOptions) {
+  constructor(deps: Deps, options: RedisEngineOptions) {
     this.#clock = deps.clock;
     this.#uuid = options.uuid;
-    this.#watchdogDirectory = options.watchdogDirectory ?? null;
-    this.#leaseExpiry = new LeaseExpiry(deps, this.#watchdogDirectory);
+    this.#watchdog = deps.watchdog ?? new LeaseExpiry(deps, options.watchdogDirectory ?? null);
+    this.#isIdleAfter = deps.isIdleAfter ?? isIdleAfter;
     this.#options = options;
-    this.#appendOnlyFile = new AppendOnlyFile(deps.clock);
+    this.#appendOnlyFile = new AppendOnlyFile(deps.clock, options.locate);
     this.#positionTracker = new PositionTracker(deps.clock, options.locate);
     this.#localState = options.localState;
-    const requestExtraConnections = () =>
-      this.#watchdogDirectory !== null && notifyWatchdog(this.#watchdogDirectory, RAISE_CLIENT_LIMIT);
-    const target = { ...options, requestExtraConnections };
+    const requestExtraConnections = () => this.#watchdog.raiseClientLimit();
+    const target = { ...options, createClient: deps.createClient ?? socketClient, requestExtraConnections };
     this.#connection = new RedisConnection(deps, target);
     this.#leaseConnection = new RedisConnection(deps, target);
   }
@@ -202,7 +208,7 @@ export class RedisEngine implements Engine {
       changed.push(...(await this.#reconcileAof(database, await database.redis.info())));
       await database.localState.change({ configured: true });
       // Open the lease connection in advance, so that connecting does not delay a promotion.
-      if (replicaSet !== null && this.#watchdogDirectory !== null)
+      if (replicaSet !== null)
         this.#leaseConnection.run(ENGINE_LEASE_RESPONSE_MS_MAX, async () => {}).catch(() => {});
       return [...new Set(changed)];
     });
@@ -253,7 +259,7 @@ export class RedisEngine implements Engine {
         const { promotion } = await database.localState.read();
         if (!isSameTerm || promotion?.term !== lease.term) return false;
         if (promotion.runId !== (await runIdOf(database))) return false;
-        if ((await isFenced(database.redis)) && (await this.#leaseExpiry.isArmed(database.redis, lease))) {
+        if ((await isFenced(database.redis)) && (await this.#watchdog.isArmed(database.redis, lease))) {
           // The promotion may have been interrupted before it enabled writes.
           await this.#enableWrites(database);
         }
@@ -314,7 +320,7 @@ export class RedisEngine implements Engine {
   async #takeLease(database: RedisContext, lease: Lease): Promise<void> {
     const promotion = { term: lease.term, runId: await runIdOf(database) };
     const [isArmed] = await Promise.all([
-      this.#leaseExpiry.send(lease).then(() => this.#leaseExpiry.isArmed(database.redis, lease)),
+      this.#watchdog.send(lease).then(() => this.#watchdog.isArmed(database.redis, lease)),
       database.localState.change({ promotion, ...WRITABLE_STATE }),
     ]);
     if (!isArmed)
@@ -324,7 +330,7 @@ export class RedisEngine implements Engine {
   /** Fences Redis if the watchdog is unreachable, because nothing would stop writes if the agent died. */
   async #sendLeaseOrFence(lease: Lease): Promise<void> {
     try {
-      await this.#leaseExpiry.send(lease);
+      await this.#watchdog.send(lease);
     } catch (error) {
       await this.fenceWrites();
       throw error;
@@ -388,7 +394,7 @@ export class RedisEngine implements Engine {
     const { host, port } = this.#options;
     const target = { host, port, access: await this.#connection.access() };
     const writes = await describeUnreplicatedWrites({ info, start, fencedAt }, from, (after) =>
-      isIdleAfter(target, info, after),
+      this.#isIdleAfter(target, info, after),
     );
     if (writes !== null) throw new Diverged(`${writes} that ${master.address} lacks`);
     await localState.change({ hasWritten: false });
@@ -433,12 +439,10 @@ export class RedisEngine implements Engine {
   async #save(database: RedisContext): Promise<void> {
     if (!this.#files.isDirty) return;
     await saveConfig(database);
-    if (this.#watchdogDirectory !== null) {
-      const { renamed } = await this.#connection.access();
-      const commands = await scriptBlockingCommands(database.redis);
-      const renamedCommands = commands.map(([name = "", ...rest]) => [renamed.get(name) ?? name, ...rest]);
-      await writeFenceCommands(this.#watchdogDirectory, renamedCommands);
-    }
+    const { renamed } = await this.#connection.access();
+    const commands = await scriptBlockingCommands(database.redis);
+    const renamedCommands = commands.map(([name = "", ...rest]) => [renamed.get(name) ?? name, ...rest]);
+    await this.#watchdog.setFenceCommands(renamedCommands);
     this.#files.isDirty = false;
   }
 }

@@ -1,6 +1,6 @@
 import { Type } from "typebox";
 
-import { StateFile } from "#agent/databases/engines/state-file.ts";
+import { StateFile, type StateStorage } from "#agent/databases/engines/state-file.ts";
 
 /** State that the agent persists for a Redis database because Redis cannot report it. */
 type State = Type.Static<typeof State>;
@@ -71,6 +71,6 @@ const DEFAULTS: State = {
 
 export type RedisStateFile = StateFile<typeof State>;
 
-export function redisStateFile(path: string): RedisStateFile {
-  return new StateFile(path, { schema: State, defaults: DEFAULTS });
+export function redisStateFile(path: string, storage?: StateStorage): RedisStateFile {
+  return new StateFile(path, { schema: State, defaults: DEFAULTS }, storage);
 }

@@ -1,10 +1,5 @@
-// oxlint-disable-next-line no-restricted-imports -- reads muster's own Lua files
-import { readFile } from "node:fs/promises";
-import { dirname } from "node:path";
 import { fileURLToPath } from "node:url";
 
-import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
-import { writeLeaseFile } from "./lease-file.ts";
 import {
   isRunning,
   stateChecker,
@@ -12,7 +7,7 @@ import {
   type InstanceState,
   type Outcome,
 } from "./response-schemas.ts";
-import { AdminConsole } from "./admin-console.ts";
+import type { ControlChannel } from "./control-channel.ts";
 import { checkOptions } from "./options.ts";
 import { planChange, planStart, type TarantoolInstance } from "./config-plan.ts";
 import { parsePosition, formatPosition } from "./vector-clock.ts";
@@ -39,43 +34,19 @@ import {
 /** The startup script that `tarantool` runs in the database's directory. */
 export const INIT_FILE = fileURLToPath(new URL("./init.lua", import.meta.url));
 
-/** Lua files concatenated in this order; each may use the locals of earlier ones. */
-const PROGRAM_PARTS = [
-  "kept.lua",
-  "versions.lua",
-  "snapshots.lua",
-  "queue.lua",
-  "journal.lua",
-  "room.lua",
-  "promise.lua",
-  "succession.lua",
-  "logins.lua",
-  "clients.lua",
-  "instance.lua",
-] as const;
-
-interface Options extends Omit<TarantoolInstance, "version"> {
-  /** Allows the operator's `admin.sock` to be a symlink. If absent, no link is followed. */
-  readonly locate?: Locate;
-  /** The Unix socket that init.lua opens in the database's directory. */
-  readonly adminSocket: string;
-  /** Rejects with `EngineUnreachable` if a foreign process owns the socket. If absent, any owner is accepted. */
-  readonly checkOwnership?: () => Promise<void>;
-}
+type Options = Omit<TarantoolInstance, "version">;
 
 /** Driver for a Tarantool that was started with `INIT_FILE`. */
 export class TarantoolEngine implements Engine {
   readonly #options: Options;
-  readonly #console: AdminConsole;
-  /** The Lua program sent to Tarantool with every call. The agent plans each change; this program executes it. */
-  #program: Promise<string> | null = null;
+  readonly #channel: ControlChannel;
   #queue: Promise<unknown> = Promise.resolve();
   /** Whether the application calls `box.cfg` before muster does, in which case its data cannot be replaced. */
   isSelfConfigured = false;
 
-  constructor(options: Options) {
+  constructor(channel: ControlChannel, options: Options) {
     this.#options = options;
-    this.#console = new AdminConsole(options.adminSocket, options.locate);
+    this.#channel = channel;
   }
 
   report(): Promise<EngineReport> {
@@ -137,7 +108,7 @@ export class TarantoolEngine implements Engine {
   /** Renews the write lease, bypassing the call queue so that a slow change cannot let the lease expire. */
   async renewLease(lease: Lease): Promise<boolean> {
     // If writing the lease file fails, the console call below still renews the lease.
-    void writeLeaseFile(dirname(this.#options.adminSocket), lease).catch(() => {});
+    void this.#channel.storeLease(lease).catch(() => {});
     const outcome = await this.#execute("prolong", leaseOf(lease), ENGINE_LEASE_RESPONSE_MS_MAX);
     return outcome.prolonged ?? false;
   }
@@ -186,14 +157,14 @@ export class TarantoolEngine implements Engine {
   }
 
   async #inspect(): Promise<InstanceState> {
-    const state = await this.#request("look", {}, ENGINE_RESPONSE_MS_MAX);
+    const state = await this.#channel.call("look", {}, ENGINE_RESPONSE_MS_MAX);
     if (!stateChecker.Check(state)) throw new TypeError("Tarantool reported its state in an unknown format");
     if (isRunning(state)) this.isSelfConfigured = state.own_start !== undefined;
     return state;
   }
 
   async #execute(call: string, request: object, timeoutMs = ENGINE_RESPONSE_MS_MAX): Promise<Outcome> {
-    const outcome = await this.#request(call, request, timeoutMs);
+    const outcome = await this.#channel.call(call, request, timeoutMs);
     if (!outcomeChecker.Check(outcome))
       throw new TypeError(`Tarantool responded to "${call}" in an unknown format`);
     const { refused, unavailable, behind } = outcome;
@@ -206,22 +177,11 @@ export class TarantoolEngine implements Engine {
     return outcome;
   }
 
-  async #request(call: string, request: object, timeoutMs: number): Promise<unknown> {
-    this.#program ??= readProgram();
-    await this.#options.checkOwnership?.();
-    return this.#console.run(await this.#program, [call, request], timeoutMs);
-  }
-
   #enqueue<T>(work: () => Promise<T>): Promise<T> {
     const result = this.#queue.then(work);
     this.#queue = result.catch(() => undefined);
     return result;
   }
-}
-
-async function readProgram(): Promise<string> {
-  const parts = PROGRAM_PARTS.map((name) => readFile(new URL(`./${name}`, import.meta.url), "utf8"));
-  return (await Promise.all(parts)).join("");
 }
 
 function requireNotDiverged(state: InstanceState): void {

@@ -14,6 +14,7 @@ import type {
 } from "#agent/databases/engines/engine-hosting-interface.ts";
 import { syncData } from "#agent/databases/engines/data-files.ts";
 import { isolationOf } from "#agent/databases/engines/process-isolation.ts";
+import { consoleChannel } from "./control-channel.ts";
 import { tarantoolFiles } from "./data-files.ts";
 import { INIT_FILE, TarantoolEngine } from "./driver.ts";
 import { rewriteIdentity } from "./rewrite-data-uuids.ts";
@@ -66,12 +67,14 @@ async function hostTarantool(
   const program = { command: command ?? (["tarantool", INIT_FILE] as const), prepare, ...isolation };
   const run = (): void => supervisor.run({ ...program, workDir }, watcher);
   const console = new ConsoleOwnership(workDir);
-  const engine = new TarantoolEngine({
+  const channel = consoleChannel({
     ...(managed && command === null && { checkOwnership: () => console.check() }),
-    uuid,
-    listen: `${hostInUrl(listen.address)}:${listen.port}`,
     adminSocket,
     locate,
+  });
+  const engine = new TarantoolEngine(channel, {
+    uuid,
+    listen: `${hostInUrl(listen.address)}:${listen.port}`,
     hostMemoryBytes: totalmem(),
   });
   return {

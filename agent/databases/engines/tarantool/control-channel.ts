@@ -1,0 +1,59 @@
+// oxlint-disable-next-line no-restricted-imports -- reads muster's own Lua files
+import { readFile } from "node:fs/promises";
+import { dirname } from "node:path";
+
+import type { Lease } from "#agent/databases/engines/engine-interface.ts";
+import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
+import { AdminConsole } from "./admin-console.ts";
+import { writeLeaseFile } from "./lease-file.ts";
+
+/** Lua files concatenated in this order; each may use the locals of earlier ones. */
+const PROGRAM_PARTS = [
+  "kept.lua",
+  "versions.lua",
+  "snapshots.lua",
+  "queue.lua",
+  "journal.lua",
+  "room.lua",
+  "promise.lua",
+  "succession.lua",
+  "logins.lua",
+  "clients.lua",
+  "instance.lua",
+] as const;
+
+/** How the driver reaches a Tarantool process. */
+export interface ControlChannel {
+  /** Runs an operation of instance.lua. Rejects with `EngineUnreachable` on timeout, though the operation continues. */
+  call(name: string, request: object, timeoutMs: number): Promise<unknown>;
+  /** Leaves a lease where Tarantool finds it if it is too busy for a call. */
+  storeLease(lease: Lease): Promise<void>;
+}
+
+interface Options {
+  /** Allows the operator's `admin.sock` to be a symlink. If absent, no link is followed. */
+  readonly locate?: Locate;
+  /** The Unix socket that init.lua opens in the database's directory. */
+  readonly adminSocket: string;
+  /** Rejects with `EngineUnreachable` if a foreign process owns the socket. If absent, any owner is accepted. */
+  readonly checkOwnership?: () => Promise<void>;
+}
+
+/** Sends the Lua program with every call. The agent plans each change; the program executes it. */
+export function consoleChannel({ adminSocket, locate, checkOwnership }: Options): ControlChannel {
+  const console = new AdminConsole(adminSocket, locate);
+  let program: Promise<string> | undefined;
+  return {
+    async call(name, request, timeoutMs) {
+      program ??= readProgram();
+      await checkOwnership?.();
+      return console.run(await program, [name, request], timeoutMs);
+    },
+    storeLease: (lease) => writeLeaseFile(dirname(adminSocket), lease),
+  };
+}
+
+async function readProgram(): Promise<string> {
+  const parts = PROGRAM_PARTS.map((name) => readFile(new URL(`./${name}`, import.meta.url), "utf8"));
+  return (await Promise.all(parts)).join("");
+}
