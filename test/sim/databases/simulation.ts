@@ -1,352 +1,190 @@
-import type { SubmitOptions, Submitted } from "#agent/ports/registry.ts";
-import { AppError } from "#shared/errors/app-error.ts";
-import { Prng } from "#shared/lib/prng.ts";
-import type { EngineStatus } from "#shared/model/engine-status.ts";
-import type { Command } from "#shared/registry/command-catalog.ts";
-import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
-import { applyEntry, type LogEntry } from "#shared/registry/apply-entry.ts";
+import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
-import { covers, FailoverHost, type FakeDatabase, type Vclock } from "./host.ts";
+import { Agent } from "./agent.ts";
+import { Cluster } from "./cluster.ts";
+import { FAULTS } from "./faults.ts";
+import { PORT, World, type Machine } from "./models/machine.ts";
+import { REDIS_MODEL } from "./models/redis.ts";
+import { TARANTOOL_MODEL } from "./models/tarantool.ts";
+import { Oracle } from "./oracle.ts";
 
-export const TICK_MS = 50;
-const CONTROLLER_EVERY_MS = 200;
-const NODES = ["a", "b", "c"];
-const HOSTS = 5;
+const FAULTS_MAX = 6;
+const FAULT_MS_MAX = 20_000;
+/** Covers the longest backoff of a restart, an election and a reconciliation in a row. */
+const RECOVERY_MS_MAX = 180_000;
+/** How long one primary must keep acknowledging writes for the set to count as recovered. */
+const STEADY_MS = 2000;
 
-/**
- * Simulates a replicated log, five hosts (three with a database), occasional partitions, and clients that write to any
- * writable database. Consensus is assumed correct: only a leader with a quorum commits entries.
- */
-export class FailoverSimulation {
-  readonly prng: Prng;
-  readonly hasBackups: boolean;
-  readonly hosts: readonly FailoverHost[];
-  readonly counts = new Map<string, number>();
-  readonly violations: string[] = [];
-  /** Committed commands and the resulting primary records, for debugging failures. */
-  readonly trace: string[] = [];
-  /** Acknowledged writes that must survive. Reset when a primary is lost, since they may not have replicated. */
-  acknowledged: Vclock = new Map();
-  isLagging = false;
-  nowMs = 0;
-  leader: FailoverHost;
-  #committed: RegistryState;
-  readonly #log: LogEntry[] = [];
-  readonly #first: number;
-  #term = 1;
-  /** Time of the next run requested by the controllers. */
-  #nextRunMs = Infinity;
-  #events: { readonly atMs: number; readonly run: () => void }[] = [];
-  /** Deposed leaders that still act as leader, and until when. */
-  #deposed = new Map<FailoverHost, number>();
-  #side = new Map<FailoverHost, number>();
-  #dead = new Map<FailoverHost, number>();
-  #suspected = new Map<FailoverHost, number>();
+/** One seed's run: a replica set under writes, a few overlapping faults, and then recovery. */
+export class FailoverSimulation implements Disposable {
+  readonly engine: EngineKind;
+  readonly durability: "fast" | "safe";
+  readonly world: World;
+  readonly cluster: Cluster;
+  readonly oracle: Oracle;
+  /** The machines with a database. */
+  readonly members: readonly Machine[];
+  hasRestored = false;
+  readonly #registries = new Map<Machine, RegistryState>();
+  readonly #writeBytes: number;
+  #writeChance = 0;
+  #writes = 0;
+  #acknowledgedMs = -Infinity;
+  #faultsEndMs = 0;
 
-  /** The latest backup: one database's data at an earlier time. */
-  backup: Vclock = new Map();
-  #restores = 0;
+  constructor(seed: number) {
+    this.engine = seed % 2 === 0 ? "redis" : "tarantool";
+    this.durability = seed % 4 < 2 ? "fast" : "safe";
+    const world = new World(seed, this.engine === "redis" ? REDIS_MODEL : TARANTOOL_MODEL);
+    const [hosts, replicas] = world.prng.pick([
+      [3, 2],
+      [3, 3],
+      [3, 3],
+      [5, 3],
+      [5, 3],
+      [5, 5],
+    ] as const);
+    this.world = world;
+    this.members = Array.from({ length: hosts }, () => world.addMachine()).slice(0, replicas);
+    this.#writeBytes = world.prng.pick([30, 200, 5000]);
+    if (this.durability === "safe") world.proxyQuorum = majorityOf(replicas);
+    this.cluster = new Cluster(world, this.#initialRegistry());
+    this.oracle = new Oracle(this.cluster, this.durability === "safe");
+    this.cluster.onCommit = (command) => this.oracle.onCommit(command);
+    const snapshot = encodeState(this.cluster.committed);
+    for (const machine of world.machines) this.#registries.set(machine, decodeState(snapshot));
+    world.record(`${this.engine}, ${this.durability}, ${replicas} replicas on ${hosts} hosts`);
+  }
 
-  /** @param level Registry rules level. Restoring backups requires level 3. */
-  constructor(seed: number, level = 2) {
-    this.prng = new Prng(seed);
-    this.hasBackups = level > 2;
-    this.#committed = withReplicaSet(NODES, { hosts: HOSTS, level }).state;
-    this.#first = this.#committed.index + 1;
-    const copy = encodeState(this.#committed);
-    this.hosts = Array.from(
-      { length: HOSTS },
-      (_, i) => new FailoverHost(this, `peer-${i + 1}`, NODES[i] ?? null, decodeState(copy)),
+  /** The primary according to the registry. */
+  get primary(): Machine | undefined {
+    const node = this.cluster.committed.masters.get(SET)?.node;
+    return this.members.find(({ name }) => name === node);
+  }
+
+  /** Returns the violations found. */
+  async run(): Promise<readonly string[]> {
+    const { world } = this;
+    for (const machine of world.machines) this.startAgent(machine);
+    world.everyTick(() => this.#write());
+    await this.#require("not created", () =>
+      this.members.every(({ engine }) => engine?.isProvisioned === true),
     );
-    this.leader = this.hosts[this.prng.below(HOSTS)] as FailoverHost;
-    this.leader.led.term = this.#term;
+    this.#writeChance = 0.5;
+    await this.#require("no first write", () => this.oracle.acknowledged.size > 0);
+    await this.#injectFaults();
+    await this.#checkRecovery();
+    return this.oracle.violations;
   }
 
-  get master(): Primary | undefined {
-    return this.#committed.masters.get(SET);
+  startAgent(machine: Machine): void {
+    if (!machine.hasPower || this.cluster.agents.has(machine)) return;
+    const agent = new Agent(machine, this.cluster, this.#registries.get(machine) as RegistryState);
+    this.cluster.agents.set(machine, agent);
+    this.world.record(`${machine.name} starts its agent`);
+    if (this.members.includes(machine)) void agent.startDatabase(this.engine);
   }
 
-  count(what: string): void {
-    this.counts.set(what, (this.counts.get(what) ?? 0) + 1);
+  killAgent(machine: Machine): void {
+    this.cluster.agents.get(machine)?.life.end();
+    this.cluster.agents.delete(machine);
   }
 
-  later(ms: number, run: () => void): void {
-    this.#events.push({ atMs: this.nowMs + ms, run });
+  [Symbol.dispose](): void {
+    this.world[Symbol.dispose]();
   }
 
-  async tick(): Promise<void> {
-    this.nowMs += TICK_MS;
-    const due = this.#events.filter(({ atMs }) => atMs <= this.nowMs);
-    this.#events = this.#events.filter(({ atMs }) => atMs > this.nowMs);
-    for (const { run } of due) run();
-    this.#elect();
-    for (const host of this.hosts) this.#follow(host);
-    if (this.nowMs % CONTROLLER_EVERY_MS === 0 || this.nowMs >= this.#nextRunMs) this.#lead();
-    if (!this.isLagging) this.#replicate();
-    for (const host of this.hosts) if (this.prng.chance(0.5)) host.reconcile();
-    // Drain pending promise callbacks before time advances.
-    for (let i = 0; i < 10; i += 1) await Promise.resolve();
-    this.#write();
+  #initialRegistry(): RegistryState {
+    return withReplicaSet(
+      this.members.map(({ name }) => name),
+      {
+        hosts: this.world.machines.length,
+        level: 4,
+        engine: this.engine,
+        nodeOf: (uuid) => ({ uri: `${uuid}:${PORT}`, user: "shop:secret", repl_user: "replicator:secret" }),
+        set: { promise: this.durability, port: PORT + 1 },
+      },
+    ).state;
   }
 
-  cut(): void {
-    for (const host of this.hosts) this.#side.set(host, this.prng.below(2));
-  }
-
-  /** Pauses database replication for `ms`. */
-  lag(ms: number): void {
-    this.isLagging = true;
-    this.later(ms, () => {
-      this.isLagging = false;
-    });
-  }
-
-  /** Freezes the agent and makes the leader consider its host dead at once. The database keeps running on its lease. */
-  freezeAgent(host: FailoverHost, ms: number): void {
-    host.frozenUntilMs = this.nowMs + ms;
-    this.#suspected.set(host, this.nowMs + ms);
-  }
-
-  /** Backs up a random database. */
-  backUp(): void {
-    const { database } = this.prng.pick(this.hosts);
-    if (database?.isRunning === true && this.#isCurrent(database)) this.backup = new Map(database.data);
-  }
-
-  /** Restores the replica set from the backup, discarding all later writes. */
-  restore(): void {
-    const [node = ""] = this.prng.shuffle([...NODES]);
-    this.#restores += 1;
-    const job = this.#restores;
-    if (this.operate({ type: "master.restore", replicaset: SET, node, job })) {
-      this.acknowledged = new Map(this.backup);
-    }
-  }
-
-  primaryFor(host: FailoverHost, node: string): FakeDatabase | null {
-    const primary = this.hostOf(node);
-    const database = primary?.database ?? null;
-    if (primary === undefined || database === null || !this.#canReach(host, primary)) return null;
-    return database.takesWrites(primary.nowMs()) ? database : null;
-  }
-
-  #isCurrent({ generation }: FakeDatabase): boolean {
-    return generation >= (this.master?.restore?.index ?? 0);
-  }
-
-  hostOf(node: string | null | undefined): FailoverHost | undefined {
-    return this.hosts.find(({ database }) => database?.node === node);
-  }
-
-  heal(): void {
-    this.#side.clear();
-    this.isLagging = false;
-    for (const host of this.hosts) {
-      host.frozenUntilMs = 0;
-      if (!host.isUp) host.start();
-    }
-  }
-
-  /** Commits an operator's command immediately if there is a quorum. Returns whether it succeeded. */
-  operate(command: Command): boolean {
-    return this.#hasMajority(this.leader) && this.#append(command, {}).result?.ok === true;
-  }
-
-  submit<C extends Command>(from: FailoverHost, command: C, options: SubmitOptions): Promise<Submitted<C>> {
-    // Occasionally delay a command beyond its sender's timeout.
-    const onWayMs = this.prng.chance(0.05) ? this.prng.below(6000) : this.prng.below(100);
-    return new Promise((resolve, reject) => {
-      const lost = (): void => reject(new AppError("quorum_lost", { leader: null, missing: [] }));
-      this.later(onWayMs, () => {
-        if (!this.#hasMajority(this.leader) || !this.#canReach(from, this.leader))
-          return this.later(2000, lost);
-        const { result } = this.#append(command, options);
-        this.later(this.prng.below(300), () => resolve({ index: 0, result } as Submitted<C>));
-      });
-    });
-  }
-
-  barrier(from: FailoverHost, done: () => void): void {
-    this.later(this.prng.below(150), () => {
-      if (!this.#hasMajority(this.leader) || !this.#canReach(from, this.leader)) return;
-      this.leader.led.askedMs.set(from.peer, this.leader.nowMs());
-      const { index } = this.#committed;
-      const poll = (): void => {
-        if (from.isActive() && from.state.index >= index) done();
-        else this.later(TICK_MS, poll);
-      };
-      this.later(this.prng.chance(0.05) ? this.prng.below(4000) : this.prng.below(150), poll);
-    });
-  }
-
-  ask(from: FailoverHost, peer: string): Promise<readonly EngineStatus[]> {
-    const to = this.hosts.find((host) => host.peer === peer) as FailoverHost;
-    return new Promise((resolve, reject) => {
-      this.later(this.prng.below(200), () => {
-        if (!this.#canReach(from, to) || !to.isActive())
-          return this.later(4000, () => reject(new AppError("peer_timeout", { peer })));
-        const engines = to.engines();
-        this.later(this.prng.below(200), () => resolve(engines));
-      });
-    });
-  }
-
-  promoted(host: FailoverHost, { former, position, restore }: Primary): void {
-    const { database } = host;
-    if (database === null) return;
-    this.count("promoted");
-    this.trace.push(`${this.nowMs}: ${database.node} begins with ${database.position()}`);
-    if (former !== null && former !== database.node && position !== null) this.count("switched");
-    if (database.generation < (restore?.index ?? 0))
-      this.violations.push(`${this.nowMs}: ${database.node} begins with former data`);
-    // The host may not have applied a newer restore yet.
-    if (!this.#isCurrent(database)) return;
-    if (covers(database.data, this.acknowledged)) return;
-    this.violations.push(`${this.nowMs}: ${database.node} begins without acknowledged writes`);
-  }
-
-  /** Clears the acknowledged writes, since a lost primary may hold writes that never replicated. */
-  allowWriteLoss(): void {
-    this.acknowledged = new Map();
-  }
-
-  #append(command: Command, { expect }: Pick<SubmitOptions, "expect">): ReturnType<typeof applyEntry> {
-    const index = this.#committed.index + 1;
-    const envelope = {
-      v: expect === undefined ? 1 : 2,
-      origin: `command-${index}`,
-      session: 1,
-      seq: 1,
-      ack: 1,
-    };
-    const data = JSON.stringify({ ...envelope, by: "agent", at: this.nowMs, expect, command });
-    const entry: LogEntry = { index, term: this.#term, kind: "command", data };
-    const isReleased = this.master?.released === true;
-    const applied = applyEntry(this.#committed, entry);
-    this.#log.push(entry);
-    const outcome = applied.result?.ok === true ? this.master : applied.result?.refusal.kind;
-    this.trace.push(`${this.nowMs}: ${JSON.stringify(command)} ${JSON.stringify(outcome)}`);
-    if (applied.result?.ok === true && command.type.startsWith("master.")) this.count(command.type);
-    if (applied.result?.ok === true && command.type === "master.grant" && !isReleased) {
-      this.count("after a lease");
-      this.allowWriteLoss();
-    }
-    return applied;
-  }
-
-  #canReach(a: FailoverHost, b: FailoverHost): boolean {
-    return a.isUp && b.isUp && (this.#side.get(a) ?? 0) === (this.#side.get(b) ?? 0);
-  }
-
-  #hasMajority(host: FailoverHost): boolean {
-    return (
-      host.isActive() &&
-      this.hosts.filter((other) => other.isActive() && this.#canReach(host, other)).length > HOSTS / 2
-    );
-  }
-
-  /** Replaces a leader that has lost its quorum. The deposed leader keeps acting as leader for a while. */
-  #elect(): void {
-    if (this.#hasMajority(this.leader) && !this.prng.chance(0.0005)) return;
-    const able = this.hosts.filter((host) => host !== this.leader && this.#hasMajority(host));
-    if (able.length === 0 || !this.prng.chance(0.05)) return;
-    this.#deposed.set(this.leader, this.nowMs + this.prng.below(3000));
-    this.leader = this.prng.pick(able);
-    this.#deposed.delete(this.leader);
-    this.#catchUp(this.leader);
-    this.#term += 1;
-    this.leader.led = { term: this.#term, sinceMs: this.leader.nowMs(), askedMs: new Map() };
-    this.count("elected");
-  }
-
-  #follow(host: FailoverHost): void {
-    const receivesLog =
-      host === this.leader
-        ? host.isUp
-        : host.isActive() && this.#canReach(host, this.leader) && this.prng.chance(0.5);
-    if (!receivesLog) return;
-    this.#catchUp(host);
-    // Heartbeats from the new leader make a deposed leader step down, even without new entries.
-    if (host !== this.leader && this.#deposed.delete(host)) host.controller.reset();
-  }
-
-  #catchUp(host: FailoverHost): void {
-    while (host.state.index < this.#committed.index) {
-      const entry = this.#log[host.state.index + 1 - this.#first] as LogEntry;
-      applyEntry(host.state, entry);
-    }
-  }
-
-  #lead(): void {
-    this.#nextRunMs = Infinity;
-    for (const [host, untilMs] of this.#deposed) {
-      if (host.isUp && this.nowMs < untilMs) continue;
-      host.controller.reset();
-      this.#deposed.delete(host);
-    }
-    for (const host of [this.leader, ...this.#deposed.keys()]) {
-      if (!host.isActive()) continue;
-      host.controller.run({
-        state: host.state,
-        nowMs: host.nowMs(),
-        alive: this.#aliveFor(host),
-        term: host.led.term,
-        lastBarrierMs: (peer) => host.askedMs(peer),
-        runAgain: (inMs) => {
-          this.#nextRunMs = Math.min(this.#nextRunMs, this.nowMs + inMs);
-        },
-      });
-    }
-  }
-
-  /** Returns the hosts that SWIM would report alive, with failures usually detected a few seconds late. */
-  #aliveFor(leader: FailoverHost): Set<string> {
-    for (const host of this.hosts) {
-      const isResponsive = host === leader || (this.#canReach(leader, host) && host.isActive());
-      if (isResponsive) this.#dead.delete(host);
-      else if (!this.#dead.has(host)) this.#dead.set(host, this.nowMs + 2000 + this.prng.below(3000));
-    }
-    const isDead = (host: FailoverHost) =>
-      host !== leader &&
-      (this.nowMs >= (this.#dead.get(host) ?? Infinity) || this.nowMs < (this.#suspected.get(host) ?? 0));
-    return new Set(this.hosts.filter((host) => !isDead(host)).map(({ peer }) => peer));
-  }
-
-  /** Returns the databases that the host's database currently replicates from. */
-  sourcesOf(to: FailoverHost): readonly FakeDatabase[] {
-    return this.hosts.flatMap((from) => {
-      const [own, other] = [to.database, from.database];
-      const isLinked = own?.isRunning === true && other?.isRunning === true && this.#canReach(to, from);
-      return isLinked && own.generation === other.generation ? [other] : [];
-    });
-  }
-
-  /** Randomly replicates writes, in order, between all connected databases. */
-  #replicate(): void {
-    for (const to of this.hosts) {
-      for (const from of this.sourcesOf(to)) {
-        if (to.database === null || !this.prng.chance(0.3)) continue;
-        for (const [node, writes] of from.data) {
-          to.database.data.set(node, Math.max(writes, to.database.data.get(node) ?? 0));
-        }
-      }
-    }
-  }
-
+  /** Clients write to whichever database accepts writes, so they also find one that should not. */
   #write(): void {
-    const open = this.hosts.filter((host) => host.isUp && host.database?.takesWrites(host.nowMs()));
-    if (open.length > 1) {
-      this.violations.push(
-        `${this.nowMs}: ${open.map(({ database }) => database?.node).join(" and ")} take writes`,
+    const { prng } = this.world;
+    const engine = this.oracle.observe()?.engine ?? null;
+    if (engine === null || !prng.chance(this.#writeChance)) return;
+    this.#writes += 1;
+    const write = {
+      key: `w${this.#writes}`,
+      value: "",
+      bytes: this.#writeBytes + prng.below(this.#writeBytes),
+    };
+    engine.write(write, () => {
+      this.#acknowledgedMs = this.world.nowMs;
+      this.oracle.acknowledge(write, engine);
+    });
+  }
+
+  /** Each seed uses only a few kinds of fault, which makes repeats and rare combinations more likely. */
+  async #injectFaults(): Promise<void> {
+    const { world } = this;
+    const { prng } = world;
+    const kinds = prng.shuffle(Object.entries(FAULTS)).slice(0, 2 + prng.below(4));
+    for (let left = 1 + prng.below(FAULTS_MAX); left > 0; left -= 1) {
+      const { index } = this.cluster.committed;
+      // Some faults strike right after a registry change, in the middle of a failover.
+      const followsChange = prng.chance(0.3);
+      await this.#until(
+        prng.below(prng.pick([1000, 9000])),
+        () => followsChange && this.cluster.committed.index > index,
       );
+      if (this.oracle.violations.length > 0) return;
+      const [name, inject] = prng.pick(kinds);
+      const machine = (prng.chance(0.5) ? this.primary : undefined) ?? prng.pick(world.machines);
+      const lastsMs = prng.below(prng.pick([1000, 6000, 6000, FAULT_MS_MAX]));
+      world.record(`FAULT ${name} at ${machine.name} for ${lastsMs} ms`);
+      const end = inject(this, machine);
+      if (end === undefined) continue;
+      world.schedule.after(lastsMs, end);
+      this.#faultsEndMs = Math.max(this.#faultsEndMs, world.nowMs + lastsMs);
     }
-    for (const { database } of open) {
-      if (database === null || !this.prng.chance(0.7)) continue;
-      const writes = (database.data.get(database.node) ?? 0) + 1;
-      database.data.set(database.node, writes);
-      if (this.#isCurrent(database)) this.acknowledged.set(database.node, writes);
-    }
+    await this.#until(this.#faultsEndMs - world.nowMs + 1, () => false);
+  }
+
+  async #checkRecovery(): Promise<void> {
+    const { world, cluster } = this;
+    let steady = { term: -1, sinceMs: 0 };
+    await this.#require("writes do not resume", () => {
+      const term = cluster.committed.masters.get(SET)?.term ?? 0;
+      if (term !== steady.term || cluster.agents.size < world.machines.length)
+        steady = { term, sinceMs: world.nowMs };
+      return this.#acknowledgedMs >= steady.sinceMs + STEADY_MS;
+    });
+    this.#writeChance = 0;
+    await this.#require("replicas do not converge", () => {
+      const data = this.primary?.engine?.data ?? [];
+      const isSame = (other: typeof data = []) =>
+        other.length === data.length && other.every((write, n) => write === data[n]);
+      return (
+        this.primary?.engine?.isWritable === true && this.members.every(({ engine }) => isSame(engine?.data))
+      );
+    });
+    this.oracle.checkFinalData();
+  }
+
+  async #require(violation: string, holds: () => boolean): Promise<void> {
+    await this.#until(RECOVERY_MS_MAX, holds);
+    if (this.oracle.violations.length > 0 || holds()) return;
+    for (const agent of this.cluster.agents.values())
+      void agent.statuses().then((statuses) => this.world.record(JSON.stringify(statuses)));
+    await this.#until(100, () => false);
+    this.oracle.fail(violation);
+  }
+
+  async #until(ms: number, isDone: () => boolean): Promise<void> {
+    const { violations } = this.oracle;
+    if (violations.length === 0) await this.world.schedule.run(ms, () => violations.length > 0 || isDone());
   }
 }

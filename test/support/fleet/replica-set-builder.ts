@@ -1,4 +1,5 @@
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { versionOfLevel } from "#shared/registry/rules-level.ts";
 import { makeCluster, makeMember, RegistryLog } from "#test/support/registry-log.ts";
 
@@ -16,11 +17,15 @@ export function withReplicaSet(
     zoneOf = () => 1,
     level = 2,
     engine = "tarantool",
+    nodeOf = () => ({}),
+    set: setFields = {},
   }: {
     readonly hosts?: number;
     readonly zoneOf?: (n: number) => number;
     readonly level?: number;
     readonly engine?: EngineKind;
+    readonly nodeOf?: (uuid: string) => Partial<CommandOf<"node.register">>;
+    readonly set?: Partial<CommandOf<"replicaset.create">>;
   } = {},
 ): RegistryLog {
   const log = new RegistryLog();
@@ -35,10 +40,17 @@ export function withReplicaSet(
   for (const [i, uuid] of nodes.entries()) {
     const engines = [{ uuid, name: `db-${uuid}`, engine }];
     log.must({ type: "member.update", peer: `peer-${i + 1}`, engines });
-    log.must({ type: "node.register", uuid, zone_id: zoneOf(i + 1), uri: `${uuid}:3301`, cfg: {} });
+    log.must({
+      type: "node.register",
+      uuid,
+      zone_id: zoneOf(i + 1),
+      uri: `${uuid}:3301`,
+      cfg: {},
+      ...nodeOf(uuid),
+    });
   }
   const set = nodes.map((uuid, i) => ({ uuid, master: i === 0 }));
-  log.must({ type: "replicaset.create", uuid: SET, nodes: set });
+  log.must({ type: "replicaset.create", uuid: SET, nodes: set, ...setFields });
   log.must({ type: "config.apply" });
   return log;
 }

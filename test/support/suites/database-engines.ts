@@ -13,9 +13,18 @@ import { APPLICATION } from "#test/support/instances/application-login.ts";
 
 const REPLICATION: Login = { name: "copier", password: "kept-by-the-copier" };
 
+/** The time on a database's host. */
+export interface TestTime {
+  uptimeMs(): number;
+  /** Retries `check` until it no longer throws. */
+  waitFor<T>(check: () => Promise<T>): Promise<T>;
+}
+
 /** A database process under test, with its engine driver. */
 export interface TestInstance {
   readonly self: Peer;
+  /** Defaults to real time. */
+  readonly time?: TestTime;
   /** The engine driver, which `reopen` replaces. */
   readonly engine: Engine;
   /** Writes a key, as the `APPLICATION` user if it exists. Rejects if the database refuses the write. */
@@ -80,8 +89,12 @@ async function formReplicaSet(set: readonly [TestInstance, ...TestInstance[]]): 
   for (const each of set) await waitForValue(each, "formed", "yes");
 }
 
+function timeAt({ time }: TestInstance): TestTime {
+  return time ?? { uptimeMs, waitFor: (check) => vi.waitFor(check, { timeout: LONG_MS }) };
+}
+
 function waitForValue(at: TestInstance, key: string, value: string): Promise<void> {
-  return vi.waitFor(async () => expect(await at.read(key)).toBe(value), { timeout: LONG_MS });
+  return timeAt(at).waitFor(async () => expect(await at.read(key)).toBe(value));
 }
 
 async function acceptsWrites({ engine }: TestInstance): Promise<boolean> {
@@ -335,9 +348,9 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         await b.write("b", "2");
       });
 
-      const leaseOf = (term: number, ms: number): Lease => ({ term, untilMs: uptimeMs() + ms });
+      const leaseOf = (term: number, ms: number): Lease => ({ term, untilMs: timeAt(a).uptimeMs() + ms });
       const refusesWrites = (at: TestInstance) =>
-        vi.waitFor(() => expect(at.write("refused", "x")).rejects.toThrow(), { timeout: LONG_MS });
+        timeAt(at).waitFor(() => expect(at.write("refused", "x")).rejects.toThrow());
 
       test("lease expiry stops writes, and a renewal in the same term resumes them", async () => {
         await formReplicaSet([a, b]);
@@ -346,15 +359,15 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         await a.engine.promote({ after: null, timeoutMs: LONG_MS, lease: leaseOf(7, 1000) });
         await a.write("a", "1");
         expect(await a.engine.renewLease(leaseOf(7, 1500))).toBe(true);
-        const endsMs = uptimeMs() + 1500;
+        const endsMs = timeAt(a).uptimeMs() + 1500;
         await refusesWrites(a);
-        expect(uptimeMs()).toBeGreaterThan(endsMs - 100);
-        expect(uptimeMs()).toBeLessThan(endsMs + 400);
+        expect(timeAt(a).uptimeMs()).toBeGreaterThan(endsMs - 100);
+        expect(timeAt(a).uptimeMs()).toBeLessThan(endsMs + 400);
         expect(await a.engine.renewLease(leaseOf(6, LONG_MS))).toBe(false);
         await expect(a.write("a", "2")).rejects.toThrow();
         await a.reopen();
         const prolong = () => a.engine.renewLease(leaseOf(7, LONG_MS));
-        expect(await vi.waitFor(prolong, { timeout: LONG_MS })).toBe(true);
+        expect(await timeAt(a).waitFor(prolong)).toBe(true);
         await a.write("a", "3");
         await waitForValue(b, "a", "3");
       });
@@ -370,7 +383,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
           else await a.restart();
           await a.engine.configure(configInSet(a, [a, b]));
           const prolong = () => a.engine.renewLease(leaseOf(7, LONG_MS));
-          expect(await vi.waitFor(prolong, { timeout: LONG_MS }), end).toBe(false);
+          expect(await timeAt(a).waitFor(prolong), end).toBe(false);
           await expect(a.write("a", "2")).rejects.toThrow();
         }
       });
@@ -382,7 +395,7 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         await a.engine.promote({ after: null, timeoutMs: LONG_MS, lease: leaseOf(7, -1) }).catch(() => {});
         await refusesWrites(a);
         // Retry, because the lease expiry may just have closed the driver's connections.
-        await vi.waitFor(() => a.engine.renewLease(leaseOf(7, -1)), { timeout: LONG_MS });
+        await timeAt(a).waitFor(() => a.engine.renewLease(leaseOf(7, -1)));
         await refusesWrites(a);
       });
 

@@ -1,0 +1,149 @@
+import { PrimaryController } from "#agent/controllers/primary-election.ts";
+import type { HostedEngine, HostingOptions } from "#agent/databases/engines/engine-hosting-interface.ts";
+import { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
+import { Database } from "#agent/databases/local-database-runtime.ts";
+import { openLocalState } from "#agent/databases/local-state.ts";
+import { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
+import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import type { EngineReports } from "#agent/ports/database-engines.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Registry, RegistryStatus } from "#agent/ports/registry.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import type { EngineStatus } from "#shared/model/engine-status.ts";
+import { applyEntry, type LogEntry } from "#shared/registry/apply-entry.ts";
+import { inClearText } from "#shared/registry/queries/database-login-encryption.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import type { Cluster } from "./cluster.ts";
+import { Leadership } from "./leadership.ts";
+import { AGENT_DIR, AgentProcess, PORT, WORK_DIR, type Machine } from "./models/machine.ts";
+import { SimulatedSupervisor } from "./supervisor.ts";
+
+const STATUS_RPC_MS = 4000;
+const FAILSAFE_RPC_MS = 1000;
+
+/** One run of an agent: the real `Database` and `PrimaryController`, wired to a simulated machine and cluster. */
+export class Agent extends AgentProcess {
+  readonly cluster: Cluster;
+  /** The host's copy of the registry, which survives restarts. */
+  readonly state: RegistryState;
+  database: Database | null = null;
+  leadership: Leadership | null = null;
+  /** Whether the agent, if it stops, is about to start again. */
+  willRestart = false;
+  readonly #registry: Registry;
+  readonly #controller: PrimaryController;
+  readonly #log: Log;
+  readonly #reports: EngineReports = {
+    of: (peer) => this.cluster.request(this, peer, STATUS_RPC_MS, (to) => to.statuses()),
+  };
+
+  constructor(machine: Machine, cluster: Cluster, state: RegistryState) {
+    super(machine);
+    this.cluster = cluster;
+    this.state = state;
+    this.#log = traceLog(machine);
+    const registry: Pick<Registry, "state" | "status" | "submit" | "readBarrier"> = {
+      state,
+      status: () => ({ quorum: true, quarantined: false }) as RegistryStatus,
+      submit: (command, options) => cluster.submit(this, command, options),
+      readBarrier: ({ timeoutMs }) => cluster.readBarrier(this, timeoutMs),
+    };
+    this.#registry = registry as Registry;
+    const membership = { self: () => ({ score: 0, loopDelayMs: 0 }) };
+    this.#controller = new PrimaryController({
+      registry,
+      membership,
+      reports: this.#reports,
+      log: this.#log,
+    });
+  }
+
+  get isActive(): boolean {
+    return this.life.alive && !this.life.frozen;
+  }
+
+  lead(term: number): void {
+    this.follow();
+    this.leadership = new Leadership(this, this.#controller, term);
+  }
+
+  follow(): void {
+    this.leadership?.[Symbol.dispose]();
+    this.leadership = null;
+  }
+
+  apply(entry: LogEntry): void {
+    const { changes } = applyEntry(this.state, entry);
+    if (changes.some(({ topic }) => topic === "masters" || topic === "configVersions")) this.database?.wake();
+  }
+
+  async statuses(): Promise<EngineStatus[]> {
+    return this.database === null ? [] : [await this.database.status()];
+  }
+
+  async startDatabase(engine: EngineKind): Promise<void> {
+    const { name, peer: self, uptimeMs } = this.machine;
+    const registry = this.#registry;
+    const peers = new PeerDatabases({ registry, reports: this.#reports, self });
+    const supervisor = new SimulatedSupervisor(this);
+    const listen = { address: name, port: PORT };
+    const setting = { engine, name, uuid: name, workDir: WORK_DIR, listen, command: null, managed: true };
+    this.database = await Database.start(
+      {
+        registry,
+        self,
+        clock: this.clock,
+        uptimeMs,
+        log: this.#log,
+        driver: { host: (_deps, _setting, options) => this.#host(supervisor, options) },
+        supervisor: supervisor as Partial<Supervisor> as Supervisor,
+        leaseManager: new LeaseManager({ registry, uptimeMs }),
+        failsafeLeases: {
+          request: (peer, serving) =>
+            this.cluster
+              .request(
+                this,
+                peer,
+                FAILSAFE_RPC_MS,
+                async (to) => to.database?.grantFailsafeLease(serving) ?? false,
+              )
+              .catch(() => false),
+        },
+        localState: await openLocalState(`${AGENT_DIR}/instance.json`, name, this.storage),
+        openLogins: inClearText,
+        willRestart: async () => this.willRestart,
+        busyTimeoutMs: 30_000,
+        installedVersion: async () => null,
+        reportOf: (uuid) => peers.reportOf(uuid),
+        statusOf: (uuid) => peers.statusOf(uuid),
+        describeDivergence: (uuid) => peers.describeDivergence(uuid),
+        describeOtherOwner: (uuid) => peers.describeOtherOwner(uuid),
+      },
+      { setting, directory: AGENT_DIR, locate: this.locate },
+    );
+  }
+
+  async #host(supervisor: SimulatedSupervisor, { watcher }: HostingOptions): Promise<HostedEngine> {
+    const { model } = this.machine.world;
+    const directory = await this.locate(WORK_DIR);
+    return {
+      ...(await model.driver(this)),
+      run: () => supervisor.supervise(watcher),
+      data: async () => {
+        const names = (await directory.list()).filter((name) => model.dataFiles.includes(name));
+        return { directory, names, spaceFactor: 2 };
+      },
+      startWatchdog: () => {},
+      shard: null,
+      completeUpgrade: null,
+    };
+  }
+}
+
+function traceLog({ world, name }: Machine): Log {
+  const record = ({ err, reason = err }: { err?: unknown; reason?: unknown }, text: string): void =>
+    world.record(`${name}: ${text}${reason === undefined ? "" : `: ${errorMessage(reason)}`}`);
+  const log: Log = { trace() {}, debug() {}, info: record, warn: record, error: record, child: () => log };
+  return log;
+}

@@ -1,0 +1,119 @@
+import { SET } from "#test/support/fleet/replica-set-builder.ts";
+import { WORK_DIR, type Machine } from "./models/machine.ts";
+import type { FailoverSimulation } from "./simulation.ts";
+
+/** Starts a fault at a machine. Returns the function that ends it, if it lasts. */
+type Fault = (sim: FailoverSimulation, machine: Machine) => (() => void) | void;
+
+/** The failures and operator actions that a simulation chooses from. */
+export const FAULTS = {
+  "power cut": cutPower,
+
+  "power outage"(sim) {
+    const { machines, schedule, prng } = sim.world;
+    const boots = machines.map((machine) => cutPower(sim, machine));
+    return () => {
+      for (const boot of boots) schedule.after(prng.below(prng.pick([200, 8000])), boot);
+    };
+  },
+
+  "power cut of all others"(sim, spared) {
+    const boots = sim.world.machines.filter((one) => one !== spared).map((one) => cutPower(sim, one));
+    return () => {
+      for (const boot of boots) boot();
+    };
+  },
+
+  partition({ world }, machine) {
+    const side = new Set([machine, ...world.machines.filter(() => world.prng.chance(0.2))]);
+    world.partitions.add(side);
+    world.record(`cut off: ${[...side].map(({ name }) => name).join(" ")}`);
+    return () => void world.partitions.delete(side);
+  },
+
+  "slow mesh"({ cluster }) {
+    cluster.delayChance = 0.2;
+    return () => void (cluster.delayChance = 0);
+  },
+
+  "replication lag"({ world }, machine) {
+    for (const one of world.machines)
+      if (one === machine || world.prng.chance(0.5)) one.lagsUntilMs = world.nowMs + world.prng.below(8000);
+  },
+
+  "host pause": ({ cluster }, machine) => pause(cluster.agents.get(machine), machine.engine),
+  "agent pause": ({ cluster }, machine) => pause(cluster.agents.get(machine)),
+  "database pause": (_sim, machine) => pause(machine.engine),
+  "database crash": (_sim, machine) => machine.killEngine(),
+
+  "agent crash"(sim, machine) {
+    sim.killAgent(machine);
+    return () => sim.startAgent(machine);
+  },
+
+  "agent stop"(sim, machine) {
+    const { prng, schedule } = sim.world;
+    const agent = sim.cluster.agents.get(machine);
+    const database = agent?.database ?? null;
+    if (agent?.isActive !== true || database === null) return;
+    agent.willRestart = prng.chance(0.5);
+    agent.database = null;
+    void database[Symbol.asyncDispose]().then(() => {
+      sim.killAgent(machine);
+      schedule.after(prng.below(12_000), () => sim.startAgent(machine));
+    });
+  },
+
+  "full disk"(_sim, { disk }) {
+    disk.isFull = true;
+    return () => void (disk.isFull = false);
+  },
+
+  "clock jump"({ world: { prng } }, { time }) {
+    time.wallOffsetMs += prng.pick([-1, 1]) * prng.below(prng.pick([20_000, 86_400_000]));
+  },
+
+  "log compaction": (_sim, machine) => machine.engine?.compact(),
+  "leader change": ({ cluster }) => cluster.elect(),
+
+  switchover({ cluster, members, world, primary }) {
+    // Naming a replica while there is no primary would force its promotion, at the price of data.
+    if (primary === undefined) return;
+    const next = world.prng.pick(members);
+    const nodes = members.map((machine) => ({ uuid: machine.name, master: machine === next }));
+    if (cluster.operate({ type: "replicaset.update", uuid: SET, nodes }))
+      cluster.operate({ type: "config.apply" });
+  },
+
+  restore(sim, machine) {
+    const data = [...(machine.engine?.data ?? [])];
+    if (data.length === 0 || sim.hasRestored) return;
+    sim.hasRestored = true;
+    const { name, file } = sim.world.model.backUp(machine);
+    const restore = async (): Promise<void> => {
+      const staged = sim.cluster.agents.get(machine)?.database?.parts.reinitializer.staged;
+      if (staged === undefined) return;
+      machine.disk.files.set(`${await staged.begin()}/${name}`, file);
+      await staged.finish(1);
+      if (sim.cluster.operate({ type: "master.restore", replicaset: SET, node: machine.name, job: 1 }))
+        sim.oracle.expectRestore(data);
+    };
+    return () => void restore().catch(() => sim.world.record(`cannot stage a backup in ${WORK_DIR}`));
+  },
+} satisfies Record<string, Fault>;
+
+function cutPower(sim: FailoverSimulation, machine: Machine): () => void {
+  sim.killAgent(machine);
+  machine.cutPower();
+  return () => {
+    if (!machine.hasPower) machine.boot();
+    sim.startAgent(machine);
+  };
+}
+
+function pause(...processes: readonly (Pick<NonNullable<Machine["engine"]>, "life"> | null | undefined)[]) {
+  for (const process of processes) process?.life.freeze();
+  return (): void => {
+    for (const process of processes) process?.life.thaw();
+  };
+}

@@ -1,0 +1,182 @@
+import type { Login } from "#agent/databases/engines/engine-interface.ts";
+import { FENCE_REPLICA_COUNT, REPLICAS_NEEDED, REPLICA_LAG } from "#agent/databases/engines/redis/options.ts";
+import type { ProcessLifetime } from "#test/sim/cluster/process-lifetime.ts";
+import type { EngineProcess, Write } from "./engine-model.ts";
+import type { Machine } from "./machine.ts";
+import { CONFIG_PATH, RedisConfig } from "./redis-config.ts";
+import { RedisPersistence, type Command } from "./redis-persistence.ts";
+import { RedisReplication } from "./redis-replication.ts";
+
+/** What the proxy's confirmation of a write adds to the replication stream. It reaches no file. */
+const CONFIRMATION: Command = { bytes: 81 };
+const CONFIRM_MS_MAX = 5000;
+/** How long after fencing the lease watchdog disconnects clients. */
+const DISCONNECT_AFTER_MS = 1000;
+
+/** A model of Redis 7, with its lease watchdog and the proxy's confirmation of `safe` writes. */
+export class RedisProcess implements EngineProcess {
+  readonly machine: Machine;
+  readonly life: ProcessLifetime;
+  readonly config: RedisConfig;
+  readonly persistence: RedisPersistence;
+  readonly replication: RedisReplication;
+  /** The agent's open connections. */
+  readonly connections = new Set<object>();
+  readonly #runId: string;
+  readonly #startedMs: number;
+  #leaseEndsMs = Infinity;
+  #disconnectAtMs = Infinity;
+  #unconfirmed: { readonly offset: number; readonly untilMs: number; readonly acknowledge: () => void }[] =
+    [];
+
+  constructor(machine: Machine) {
+    this.machine = machine;
+    this.life = machine.newProcess();
+    this.config = new RedisConfig(machine.disk);
+    this.persistence = new RedisPersistence(machine, this.option("appendonly") === "yes");
+    if (this.persistence.aof === "off") this.config.set(["appendonly", "no"]);
+    this.replication = new RedisReplication(this, this.option("replicaof") || null);
+    this.#runId = machine.world.uniqueId();
+    this.#startedMs = machine.world.nowMs;
+  }
+
+  get data(): readonly Write[] {
+    return this.persistence.data;
+  }
+
+  get isProvisioned(): boolean {
+    return new RedisConfig(this.machine.disk).options["appendonly"] === "yes";
+  }
+
+  get isWritable(): boolean {
+    this.enforceLease();
+    return this.replication.source === null && this.option(REPLICAS_NEEDED) !== FENCE_REPLICA_COUNT;
+  }
+
+  option(name: string): string {
+    return this.config.options[name] ?? "";
+  }
+
+  acceptsLogin(login: Login): boolean {
+    return this.config.userOf(login) !== undefined;
+  }
+
+  compact(): void {
+    this.persistence.rewrite();
+  }
+
+  write(write: Write, acknowledge: () => void): boolean {
+    const { nowMs, proxyQuorum } = this.machine.world;
+    const { replication, persistence } = this;
+    const lagMs = (Number(this.option(REPLICA_LAG)) + 1) * 1000;
+    const good = [...replication.replicas].filter(({ lastIoMs }) => nowMs - lastIoMs < lagMs);
+    if (!this.isWritable || good.length < Number(this.option(REPLICAS_NEEDED))) return false;
+    if (persistence.unwritten.length > 0 || !this.apply(write)) return false;
+    replication.propagate(write);
+    if (proxyQuorum === null) acknowledge();
+    else {
+      replication.propagate(CONFIRMATION);
+      this.#unconfirmed.push({ offset: replication.offset, untilMs: nowMs + CONFIRM_MS_MAX, acknowledge });
+    }
+    return true;
+  }
+
+  /** Returns false if the process exits instead, because it can neither store the write nor refuse it. */
+  apply(write: Write): boolean {
+    const syncs = this.option("appendfsync") === "always";
+    const hadFailed = this.persistence.unwritten.length > 0;
+    this.persistence.apply(write, syncs);
+    if (this.persistence.unwritten.length > 0 && (syncs || hadFailed)) this.machine.killEngine();
+    return this.life.alive;
+  }
+
+  setLease(untilMs: number): void {
+    this.#leaseEndsMs = untilMs;
+    this.#disconnectAtMs = Infinity;
+    this.enforceLease();
+  }
+
+  /** The expiry is armed inside Redis, so it takes effect before any request that arrives later. */
+  enforceLease(): void {
+    const nowMs = this.machine.uptimeMs();
+    if (nowMs >= this.#leaseEndsMs) {
+      this.#leaseEndsMs = Infinity;
+      this.#disconnectAtMs = nowMs + DISCONNECT_AFTER_MS;
+      this.config.set([REPLICAS_NEEDED, FENCE_REPLICA_COUNT]);
+      this.connections.clear();
+    } else if (nowMs >= this.#disconnectAtMs) {
+      this.#disconnectAtMs = Infinity;
+      if (this.replication.source === null) this.#disconnectClients();
+    }
+  }
+
+  tick(): void {
+    this.enforceLease();
+    this.persistence.tick();
+    this.replication.tick();
+    const { nowMs, proxyQuorum } = this.machine.world;
+    this.#unconfirmed = this.#unconfirmed.filter(({ offset, untilMs, acknowledge }) => {
+      const replicas = [...this.replication.replicas].filter(({ durableOffset }) => durableOffset >= offset);
+      if (replicas.length + Number(this.persistence.isDurable) < (proxyQuorum ?? 0)) return nowMs < untilMs;
+      acknowledge();
+      return false;
+    });
+  }
+
+  /** Executes one of the agent's commands. */
+  execute([name = "", ...args]: readonly string[], connection: object): unknown {
+    const { config, persistence, replication } = this;
+    const command = ["CONFIG", "ACL", "CLIENT"].includes(name) ? `${name} ${args.shift()}` : name;
+    const [first = ""] = args;
+    switch (command) {
+      case "INFO":
+        return this.#info();
+      case "AUTH":
+        return "OK";
+      case "BGSAVE":
+        return persistence.save(replication.id, replication.offset);
+      case "REPLICAOF":
+        config.set(["replicaof", first === "NO" ? "" : args.join(":")]);
+        this.#unconfirmed = [];
+        return replication.replicateFrom(this.option("replicaof") || null);
+      case "CONFIG GET":
+        return first in config.options ? [first, this.option(first)] : [];
+      case "CONFIG SET":
+        config.set(args);
+        return persistence.setAppendOnly(this.option("appendonly") === "yes");
+      case "CONFIG REWRITE":
+        return config.rewrite();
+      case "ACL LIST":
+        return config.users.map(
+          (user) => `user ${user.name} ${user.on ? "on" : "off"} ${user.rules.join(" ")}`,
+        );
+      case "ACL SETUSER":
+        return config.setUser(args);
+      case "ACL DELUSER":
+        return config.removeUser(first);
+      case "CLIENT KILL":
+        if (!args.includes("USER")) this.#disconnectClients();
+        this.connections.add(connection);
+        return 0;
+      default:
+        throw new TypeError(`the Redis model lacks ${command}`);
+    }
+  }
+
+  #disconnectClients(): void {
+    this.connections.clear();
+    this.#unconfirmed = [];
+  }
+
+  #info(): string {
+    return [
+      "redis_version:7.0.15",
+      `run_id:${this.#runId}`,
+      `config_file:${CONFIG_PATH}`,
+      `uptime_in_seconds:${Math.floor((this.machine.world.nowMs - this.#startedMs) / 1000)}`,
+      `connected_clients:${this.connections.size}`,
+      ...this.persistence.info(),
+      ...this.replication.info(),
+    ].join("\r\n");
+  }
+}

@@ -1,0 +1,110 @@
+import { AGENT_USER } from "#agent/databases/engines/redis/acl-user-definitions.ts";
+import type { Client } from "#agent/databases/engines/redis/connection.ts";
+import { RedisEngine, redisStateFile } from "#agent/databases/engines/redis/driver.ts";
+import { splitPosition } from "#agent/databases/engines/redis/parse-info.ts";
+import { POSITION_FILE } from "#agent/databases/engines/redis/replication-position-file.ts";
+import { LogFile } from "./disk.ts";
+import type { EngineModel } from "./engine-model.ts";
+import { AGENT_DIR, PORT, type AgentProcess } from "./machine.ts";
+import { AGENT_PASSWORD, RedisConfig } from "./redis-config.ts";
+import { AOF_NAME, DUMP_NAME } from "./redis-persistence.ts";
+import { RedisProcess } from "./redis-process.ts";
+
+/** The real Redis driver, sending its commands to a model of the server. */
+export const REDIS_MODEL: EngineModel = {
+  dataFiles: [AOF_NAME, DUMP_NAME, POSITION_FILE],
+  start: (machine) => new RedisProcess(machine),
+  backUp: ({ engine }) => ({ name: DUMP_NAME, file: new LogFile(engine?.data ?? []) }),
+
+  async driver(agent) {
+    const { machine, clock, locate, storage } = agent;
+    const redis = () => machine.engine as RedisProcess | null;
+    const localState = redisStateFile(`${AGENT_DIR}/redis.json`, storage);
+    await localState.change({ password: AGENT_PASSWORD, ownUser: AGENT_USER, isClosed: true });
+    const engine = new RedisEngine(
+      {
+        clock,
+        createClient: () => new ModelClient(agent),
+        isIdleAfter: async (_endpoint, _info, position) => {
+          const { history, offset } = splitPosition(position);
+          return redis()?.replication.isIdleAfter(history, offset) ?? false;
+        },
+        watchdog: {
+          send: async ({ untilMs }) => agent.life.enter(() => redis()?.setLease(untilMs)),
+          isArmed: async (_redis, { untilMs }) => machine.uptimeMs() < untilMs,
+          raiseClientLimit: () => false,
+          setFenceCommands: async () => {},
+        },
+      },
+      {
+        uuid: machine.name,
+        host: machine.name,
+        port: PORT,
+        access: async () => ({ login: null, tls: null, renamed: new Map() }),
+        ownership: { checkSocket: async () => true, checkInfo: async () => {} },
+        localState,
+        defaults: { appendonly: "yes", "repl-backlog-ttl": "0" },
+        managesConfigFile: true,
+        locate,
+      },
+    );
+    const clearUpstream = async (): Promise<void> => {
+      await agent.writeDelay();
+      const config = new RedisConfig(machine.disk);
+      config.set(["replicaof", ""]);
+      config.rewrite();
+    };
+    return { engine, clearUpstream };
+  },
+};
+
+/** A connection from the agent to one Redis process. */
+class ModelClient implements Client {
+  isOpen = false;
+  readonly #agent: AgentProcess;
+  readonly #redis: RedisProcess | null;
+  #transaction: string[][] | null = null;
+
+  constructor(agent: AgentProcess) {
+    this.#agent = agent;
+    this.#redis = agent.machine.engine as RedisProcess | null;
+  }
+
+  get isReady(): boolean {
+    return this.isOpen && this.#redis?.life.alive === true && this.#redis.connections.has(this);
+  }
+
+  async connect(): Promise<void> {
+    if (this.#redis === null) throw new Error("connect ECONNREFUSED");
+    this.#redis.connections.add(this);
+    this.isOpen = true;
+  }
+
+  /** A frozen Redis still executes the commands that were sent before. */
+  destroy(): void {
+    this.isOpen = false;
+  }
+
+  sendCommand(command: string[]): Promise<unknown> {
+    const redis = this.#redis;
+    if (redis === null || !this.isReady) return Promise.reject(new Error("The client is closed"));
+    return this.#agent.call(redis.life, () => this.#execute(redis, command));
+  }
+
+  #execute(redis: RedisProcess, command: string[]): unknown {
+    redis.enforceLease();
+    if (!redis.connections.has(this)) throw new Error("Socket closed unexpectedly");
+    const queued = this.#transaction;
+    if (command[0] === "MULTI") return (this.#transaction = []);
+    if (queued === null) return redis.execute(command, this);
+    if (command[0] !== "EXEC") return queued.push(command);
+    this.#transaction = null;
+    return queued.map((each) => {
+      try {
+        return redis.execute(each, this);
+      } catch (error) {
+        return error;
+      }
+    });
+  }
+}

@@ -1,0 +1,130 @@
+import type { Command } from "#shared/registry/command-catalog.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
+import { SET } from "#test/support/fleet/replica-set-builder.ts";
+import type { Cluster } from "./cluster.ts";
+import type { EngineProcess, Write } from "./models/engine-model.ts";
+import type { Machine } from "./models/machine.ts";
+
+/** An election must consider a replica that has been running and reachable for this long. */
+const AVAILABLE_MS = 1500;
+
+/**
+ * Checks what the manual promises, from the true state of the databases:
+ *
+ * - No two databases accept writes at once.
+ * - `safe` loses no acknowledged write.
+ * - `fast` loses none in a switchover, and in a failover none that an available, eligible replica has.
+ */
+export class Oracle {
+  readonly violations: string[] = [];
+  /** The acknowledged writes whose loss has not been excused, and when each was acknowledged. */
+  readonly acknowledged = new Map<Write, number>();
+  readonly #cluster: Cluster;
+  readonly #isSafe: boolean;
+  readonly #availableSinceMs = new Map<Machine, number>();
+  /** The writes that the next primary may lack. */
+  #excused = new Set<Write>();
+  #writer: EngineProcess | null = null;
+  /** The last write that the current primary has acknowledged. */
+  #latest: Write | null = null;
+  #record: Primary | undefined;
+  #vacantSinceMs = 0;
+  /** The data that the next primary must start with, after a restore. */
+  #backup: readonly Write[] | null = null;
+
+  constructor(cluster: Cluster, isSafe: boolean) {
+    this.#cluster = cluster;
+    this.#isSafe = isSafe;
+  }
+
+  fail(violation: string): void {
+    this.violations.push(violation);
+    this.#cluster.world.record(`VIOLATION ${violation}`);
+  }
+
+  /** Returns the machine whose database accepts writes, if any. Called on every tick. */
+  observe(): Machine | undefined {
+    const { machines, nowMs } = this.#cluster.world;
+    for (const machine of machines)
+      if (!this.#isAvailable(machine)) this.#availableSinceMs.set(machine, nowMs);
+    const writers = machines.filter(({ engine }) => engine?.life.frozen === false && engine.isWritable);
+    if (writers.length > 1) this.fail(`two writers: ${writers.map(({ name }) => name).join(" and ")}`);
+    const [writer] = writers;
+    if (writer?.engine && writer.engine !== this.#writer) this.#checkNewWriter(writer.name, writer.engine);
+    const latest = this.#latest;
+    if (latest !== null && this.#writer?.life.alive === true && this.#writer.data.lastIndexOf(latest) === -1)
+      this.fail(`discarded writes: the last primary dropped ${latest.key} without a successor`);
+    return writer;
+  }
+
+  acknowledge(write: Write, by: EngineProcess): void {
+    if (by !== this.#writer && this.#writer?.data.includes(write) === false)
+      this.fail(`late acknowledgement: the next primary lacks ${write.key}`);
+    if (by === this.#writer) this.#latest = write;
+    this.acknowledged.set(write, this.#cluster.world.nowMs);
+  }
+
+  checkFinalData(): void {
+    const writer = this.observe();
+    if (writer?.engine && this.violations.length === 0) this.#checkNewWriter(writer.name, writer.engine);
+  }
+
+  expectRestore(backup: readonly Write[]): void {
+    this.#backup = backup;
+  }
+
+  onCommit(command: Command): void {
+    const before = this.#record;
+    this.#record = this.#cluster.committed.masters.get(SET);
+    if (before?.node !== null) this.#vacantSinceMs = this.#cluster.world.nowMs;
+    if (command.type !== "master.grant" || before === undefined) return;
+    if (before.restore?.awaited === true) this.#expectBackup();
+    else if (!this.#isSafe) this.#excuseUnavailable(before);
+  }
+
+  #expectBackup(): void {
+    this.acknowledged.clear();
+    for (const write of this.#backup ?? []) this.acknowledged.set(write, 0);
+    this.#excused.clear();
+  }
+
+  #excuseUnavailable({ former, synced }: Primary): void {
+    const { machines, nowMs } = this.#cluster.world;
+    // Replication may still deliver writes after the election has read a replica's position.
+    const sinceMs = Math.min(nowMs - AVAILABLE_MS, Math.max(this.#vacantSinceMs, nowMs - 5000));
+    const witnesses = machines.filter(
+      (machine) =>
+        (machine.name === former || synced?.includes(machine.name) === true) &&
+        Math.max(this.#availableSinceMs.get(machine) ?? 0, machine.lagsUntilMs) < sinceMs,
+    );
+    const held = new Set(witnesses.flatMap(({ engine }) => engine?.data ?? []));
+    for (const write of this.acknowledged.keys()) if (!held.has(write)) this.#excused.add(write);
+    const counts = machines.map(
+      (one) => `${one.name}=${one.engine?.data.at(-1)?.key}${witnesses.includes(one) ? "*" : ""}`,
+    );
+    this.#cluster.world.record(`last writes (* must be kept): ${counts.join(" ")}`);
+  }
+
+  #isAvailable(machine: Machine): boolean {
+    const { agents, delayChance } = this.#cluster;
+    const agent = agents.get(machine) ?? null;
+    const isHealthy = machine.engine?.life.frozen === false && !machine.disk.isFull && delayChance === 0;
+    return isHealthy && this.#cluster.hasQuorum(agent) && agent.database !== null;
+  }
+
+  #checkNewWriter(name: string, writer: EngineProcess): void {
+    this.#writer = writer;
+    this.#latest = null;
+    this.#cluster.world.record(`${name} accepts writes after ${writer.data.at(-1)?.key}`);
+    const has = new Set(writer.data);
+    const missing = [...this.acknowledged.keys()].filter((write) => !has.has(write));
+    const lost = missing.filter((write) => !this.#excused.has(write));
+    if (lost.length > 0) this.fail(`lost writes: ${name} lacks ${lost.length}, from ${lost[0]?.key}`);
+    for (const write of missing) this.acknowledged.delete(write);
+    if (this.#record?.node === name) this.#excused.clear();
+    if (this.#backup === null || this.#record?.restore?.awaited === true) return;
+    const backup = new Set(this.#backup);
+    if (!has.isSubsetOf(backup)) this.fail(`stale data: ${name} has writes that the restore replaced`);
+    this.#backup = null;
+  }
+}
