@@ -75,7 +75,7 @@ interface Deps {
 interface Options {
   readonly dataDir: string;
   readonly engines: readonly EngineSetting[];
-  /** How long a busy, unresponsive primary keeps its role. See `PrimaryRoleReconciler`. */
+  /** How long a busy, unresponsive primary keeps its role. */
   readonly busyTimeoutMs?: number;
   /** Stop the databases when the agent stops. By default they keep running. */
   readonly endWithAgent?: boolean;

@@ -14,27 +14,24 @@ import type { DecryptLogins } from "#shared/registry/queries/database-login-encr
 import type { BackupScheduler } from "./backups/scheduler.ts";
 import type { BackupSource } from "./backups/store-interface.ts";
 import type { EngineDriver, HostedEngine } from "./engines/engine-hosting-interface.ts";
-import { Configurator } from "#agent/databases/ha/engine-config-reconciler.ts";
+import { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
+import type { SetTerm } from "#shared/databases/ha/desired-replication-role.ts";
+import { isBusy } from "#shared/databases/ha/step-primary.ts";
+import { REPORT_MS } from "#shared/databases/ha/timing.ts";
 import { FAILSAFE_LEASE_MS, FailsafeGrant } from "#shared/databases/ha/failsafe-lease.ts";
 import type { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
 import { describeBlockedElection } from "#shared/databases/ha/blocked-election-message.ts";
-import { HangMonitor } from "#agent/databases/ha/hang-monitor.ts";
-import { InSyncMonitor } from "#agent/databases/ha/in-sync-monitor.ts";
-import { fence } from "#agent/databases/ha/fence-unresponsive-database.ts";
 import { ExitReason } from "./exit-reason.ts";
 import type { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
-import { PrimaryRoleReconciler } from "#agent/databases/ha/primary-reconciler.ts";
 import { LegacyIsolator } from "#agent/databases/data/legacy-process-isolation.ts";
 import type { LocalStateStore } from "./local-state.ts";
 import { runReinitializeTask } from "#agent/databases/tasks/reinitialize-replica.ts";
 import { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
 import { runRestoreTask } from "#agent/databases/tasks/restore-backup.ts";
-import { PrimaryLease, type ServingTerm } from "#agent/databases/ha/primary-lease.ts";
 import { Sharder } from "#agent/databases/tasks/apply-sharding.ts";
 import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
 
-const REPORT_MS_MAX = 2000;
 const TEXT_CHARS_MAX = 500;
 
 interface Deps {
@@ -50,7 +47,7 @@ interface Deps {
   readonly localState: LocalStateStore;
   readonly openLogins: DecryptLogins;
   readonly timings?: Timings;
-  /** Whether the stopping agent is about to start again. See `PrimaryRoleReconciler`. */
+  /** Whether the stopping agent is about to start again. See `DatabaseLoop`. */
   readonly willRestart: () => Promise<boolean>;
   readonly busyTimeoutMs: number;
   /** Returns a node's report from its host's agent, or null if there is no response. */
@@ -68,7 +65,7 @@ interface TaskParts {
   readonly clock: Clock;
   readonly registry: Registry;
   readonly kind: EngineKind;
-  readonly configurator: Configurator;
+  readonly loop: DatabaseLoop;
   readonly reinitializer: Reinitializer;
   /** Returns the engine version that a restart would run, or null if unknown. */
   readonly installed: () => Promise<string | null>;
@@ -99,10 +96,7 @@ export class Database implements AsyncDisposable {
   readonly #hosted: HostedEngine;
   readonly #installed: () => Promise<string | null>;
   readonly #failsafeLease: FailsafeGrant;
-  readonly #configurator: Configurator;
-  readonly #primaryRole: PrimaryRoleReconciler;
-  readonly #hangMonitor: HangMonitor;
-  readonly #inSyncMonitor: InSyncMonitor;
+  readonly #loop: DatabaseLoop;
   readonly #exitReason: ExitReason;
   readonly #reinitializer: Reinitializer;
   readonly #legacyIsolator: LegacyIsolator;
@@ -139,43 +133,17 @@ export class Database implements AsyncDisposable {
     const { shard } = hosted;
     this.#sharder = shard && new Sharder({ ...deps, shard }, { uuid, workDir });
     this.#reinitializer = new Reinitializer({ ...deps, ...hosted, engine }, setting);
-    this.#configurator = new Configurator({
-      ...deps,
-      engine,
-      reinitializer: this.#reinitializer,
-      isPrimary: async (primary) => (await deps.reportOf(primary))?.takesWrites === true,
-      describeDivergence: () => deps.describeDivergence(uuid),
-      describeOtherOwner: () => deps.describeOtherOwner(uuid),
-    });
-    // Unmanaged processes send no start event, so polling detects restarts.
-    const restarted = managed ? () => {} : () => this.#onProcessStart();
-    this.#hangMonitor = new HangMonitor(
-      { ...deps, engine, restarted, diverged: () => this.#configurator.wake() },
-      setting,
-    );
-    this.#inSyncMonitor = new InSyncMonitor(
-      { ...deps, engine, onWriteError: (reason) => this.#primaryRole.setWriteError(reason) },
-      { uuid },
-    );
     this.#failsafeLease = new FailsafeGrant(
       deps.localState.current.consented === null ? undefined : this.#uptimeMs() + FAILSAFE_LEASE_MS,
     );
-    const reportedReplicas = () => this.#inSyncMonitor.reported;
-    this.#primaryRole = new PrimaryRoleReconciler({
+    this.#loop = new DatabaseLoop({
       ...deps,
+      setting,
       engine,
-      leases: new PrimaryLease({ ...deps, reportedReplicas }, { node: uuid }),
+      reinitializer: this.#reinitializer,
       hasGrantedFailsafeLease: () => this.#failsafeLease.isActive(this.#uptimeMs()),
-      findCandidate: (waitMs) => this.#inSyncMonitor.bestCandidate(waitMs),
-      isActive: activityProbe(deps.supervisor, workDir),
       startWatchdog: () => hosted.startWatchdog(),
-      hasEnded: async () => managed && deps.supervisor.hasEnded(workDir),
-      fence: (leaseMs) => fence(deps, setting, leaseMs),
-      onPromoted: () => {
-        this.#inSyncMonitor.wake();
-        this.#configurator.wake();
-        this.#sharder?.wake();
-      },
+      onPhaseChange: () => this.#sharder?.wake(),
     });
     this.#legacyIsolator = new LegacyIsolator(
       {
@@ -183,7 +151,7 @@ export class Database implements AsyncDisposable {
         needsIsolation: () => deps.supervisor.isLegacyUnisolated(workDir),
         whyNotIsolated: () => deps.supervisor.whyNotIsolated(workDir),
         restart: () => this.#reinitializer.restart(),
-        switchOver: (reason, signal) => this.#primaryRole.switchOver(reason, signal),
+        switchOver: (reason, signal) => this.#loop.switchOver(reason, signal),
       },
       { uuid },
     );
@@ -202,25 +170,21 @@ export class Database implements AsyncDisposable {
         started: () => void ready.promise.then((one) => one.#onProcessStart()),
         ended: (reason) => {
           exitReason.record(reason);
-          void ready.promise.then((one) => one.#primaryRole.wake());
+          void ready.promise.then((one) => one.#loop.wake({ type: "exited" }));
         },
       },
     });
     const database = new Database(deps, options, hosted, exitReason);
     ready.resolve(database);
     database.#reinitializer.start();
-    database.#configurator.start();
+    database.#loop.wake();
     database.#sharder?.start();
-    database.#primaryRole.start();
-    database.#inSyncMonitor.start();
-    database.#hangMonitor.start();
     database.#legacyIsolator.start();
     return database;
   }
 
   #onProcessStart(): void {
-    this.#configurator.started();
-    this.#primaryRole.wake();
+    this.#loop.wake({ type: "started" });
     this.#legacyIsolator.wake();
     this.#sharder?.wake();
   }
@@ -233,7 +197,7 @@ export class Database implements AsyncDisposable {
    * Returns whether this replica grants its primary a failsafe lease, to keep accepting writes without a quorum. While
    * the grant lasts, the replica accepts none.
    */
-  async grantFailsafeLease({ replicaset, term }: ServingTerm): Promise<boolean> {
+  async grantFailsafeLease({ replicaset, term }: SetTerm): Promise<boolean> {
     if (!this.#failsafeLease.grant(this.#registry.state.masters.get(replicaset), term, this.#uptimeMs()))
       return false;
     await this.#localState.change({ consented: { replicaset, term } });
@@ -254,7 +218,7 @@ export class Database implements AsyncDisposable {
       clock: this.#clock,
       registry: this.#registry,
       kind: this.kind,
-      configurator: this.#configurator,
+      loop: this.#loop,
       reinitializer: this.#reinitializer,
       installed: this.#installed,
       completeUpgrade: this.#hosted.completeUpgrade,
@@ -264,9 +228,7 @@ export class Database implements AsyncDisposable {
 
   /** Notifies the database's loops of a registry change. */
   wake(): void {
-    this.#primaryRole.wake();
-    this.#configurator.onRegistryChange();
-    this.#inSyncMonitor.wake();
+    this.#loop.wake();
     this.#sharder?.wake();
   }
 
@@ -283,7 +245,7 @@ export class Database implements AsyncDisposable {
   async status(backups: Pick<BackupScheduler, "backupStatusOf"> | null = null): Promise<EngineStatus> {
     const [report, installed] = await Promise.all([this.#report(), this.#installed().catch(() => null)]);
     if (report !== null) this.#exitReason.clear();
-    const { applied, error } = this.#configurator;
+    const { applied, error } = this.#loop;
     const { copies } = this.#reinitializer;
     const backup = backups?.backupStatusOf(this.uuid);
     const isOlder = installed !== null && report !== null && report.version !== installed;
@@ -299,7 +261,7 @@ export class Database implements AsyncDisposable {
             until: report?.dataAt === undefined ? undefined : new Date(report.dataAt).toISOString(),
           }) ??
           error ??
-          this.#primaryRole.error ??
+          this.#loop.state.tenure?.error ??
           this.#sharder?.error ??
           null,
       ),
@@ -313,14 +275,7 @@ export class Database implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#legacyIsolator[Symbol.asyncDispose]();
-    const parts = [
-      this.#configurator,
-      this.#primaryRole,
-      this.#hangMonitor,
-      this.#inSyncMonitor,
-      this.#sharder,
-    ].filter((part) => part !== null);
-    await Promise.all(parts.map((part) => part[Symbol.asyncDispose]()));
+    await Promise.all([this.#loop[Symbol.asyncDispose](), this.#sharder?.[Symbol.asyncDispose]()]);
     await this.#reinitializer[Symbol.asyncDispose]();
     await this.engine[Symbol.asyncDispose]();
   }
@@ -343,10 +298,10 @@ export class Database implements AsyncDisposable {
       .finally(() => {
         this.#pendingReport = null;
       });
-    const response = await raceTimeout(this.#clock, REPORT_MS_MAX, this.#pendingReport, () => null);
+    const response = await raceTimeout(this.#clock, REPORT_MS, this.#pendingReport, () => null);
     if (response !== null) this.#lastReport = response;
     // A busy engine will resume in the same state, so reuse its last report.
-    const report = response ?? (this.#primaryRole.isBusy ? this.#lastReport : null);
+    const report = response ?? (isBusy(this.#loop.state) ? this.#lastReport : null);
     if (report === null) return null;
     const replication = report.replication.map((link) => ({ ...link, error: truncate(link.error) }));
     const { generation } = this.#localState.current;
@@ -358,21 +313,10 @@ export class Database implements AsyncDisposable {
       ...(warning === null ? {} : { warning }),
       ...(generation === undefined ? {} : { generation }),
       ...(this.#failsafeLease.isActive(this.#uptimeMs()) ? { agreed: true } : {}),
-      ...(this.#configurator.hasDiverged ? { diverged: true } : {}),
+      ...(this.#loop.state.config.divergence !== null ? { diverged: true } : {}),
       replication,
     };
   }
-}
-
-/** Returns a probe for whether the process has used CPU since the last call or is waiting for the disk. */
-function activityProbe(supervisor: Supervisor, workDir: string): () => Promise<boolean> {
-  let before: number | null = null;
-  return async () => {
-    const now = await supervisor.activityOf(workDir);
-    const worked = now !== null && (now.waitsForDisk || (before !== null && now.cpuTicks !== before));
-    before = now?.cpuTicks ?? null;
-    return worked;
-  };
 }
 
 function truncate(text: string | null): string | null {

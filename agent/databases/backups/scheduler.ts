@@ -21,7 +21,7 @@ import {
   isBackupLate,
   type BackupCandidate,
 } from "#shared/databases/backup-policy.ts";
-import { hasCaughtUp } from "#shared/databases/ha/in-sync-replicas.ts";
+import { hasCaughtUp } from "#shared/databases/ha/promotion-candidates.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { encrypt, readKeys } from "./encryption.ts";
 import { verifyDump } from "./verify-dump.ts";

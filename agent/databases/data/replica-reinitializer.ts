@@ -28,7 +28,6 @@ const FLUSH_POLL_INTERVAL_MS = 200;
 const FLUSH_MS_MAX = 3_600_000;
 /** SIGTERM is repeated, because Redis ignores it while creating an append-only file. */
 export const STOP_OPTIONS = { timeoutMs: 60_000, sigtermIntervalMs: 1000 };
-const RELEASE_POLL_INTERVAL_MS = 100;
 /** The reason recorded with a database's old data when it is set aside to restore a backup. */
 export const RESTORE_REASON = "a backup took its place";
 /** The obstacle to a resync while the primary is read-only or misses a status request. */
@@ -145,9 +144,7 @@ export class Reinitializer implements AsyncDisposable {
   }
 
   async #restore(job: number, generation: Generation, signal: AbortSignal): Promise<void> {
-    const { registry, self, clock, localState } = this.#deps;
-    while (primaryRoleOf(registry.state, localState.current.uuid, self).type !== "none")
-      await clock.sleep(RELEASE_POLL_INTERVAL_MS, signal);
+    const { localState } = this.#deps;
     const staged = await this.staged.readMetadata();
     if (staged?.job !== job)
       throw new Error("the downloaded backup files are missing; run the restore again");

@@ -1,8 +1,11 @@
+import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { firstPrimary, type Candidate } from "#shared/databases/ha/initial-primary.ts";
 import { currentGenerationReport } from "#shared/databases/ha/restore-generations.ts";
 import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { handoverChoices, whyExcluded } from "#shared/databases/ha/promotion-candidates.ts";
+import { RETRY_MS } from "#shared/databases/ha/timing.ts";
+import { appliedSetMembers, nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
@@ -65,5 +68,40 @@ export class PeerDatabases {
     if (peer === undefined) return null;
     const engines = await reports.of(peer).catch(() => []);
     return engines.find((one) => one.uuid === uuid) ?? null;
+  }
+}
+
+interface Handover {
+  readonly replicaset: string;
+  readonly primary: { readonly node: string; readonly report: EngineReport };
+  /** The replicas to consider. Defaults to all that the operator's settings allow. */
+  readonly to?: readonly string[];
+  /** How long to wait for a replica that only lags. */
+  readonly waitMs: number;
+  readonly signal: AbortSignal;
+}
+
+/** Returns the best replica for a switchover or, if none qualifies, every replica with its obstacle. */
+export async function awaitSuccessor(
+  {
+    registry,
+    clock,
+    reportOf,
+  }: Pick<Deps, "registry"> & Pick<PeerDatabases, "reportOf"> & { readonly clock: Clock },
+  { replicaset, primary, to, waitMs, signal }: Handover,
+): Promise<ReturnType<typeof handoverChoices>> {
+  const untilMs = clock.monotonicMs() + waitMs;
+  const set = appliedSetMembers(registry.state, replicaset);
+  const members = set.setMembers.filter(
+    (one) => to?.includes(one.node) ?? (one.node !== primary.node && whyExcluded(one) === null),
+  );
+  for (;;) {
+    const candidates = members.map(async (one) => ({ ...one, report: await reportOf(one.node) }));
+    const choices = handoverChoices(await Promise.all(candidates), set, primary);
+    const best = choices.find(({ obstacle }) => obstacle === null);
+    if (best !== undefined) return [best];
+    const mayCatchUp = choices.some(({ obstacle }) => obstacle?.isBehind === true);
+    if (!mayCatchUp || clock.monotonicMs() >= untilMs) return choices;
+    await clock.sleep(RETRY_MS, signal);
   }
 }

@@ -3,7 +3,7 @@ import type { HostTask } from "#agent/ports/jobs.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { ReinitializeParams } from "#shared/databases/plans/backup-restore-reinitialize.ts";
-import type { Configurator } from "#agent/databases/ha/engine-config-reconciler.ts";
+import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
 import {
   PRIMARY_UNAVAILABLE,
@@ -19,7 +19,7 @@ const POLL_INTERVAL_MS = 500;
 interface Parts {
   readonly clock: Clock;
   readonly localState: LocalStateStore;
-  readonly configurator: Pick<Configurator, "applied" | "error" | "wake">;
+  readonly loop: Pick<DatabaseLoop, "applied" | "error" | "wake">;
   readonly reinitializer: Pick<Reinitializer, "pendingRequest" | "isBusy" | "copies">;
   readonly report: () => Promise<EngineReport | null>;
 }
@@ -29,7 +29,7 @@ export async function runReinitializeTask(
   { job, params, signal, appendLog }: HostTask,
   parts: Parts,
 ): Promise<object> {
-  const { clock, localState, configurator, reinitializer, report } = parts;
+  const { clock, localState, loop, reinitializer, report } = parts;
   const { keeps } = params as unknown as ReinitializeParams;
   if (localState.current.renewedBy !== job) {
     const spec = { job, keeps, reason: "an operator asked for a resync" };
@@ -45,7 +45,7 @@ export async function runReinitializeTask(
   const copy = keeps ? (reinitializer.copies.at(-1) ?? null) : null;
   if (copy !== null) appendLog(`The replica's previous data is retained in ${copy.path}.`);
   const hasData = async (): Promise<boolean> => ((await report())?.history ?? []).length > 0;
-  while (configurator.applied === null || !(await hasData())) await clock.sleep(POLL_INTERVAL_MS, signal);
+  while (loop.applied === null || !(await hasData())) await clock.sleep(POLL_INTERVAL_MS, signal);
   return { copy: copy?.path ?? null };
 }
 
@@ -53,7 +53,7 @@ export async function runReinitializeTask(
 async function requestReinitialize(
   spec: Omit<ReinitializeRequest, "resolve">,
   signal: AbortSignal,
-  { clock, configurator, reinitializer }: Parts,
+  { clock, loop, reinitializer }: Parts,
 ): Promise<string | null> {
   const outcome = Promise.withResolvers<string | null>();
   const request: ReinitializeRequest = { ...spec, resolve: outcome.resolve };
@@ -61,10 +61,10 @@ async function requestReinitialize(
   const timeout = async (): Promise<string> => {
     do await clock.sleep(FIND_PRIMARY_TIMEOUT_MS, AbortSignal.any([signal, cancelTimeout.signal]));
     while (reinitializer.isBusy);
-    return configurator.error ?? "the replica has no primary to resync from";
+    return loop.error ?? "the replica has no primary to resync from";
   };
   reinitializer.pendingRequest = request;
-  configurator.wake();
+  loop.wake();
   try {
     return await Promise.race([outcome.promise, timeout()]);
   } finally {

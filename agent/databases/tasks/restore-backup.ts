@@ -21,7 +21,7 @@ import { memoryBytesToLoad, verifyDump } from "#agent/databases/backups/verify-d
 import { MANIFEST_FILE, type BackupSource } from "#agent/databases/backups/store-interface.ts";
 import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
-import type { Configurator } from "#agent/databases/ha/engine-config-reconciler.ts";
+import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
 import { RESTORE_REASON, type Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
@@ -38,7 +38,7 @@ interface Parts {
   /** Reads backups from the source host that the restore task names. */
   readonly source: BackupSource;
   readonly encryptionKeyFile: string | undefined;
-  readonly configurator: Pick<Configurator, "error">;
+  readonly loop: Pick<DatabaseLoop, "error">;
   readonly reinitializer: Pick<Reinitializer, "staged" | "copies" | "requireSpaceFor" | "isManaged">;
   readonly data: () => Promise<DataFiles>;
   readonly report: () => Promise<EngineReport | null>;

@@ -3,9 +3,8 @@ import { Value } from "typebox/value";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
-import { handoverChoices } from "#shared/databases/ha/promotion-candidates.ts";
-import { appliedSetMembers } from "#shared/databases/ha/replica-set-members.ts";
+import { awaitSuccessor, type PeerDatabases } from "#agent/databases/ha/peer-status.ts";
+import { ACTION_MS, PROMOTION_MS, REPORT_MS, RETRY_MS } from "#shared/databases/ha/timing.ts";
 import { SwitchoverParams } from "#shared/databases/plans/switchover.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -13,12 +12,6 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { waitForRegistry } from "./wait-for-registry.ts";
-
-const SUBMIT_MS = 5000;
-/** Time allowed for a replica to reach a position just sampled from the primary. */
-const CATCH_UP_MS = 2000;
-const SEARCH_TIMEOUT_MS = 10_000;
-const POLL_INTERVAL_MS = 100;
 
 interface Parts {
   readonly registry: Pick<Registry, "state" | "submit" | "watch">;
@@ -64,7 +57,7 @@ export async function switchOver(
     const handledVersion = configuredPrimary === node ? (applied?.version ?? version) : version;
     const { result } = await registry.submit(
       { type: "master.release", replicaset, term, next, version: handledVersion },
-      { by: "agent", timeoutMs: SUBMIT_MS, signal },
+      { by: "agent", timeoutMs: ACTION_MS, signal },
     );
     if (!result.ok && primary()?.node === node) throw AppError.of(result.refusal);
     if (!result.ok) next = null;
@@ -85,22 +78,18 @@ async function findCandidate(
   signal: AbortSignal,
   { registry, clock, report, neighbours }: Parts,
 ): Promise<string> {
-  const deadlineMs = clock.monotonicMs() + SEARCH_TIMEOUT_MS;
+  const deadlineMs = clock.monotonicMs() + PROMOTION_MS;
   for (;;) {
-    const primary = { node, report: await report() };
-    if (primary.report === null) throw new Error("the primary is not responding");
-    const set = appliedSetMembers(registry.state, replicaset);
-    const members = set.setMembers.filter((member) => to.includes(member.node));
-    if (members.length === 0) throw new Error("the target is not an active replica in the applied topology");
-    const untilMs = clock.monotonicMs() + CATCH_UP_MS;
-    let choices: ReturnType<typeof handoverChoices>;
-    do {
-      const pending = members.map(async (one) => ({ ...one, report: await neighbours.reportOf(one.node) }));
-      choices = handoverChoices(await Promise.all(pending), set, primary);
-      const best = choices.find(({ obstacle }) => obstacle === null);
-      if (best !== undefined) return best.node;
-      await clock.sleep(POLL_INTERVAL_MS, signal);
-    } while (clock.monotonicMs() < untilMs);
+    const own = await report();
+    if (own === null) throw new Error("the primary is not responding");
+    const choices = await awaitSuccessor(
+      { registry, clock, reportOf: (uuid) => neighbours.reportOf(uuid) },
+      { replicaset, primary: { node, report: own }, to, waitMs: REPORT_MS, signal },
+    );
+    const [best] = choices;
+    if (best === undefined) throw new Error("the target is not an active replica in the applied topology");
+    if (best.obstacle === null) return best.node;
+    await clock.sleep(RETRY_MS, signal);
     if (clock.monotonicMs() < deadlineMs) continue;
     const reasons = choices.map(
       ({ node: uuid, obstacle }) =>

@@ -3,7 +3,7 @@ import { Value } from "typebox/value";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { hasCaughtUp } from "#shared/databases/ha/in-sync-replicas.ts";
+import { hasCaughtUp } from "#shared/databases/ha/promotion-candidates.ts";
 import { ReplicaUpgradeParams } from "#shared/databases/plans/upgrade-engine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";

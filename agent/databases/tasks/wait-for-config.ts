@@ -4,7 +4,7 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
-import type { Configurator } from "#agent/databases/ha/engine-config-reconciler.ts";
+import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
 
 /** Time allowed for a database to apply a configuration version, including waiting for its primary. */
 const APPLY_TIMEOUT_MS = 60_000;
@@ -13,21 +13,21 @@ const POLL_INTERVAL_MS = 100;
 interface Parts {
   readonly registry: Pick<Registry, "state" | "readBarrier">;
   readonly clock: Clock;
-  readonly configurator: Pick<Configurator, "applied" | "refused" | "error">;
+  readonly loop: Pick<DatabaseLoop, "applied" | "refused" | "error">;
 }
 
 /** Resolves once a database runs the currently applied configuration. Otherwise rejects with the reason. */
 export async function waitForConfig(
   { params, signal }: Pick<HostTask, "params" | "signal">,
-  { registry, clock, configurator }: Parts,
+  { registry, clock, loop }: Parts,
 ): Promise<null> {
   await registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS, signal });
   const node = String(params["node"]);
   const applied = appliedConfiguration(registry.state);
   const version = applied?.version ?? 0;
   const deadlineMs = clock.monotonicMs() + APPLY_TIMEOUT_MS;
-  while ((configurator.applied ?? -1) < version) {
-    const { refused, error } = configurator;
+  while ((loop.applied ?? -1) < version) {
+    const { refused, error } = loop;
     const isRefused = refused !== null && refused >= version && error !== null;
     if (isRefused || clock.monotonicMs() >= deadlineMs) {
       const name = applied?.replicaSets.find(({ nodes }) => nodes.some(({ uuid }) => uuid === node))?.name;

@@ -60,15 +60,18 @@ export function ownUserOf({ pid, unit }: ProcessIdentity): number | null {
 
 export interface Activity {
   readonly cpuTicks: number;
-  /** Whether the process is in uninterruptible disk wait. */
-  readonly waitsForDisk: boolean;
+  /** Whether the process is running, or waiting for a CPU or the disk. */
+  readonly isWaiting: boolean;
 }
 
 export function activityOf(pid: number): Activity | null {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
     const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
-    return { cpuTicks: Number(fields[11]) + Number(fields[12]), waitsForDisk: fields[0] === "D" };
+    return {
+      cpuTicks: Number(fields[11]) + Number(fields[12]),
+      isWaiting: fields[0] === "R" || fields[0] === "D",
+    };
   } catch {
     return null;
   }

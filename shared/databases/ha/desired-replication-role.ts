@@ -14,6 +14,9 @@ export interface Assignment {
   readonly replicaset: string;
   /** The current or most recent primary, which may not accept writes yet. Null if none was ever chosen. */
   readonly master: string | null;
+  /** The other replicating members. */
+  readonly others: readonly string[];
+  readonly isOff: boolean;
   /**
    * Returns the node's desired state under the given primary, or null if that primary no longer replicates.
    *
@@ -48,6 +51,8 @@ export function assignmentOf(
     version: applied.version,
     replicaset: set.uuid,
     master: isOff ? uuid : (known?.node ?? known?.former ?? null),
+    others: peers.map((peer) => peer.uuid).filter((other) => other !== uuid),
+    isOff,
     desiredState: (uuidOfPrimary, older = null) => {
       const master = peers.find((peer) => peer.uuid === uuidOfPrimary);
       if (master === undefined) return null;
@@ -106,6 +111,7 @@ export type PrimaryRole =
   | { readonly type: "none" };
 
 export type Held = Extract<PrimaryRole, { type: "holds" }>;
+export type SetTerm = Pick<Held, "replicaset" | "term">;
 
 /**
  * Returns the node's primary role. A pending release takes precedence.

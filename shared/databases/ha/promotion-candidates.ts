@@ -1,6 +1,5 @@
-import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { isStreaming, type EngineReport } from "#shared/model/engine-status.ts";
-import { hasCaughtUp } from "./in-sync-replicas.ts";
 import { compareRanks, holdsData, type SetMember, type SetView } from "./replica-set-view.ts";
 
 // Eligibility and ranking of replicas for a failover, switchover, drain or agent shutdown.
@@ -79,6 +78,15 @@ function isCaughtUp({ engine }: SetMember, report: EngineReport, { type, primary
   if (type === "drain") return isStreaming(link) && (isComplete || link.lagS <= DRAIN_LAG_S_MAX);
   if (primary.report === null) return holdsData(report, engine);
   return holdsData(report, engine) ? isComplete || isStreaming(link) : !holdsData(primary.report, engine);
+}
+
+/** Returns whether a replica has reached the position in the primary's earlier report. */
+export function hasCaughtUp(
+  engine: EngineKind,
+  replica: EngineReport | null,
+  primary: EngineReport,
+): boolean {
+  return replica !== null && ENGINES[engine].comparator.reaches(replica.position, primary.position);
 }
 
 type RankedSet = Pick<SetView, "setMembers" | "configuredPrimary">;

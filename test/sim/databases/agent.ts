@@ -142,8 +142,10 @@ export class Agent extends AgentProcess {
 }
 
 function traceLog({ world, name }: Machine): Log {
-  const record = ({ err, reason = err }: { err?: unknown; reason?: unknown }, text: string): void =>
-    world.record(`${name}: ${text}${reason === undefined ? "" : `: ${errorMessage(reason)}`}`);
+  const record = (
+    { err, reason = err, to }: { err?: unknown; reason?: unknown; to?: string },
+    text: string,
+  ): void => world.record(`${name}: ${to ?? text}${reason === undefined ? "" : `: ${errorMessage(reason)}`}`);
   const log: Log = { trace() {}, debug() {}, info: record, warn: record, error: record, child: () => log };
   return log;
 }

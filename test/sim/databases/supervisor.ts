@@ -35,7 +35,7 @@ export class SimulatedSupervisor {
 
   async activityOf(): Promise<Activity | null> {
     const { engine, world } = this.#agent.machine;
-    return engine && { cpuTicks: engine.life.frozen ? 0 : world.nowMs, waitsForDisk: false };
+    return engine && { cpuTicks: engine.life.frozen ? 0 : world.nowMs, isWaiting: false };
   }
 
   async kill(): Promise<void> {

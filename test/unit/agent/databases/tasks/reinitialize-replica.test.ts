@@ -22,7 +22,7 @@ test.each([
   const outcome = runReinitializeTask(task as never, {
     clock,
     reinitializer,
-    configurator: { applied: 1, error: null, wake },
+    loop: { applied: 1, error: null, wake },
     localState: { current: { renewedBy: null } } as never,
     report: async () => ({ history: ["a"] }) as never,
   }).then(() => "resynced", errorMessage);

@@ -1,0 +1,189 @@
+import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
+import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
+import type { Assignment } from "./desired-replication-role.ts";
+import { predatesRestore } from "./restore-generations.ts";
+import type { Action, Configuration, Event, Failure, Step } from "./step-types.ts";
+import { BACKOFF_MS, POLL_MS, RETRY_MS, RETURN_MS } from "./timing.ts";
+
+/** After this many starts without being configured, the configuration is assumed to crash the process. */
+const STARTS_MAX = 3;
+const NO_PRIMARY = "the replica set has no writable primary yet";
+
+/**
+ * Reconciles the database's options, replication source and data with the applied configuration. Never makes it
+ * writable. A database outside a replica set is left alone.
+ */
+export function configure(now: Step): void {
+  const { state, assignment, registry, local, nowMs } = now;
+  const { config } = state;
+  const record = registry.masters.get(assignment?.replicaset ?? "");
+  disconnectFormerWriters(now, record);
+  if (state.running["data"] !== undefined) return;
+  const { term, begun, writer } = record ?? {};
+  const inputs = [
+    assignment?.version,
+    registry.level,
+    term,
+    begun,
+    writer?.term,
+    local.promoted?.term,
+  ].join();
+  if (`${inputs}${now.resyncRequest}` !== config.inputs) {
+    config.inputs = `${inputs}${now.resyncRequest}`;
+    config.failures = 0;
+    config.dueMs = nowMs + (yieldsToSwitchover(now, record) ? RETRY_MS : 0);
+  }
+  if (!now.isDue(config.dueMs)) return;
+  const otherOwner = now.otherOwner();
+  if (assignment === null || otherOwner !== null) {
+    Object.assign(config, { applied: null, error: otherOwner, dueMs: nowMs + BACKOFF_MS });
+    return;
+  }
+  const work = nextWork(now, assignment, record);
+  if (work === "wait") now.isDue((config.dueMs = nowMs + RETRY_MS));
+  else if (work !== null && now.start(work)) config.dueMs = Infinity;
+}
+
+export function recordConfiguration({ state, assignment, nowMs, resyncRequest }: Step, event: Event): void {
+  const { config, report } = state;
+  const dueIn = (ms: number): void => void (config.dueMs = Math.min(config.dueMs, nowMs + ms));
+  if (event.type === "started") {
+    config.starts += 1;
+    config.failures = 0;
+    // The new process may accept the options that the previous one rejected.
+    if (config.rejected?.crashes === false) [config.rejected, config.error] = [null, null];
+    dueIn(0);
+  }
+  if (event.type === "probe" && event.value?.diverged === true && report?.diverged !== true) dueIn(0);
+  if (!("startedMs" in event) || event.type !== state.running["data"]?.type) return;
+  if (event.failure !== undefined) {
+    const version = "assignment" in event ? event.assignment.version : (assignment?.version ?? 0);
+    return dueIn(
+      recordFailure(config, event.failure, { version, isResyncRequested: resyncRequest !== null }),
+    );
+  }
+  config.failures = 0;
+  if (event.type === "configure") {
+    const { version: applied, master } = event.assignment;
+    Object.assign(config, { applied, starts: 0, rejected: null, error: null, divergence: null });
+    dueIn(event.upstream === master ? BACKOFF_MS : RETRY_MS);
+  } else if (event.type === "resync") {
+    if (event.value === null) config.applied = null;
+    // A requested resync reports its obstacle to the requester.
+    const isBlocked = event.value !== null && !event.isRequested;
+    config.divergence = isBlocked ? { reason: event.reason, isNew: false } : null;
+    if (isBlocked) config.error = `${event.reason}; ${event.value}`;
+    dueIn(isBlocked ? BACKOFF_MS : 0);
+  } else if (event.type === "load") {
+    config.error = event.value ?? event.status;
+    dueIn(event.value === null ? RETRY_MS : POLL_MS);
+  } else dueIn(RETRY_MS);
+}
+
+/** Returns the delay until the next attempt. */
+function recordFailure(
+  config: Configuration,
+  { name, message }: Failure,
+  { version, isResyncRequested }: { readonly version: number; readonly isResyncRequested: boolean },
+): number {
+  if (name !== "Diverged" || !isResyncRequested) config.error = message;
+  if (name === "Diverged") {
+    config.divergence = { reason: message, isNew: true };
+    return 0;
+  }
+  const crashes = config.starts >= STARTS_MAX;
+  if ((name === "CfgRefused" || crashes) && config.rejected?.version !== version) {
+    config.rejected = { version, crashes };
+    return 0;
+  }
+  config.failures += 1;
+  return name === "CfgRefused" ? BACKOFF_MS : backoffMs(config.failures - 1, RETRY_MS, RETURN_MS);
+}
+
+/** Returns the next action; `wait` to decide again soon, or null while a peer's report is awaited. */
+function nextWork(now: Step, assignment: Assignment, record: Primary | undefined): Action | "wait" | null {
+  const { local, resyncRequest, state } = now;
+  const { divergence, rejected } = state.config;
+  const { master: primary, replicaset, version, others } = assignment;
+  const isRequested = resyncRequest !== null;
+  if (divergence?.isNew === true) return { type: "resync", reason: divergence.reason, primary, isRequested };
+  if (record?.restore !== undefined && !assignment.isOff) {
+    if (predatesRestore(record, local.generation))
+      return replaceData(now, assignment, record, record.restore);
+    if (record.restore.awaited === true && record.restore.node === local.uuid)
+      return {
+        type: "load",
+        assignment,
+        status: "the replica has loaded the backup and will accept writes shortly",
+      };
+  }
+  // Replicas keep their source until the new primary accepts writes, because it may still need data from them.
+  const former = local.follows?.replicaset === replicaset ? local.follows.master : null;
+  const mayFollow =
+    primary === null || primary === local.uuid || primary === former || acceptsWrites(now, primary);
+  if (mayFollow === null) return null;
+  const upstream = mayFollow ? primary : former;
+  if (upstream === null || (upstream !== local.uuid && !others.includes(upstream))) {
+    // The primary is chosen among replicas with data, so they load it to report on it.
+    if (primary === null || (local.applied !== null && record?.node === null))
+      return { type: "load", assignment, status: NO_PRIMARY };
+    state.config.error = NO_PRIMARY;
+    return "wait";
+  }
+  if (isRequested) return { type: "resync", reason: resyncRequest, primary, isRequested };
+  // Rejected options must not block a start or a change of primary.
+  const fallback = rejected?.version === version && local.applied !== version ? local.applied : null;
+  return { type: "configure", assignment, upstream, fallback };
+}
+
+/** This replica's part in a restore of its set: to load the backup, or to resync once that has happened. */
+function replaceData(
+  now: Step,
+  assignment: Assignment,
+  { replicaset, node: primary }: Primary,
+  { index, job, node, awaited }: NonNullable<Primary["restore"]>,
+): Action | "wait" | null {
+  const { registry, local, role, state } = now;
+  const generation = { replicaset, index };
+  if (awaited === true && node === local.uuid) {
+    state.config.error = "the replica is restoring a backup";
+    return role.type === "none" ? { type: "restore", job, generation } : "wait";
+  }
+  const applied = appliedConfiguration(registry);
+  const name = applied === null ? node : nodeDisplayName(applied, appliedSetOf(registry, local.uuid), node);
+  state.config.error = `the replica set waits for ${name}, where a backup was restored; if that replica is permanently lost, restore the backup to another one with \`muster databases restore\``;
+  const canResync = primary !== null && acceptsWrites(now, primary);
+  return canResync === null ? null : { type: "detach", assignment, generation, canResync };
+}
+
+/** Returns whether a peer accepts writes, or null until it has answered a query made for this decision. */
+function acceptsWrites({ state, start }: Step, node: string): boolean | null {
+  const peer = state.peers[node];
+  if (peer !== undefined && peer.askedMs >= state.config.dueMs) return peer.report?.takesWrites === true;
+  start({ type: "queryPeer", node, own: null });
+  return null;
+}
+
+/** Clients wait during a switchover and driver calls are serialized, so a configured database is briefly left alone. */
+function yieldsToSwitchover(
+  { state, assignment, promotesWithoutConfigure }: Step,
+  record: Primary | undefined,
+): boolean {
+  const { applied, starts, error } = state.config;
+  if (record === undefined || applied !== assignment?.version || starts > 0 || error !== null) return false;
+  const isPromoting = record.node !== null && record.position !== null && record.writer?.term !== record.term;
+  return promotesWithoutConfigure && (record.next !== null || isPromoting);
+}
+
+/** A former primary's clients find the new one only when they reconnect. */
+function disconnectFormerWriters(
+  { state: { config }, local, start }: Step,
+  record: Primary | undefined,
+): void {
+  const writer = record?.writer;
+  if (writer === undefined || writer.term !== record?.term || writer.term === config.disconnectedTerm) return;
+  const wasPrimary = local.follows?.master === local.uuid && writer.node !== local.uuid;
+  if (wasPrimary && start({ type: "disconnectWriters" })) config.disconnectedTerm = writer.term;
+}

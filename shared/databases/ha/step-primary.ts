@@ -1,0 +1,202 @@
+import { ENGINES } from "#shared/model/engine-kinds.ts";
+import type { EngineReport, Position } from "#shared/model/engine-status.ts";
+import { shareHistory } from "#shared/model/replication-positions.ts";
+import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
+import type { Held, SetTerm } from "./desired-replication-role.ts";
+import { hasCaughtUp } from "./promotion-candidates.ts";
+import type { Event, State, Step, Tenure } from "./step-types.ts";
+import { LAG_MS, POLL_MS, PROMOTION_MS, RETRY_MS, WRITE_ERROR_MS } from "./timing.ts";
+
+/** The first rules level at which the registry records the writer and its in-sync replicas. */
+const ANNOUNCEMENTS_LEVEL = 3;
+const NOT_YET = "the new primary does not accept writes yet";
+
+/** Keeps the database writable while it has the primary role and a lease, and fences it before giving the role up. */
+export function actAsPrimary(now: Step): void {
+  const { state, role, nowMs } = now;
+  if (role.type === "none") {
+    [state.tenure, state.demotion] = [null, null];
+    return;
+  }
+  if (state.demotion?.term !== role.term) state.demotion = null;
+  if (role.type === "releases")
+    state.demotion ??= { term: role.term, reason: "the cluster asked it to release the role", isHung: false };
+  else {
+    if (state.tenure?.held.term !== role.term) state.tenure = newTenure(role, nowMs);
+    state.demotion ??= reasonToStepDown(now, role, state.tenure);
+    if (state.demotion === null) return hold(now, role, state.tenure);
+  }
+  const { position, isHung } = state.demotion;
+  const { replicaset, term } = role;
+  if (position === undefined) now.start({ type: "fence", term, isHung });
+  else now.start({ type: "submit", command: { type: "master.released", replicaset, term, position } });
+}
+
+export function recordTenure(now: Step, event: Event): void {
+  const { state, nowMs } = now;
+  const { tenure, demotion } = state;
+  if (event.type === "fence" && event.value !== undefined && demotion?.term === event.term)
+    state.demotion = { ...demotion, position: finalPosition(now, event.value) };
+  if (tenure === null || ("held" in event && event.held.term !== tenure.held.term)) return;
+  if (event.type === "started" || event.type === "exited") tenure.renewAtMs = nowMs;
+  else if (event.type === "queryPeer") {
+    if (
+      tenure.caughtUpMs !== null &&
+      event.own !== null &&
+      hasCaughtUp(now.engine, event.value ?? null, event.own)
+    )
+      tenure.caughtUpMs = { ...tenure.caughtUpMs, [event.node]: nowMs };
+  } else if ("held" in event) recordLease(now, tenure, event);
+}
+
+export function wasPromoted({ local: { promoted } }: Step, { replicaset, term }: SetTerm): boolean {
+  return promoted?.replicaset === replicaset && promoted.term === term;
+}
+
+/** Whether the primary is unresponsive but at work. It keeps its role, as a successor would face the same load. */
+export function isBusy({ phase, silence }: Readonly<State>): boolean {
+  return phase === "primary" && silence !== null && !silence.hasExited && silence.idleMs < POLL_MS;
+}
+
+function newTenure(held: Held, nowMs: number): Tenure {
+  const unknown = { lease: null, error: null, refusesSinceMs: null, caughtUpMs: null };
+  return { held, sinceMs: nowMs, renewAtMs: nowMs, mayHaveWritten: true, announced: [], ...unknown };
+}
+
+function recordLease({ state, nowMs }: Step, tenure: Tenure, event: Extract<Event, { held: Held }>): void {
+  const { failure } = event;
+  if (failure !== undefined) {
+    const isSilent = event.type === "extendLease" && failure.process !== undefined;
+    tenure.lease = isSilent ? { untilMs: event.untilMs, engine: "silent" } : null;
+    tenure.renewAtMs = Math.min(tenure.renewAtMs, nowMs + RETRY_MS);
+    tenure.error = `${event.type === "promote" ? NOT_YET : "the primary cannot accept writes"}: ${failure.message}`;
+    if (failure.name === "NotCaughtUp") tenure.mayHaveWritten = false;
+  } else if (event.type === "acquireLease") {
+    tenure.lease = { untilMs: event.value?.untilMs ?? 0, engine: "unasked" };
+    tenure.renewAtMs = nowMs + (event.value?.nextInMs ?? 0);
+  } else {
+    tenure.mayHaveWritten = event.value !== false;
+    if (tenure.mayHaveWritten) tenure.error = null;
+    if (event.type === "promote") state.probeAtMs = nowMs;
+    // A newer lease has yet to reach a promoted engine.
+    if (tenure.lease?.untilMs === event.untilMs || !tenure.mayHaveWritten)
+      tenure.lease &&= { ...tenure.lease, engine: tenure.mayHaveWritten ? "promoted" : "unpromoted" };
+  }
+}
+
+/** A primary gives up its role only if another replica could take it, and the cluster is reachable. */
+function reasonToStepDown(now: Step, held: Held, tenure: Tenure): State["demotion"] {
+  const { state, nowMs, busyTimeoutMs } = now;
+  const { silence } = state;
+  const engine = tenure.lease?.engine;
+  // No other replica could initialize a replica set that has no data yet.
+  if (!held.hasOthers || !held.hasBegun || (engine !== "silent" && engine !== "unpromoted")) return null;
+  const because = (reason: string) => ({ term: held.term, reason, isHung: engine === "silent" });
+  const stopped = (reason: string) => ({ ...because(reason), position: null });
+  if (!wasPromoted(now, held)) {
+    if (engine === "unpromoted" && tenure.held.hasBegun && held.position === null)
+      return stopped("the primary may have lost its data");
+    const isLate = nowMs - tenure.sinceMs >= PROMOTION_MS && state.running["writes"] === undefined;
+    return isLate ? because(tenure.error ?? "the promotion timed out") : null;
+  }
+  // After a restart, the primary may lack writes that its replicas have.
+  if (engine === "unpromoted") return state.running["writes"] ? null : stopped("the primary restarted");
+  if (silence === null) return null;
+  if (silence.hasExited) return stopped("the primary's process exited");
+  const isHung = silence.idleMs >= POLL_MS || (silence.isActive && nowMs - silence.sinceMs >= busyTimeoutMs);
+  return isHung ? because("the primary is not responding") : null;
+}
+
+/** Returns a position that includes every write of the replica set, or null if this host cannot vouch for one. */
+function finalPosition(now: Step, own: Position | null): Position | null {
+  const { state, role, registry, local } = now;
+  const { tenure, report, silence } = state;
+  if (tenure === null) {
+    const writer = role.type === "none" ? undefined : registry.masters.get(role.replicaset)?.writer;
+    return (writer?.node ?? local.uuid) === local.uuid ? own : null;
+  }
+  if (wasPromoted(now, tenure.held)) return own;
+  // The position that a restarted Redis was elected with is only a lower bound.
+  const isExact = silence === null && report !== null && (report.restored !== true || report.isAll === true);
+  return !tenure.mayHaveWritten && isExact ? tenure.held.position : null;
+}
+
+function hold(now: Step, held: Held, tenure: Tenure): void {
+  const { state, nowMs, start, isDue } = now;
+  const { lease } = tenure;
+  const isPromoted = wasPromoted(now, held);
+  if (isDue(tenure.renewAtMs))
+    start({ type: "acquireLease", held, failsafe: isPromoted ? tenure.announced : null });
+  if (lease?.engine === "unasked") start({ type: "extendLease", held, untilMs: lease.untilMs });
+  if (lease?.engine === "unpromoted") promote(now, held, tenure, lease.untilMs);
+  if (lease?.engine === "promoted") serve(now, held, tenure);
+  if (isPromoted && state.silence?.isActive === true) {
+    const seconds = Math.ceil((nowMs - state.silence.sinceMs) / 1000);
+    tenure.error = `the primary is busy: its process is active but has not responded for ${seconds} s`;
+  }
+}
+
+function promote(now: Step, held: Held, tenure: Tenure, untilMs: number): void {
+  const { replicaset, term } = held;
+  if (now.hasGrantedFailsafeLease) tenure.error = `${NOT_YET}: the former primary's lease may still be valid`;
+  // Work that began while the database was a replica must not take effect once it is the primary.
+  else if (now.local.follows?.replicaset !== replicaset || now.state.running["data"] !== undefined)
+    tenure.error ??= `${NOT_YET}: the replica is not configured yet`;
+  else if (!held.hasBegun)
+    now.start({ type: "submit", command: { type: "master.serve", replicaset, term, lease_ms: null } });
+  else if (
+    now.start({ type: "promote", held, untilMs, after: wasPromoted(now, held) ? null : held.position })
+  )
+    tenure.mayHaveWritten = true;
+}
+
+/** The duties of a primary that has a lease. */
+function serve(now: Step, held: Held, tenure: Tenure): void {
+  const { state, registry, nowMs, start } = now;
+  const { replicaset, term, leaseMs } = held;
+  const record = registry.level < ANNOUNCEMENTS_LEVEL ? undefined : registry.masters.get(replicaset);
+  if (record !== undefined && record.writer?.term !== term)
+    start({ type: "submit", command: { type: "master.writes", replicaset, term } });
+  // The long lease that kept the primary writable across the agent's restart has expired.
+  if (leaseMs !== null && nowMs - tenure.sinceMs > leaseMs)
+    start({ type: "submit", command: { type: "master.serve", replicaset, term, lease_ms: null } });
+  const own = state.reportMs >= tenure.sinceMs ? state.report : null;
+  if (own?.takesWrites !== true) return;
+  if (record !== undefined) announceInSync(now, record, tenure, own);
+  // A full disk or memory is no crash, so the role moves only to a replica that is ready.
+  if (own.refuses === undefined) tenure.refusesSinceMs = null;
+  else {
+    tenure.error = `the primary refuses writes: ${own.refuses}`;
+    const isLasting = nowMs - (tenure.refusesSinceMs ??= nowMs) >= WRITE_ERROR_MS;
+    if (isLasting && held.hasOthers && start({ type: "handOver", reason: tenure.error }))
+      tenure.refusesSinceMs = nowMs;
+  }
+}
+
+/** Records in the registry which replicas are in sync, and so could replace the primary. */
+function announceInSync(now: Step, record: Primary, tenure: Tenure, own: EngineReport): void {
+  const { state, nowMs, start } = now;
+  const { replicaset, term } = record;
+  const among = [...(now.assignment?.others ?? [])];
+  // The replicas that were in sync with the previous primary get time to prove that they still are.
+  const caughtUpMs = (tenure.caughtUpMs ??= Object.fromEntries(
+    (record.synced ?? among).map((node) => [node, nowMs]),
+  ));
+  // A replica is judged as of its last query, so that a stall of this host does not count as lag.
+  const askedMs = (node: string): number => state.peers[node]?.askedMs ?? -Infinity;
+  const nodes = among.filter(
+    (node) => node in caughtUpMs && (state.peers[node]?.answeredMs ?? 0) - (caughtUpMs[node] ?? 0) <= LAG_MS,
+  );
+  for (const node of among) {
+    const hadAll = (caughtUpMs[node] ?? -Infinity) >= askedMs(node);
+    if (state.reportMs - askedMs(node) > (hadAll ? POLL_MS : 0)) start({ type: "queryPeer", node, own });
+  }
+  // Leaders before version 0.4.0 learn from this position which replicas have followed a Redis primary.
+  const { comparator } = ENGINES[now.engine];
+  const isRecorded = record.began !== undefined && shareHistory(comparator, own.position, record.began.at);
+  const needsStart = !comparator.survivesCrash && comparator.progress(own.position) > 0 && !isRecorded;
+  if (!needsStart && JSON.stringify([nodes, among]) === JSON.stringify([record.synced, record.among])) return;
+  tenure.announced = [...new Set([...tenure.announced, ...among])];
+  const began = needsStart && { began: own.position };
+  start({ type: "submit", command: { type: "master.synced", replicaset, term, nodes, among, ...began } });
+}

@@ -1,0 +1,181 @@
+import type { EngineKind } from "#shared/model/engine-kinds.ts";
+import type { EngineReport, Generation, Position } from "#shared/model/engine-status.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import type { Assignment, Held, PrimaryRole, SetTerm } from "./desired-replication-role.ts";
+
+export type Phase =
+  | "unassigned"
+  | "loading"
+  | "replica"
+  | "promoting"
+  | "primary"
+  | "demoting"
+  | "reinitializing";
+
+/** Everything that `step` knows about the world. Times are monotonic. */
+export interface Observation {
+  readonly nowMs: number;
+  readonly engine: EngineKind;
+  readonly busyTimeoutMs: number;
+  readonly promotesWithoutConfigure: boolean;
+  readonly registry: Readonly<RegistryState>;
+  readonly role: PrimaryRole;
+  readonly assignment: Assignment | null;
+  /** What the agent has stored about the database. See agent/databases/local-state.ts. */
+  readonly local: {
+    readonly uuid: string;
+    readonly follows: { readonly replicaset: string; readonly master: string } | null;
+    readonly applied: number | null;
+    readonly promoted: SetTerm | null;
+    readonly generation?: Generation;
+  };
+  /** Explains why the database belongs to another host; null if it belongs to this one. */
+  readonly otherOwner: () => string | null;
+  readonly hasGrantedFailsafeLease: boolean;
+  /** The reason of an operator's pending request to resync. */
+  readonly resyncRequest: string | null;
+  /** What has happened since the last step. */
+  readonly events: readonly Event[];
+}
+
+/** Each action's parameters and result. agent/databases/ha/actions.ts executes them. */
+export interface Actions {
+  probe(params: object): EngineReport;
+  queryPeer(params: { node: string; own: EngineReport | null }): EngineReport | null;
+  submit(params: { command: Command }): void;
+  /** `failsafe`: the replicas announced so far, if the primary may fall back on a failsafe lease. */
+  acquireLease(params: { held: Held; failsafe: readonly string[] | null }): {
+    untilMs: number;
+    nextInMs: number;
+  };
+  /** Returns false unless the database was promoted in this term and has run ever since. */
+  extendLease(params: { held: Held; untilMs: number }): boolean;
+  promote(params: { held: Held; untilMs: number; after: Position | null }): void;
+  /** Stops writes for certain, by force if the database is hung. Returns its final position, if known. */
+  fence(params: { term: number; isHung: boolean }): Position | null;
+  handOver(params: { reason: string }): void;
+  restart(params: object): void;
+  disconnectWriters(params: object): void;
+  /** `fallback`: an accepted configuration version whose options are applied first. */
+  configure(params: { assignment: Assignment; upstream: string; fallback: number | null }): void;
+  /** Loads the data for status reports. Returns a conflict that keeps a new replica set from starting. */
+  load(params: { assignment: Assignment; status: string }): string | null;
+  /** Stops replicating data that a restore has replaced. Fails with `Diverged` once a resync is possible. */
+  detach(params: { assignment: Assignment; generation: Generation; canResync: boolean }): void;
+  restore(params: { job: number; generation: Generation }): void;
+  /** Returns why the replica must keep its data for now, or null once it has restarted empty. */
+  resync(params: { reason: string; primary: string | null; isRequested: boolean }): string | null;
+}
+
+export type Action = {
+  [T in keyof Actions]: Readonly<{ type: T } & Parameters<Actions[T]>[0]>;
+}[keyof Actions];
+
+export interface Failure {
+  /** The name of the error's class, such as `Diverged`. */
+  readonly name: string;
+  readonly message: string;
+  /** The state of the process, if it did not respond. */
+  readonly process?: {
+    readonly hasExited: boolean;
+    /** Whether it has used CPU since the last sample, or is waiting for a CPU or the disk. */
+    readonly isActive: boolean;
+    readonly isRestartable: boolean;
+  };
+}
+
+/** A finished action. */
+export type Result = {
+  [T in keyof Actions]: Extract<Action, { type: T }> & {
+    readonly startedMs: number;
+    /** Undefined after a failure. */
+    readonly value?: ReturnType<Actions[T]>;
+    readonly failure?: Failure;
+  };
+}[keyof Actions];
+
+export type Event = Result | { readonly type: "started" } | { readonly type: "exited" };
+
+/** One term in which the registry names this database as primary. */
+export interface Tenure {
+  readonly held: Held;
+  readonly sinceMs: number;
+  renewAtMs: number;
+  /** The newest lease from the cluster, and what the engine made of it. Null after a failure. */
+  lease: {
+    readonly untilMs: number;
+    readonly engine: "unasked" | "silent" | "promoted" | "unpromoted";
+  } | null;
+  /** False while it is certain that the database has accepted no writes in this term. */
+  mayHaveWritten: boolean;
+  /** Why the primary does not accept writes. */
+  error: string | null;
+  refusesSinceMs: number | null;
+  /** When each replica was last caught up. Null until the primary accepts writes. */
+  caughtUpMs: Readonly<Record<string, number>> | null;
+  /** The replicas ever announced to the registry in this term, even if no entry shows them yet. */
+  announced: readonly string[];
+}
+
+/** Progress in applying the configuration. */
+export interface Configuration {
+  /** The inputs of the last decision. A change makes the next one due. */
+  inputs: string;
+  dueMs: number;
+  failures: number;
+  /** How often the process has started since it was last configured. */
+  starts: number;
+  /** The version whose options the database rejects or crashes with. */
+  rejected: { readonly version: number; readonly crashes: boolean } | null;
+  /** The version that the database runs with. */
+  applied: number | null;
+  /** Why the newest version is not applied. */
+  error: string | null;
+  /** Why the database must resync, and whether that is yet to be tried. */
+  divergence: { readonly reason: string; readonly isNew: boolean } | null;
+  /** The last term for which clients were disconnected so that they move to the new primary. */
+  disconnectedTerm: number | null;
+}
+
+export interface State {
+  phase: Phase;
+  /** The action that runs in each lane. */
+  running: Readonly<Record<string, Action | undefined>>;
+  /** When each type of action may start again after a failure. */
+  retryAtMs: Readonly<Record<string, number>>;
+  probeAtMs: number;
+  /** The database's last report, and when it was requested. */
+  report: EngineReport | null;
+  reportMs: number;
+  /** Set while the database does not respond. `idleMs`: for how long it was seen without activity. */
+  silence:
+    | ({ readonly sinceMs: number; readonly activeMs: number; readonly idleMs: number } & NonNullable<
+        Failure["process"]
+      >)
+    | null;
+  peers: Readonly<
+    Record<
+      string,
+      { readonly askedMs: number; readonly answeredMs: number; readonly report: EngineReport | null }
+    >
+  >;
+  tenure: Tenure | null;
+  /** Set while the primary role is being given up. `position` is undefined until writes have stopped. */
+  demotion: {
+    readonly term: number;
+    readonly reason: string;
+    readonly isHung: boolean;
+    readonly position?: Position | null;
+  } | null;
+  config: Configuration;
+}
+
+/** A step in progress. `state` is a private copy, which the decisions update. */
+export interface Step extends Observation {
+  readonly state: State;
+  /** Starts the action unless its lane is occupied. Returns whether it did. */
+  readonly start: (action: Action) => boolean;
+  /** Returns whether the time has come. If not, the next step happens by then. */
+  readonly isDue: (atMs: number) => boolean;
+}

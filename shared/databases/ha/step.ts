@@ -1,0 +1,135 @@
+import { configure, recordConfiguration } from "./step-configuration.ts";
+import { actAsPrimary, recordTenure, wasPromoted } from "./step-primary.ts";
+import type { Action, Event, Observation, Phase, State, Step } from "./step-types.ts";
+import { BACKOFF_MS, POLL_MS, RETRY_MS, STALL_MS } from "./timing.ts";
+
+// A host's decisions about one of its databases. The leader names the primary (primary-decisions.ts), the host obeys
+// here, and the engine enforces the lease.
+
+/**
+ * Actions run in the background, one at a time per lane. All that opens or closes a database for writes shares one
+ * lane, and all slow work on its configuration and data another, so a lease renewal never waits for the latter.
+ */
+const LANES: Partial<Record<Action["type"], string>> = {
+  extendLease: "writes",
+  promote: "writes",
+  fence: "writes",
+  configure: "data",
+  load: "data",
+  detach: "data",
+  restore: "data",
+  resync: "data",
+};
+
+export const INITIAL_STATE: Readonly<State> = {
+  phase: "unassigned",
+  running: {},
+  retryAtMs: {},
+  probeAtMs: 0,
+  report: null,
+  reportMs: 0,
+  silence: null,
+  peers: {},
+  tenure: null,
+  demotion: null,
+  config: {
+    inputs: "",
+    dueMs: 0,
+    failures: 0,
+    starts: 0,
+    rejected: null,
+    applied: null,
+    error: null,
+    divergence: null,
+    disconnectedTerm: null,
+  },
+};
+
+interface Decision {
+  readonly state: Readonly<State>;
+  readonly actions: readonly Action[];
+  /** Why the database is in its phase. */
+  readonly reason: string;
+  /** The latest time for the next step. */
+  readonly nextMs: number;
+}
+
+export function step(before: Readonly<State>, observation: Observation): Decision {
+  const state = { ...before, config: { ...before.config }, tenure: before.tenure && { ...before.tenure } };
+  const actions: Action[] = [];
+  let nextMs = observation.nowMs + BACKOFF_MS;
+  const isDue = (atMs: number): boolean => {
+    if (atMs > observation.nowMs) nextMs = Math.min(nextMs, atMs);
+    return atMs <= observation.nowMs;
+  };
+  const start = (action: Action): boolean => {
+    const lane = laneOf(action);
+    if (state.running[lane] !== undefined || !isDue(state.retryAtMs[action.type] ?? 0)) return false;
+    state.running = { ...state.running, [lane]: action };
+    actions.push(action);
+    return true;
+  };
+  const now: Step = { state, start, isDue, ...observation };
+  for (const event of observation.events) {
+    recordConfiguration(now, event);
+    recordTenure(now, event);
+    record(now, event);
+  }
+  configure(now);
+  actAsPrimary(now);
+  monitor(now);
+  const [phase, reason] = phaseOf(now);
+  state.phase = phase;
+  return { state, actions, reason, nextMs };
+}
+
+function laneOf(action: Action): string {
+  if (action.type === "queryPeer") return `peer ${action.node}`;
+  return action.type === "submit" ? action.command.type : (LANES[action.type] ?? action.type);
+}
+
+function record({ state, nowMs }: Step, event: Event): void {
+  if (event.type === "started" || event.type === "exited") {
+    state.probeAtMs = nowMs;
+    return;
+  }
+  const { type, startedMs, failure } = event;
+  state.running = { ...state.running, [laneOf(event)]: undefined };
+  if (failure !== undefined) state.retryAtMs = { ...state.retryAtMs, [type]: nowMs + RETRY_MS };
+  if (type === "queryPeer")
+    state.peers = {
+      ...state.peers,
+      [event.node]: { askedMs: startedMs, answeredMs: nowMs, report: event.value ?? null },
+    };
+  if (type === "probe" && event.value !== undefined)
+    [state.report, state.reportMs] = [event.value, startedMs];
+  if (type !== "probe" && type !== "extendLease" && type !== "restart") return;
+  // Idle time counts from the first sample, not from the request, because the agent itself may have stalled.
+  const { sinceMs = startedMs, activeMs: before = nowMs } = state.silence ?? {};
+  const activeMs = failure?.process?.isActive === true ? nowMs : before;
+  state.silence = failure?.process
+    ? { ...failure.process, sinceMs, activeMs, idleMs: nowMs - activeMs }
+    : null;
+}
+
+/** Polls the database, and restarts it if it hangs. One that uses CPU time, as when loading data, is left alone. */
+function monitor({ state, nowMs, start, isDue }: Step): void {
+  if (isDue(state.probeAtMs) && start({ type: "probe" })) state.probeAtMs = nowMs + POLL_MS;
+  if (state.silence?.isRestartable === true && state.silence.idleMs >= STALL_MS) start({ type: "restart" });
+}
+
+function phaseOf(now: Step): [Phase, reason: string] {
+  const { role, assignment, state } = now;
+  const work = state.running["data"];
+  if (state.demotion !== null) return ["demoting", state.demotion.reason];
+  if (role.type === "holds")
+    return wasPromoted(now, role)
+      ? ["primary", `it was promoted in term ${role.term}`]
+      : ["promoting", `the cluster named it primary in term ${role.term}`];
+  if (assignment === null) return ["unassigned", "it is in no replica set"];
+  if (work?.type === "resync") return ["reinitializing", work.reason];
+  if (work?.type === "restore") return ["reinitializing", "a backup is being restored"];
+  if (state.config.applied === null || state.config.starts > 0)
+    return ["loading", state.config.error ?? "it is not configured yet"];
+  return ["replica", "it is configured and is not the primary"];
+}
