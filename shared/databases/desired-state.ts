@@ -33,6 +33,8 @@ export interface DesiredEngineState {
      * Absent if unknown.
      */
     readonly from?: Position;
+    /** The primary's term, and a position that it has published in it. Absent while the role is vacant. */
+    readonly epoch?: { readonly term: number; readonly at?: string };
     /** If set, writes are acknowledged only once enough replicas have them. */
     readonly promise?: "safe";
     /** Redis: the application may write only through the replica set's proxy port. See proxy-user-variants.ts. */

@@ -27,6 +27,14 @@ export function isStreaming(link: ReplicationLink | undefined): link is Replicat
 export const Generation = Type.Object({ replicaset: Text, index: Type.Integer({ minimum: 0 }) });
 export type Generation = Readonly<Static<typeof Generation>>;
 
+/** The primary term that a Redis's data is from. See `DataPosition`. */
+export const DataEpoch = Type.Object({
+  term: Type.Number(),
+  isExact: Type.Boolean(),
+  /** Set if this database was that term's primary, and synced each write before replicating it. */
+  isSource: Type.Optional(Type.Boolean()),
+});
+
 /** A database's self-reported status. */
 const EngineReport = Type.Object({
   uuid: Nullable(Text),
@@ -55,6 +63,10 @@ const EngineReport = Type.Object({
   reloaded: Type.Optional(Type.Literal(true)),
   /** A counter that rises with each primary whose writes the database has. Absent if not reported. */
   turn: Type.Optional(Type.Number()),
+  /** Absent for Tarantool, which has `turn`, and for data that an agent before version 0.4.0 has managed. */
+  epoch: Type.Optional(DataEpoch),
+  /** How many bytes Redis has stored after a recent replication offset. */
+  stored: Type.Optional(Type.Object({ after: Type.Number(), bytes: Type.Number() })),
   /** Set if replication stopped because the node has writes that its primary lacks, or cannot apply the primary's. */
   diverged: Type.Optional(Type.Literal(true)),
   /** Set if the node stopped while writes awaited replicas. It cannot accept writes until another node has. */

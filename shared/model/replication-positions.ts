@@ -26,6 +26,8 @@ export const VCLOCK_COMPARATOR: PositionComparator = {
  * every 10 s.
  */
 export const UNWRITTEN_BYTES = 1024;
+/** Size of the `SELECT` that an append-only file may have where the replication stream has none. */
+export const SELECT_BYTES = 23;
 
 export function shareHistory({ reaches }: PositionComparator, one: Position, other: Position): boolean {
   return reaches(one, other) || reaches(other, one);

@@ -65,6 +65,9 @@ export function assignmentOf(
           peers: peers.filter((peer) => peer.uuid !== uuid),
           exists: isOff || known?.begun === true,
           ...(known?.node === uuidOfPrimary && known.position !== null ? { from: known.position } : {}),
+          ...(known?.node === uuidOfPrimary && {
+            epoch: { term: known.term, ...(known.began && { at: known.began.at }) },
+          }),
           ...(set.promise === undefined ? {} : { promise: set.promise }),
           ...(state.level >= PORT_USERS_LEVEL && confirmsAtPort(applied, set) && { writesViaPort: true }),
           ...(state.level >= PORT_USERS_LEVEL && set.readPort !== undefined && { hasReadPort: true }),

@@ -21,12 +21,13 @@ export function configure(now: Step): void {
   const record = registry.masters.get(assignment?.replicaset ?? "");
   disconnectFormerWriters(now, record);
   if (state.running["data"] !== undefined) return;
-  const { term, begun, writer } = record ?? {};
+  const { term, begun, began, writer } = record ?? {};
   const inputs = [
     assignment?.version,
     registry.level,
     term,
     begun,
+    began?.at,
     writer?.term,
     local.promoted?.term,
   ].join();

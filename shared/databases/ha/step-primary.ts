@@ -191,7 +191,7 @@ function announceInSync(now: Step, record: Primary, tenure: Tenure, own: EngineR
     const hadAll = (caughtUpMs[node] ?? -Infinity) >= askedMs(node);
     if (state.reportMs - askedMs(node) > (hadAll ? POLL_MS : 0)) start({ type: "queryPeer", node, own });
   }
-  // Leaders before version 0.4.0 learn from this position which replicas have followed a Redis primary.
+  // From this position, Redis replicas learn which replication id belongs to the term.
   const { comparator } = ENGINES[now.engine];
   const isRecorded = record.began !== undefined && shareHistory(comparator, own.position, record.began.at);
   const needsStart = !comparator.survivesCrash && comparator.progress(own.position) > 0 && !isRecorded;

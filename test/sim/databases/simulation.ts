@@ -49,7 +49,7 @@ export class FailoverSimulation implements Disposable {
     ] as const);
     this.world = world;
     this.members = Array.from({ length: hosts }, () => world.addMachine()).slice(0, replicas);
-    this.#writeBytes = world.prng.pick([30, 200, 5000]);
+    this.#writeBytes = world.prng.pick([70, 200, 5000]);
     if (this.durability === "safe") world.proxyQuorum = majorityOf(replicas);
     this.cluster = new Cluster(world, this.#initialRegistry());
     this.oracle = new Oracle(this.cluster, this.durability === "safe");

@@ -30,7 +30,6 @@ import {
   hasReached,
   reportOf,
   type Info,
-  type StartupPosition,
 } from "./parse-info.ts";
 import { LeaseExpiry, type LeaseWatchdog } from "./lease-expiry.ts";
 import {
@@ -44,7 +43,8 @@ import {
   redirectOtherWriters,
 } from "./apply-acl-users.ts";
 import type { RedisStateFile } from "./local-state.ts";
-import { NOTED_BY, PositionTracker } from "./replication-position-tracker.ts";
+import { epochAt, withCurrentId, type Epochs } from "./replication-epochs.ts";
+import { TRACKED_OPTIONS, PositionTracker, type Tracked } from "./replication-position-tracker.ts";
 import { APPEND_ONLY, optionsFor, optionsOf, type Options } from "./options.ts";
 import { describeUnreplicatedWrites } from "./describe-unreplicated-writes.ts";
 import type { Ownership } from "./port-ownership.ts";
@@ -120,6 +120,8 @@ export class RedisEngine implements Engine {
   readonly #options: RedisEngineOptions;
   readonly #appendOnlyFile: AppendOnlyFile;
   readonly #positionTracker: PositionTracker;
+  /** The position that the current primary has published in its term. */
+  #announced: { readonly term: number; readonly at: string } | null = null;
   #peers: readonly Peer[] = [];
   /** Unmanaged Redis users that have write permission. */
   #otherWriters: string[] = [];
@@ -147,7 +149,7 @@ export class RedisEngine implements Engine {
       const { redis, localState } = database;
       const { configured } = await localState.read();
       const [info, fenced] = await Promise.all([redis.info(), isFenced(redis)]);
-      const start = await this.#startupPosition(redis, info, fenced);
+      const { start, ...tracked } = await this.#track(redis, info, fenced);
       const isConnected = info.get("master_link_status") === "up";
       if (isConnected || (primaryOf(info) === null && !fenced))
         await localState.change({ hasWritten: !isConnected }).catch(() => {});
@@ -160,6 +162,7 @@ export class RedisEngine implements Engine {
       const known = { uuid: this.#uuid, configured, fenced, refuses, warning, start, peers: this.#peers };
       return {
         ...reportOf(info, known),
+        ...tracked,
         ...(this.#connection.isSecure ? { tls: true } : {}),
         ...(this.#otherWriters.length > 0 && { otherWriters: this.#otherWriters }),
       };
@@ -187,6 +190,8 @@ export class RedisEngine implements Engine {
           "Redis was started without a configuration file and would lose its settings on restart; start it with one",
         );
       const included = managesConfigFile ? null : await checkIncludes(file, locate);
+      // Note what a restarted Redis has loaded before any option changes its files.
+      await this.#track(database.redis, info, await isFenced(database.redis));
       await requirePeerAccess(database, effective, options);
       const changed = [...(await setOptions(database, options, this.#appendOnlyFile))];
       await this.#setMembership(database, effective);
@@ -227,7 +232,7 @@ export class RedisEngine implements Engine {
       if (alone || isDirty) await this.#save(database).catch(rethrowIfUnreachable);
       if (hasRestarted) return null;
       const info = await database.redis.info();
-      const start = await this.#startupPosition(database.redis, info, true);
+      const { start } = await this.#track(database.redis, info, true);
       if (start !== null) return start.isAll ? start.position : null;
       return positionOf(info);
     });
@@ -241,6 +246,7 @@ export class RedisEngine implements Engine {
       const isOpen = primaryOf(await redis.info()) === null && !(await isFenced(redis));
       if (isOpen && lease === undefined) return database.localState.change({ hasWritten: true });
       await fenceWrites(database);
+      if (lease !== undefined) await this.#beginTerm(database, lease.term);
       await replicateFrom(redis, null);
       // Save the config before the first write. Otherwise Redis could restart as a replica and replace its writes with
       // the former primary's data.
@@ -311,9 +317,7 @@ export class RedisEngine implements Engine {
 
   async #enableWrites(database: RedisContext): Promise<void> {
     await admitReplicas(database);
-    await this.#positionTracker
-      .beforeWrites(await database.redis.options(NOTED_BY))
-      .catch(rethrowIfUnreachable);
+    await this.#track(database.redis, await database.redis.info(), false);
     await liftFence(database);
   }
 
@@ -368,6 +372,8 @@ export class RedisEngine implements Engine {
       await disconnectFormerWriters(database);
       return changed;
     }
+    const { epoch, from = "" } = set;
+    if (epoch?.at !== undefined) this.#announced = { term: epoch.term, at: epoch.at };
     if (set.master.uuid === this.#uuid) return [];
     await requireNoForeignData(database, set);
     await fenceWrites(database);
@@ -375,6 +381,7 @@ export class RedisEngine implements Engine {
       await disconnectFormerWriters(database);
       throw error;
     });
+    if (epoch !== undefined) await this.#expectTerm(redis, { term: epoch.term, from });
     const changed = await replicateFrom(redis, set.master.address);
     await allowScripts(database); // Scripts cannot write on a replica.
     await disconnectFormerWriters(database);
@@ -390,7 +397,7 @@ export class RedisEngine implements Engine {
     const { hasWritten: mayDiffer, sealedAt: fencedAt } = await localState.read();
     const isReplica = primaryOf(info) !== null && !hasNeverConnected(info);
     if (from === undefined || !mayDiffer || isReplica || primaryOf(info) === master.address) return;
-    const start = await this.#startupPosition(redis, info, true);
+    const { start } = await this.#track(redis, info, true);
     const { host, port } = this.#options;
     const target = { host, port, access: await this.#connection.access() };
     const writes = await describeUnreplicatedWrites({ info, start, fencedAt }, from, (after) =>
@@ -400,18 +407,40 @@ export class RedisEngine implements Engine {
     await localState.change({ hasWritten: false });
   }
 
-  /** Returns the position that a restarted Redis loaded, if Redis cannot report it itself. */
-  async #startupPosition(redis: RedisCommands, info: Info, fenced: boolean): Promise<StartupPosition | null> {
-    try {
-      return await this.#positionTracker.observe(info, await redis.options(NOTED_BY), fenced);
-    } catch (error) {
-      rethrowIfUnreachable(error); // Fall back to the replication position that Redis reports.
-      return null;
-    }
+  /** Records the data's term and offset, and returns what Redis cannot report about them itself. */
+  async #track(redis: RedisCommands, info: Info, fenced: boolean): Promise<Tracked> {
+    const { epochs: before, firstAppending } = await this.#localState.read();
+    const epochs = withCurrentId(before, info, this.#announced);
+    // On a full disk the epochs stay in memory.
+    if (epochs !== before) await this.#localState.change({ epochs }).catch(() => {});
+    const options = await redis.options(TRACKED_OPTIONS);
+    return this.#positionTracker.observe({
+      info,
+      options,
+      fenced,
+      epochs,
+      hasUnsavedAof: firstAppending !== null,
+    });
+  }
+
+  /** Assigns the next new replication id to a term. */
+  async #expectTerm(redis: RedisCommands, next: NonNullable<Epochs["next"]>): Promise<void> {
+    await this.#track(redis, await redis.info(), true);
+    await this.#localState.change(({ epochs }) => ({ epochs: { ...epochs, next } }));
+  }
+
+  /** Makes a fenced Redis a primary, with a replication id that no other term has. */
+  async #beginTerm(database: RedisContext, term: number): Promise<void> {
+    const { redis, localState } = database;
+    await this.#expectTerm(redis, { term, from: "", runId: await runIdOf(database) });
+    const info = await redis.info();
+    const current = epochAt((await localState.read()).epochs, positionOf(info));
+    if (primaryOf(info) === null && (current?.term ?? term) !== term)
+      await redis.renewReplicationId(this.#options);
   }
 
   async #waitForPosition(redis: RedisCommands, position: Position, timeoutMs: number): Promise<void> {
-    const start = await this.#startupPosition(redis, await redis.info(), await isFenced(redis));
+    const { start } = await this.#track(redis, await redis.info(), await isFenced(redis));
     if (start !== null && isAtOrAfter(start.position, position)) return;
     const endMs = this.#clock.monotonicMs() + timeoutMs;
     for (;;) {

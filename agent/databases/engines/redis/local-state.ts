@@ -1,6 +1,7 @@
 import { Type } from "typebox";
 
 import { StateFile, type StateStorage } from "#agent/databases/engines/state-file.ts";
+import { Epochs } from "./replication-epochs.ts";
 
 /** State that the agent persists for a Redis database because Redis cannot report it. */
 type State = Type.Static<typeof State>;
@@ -44,6 +45,7 @@ const State = Type.Object({
   sealedAt: Type.Union([Type.Object({ position: Type.String(), runId: Type.String() }), Type.Null()]),
   /** The lease's term and the `run_id` at promotion. Null if the database has been fenced since. */
   promotion: Type.Union([Type.Object({ term: Type.Number(), runId: Type.String() }), Type.Null()]),
+  epochs: Epochs,
 });
 
 const DEFAULTS: State = {
@@ -67,6 +69,7 @@ const DEFAULTS: State = {
   hasWritten: false,
   sealedAt: null,
   promotion: null,
+  epochs: { known: [] },
 };
 
 export type RedisStateFile = StateFile<typeof State>;

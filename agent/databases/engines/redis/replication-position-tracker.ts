@@ -1,8 +1,11 @@
 import { join } from "node:path";
+import { isDeepStrictEqual } from "node:util";
 
 import type { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import type { Clock } from "#agent/ports/clock.ts";
+import { POLL_MS } from "#shared/databases/ha/timing.ts";
+import type { EngineReport } from "#shared/model/engine-status.ts";
 import { UNWRITTEN_BYTES } from "#shared/model/replication-positions.ts";
 import { isAofComplete } from "./save-to-disk.ts";
 import { positionInDump } from "./rdb-header.ts";
@@ -10,186 +13,200 @@ import {
   hasNeverConnected,
   primaryOf,
   positionOf,
-  hasReached,
   splitPosition,
   type Info,
   type StartupPosition,
 } from "./parse-info.ts";
 import type { Options } from "./options.ts";
-import { readPosition, writePosition, type PositionRecord } from "./replication-position-file.ts";
+import { epochAt, type Epochs } from "./replication-epochs.ts";
+import { readPositions, SLOTS, writePosition, type PositionRecord } from "./replication-position-file.ts";
 
-export const NOTED_BY = ["dir", "dbfilename", "appendfsync"];
+export const TRACKED_OPTIONS = ["dir", "dbfilename", "appendfsync", "appenddirname", "appendfilename"];
 
-/**
- * Time until a reported position is durable, by `appendfsync` value. With `everysec`, Redis delays a write by up to 3 s
- * on a busy disk and syncs within another second. With `no`, Linux flushes after 35 s.
- */
-const ON_DISK_MS: Readonly<Record<string, number>> = { always: 0, everysec: 5000, no: 60_000 };
-/** Interval between samples of the replication position, which are held until they are durable. */
-const SAMPLE_INTERVAL_MS = 900;
-const SAMPLES_MAX = 100;
-
-interface Sample {
-  readonly position: string;
-  readonly bytes: number;
-  readonly delayedFsyncs: string;
-  readonly monotonicMs: number;
-  readonly at: number;
+/** Redis at one moment. */
+export interface Sample {
+  readonly info: Info;
+  readonly options: Options;
+  readonly fenced: boolean;
+  readonly epochs: Epochs;
+  /** Whether an append-only file was started that the config file does not enable yet. */
+  readonly hasUnsavedAof: boolean;
 }
 
+export interface Tracked extends Pick<EngineReport, "epoch" | "stored"> {
+  /** What a restarted Redis has loaded, until it gets new data. */
+  readonly start: StartupPosition | null;
+}
+
+type Checkpoint = Omit<PositionRecord, "number">;
+
 /**
- * Tracks the replication position across restarts, which Redis loses when it loads an append-only file. A position is
- * recorded next to the data only once it is durable, so it is a lower bound.
+ * Keeps term and offset across restarts: Redis forgets its position when it loads an append-only file (AOF). A
+ * checkpoint next to the data pairs a position with the AOF's size at that moment. After a crash, the size that Redis
+ * loaded tells where the data ends relative to it.
  */
 export class PositionTracker {
   readonly #clock: Clock;
   readonly #locate: Locate;
   /** Redis's resolved data directory, cached so that a status report does not wait for Node's thread pool. */
   #directory: { readonly dir: string; readonly path: WorkloadPath } | null = null;
-  /** The last recorded replication position. Undefined until the position file has been read. */
-  #record: PositionRecord | null | undefined;
-  #samples: readonly Sample[] = [];
-  /** The `run_id` of the Redis whose append-only file was complete at the last poll. */
-  #completeAofRunId: string | null = null;
+  /** The latest checkpoints, oldest first. Undefined until the position file has been read. */
+  #records: readonly PositionRecord[] | undefined;
+  #writtenMs = -Infinity;
 
   constructor(clock: Clock, locate: Locate) {
     this.#locate = locate;
     this.#clock = clock;
   }
 
-  /** Samples the position; call frequently. Returns a restarted Redis's startup position until it gets new data. */
-  async observe(info: Info, options: Options, fenced: boolean): Promise<StartupPosition | null> {
-    const directory = await this.#directoryOf(options);
-    const record = await this.#load(directory);
-    const run = runIdOf(info);
-    const isUntouched = isFresh(info, fenced);
-    const dumpFile = () => this.#locate(join(directory.text, options["dbfilename"] ?? ""));
-    if (record?.run !== run && isUntouched)
-      await this.#write(directory, await startupRecord(record, info, dumpFile));
-    const { start = null, position = "", at = 0 } = this.#record?.run === run ? this.#record : {};
-    if (isUntouched && start !== null && start.own === info.get("master_replid"))
-      return position === "" ? null : { position, at, isAll: start.isAll, atMost: start.atMost ?? null };
-    await this.#recordDurable(directory, info, ON_DISK_MS[options["appendfsync"] ?? ""] ?? Infinity);
-    return null;
+  /** Takes a checkpoint if one is due. Call frequently, and with `fenced` false before Redis accepts writes. */
+  async observe(sample: Sample): Promise<Tracked> {
+    const { info, fenced } = sample;
+    const isUntouched = primaryOf(info) === null ? fenced : hasNeverConnected(info);
+    const live = epochOf(sample, positionOf(info));
+    // The agent may have no access to the data directory. Redis's own position is then all there is.
+    const record = await this.#checkpoint(sample, isUntouched && live === undefined).catch(() => undefined);
+    const {
+      start = null,
+      position = "",
+      at = 0,
+      epoch,
+    } = record?.run === info.get("run_id") ? (record ?? {}) : {};
+    const stored = this.#stored(info);
+    if (start !== null && position !== "")
+      return {
+        start: { position, at, isAll: start.isAll, atMost: start.atMost ?? null },
+        ...(epoch && { epoch }),
+        ...stored,
+      };
+    const isUnknown = info.get("master_repl_offset") === "0" && sample.epochs.next !== undefined;
+    const known = live ?? (isUnknown ? { term: 0, isExact: false } : undefined);
+    return { start: null, ...(known && { epoch: known }), ...stored };
   }
 
-  /** Invalidates the startup position, because Redis is about to accept writes. */
-  async beforeWrites(options: Options): Promise<void> {
-    const directory = await this.#directoryOf(options);
-    const record = await this.#load(directory);
-    if (record !== null && record.start !== null)
-      await this.#write(directory, { ...record, bytes: null, start: null });
-  }
-
-  /** Clears the cached replication positions when Redis's data files are replaced. */
+  /** Clears the cached checkpoints when Redis's data files are replaced. */
   reset(): void {
-    this.#record = undefined;
-    this.#samples = [];
-    this.#completeAofRunId = null;
+    this.#records = undefined;
   }
 
-  async #directoryOf({ dir = "" }: Options): Promise<WorkloadPath> {
+  async #checkpoint(sample: Sample, isUntouched: boolean): Promise<Checkpoint | undefined> {
+    const { info, options } = sample;
+    const { dir = "" } = options;
     if (this.#directory?.dir !== dir) this.#directory = { dir, path: await this.#locate(dir) };
-    return this.#directory.path;
-  }
-
-  async #load(directory: WorkloadPath): Promise<PositionRecord | null> {
-    // Treat an unreadable position file as missing: the agent may have no access to the data directory.
-    this.#record ??= await readPosition(directory).catch(() => null);
-    return this.#record;
-  }
-
-  async #write(directory: WorkloadPath, record: Omit<PositionRecord, "number">): Promise<void> {
-    this.#record = { ...record, number: (this.#record?.number ?? 0) + 1 };
-    await writePosition(directory, this.#record);
-  }
-
-  async #recordDurable(directory: WorkloadPath, info: Info, onDiskMs: number): Promise<void> {
-    const run = runIdOf(info);
-    // Redis may rewrite the append-only file at any time, and recreates it when syncing from a new primary.
-    const isComplete =
-      isAofComplete(info) ||
-      (this.#completeAofRunId === run && primaryOf(info) === null && isAofEnabled(info));
-    this.#completeAofRunId = isComplete ? run : null;
-    if (!isComplete) {
-      this.#samples = [];
-      return;
-    }
-    const nowMs = this.#clock.monotonicMs();
-    const now: Sample = {
-      position: positionOf(info),
-      bytes: aofBytes(info) + Number(info.get("aof_buffer_length") ?? 0),
-      delayedFsyncs: info.get("aof_delayed_fsync") ?? "",
-      monotonicMs: nowMs,
-      at: this.#clock.now(),
+    const directory = this.#directory.path;
+    const last = (this.#records ??= await readPositions(directory).catch(() => [])).at(-1);
+    const run = info.get("run_id") ?? "";
+    const write = async (checkpoint: Checkpoint): Promise<Checkpoint> => {
+      const record = { ...checkpoint, number: (last?.number ?? 0) + 1 };
+      this.#records = [...(this.#records ?? []), record].slice(-SLOTS);
+      this.#writtenMs = this.#clock.monotonicMs();
+      await writePosition(directory, record);
+      return record;
     };
-    const last = this.#samples.at(-1);
-    const isNew = last === undefined || nowMs - last.monotonicMs >= SAMPLE_INTERVAL_MS;
-    if (isNew) this.#samples = [...this.#samples, now].slice(-SAMPLES_MAX);
-    const safe = this.#samples.findLastIndex(
-      ({ monotonicMs, delayedFsyncs, position }) =>
-        nowMs - monotonicMs >= onDiskMs &&
-        info.get("aof_pending_bio_fsync") === "0" &&
-        delayedFsyncs === now.delayedFsyncs &&
-        hasReached(info, position),
-    );
-    const sample = this.#samples[safe];
-    if (sample === undefined)
-      return isNew ? this.#recordProvisional(directory, run, now, onDiskMs) : undefined;
-    this.#samples = this.#samples.slice(safe + 1);
-    const { position, bytes, at } = sample;
-    const isKnown = this.#record?.run === run && this.#record.start === null;
-    if (isKnown && this.#record?.position === position && this.#record.bytes === bytes) return;
-    await this.#write(directory, { run, position, at, bytes, start: null });
+    if (isUntouched && last?.run !== run) return write(await this.#startupRecord(sample, directory, last));
+    if (isUntouched && last?.start?.own === info.get("master_replid")) return last;
+    // After a full sync, the file on disk is stale until Redis has rewritten it.
+    if (!isAofComplete(info)) {
+      if (last?.start?.own) await write({ ...last, start: { ...last.start, own: "" } });
+      return undefined;
+    }
+    const position = positionOf(info);
+    const epoch = epochOf(sample, position);
+    const bytes = aofBytes(info) + Number(info.get("aof_buffer_length") ?? 0);
+    const isSameStream =
+      last?.run === run &&
+      last.start === null &&
+      isDeepStrictEqual(last.epoch, epoch) &&
+      sameHistory(last.position, position);
+    const isRecent = this.#clock.monotonicMs() - this.#writtenMs < POLL_MS / 2;
+    if (isSameStream && (isRecent || (last.bytes === bytes && last.position === position))) return last;
+    const file = await aofIdentity(directory, options);
+    return write({ run, position, at: this.#clock.now(), bytes, file, start: null, ...(epoch && { epoch }) });
   }
 
-  /** Records a provisional position in case all hosts lose power soon. Never overwrites a durable position. */
-  async #recordProvisional(
+  /** Determines the position that a restarted Redis has loaded. */
+  async #startupRecord(
+    sample: Sample,
     directory: WorkloadPath,
-    run: string,
-    { position, at, bytes }: Sample,
-    onDiskMs: number,
-  ): Promise<void> {
-    const recorded = splitPosition(this.#record?.position ?? "");
-    // Without replicas the offset stays 0, and the first replica starts a new replication history.
-    const isCertain = recorded.offset > 0 || recorded.history === splitPosition(position).history;
-    if (isCertain || !Number.isFinite(onDiskMs)) return;
-    const record = { run, position: "", seen: position, at: at - onDiskMs, bytes, start: null };
-    await this.#write(directory, record);
+    last: Checkpoint | undefined,
+  ): Promise<Checkpoint> {
+    const { info, options } = sample;
+    const own = info.get("master_replid") ?? "";
+    const unknown = {
+      run: info.get("run_id") ?? "",
+      position: "",
+      at: 0,
+      bytes: null,
+      start: { own, isAll: false },
+    };
+    if (info.get("aof_enabled") !== "1") {
+      const dump = await this.#locate(join(directory.text, options["dbfilename"] ?? ""))
+        .then(positionInDump)
+        .catch(() => null);
+      // If the replication offset is past the RDB dump's, the running Redis wrote the dump instead of loading it.
+      if (dump === null || !["0", dump.position.split(":")[1]].includes(info.get("master_repl_offset")))
+        return unknown;
+      const epoch = epochOf({ ...sample, options: {} }, dump.position);
+      return { ...unknown, ...dump, start: { own, isAll: !sample.hasUnsavedAof }, ...(epoch && { epoch }) };
+    }
+    const [bytes, file] = [aofBytes(info), await aofIdentity(directory, options)];
+    if (last === undefined || (last.seen ?? last.position) === "") return { ...unknown, bytes, file };
+    // A rewritten file has all data up to the checkpoint, but its size says nothing about the rest.
+    const isSameFile =
+      last.bytes !== null &&
+      (last.file === file || (last.file === undefined && (bytes >= last.bytes || last.seen !== undefined)));
+    const added = isSameFile ? bytes - (last.bytes ?? 0) : 0;
+    const position =
+      last.seen === undefined ? advance(last.position, Math.min(0, added)) : advance(last.seen, -Infinity);
+    const before =
+      last.start === null ? advance(last.seen ?? last.position, UNWRITTEN_BYTES) : last.start.atMost;
+    const isAll = isSameFile && added === 0 && last.seen === undefined && last.start?.isAll !== false;
+    const start = {
+      own,
+      isAll,
+      ...(isSameFile && before !== undefined && { atMost: advance(before, added) }),
+    };
+    const epoch = added < 0 ? epochOf({ ...sample, options: {} }, position) : last.epoch;
+    return { ...unknown, position, at: last.at, bytes, file, start, ...(epoch && { epoch }) };
+  }
+
+  /** How much the AOF has grown since the oldest checkpoint in the same file and stream. */
+  #stored(info: Info): Pick<Tracked, "stored"> {
+    const last = this.#records?.at(-1);
+    if (last?.file === undefined || last.run !== info.get("run_id")) return {};
+    const first = this.#records?.find(
+      ({ file, position }) => file === last.file && sameHistory(position, last.position),
+    );
+    const bytes = (last.bytes ?? 0) - (first?.bytes ?? Infinity);
+    return first !== undefined && bytes > 0
+      ? { stored: { after: splitPosition(first.position).offset, bytes } }
+      : {};
   }
 }
 
-/** Determines the position that a freshly restarted Redis has loaded. */
-async function startupRecord(
-  record: PositionRecord | null,
-  info: Info,
-  dumpFile: () => Promise<WorkloadPath>,
-): Promise<Omit<PositionRecord, "number">> {
-  const own = info.get("master_replid") ?? "";
-  const empty = { run: runIdOf(info), position: "", at: 0, bytes: null, start: { own, isAll: false } };
-  if (isAofEnabled(info)) {
-    const bytes = aofBytes(info);
-    if (record === null) return { ...empty, bytes };
-    if (record.seen !== undefined && record.bytes !== null) {
-      const { history } = splitPosition(record.seen);
-      const atMost = advance(record.seen, bytes - record.bytes + UNWRITTEN_BYTES);
-      const start = { own, isAll: false, atMost };
-      return { ...empty, position: `${history}:0`, at: record.at, bytes, start };
-    }
-    const addedBytes = record.bytes === null ? -1 : bytes - record.bytes;
-    // If the position record is from an earlier Redis restart, build on the upper bound computed then.
-    const before = record.start === null ? advance(record.position, UNWRITTEN_BYTES) : record.start.atMost;
-    const atMost = addedBytes < 0 || before === undefined ? {} : { atMost: advance(before, addedBytes) };
-    const isAll = addedBytes === 0 && record.start?.isAll !== false;
-    return { ...empty, position: record.position, at: record.at, bytes, start: { own, isAll, ...atMost } };
+function epochOf({ epochs, options }: Sample, position: string): EngineReport["epoch"] {
+  const epoch = epochAt(epochs, position);
+  const isSource = epoch?.isOwn === true && options["appendfsync"] === "always";
+  return epoch && { term: epoch.term, isExact: epoch.isExact, ...(isSource && { isSource }) };
+}
+
+/** Changes with each rewrite of the AOF: the number of its base file or, before Redis 7.0, its creation time. */
+async function aofIdentity(
+  directory: WorkloadPath,
+  { appenddirname, appendfilename = "" }: Options,
+): Promise<string> {
+  try {
+    if (appenddirname === undefined)
+      return String((await directory.below(appendfilename).stat())?.birthtimeMs);
+    const names = await directory.below(appenddirname).list();
+    return String(Math.max(...names.map((name) => Number(/\.(\d+)\.base\.\w+$/.exec(name)?.[1] ?? 0))));
+  } catch {
+    return ""; // The directory may be a symlink to another disk, which the agent does not follow.
   }
-  const dump = await dumpFile()
-    .then(positionInDump)
-    .catch(() => null);
-  // If the replication offset is past the RDB dump's, the running Redis wrote the dump instead of loading it.
-  const offsets = ["0", dump?.position.split(":")[1]];
-  if (dump === null || !offsets.includes(info.get("master_repl_offset"))) return empty;
-  return { ...empty, ...dump, start: { own, isAll: true } };
+}
+
+function sameHistory(one: string, other: string): boolean {
+  return splitPosition(one).history === splitPosition(other).history;
 }
 
 function advance(position: string, bytes: number): string {
@@ -197,19 +214,6 @@ function advance(position: string, bytes: number): string {
   return `${history}:${Math.max(0, offset + bytes)}`;
 }
 
-/** Whether Redis has received no data from clients or a primary since it started. */
-function isFresh(info: Info, fenced: boolean): boolean {
-  return primaryOf(info) === null ? fenced : hasNeverConnected(info);
-}
-
-function isAofEnabled(info: Info): boolean {
-  return info.get("aof_enabled") === "1";
-}
-
 function aofBytes(info: Info): number {
   return Number(info.get("aof_current_size") ?? 0);
-}
-
-function runIdOf(info: Info): string {
-  return info.get("run_id") ?? "";
 }

@@ -98,6 +98,14 @@ export class RedisCommands {
     await this.#change(["REPLICAOF", host, port]);
   }
 
+  /** Gives a primary a new replication id, by making it its own replica for an instant. Replicas resync partially. */
+  async renewReplicationId({ host, port }: { readonly host: string; readonly port: number }): Promise<void> {
+    await this.#sendAll([
+      ["REPLICAOF", host, String(port)],
+      ["REPLICAOF", "NO", "ONE"],
+    ]);
+  }
+
   /** Starts a background save. Returns false if Redis cannot start one now, for example during another. */
   async dump(): Promise<boolean> {
     return this.#send(["BGSAVE"]).then(

@@ -6,12 +6,15 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
 const DISK_BYTES = 2 ** 40;
+let filesCreated = 0;
 
 /** An engine's data file: records that are synced, followed by a tail that is only in the page cache. */
 export class LogFile<Entry extends { readonly bytes: number }> {
   readonly entries: Entry[];
   /** The part of the file that the agent can parse. */
   readonly header: string;
+  /** Stands for the creation time, which tells a rewritten file from its predecessor. */
+  readonly serial = (filesCreated += 1);
   bytes: number;
   #synced: number;
 
@@ -134,6 +137,7 @@ export class SimulatedPath extends WorkloadPath {
     const isDirectory = file === DIRECTORY;
     return {
       size,
+      birthtimeMs: this.#disk.logAt(this.#path)?.serial,
       uid: process.getuid?.(),
       isFile: () => !isDirectory,
       isDirectory: () => isDirectory,

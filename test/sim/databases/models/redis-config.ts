@@ -10,7 +10,7 @@ import {
 import { FENCE_REPLICA_COUNT, REPLICAS_NEEDED, REPLICA_LAG } from "#agent/databases/engines/redis/options.ts";
 import type { Disk } from "./disk.ts";
 import { AGENT_DIR, WORK_DIR } from "./machine.ts";
-import { DUMP_NAME } from "./redis-persistence.ts";
+import { AOF_NAME, DUMP_NAME } from "./redis-persistence.ts";
 
 export const CONFIG_PATH = `${AGENT_DIR}/redis.conf`;
 export const AGENT_PASSWORD = "known-to-the-agent";
@@ -20,6 +20,7 @@ const INITIAL = JSON.stringify({
   options: {
     [REPLICAS_NEEDED]: FENCE_REPLICA_COUNT,
     [REPLICA_LAG]: "10",
+    appendfilename: AOF_NAME,
     appendfsync: "everysec",
     appendonly: "no",
     dbfilename: DUMP_NAME,

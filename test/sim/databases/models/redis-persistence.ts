@@ -2,7 +2,7 @@ import { LogFile } from "./disk.ts";
 import type { Write } from "./engine-model.ts";
 import { WORK_DIR, type Machine } from "./machine.ts";
 
-export const AOF_NAME = "appendonlydir";
+export const AOF_NAME = "appendonly.aof";
 export const DUMP_NAME = "dump.rdb";
 const AOF_PATH = `${WORK_DIR}/${AOF_NAME}`;
 const DUMP_PATH = `${WORK_DIR}/${DUMP_NAME}`;

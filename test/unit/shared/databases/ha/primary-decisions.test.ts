@@ -10,7 +10,7 @@ import {
   DRAIN_AFTER_MS,
 } from "#shared/databases/ha/primary-decisions.ts";
 import type { PrimaryStep, SetMember, SetView } from "#shared/databases/ha/replica-set-view.ts";
-import { RETURN_MS_MAX, REPORTS_MS_MAX, CATCH_UP_MS_MAX } from "#shared/databases/ha/election.ts";
+import { RETURN_MS, REPORT_MS, BACKOFF_MS } from "#shared/databases/ha/timing.ts";
 
 /** Number of changes each database reports; null means no report. An unlisted database's host is down. */
 type ChangeCounts = Readonly<Record<string, number | null>>;
@@ -365,7 +365,7 @@ describe("a replica set without a primary", () => {
     ["queries all nodes on live hosts", { master: FREE, changeCounts: { a: null, b: 9, c: 9 } }, query("a")],
     [
       "times out waiting for reports",
-      { master: FREE, changeCounts: { a: null, b: 9 }, vacantMs: REPORTS_MS_MAX },
+      { master: FREE, changeCounts: { a: null, b: 9 }, vacantMs: REPORT_MS },
       grant("b"),
     ],
     ["does not wait for dead nodes", { master: FREE, changeCounts: { b: 9 } }, grant("b")],
@@ -395,12 +395,12 @@ describe("a replica set without a primary", () => {
     ],
     [
       "waits for the former primary's unreplicated writes",
-      { master: { ...FREE, position: '{"1":10}' }, vacantMs: REPORTS_MS_MAX },
+      { master: { ...FREE, position: '{"1":10}' }, vacantMs: REPORT_MS },
       query("a", "b", "c"),
     ],
     [
       "times out waiting for catch-up",
-      { master: { ...FREE, position: '{"1":10}' }, vacantMs: CATCH_UP_MS_MAX },
+      { master: { ...FREE, position: '{"1":10}' }, vacantMs: BACKOFF_MS },
       grant("b"),
     ],
     [
@@ -647,7 +647,7 @@ describe("election after all nodes restarted, as in a power cut", () => {
     ["waits for the former primary", after({ b: [9, 0], c: [8, 0] }), query("a", "b", "c")],
     [
       "times out waiting for the former primary",
-      { ...after({ b: [9, 0], c: [8, 0] }), vacantMs: RETURN_MS_MAX },
+      { ...after({ b: [9, 0], c: [8, 0] }), vacantMs: RETURN_MS },
       grant("b"),
     ],
   ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
@@ -656,7 +656,7 @@ describe("election after all nodes restarted, as in a power cut", () => {
 describe("election among restarted Tarantools while c is unresponsive", () => {
   const after = (uptimes: Readonly<Record<string, number>>): Case => ({
     master: { ...FREE, position: '{"1":9}' },
-    vacantMs: REPORTS_MS_MAX,
+    vacantMs: REPORT_MS,
     reportOf: (node) => {
       const uptimeS = uptimes[node];
       return uptimeS === undefined ? null : { ...reportWith(LINK), reloaded: true, uptimeS };
@@ -665,7 +665,7 @@ describe("election among restarted Tarantools while c is unresponsive", () => {
   test.each<[string, Case, object]>([
     ["waits if c may have writes the primary lost", after({ a: 600 }), query("a", "b", "c")],
     ["waits if c may have writes a replica lost", after({ b: 1 }), query("a", "b", "c")],
-    ["times out waiting for c", { ...after({ a: 1 }), vacantMs: RETURN_MS_MAX }, grant("a")],
+    ["times out waiting for c", { ...after({ a: 1 }), vacantMs: RETURN_MS }, grant("a")],
     ["proceeds if the replica restarted long ago", after({ b: 600 }), grant("b")],
     ["proceeds if every write was synced to disk", { ...after({ a: 1 }), quorum: 2 }, grant("a")],
   ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
@@ -717,7 +717,7 @@ describe("a replica set being restored from a backup", () => {
 describe("a replica set with a write quorum", () => {
   const LOST: Case = {
     quorum: 2,
-    vacantMs: REPORTS_MS_MAX,
+    vacantMs: REPORT_MS,
     master: { ...FREE, synced: ["b"], among: ["b", "c"], released: false },
   };
   const from = (reports: Readonly<Record<string, Partial<EngineReport>>>) => ({
