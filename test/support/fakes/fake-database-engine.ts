@@ -25,8 +25,8 @@ export class FakeEngines {
     this.uptimeMs = uptime;
   }
 
-  start(): FakeInstance {
-    const self = { uuid: randomUUID(), address: `fake:${this.#instances.size + 1}` };
+  start(uuid: string = randomUUID()): FakeInstance {
+    const self = { uuid, address: `fake:${this.#instances.size + 1}` };
     const instance = new FakeInstance(self, this);
     this.#instances.set(self.address, instance);
     return instance;

@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 
-import { InSyncMonitor } from "#agent/databases/ha/in-sync-monitor.ts";
+import { DatabaseActions } from "#agent/databases/ha/actions.ts";
 import { switchOver } from "#agent/databases/tasks/switchover.ts";
 import { nextStep, DRAIN_AFTER_MS } from "#shared/databases/ha/primary-decisions.ts";
 import { appliedSetMembers } from "#shared/databases/ha/replica-set-members.ts";
@@ -9,7 +9,7 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
-import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { engineWith, FakeLocalState, loopDeps } from "#test/support/fakes/database-loop-fixture.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 
 // One table covers every caller of candidate selection. `a` is the primary, `c` is a healthy replica, and each row
@@ -105,9 +105,14 @@ describe.each(ROWS)("candidate selection with a replica that %s", (_, replica, c
 
   test("when the primary's agent stops", async () => {
     const { agent } = clusterWith(replica);
-    const deps = { ...agent, engine: agent, self: "peer-1", log: new RecordingLog(), onWriteError: () => {} };
-    await using monitor = new InSyncMonitor(deps, { uuid: "a" });
-    expect(await monitor.bestCandidate()).toBe(chosen);
+    const promoted = { replicaset: SET, term: agent.registry.state.masters.get(SET)?.term ?? 0 };
+    const deps = loopDeps({
+      ...agent,
+      engine: engineWith(agent.clock, { report: agent.report }),
+      localState: new FakeLocalState({ promoted }),
+    });
+    await new DatabaseActions(deps).handOver({ reason: "stopping" }, new AbortController().signal);
+    expect(agent.registry.state.masters.get(SET)?.next).toBe(chosen);
   });
 
   test("in a switchover", async () => {

@@ -839,15 +839,19 @@ describe("a replica set with a write quorum", () => {
       ],
       ["proceeds if no replica restarted", { b: running(60), c: running(50) }, at("b", 60)],
       [
-        "skips a last primary with an outdated disk",
+        "waits rather than elect a last primary with an outdated disk",
         { a: restarted(100, 1300), b: restarted(900, 1990, { dataAt: 60_000 }), c: restarted(90, 1200) },
-        at("b", 900),
+        waits,
       ],
-      ["skips a last primary that is far behind", { a: restarted(100, 1300), c: running(1e6) }, at("c", 1e6)],
       [
-        "skips an empty last primary",
+        "waits rather than elect a last primary that is far behind",
+        { a: restarted(100, 1300), c: running(1e6) },
+        waits,
+      ],
+      [
+        "waits rather than elect an empty last primary",
         { a: { position: "new:0" }, b: restarted(230, 1290), c: restarted(90, 1200) },
-        at("b", 230),
+        waits,
       ],
     ])("%s", (_, reports, step, more = {}) => {
       const master = { ...LOST.master, ...more };

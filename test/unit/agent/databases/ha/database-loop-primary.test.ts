@@ -1,37 +1,22 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
-import { PrimaryRoleReconciler } from "#agent/databases/ha/primary-reconciler.ts";
-import type { LocalStateStore, LocalState } from "#agent/databases/local-state.ts";
+import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
+import { isBusy } from "#shared/databases/ha/step-primary.ts";
 import { ENGINE_RESTART_GRACE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { assignmentOf } from "#shared/databases/ha/desired-replication-role.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { FakeEngine, FakeEngines, type FakeInstance } from "#test/support/fakes/fake-database-engine.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
-import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { FakeLocalState, startLoop } from "#test/support/fakes/database-loop-fixture.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
-
-class FakeLocalState implements LocalStateStore {
-  current: LocalState = {
-    version: 1,
-    uuid: "a",
-    follows: { replicaset: SET, master: "a" },
-    applied: null,
-    promoted: null,
-    consented: null,
-  };
-
-  async change(changes: Partial<LocalState>): Promise<void> {
-    this.current = { ...this.current, ...changes };
-  }
-}
 
 let clock: FakeClock;
 let registry: LocalRegistry;
 let instance: FakeInstance;
 let localState: FakeLocalState;
-let reconciler: PrimaryRoleReconciler;
+let loop: DatabaseLoop;
 let self: string;
 let fenced: number;
 let hasEnded: boolean;
@@ -40,57 +25,63 @@ let candidate: string | null;
 /** Whether the stopping agent is about to restart. */
 let isRestarting: boolean;
 let isProcessActive: boolean;
+/** Why the database rejects writes, if it does. */
+let refuses: string | null;
 let isBound: boolean;
 const BUSY_TIMEOUT_MS = 30_000;
 /** Hook that lets a test change the registry during a lease renewal. */
 let beforeRenew: (() => Promise<void>) | null;
 
 /** Starts an agent for node `a`. Any previous agent must have stopped. */
-function startAgent(): void {
+async function startAgent(): Promise<void> {
   const uptimeMs = () => clock.monotonicMs();
   const leaseManager = new LeaseManager({ registry, uptimeMs });
-  reconciler = new PrimaryRoleReconciler({
+  const report = async () => ({
+    ...(await new FakeEngine(instance).report()),
+    position: `{"1":${instance.writes + 1}}`,
+  });
+  let cpuTicks = 0;
+  loop = startLoop({
     registry,
     self,
     clock,
-    log: new RecordingLog(),
-    uptimeMs,
-    leaseManager,
-    leases: {
-      renew: async (_serving, leaseMs) => {
+    leaseManager: {
+      renew: async (leaseMs) => {
         await beforeRenew?.();
         return leaseManager.renew(leaseMs);
       },
+      nextRenewalInMs: (fromMs) => leaseManager.nextRenewalInMs(fromMs),
     },
-    engine: new FakeEngine(instance),
+    engine: Object.assign(new FakeEngine(instance), {
+      report: async () => ({ ...(await report()), ...(refuses !== null && { refuses }) }),
+    }),
     localState,
-    startWatchdog: () => {},
-    hasEnded: async () => hasEnded,
-    hasGrantedFailsafeLease: () => isBound,
-    findCandidate: async () => candidate,
-    willRestart: async () => isRestarting,
-    isActive: async () => isProcessActive,
-    busyTimeoutMs: BUSY_TIMEOUT_MS,
-    fence: async () => {
-      fenced += 1;
-      instance.stop();
+    supervisor: {
+      hasEnded: async () => hasEnded,
+      activityOf: async () => ({ cpuTicks: (cpuTicks += Number(isProcessActive)), isWaiting: false }),
+      kill: async () => {
+        fenced += 1;
+        instance.stop();
+      },
     },
-    onPromoted: () => {},
+    hasGrantedFailsafeLease: () => isBound,
+    reportOf: async (node) => (node === candidate ? { ...(await report()), takesWrites: false } : null),
+    willRestart: async () => isRestarting,
+    busyTimeoutMs: BUSY_TIMEOUT_MS,
   });
-  registry.onChange(() => reconciler.wake());
-  reconciler.start();
+  await clock.advance(0);
 }
 
 beforeEach(async () => {
   clock = new FakeClock();
   registry = new LocalRegistry({ clock });
   registry.replace(withReplicaSet(["a", "b"]).state);
-  instance = new FakeEngines(() => clock.monotonicMs()).start();
+  instance = new FakeEngines(() => clock.monotonicMs()).start("a");
   const engine = new FakeEngine(instance);
   const desired = assignmentOf(registry.state, "a")?.desiredState("a");
   if (desired) await engine.configure(desired);
   await engine.fenceWrites();
-  localState = new FakeLocalState();
+  localState = new FakeLocalState({ follows: { replicaset: SET, master: "a" } });
   self = "peer-1";
   fenced = 0;
   hasEnded = false;
@@ -98,12 +89,12 @@ beforeEach(async () => {
   isRestarting = false;
   isProcessActive = false;
   isBound = false;
+  refuses = null;
   beforeRenew = null;
-  startAgent();
-  await clock.advance(0);
+  await startAgent();
 });
 afterEach(async () => {
-  const ended = reconciler[Symbol.asyncDispose]();
+  const ended = loop[Symbol.asyncDispose]();
   await clock.advance(1000);
   await ended;
 });
@@ -210,9 +201,9 @@ test("accepts writes once caught up", async () => {
 test("a restarted primary steps down, even if its agent also restarted", async () => {
   await grant("a");
   await clock.advance(500);
-  await reconciler[Symbol.asyncDispose]();
+  await loop[Symbol.asyncDispose]();
   instance.restart();
-  startAgent();
+  await startAgent();
   await clock.advance(100);
   expect(primary()).toMatchObject({ node: null, released: true, position: null });
   expect(instance.takesWrites).toBe(false);
@@ -221,10 +212,10 @@ test("a restarted primary steps down, even if its agent also restarted", async (
 test("a restarted agent continues the lease without interrupting writes", async () => {
   await grant("a");
   await clock.advance(450);
-  await reconciler[Symbol.asyncDispose]();
+  await loop[Symbol.asyncDispose]();
   await clock.advance(1900);
   expect(instance.takesWrites).toBe(true);
-  startAgent();
+  await startAgent();
   for (let ms = 0; ms < 5000; ms += 100) {
     await clock.advance(100);
     expect(instance.takesWrites).toBe(true);
@@ -247,7 +238,7 @@ test("a primary whose process exited steps down immediately", async () => {
   await clock.advance(500);
   instance.stop();
   hasEnded = true;
-  reconciler.wake();
+  loop.wake({ type: "exited" });
   await clock.advance(0);
   expect(fenced).toBe(0);
   expect(primary()).toMatchObject({ node: null, released: true, position: null });
@@ -270,6 +261,9 @@ test("a primary without replicas is promoted again after a restart", async () =>
 
 test("a set's first primary never steps down unprompted, and releasing it early leaves `begun` unset", async () => {
   localState.current = { ...localState.current, follows: null };
+  // The rejected option keeps the database unconfigured.
+  await submit({ type: "node.update", uuid: "a", cfg: { memory: -1 } });
+  await submit({ type: "config.apply" });
   await grant("a");
   await clock.advance(60_000);
   expect(primary()).toMatchObject({ node: "a" });
@@ -283,10 +277,10 @@ test("sets `begun` before the first write; a primary that then loses its local s
   await clock.advance(500);
   expect(instance.takesWrites).toBe(true);
   expect(primary()).toMatchObject({ node: "a", begun: true });
-  await reconciler[Symbol.asyncDispose]();
-  localState = new FakeLocalState();
+  await loop[Symbol.asyncDispose]();
+  localState = new FakeLocalState({ follows: { replicaset: SET, master: "a" } });
   instance.restart();
-  startAgent();
+  await startAgent();
   await clock.advance(500);
   expect(primary()).toMatchObject({ node: null, released: true, position: null, begun: true });
 });
@@ -294,11 +288,11 @@ test("sets `begun` before the first write; a primary that then loses its local s
 test("a stopping agent leaves an extended lease that stays recorded until it expires", async () => {
   await grant("a");
   await clock.advance(500);
-  await reconciler[Symbol.asyncDispose]();
+  await loop[Symbol.asyncDispose]();
   expect(primary()).toMatchObject({ leaseMs: ENGINE_RESTART_GRACE_MS });
   await clock.advance(ENGINE_RESTART_GRACE_MS - 500);
   expect(instance.takesWrites).toBe(true);
-  startAgent();
+  await startAgent();
   await clock.advance(ENGINE_RESTART_GRACE_MS - 1000);
   expect(primary()).toMatchObject({ leaseMs: ENGINE_RESTART_GRACE_MS });
   await clock.advance(2000);
@@ -307,10 +301,10 @@ test("a stopping agent leaves an extended lease that stays recorded until it exp
 });
 
 test("a clone of the primary on another host neither accepts writes nor releases the role", async () => {
-  await reconciler[Symbol.asyncDispose]();
+  await loop[Symbol.asyncDispose]();
   self = "peer-2";
   localState.current = { ...localState.current, promoted: { replicaset: SET, term: 1 } };
-  startAgent();
+  await startAgent();
   await grant("a");
   await clock.advance(30_000);
   expect(instance.takesWrites).toBe(false);
@@ -326,7 +320,7 @@ test("a stopping agent first switches over without data loss", async () => {
   // The newest configuration version also names `a` as primary.
   await submit({ type: "config.apply" });
   candidate = "b";
-  await reconciler[Symbol.asyncDispose]();
+  await loop[Symbol.asyncDispose]();
   expect(instance.takesWrites).toBe(false);
   expect(primary()).toMatchObject({ node: "b", former: "a", position: "1" });
   expect(primary()?.version, "what names it is no reason to come back").toBe(2);
@@ -336,7 +330,7 @@ test("a restarting agent does not switch over", async () => {
   await grant("a");
   await clock.advance(500);
   [candidate, isRestarting] = ["b", true];
-  await reconciler[Symbol.asyncDispose]();
+  await loop[Symbol.asyncDispose]();
   expect(primary()).toMatchObject({ node: "a", leaseMs: ENGINE_RESTART_GRACE_MS });
   expect(instance.takesWrites).toBe(true);
 });
@@ -348,23 +342,23 @@ test("a busy primary keeps its role until the busy timeout", async () => {
   isProcessActive = true;
   await clock.advance(BUSY_TIMEOUT_MS - 1000);
   expect(primary()).toMatchObject({ node: "a" });
-  expect(reconciler.isBusy).toBe(true);
-  expect(reconciler.error).toMatch(
+  expect(isBusy(loop.state)).toBe(true);
+  expect(loop.state.tenure?.error).toMatch(
     /^the primary is busy: its process is active but has not responded for \d+ s$/,
   );
   await clock.advance(2500);
   expect(fenced).toBe(1);
   expect(primary()).toMatchObject({ node: null, released: true });
-  expect(reconciler.isBusy).toBe(false);
+  expect(isBusy(loop.state)).toBe(false);
 });
 
 test("a primary that rejects writes switches over once there is a candidate", async () => {
   await grant("a");
   await clock.advance(500);
-  reconciler.setWriteError("its disk is full");
+  refuses = "its disk is full";
   await clock.advance(10_000);
   expect(primary()).toMatchObject({ node: "a" });
-  expect(reconciler.error).toBe("the primary refuses writes: its disk is full");
+  expect(loop.state.tenure?.error).toBe("the primary refuses writes: its disk is full");
   candidate = "b";
   await clock.advance(4000);
   expect(primary()).toMatchObject({ node: "b", former: "a" });
@@ -373,10 +367,20 @@ test("a primary that rejects writes switches over once there is a candidate", as
 test("a primary that briefly rejected writes keeps its role", async () => {
   await grant("a");
   candidate = "b";
-  reconciler.setWriteError("its disk is full");
+  refuses = "its disk is full";
   await clock.advance(1000);
-  reconciler.setWriteError(null);
+  refuses = null;
   await clock.advance(10_000);
   expect(primary()).toMatchObject({ node: "a" });
-  expect(reconciler.error).toBeNull();
+  expect(loop.state.tenure?.error).toBeNull();
+});
+
+test("a new primary that waited long for its first lease is still promoted", async () => {
+  beforeRenew = () => Promise.reject(new Error("no quorum"));
+  await takeOverAt("0");
+  await clock.advance(11_000);
+  beforeRenew = null;
+  await clock.advance(1000);
+  expect(primary()).toMatchObject({ node: "a" });
+  expect(instance.takesWrites).toBe(true);
 });

@@ -1,23 +1,23 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 
-import { InSyncMonitor } from "#agent/databases/ha/in-sync-monitor.ts";
+import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
+import { awaitSuccessor } from "#agent/databases/ha/peer-status.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
-import { startPositionToRecord, BEHIND_MS_MAX } from "#shared/databases/ha/in-sync-replicas.ts";
+import { LAG_MS } from "#shared/databases/ha/timing.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
-import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { engineWith, startLoop } from "#test/support/fakes/database-loop-fixture.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 
-// The monitor runs on peer-1, which hosts primary `a`; `b` and `c` are replicas.
+// The loop runs on peer-1, which hosts primary `a`; `b` and `c` are replicas.
 
-type NodeState = Readonly<{ changes: number; refuses?: string }>;
+type NodeState = Readonly<{ changes: number; refuses?: string; position?: string }>;
 
 let clock: FakeClock;
 let registry: LocalRegistry;
-let monitor: InSyncMonitor;
+let loop: DatabaseLoop;
 /** State of each database; one without an entry is unresponsive. */
 let nodeStates: Record<string, NodeState>;
-let refused: string | null;
 
 function reportOf(node: string): EngineReport | null {
   const { changes, ...more } = nodeStates[node] ?? {};
@@ -25,38 +25,38 @@ function reportOf(node: string): EngineReport | null {
   return { position: `{"1":${changes}}`, takesWrites: node === "a", ...more } as EngineReport;
 }
 
-async function start(level: number): Promise<void> {
+async function start(level: number, engine: "tarantool" | "redis" = "tarantool"): Promise<void> {
   clock = new FakeClock();
   registry = new LocalRegistry({ clock });
   registry.replace(withReplicaSet(["a", "b", "c"], { level }).state);
   nodeStates = { a: { changes: 5 }, b: { changes: 5 }, c: { changes: 5 } };
-  monitor = new InSyncMonitor(
-    {
-      registry,
-      self: "peer-1",
-      clock,
-      log: new RecordingLog(),
-      engine: { report: async () => reportOf("a") as EngineReport },
-      reportOf: async (node) => reportOf(node),
-      onWriteError: (reason) => {
-        refused = reason;
-      },
-    },
-    { uuid: "a" },
-  );
-  monitor.start();
+  loop = startLoop({
+    registry,
+    clock,
+    setting: { engine, managed: true, workDir: "/srv/shop" },
+    engine: engineWith(clock, { report: async () => reportOf("a") as EngineReport }),
+    reportOf: async (node) => reportOf(node),
+  });
   const { result } = await registry.submit(
     { type: "master.grant", replicaset: SET, term: 0, node: "a", position: null, version: 1 },
     { by: "test" },
   );
   expect(result).toMatchObject({ ok: true });
-  monitor.wake();
   await clock.advance(0);
 }
 const synced = () => registry.state.masters.get(SET)?.synced;
 
+async function bestCandidate(waitMs = 0): Promise<string | null> {
+  const primary = { node: "a", report: reportOf("a") as EngineReport };
+  const [best] = await awaitSuccessor(
+    { registry, clock, reportOf: async (node) => reportOf(node) },
+    { replicaset: SET, primary, waitMs, signal: new AbortController().signal },
+  );
+  return best?.obstacle === null ? best.node : null;
+}
+
 beforeEach(() => start(3));
-afterEach(() => monitor[Symbol.asyncDispose]());
+afterEach(() => loop[Symbol.asyncDispose]());
 
 test("records the in-sync replicas in the registry", () => {
   expect(synced()).toEqual(["b", "c"]);
@@ -64,7 +64,7 @@ test("records the in-sync replicas in the registry", () => {
 
 test("drops a persistently lagging replica until it catches up", async () => {
   nodeStates = { a: { changes: 9 }, b: { changes: 9 }, c: { changes: 5 } };
-  await clock.advance(BEHIND_MS_MAX - 1000);
+  await clock.advance(LAG_MS - 1000);
   expect(synced()).toEqual(["b", "c"]);
   await clock.advance(3000);
   expect(synced()).toEqual(["b"]);
@@ -75,19 +75,20 @@ test("drops a persistently lagging replica until it catches up", async () => {
 
 test("drops an unresponsive replica", async () => {
   nodeStates = { a: { changes: 5 }, c: { changes: 5 } };
-  await clock.advance(BEHIND_MS_MAX + 3000);
+  await clock.advance(LAG_MS + 3000);
   expect(synced()).toEqual(["c"]);
 });
 
-test("records a Redis start position once per replication id", () => {
-  const startToRecord = (position: string, known?: string) =>
-    startPositionToRecord("redis", { position } as EngineReport, known);
-  expect([
-    startToRecord("h:0"),
-    startToRecord("h:5"),
-    startToRecord("h:9", "h:5"),
-    startToRecord("i:9", "h:5"),
-  ]).toEqual([undefined, "h:5", undefined, "i:9"]);
+test("records a Redis start position once per replication id", async () => {
+  await loop[Symbol.asyncDispose]();
+  await start(3, "redis");
+  const recorded = [];
+  for (const position of ["h:0", "h:5", "h:9", "i:9"]) {
+    nodeStates = { a: { changes: 0, position } };
+    await clock.advance(2000);
+    recorded.push(registry.state.masters.get(SET)?.began?.at);
+  }
+  expect(recorded).toEqual([undefined, "h:5", "h:5", "i:9"]);
 });
 
 test("nothing is written while nothing changes", async () => {
@@ -97,33 +98,33 @@ test("nothing is written while nothing changes", async () => {
 });
 
 test("picks a candidate that is caught up and can accept writes", async () => {
-  expect(await monitor.bestCandidate()).toBe("b");
+  expect(await bestCandidate()).toBe("b");
   nodeStates = { a: { changes: 5 }, b: { changes: 5, refuses: "its disk is full" }, c: { changes: 5 } };
-  expect(await monitor.bestCandidate()).toBe("c");
+  expect(await bestCandidate()).toBe("c");
   nodeStates = { a: { changes: 6 }, b: { changes: 5 }, c: { changes: 5 } };
-  expect(await monitor.bestCandidate()).toBeNull();
+  expect(await bestCandidate()).toBeNull();
   // With a timeout, a lagging replica gets time to catch up.
-  const awaited = monitor.bestCandidate(1000);
+  const awaited = bestCandidate(1000);
   await clock.advance(200);
   nodeStates = { a: { changes: 7 }, b: { changes: 5 }, c: { changes: 6 } };
-  await clock.advance(100);
+  await clock.advance(200);
   expect(await awaited).toBe("c");
-  const timedOut = monitor.bestCandidate(1000);
+  const timedOut = bestCandidate(1000);
   await clock.advance(1100);
   expect(await timedOut).toBeNull();
 });
 
 test("reports when the primary rejects writes", async () => {
-  expect(refused).toBeNull();
+  expect(loop.state.tenure?.error).toBeNull();
   nodeStates = { a: { changes: 5, refuses: "its disk is full" } };
   await clock.advance(3000);
-  expect(refused).toBe("its disk is full");
+  expect(loop.state.tenure?.error).toBe("the primary refuses writes: its disk is full");
 });
 
 test("at rules level 2, records nothing but still picks a candidate", async () => {
-  await monitor[Symbol.asyncDispose]();
+  await loop[Symbol.asyncDispose]();
   await start(2);
   await clock.advance(10_000);
   expect(synced()).toBeUndefined();
-  expect(await monitor.bestCandidate()).toBe("b");
+  expect(await bestCandidate()).toBe("b");
 });

@@ -6,22 +6,24 @@ import {
   EngineUnreachable,
   type DesiredEngineState,
 } from "#agent/databases/engines/engine-interface.ts";
-import { Configurator } from "#agent/databases/ha/engine-config-reconciler.ts";
-import type { LocalStateStore, LocalState } from "#agent/databases/local-state.ts";
+import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
+import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
-import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { engineWith, FakeLocalState, startLoop } from "#test/support/fakes/database-loop-fixture.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
 
 let clock: FakeClock;
 let registry: LocalRegistry;
-let localState: LocalStateStore & { current: LocalState };
-let configurator: Configurator;
+let localState: FakeLocalState;
+let loop: DatabaseLoop;
 let writableNode: string | null;
 let outdatedSignal: AbortSignal | undefined;
 let configureError: Error | null;
+/** How long a peer takes to answer a status query. */
+let queryMs: number;
 let rivals: string | null;
 let elsewhere: string | null;
 /** Reason the database cannot be reinitialized, or null if it can. */
@@ -41,7 +43,7 @@ let dismissed: number;
 /** Option values that the fake engine rejects. */
 let rejectedOptions: Readonly<Record<string, unknown>>;
 
-/** Starts the configurator for node `b`. */
+/** Starts the loop for node `b`. */
 beforeEach(async () => {
   clock = new FakeClock();
   registry = new LocalRegistry({ clock });
@@ -70,17 +72,14 @@ beforeEach(async () => {
   loaded = 0;
   dismissed = 0;
   rejectedOptions = {};
-  localState = {
-    current: { version: 1, uuid: "b", follows: null, applied: null, promoted: null, consented: null },
-    async change(changes) {
-      localState.current = { ...localState.current, ...changes };
-    },
-  };
-  configurator = new Configurator({
+  queryMs = 0;
+  outdatedSignal = undefined;
+  localState = new FakeLocalState({ uuid: "b" });
+  loop = startLoop({
     registry,
     clock,
-    log: new RecordingLog(),
-    engine: {
+    self: "peer-2",
+    engine: engineWith(clock, {
       configure: async (desired, outdated) => {
         if (outdated !== undefined) outdatedSignal = outdated;
         attempted.push(desired);
@@ -94,18 +93,19 @@ beforeEach(async () => {
       load: async () => void (loaded += 1),
       promotesWithoutConfigure: true,
       disconnectWriters: async () => void (dismissed += 1),
-    },
+    }),
     localState,
     reinitializer,
     describeDivergence: async () => rivals,
     describeOtherOwner: () => elsewhere,
-    isPrimary: async (uuid) => uuid === writableNode,
+    reportOf: async (uuid) => {
+      if (queryMs > 0) await clock.sleep(queryMs);
+      return { position: "0", takesWrites: uuid === writableNode } as EngineReport;
+    },
   });
-  registry.onChange(() => configurator.onRegistryChange());
-  configurator.start();
   await clock.advance(0);
 });
-afterEach(() => configurator[Symbol.asyncDispose]());
+afterEach(() => loop[Symbol.asyncDispose]());
 
 async function submit(command: Command): Promise<void> {
   expect((await registry.submit(command, { by: "test" })).result).toMatchObject({ ok: true });
@@ -120,7 +120,7 @@ const primaries = () => attempted.map(({ replicaSet }) => replicaSet?.master.uui
 test("reports why its replica set cannot start", async () => {
   rivals = "db-a and db-b have different data";
   await clock.advance(5000);
-  expect(configurator.error).toBe(rivals);
+  expect(loop.error).toBe(rivals);
   expect(attempted).toEqual([]);
 });
 
@@ -140,11 +140,11 @@ test("configures a replica once its primary accepts writes", async () => {
   await grant("a");
   await clock.advance(2000);
   expect(attempted).toEqual([]);
-  expect(configurator.error).toContain("no writable primary");
+  expect(loop.error).toContain("no writable primary");
   writableNode = "a";
   await clock.advance(1000);
   expect(primaries()).toEqual(["a"]);
-  expect(configurator).toMatchObject({ applied: 1, error: null });
+  expect(loop).toMatchObject({ applied: 1, error: null });
 });
 
 test("follows the former primary until the new one accepts writes", async () => {
@@ -168,7 +168,7 @@ test("briefly defers configuration during a switchover, except after a restart",
   expect(attempted.length).toBe(before);
   await clock.advance(300);
   expect(primaries().slice(before)).toEqual(["b"]);
-  configurator.started();
+  loop.wake({ type: "started" });
   await clock.advance(0);
   expect(primaries().slice(before)).toEqual(["b", "b"]);
 });
@@ -178,7 +178,6 @@ test("a former primary disconnects writers once, after the new primary accepts w
   await grant("b");
   await submit({ type: "master.writes", replicaset: SET, term: term() });
   await submit({ type: "master.release", ...setVersion, term: term(), next: "c" });
-  await submit({ type: "master.released", replicaset: SET, term: term(), position: "7" });
   await clock.advance(1000);
   expect(dismissed).toBe(0);
   await submit({ type: "master.writes", replicaset: SET, term: term() });
@@ -189,10 +188,8 @@ test("a former primary disconnects writers once, after the new primary accepts w
 
 test("the primary is configured immediately and bootstraps its set only once", async () => {
   await grant("b");
-  expect(attempted.at(-1)?.replicaSet).toMatchObject({ master: { uuid: "b" }, exists: false });
-  await localState.change({ promoted: { replicaset: SET, term: term() } });
-  configurator.wake();
-  await clock.advance(0);
+  expect(attempted[0]?.replicaSet).toMatchObject({ master: { uuid: "b" }, exists: false });
+  expect(localState.current.promoted).toEqual({ replicaset: SET, term: term() });
   expect(attempted.at(-1)?.replicaSet).toMatchObject({ exists: true });
 });
 
@@ -205,10 +202,10 @@ test("reports a rejected option and retries with the next version", async () => 
   const before = attempted.length;
   await clock.advance(20_000);
   expect(attempted.length).toBe(before);
-  expect(configurator).toMatchObject({ applied: 1, error: "readahead: is too small" });
+  expect(loop).toMatchObject({ applied: 1, error: "readahead: is too small" });
   configureError = null;
   await submit({ type: "config.apply" });
-  expect(configurator).toMatchObject({ applied: 3, error: null });
+  expect(loop).toMatchObject({ applied: 3, error: null });
 });
 
 test("follows a new primary with the previous options if the new ones are rejected", async () => {
@@ -225,7 +222,7 @@ test("follows a new primary with the previous options if the new ones are reject
   await submit({ type: "master.released", replicaset: SET, term: term(), position: "7" });
   await clock.advance(1000);
   expect(accepted.at(-1)).toMatchObject({ cfg: { readahead: 1 }, replicaSet: { master: { uuid: "c" } } });
-  expect(configurator).toMatchObject({ applied: 2, error: "readahead: is refused" });
+  expect(loop).toMatchObject({ applied: 2, error: "readahead: is refused" });
 });
 
 test("tries options rejected at runtime first after a restart", async () => {
@@ -235,16 +232,48 @@ test("tries options rejected at runtime first after a restart", async () => {
   rejectedOptions = { memory: 1 };
   await submit({ type: "config.apply" });
   await clock.advance(100);
-  expect(configurator).toMatchObject({ applied: 1, refused: 2, error: "memory: is refused" });
+  expect(loop).toMatchObject({ applied: 1, refused: 2, error: "memory: is refused" });
   const before = attempted.length;
   rejectedOptions = {};
   // A request with the previous options may still be in flight to the old process.
   expect(outdatedSignal?.aborted).toBe(false);
-  configurator.started();
-  expect([outdatedSignal?.aborted, configurator.error]).toEqual([true, null]);
+  loop.wake({ type: "started" });
+  expect(outdatedSignal?.aborted).toBe(true);
   await clock.advance(0);
   expect(attempted.slice(before).map(({ cfg }) => cfg)).toEqual([{ memory: 1 }]);
-  expect(configurator).toMatchObject({ applied: 2, refused: null, error: null });
+  expect(loop).toMatchObject({ applied: 2, refused: null, error: null });
+});
+
+test("restarts that succeed with the previous options do not count as crashes", async () => {
+  writableNode = "a";
+  await grant("a");
+  await submit({ type: "node.update", uuid: "b", cfg: { memory: 1 } });
+  rejectedOptions = { memory: 1 };
+  await submit({ type: "config.apply" });
+  await clock.advance(1000);
+  for (let start = 1; start <= 4; start += 1) {
+    const before = attempted.length;
+    loop.wake({ type: "started" });
+    await clock.advance(1000);
+    expect(attempted[before]?.cfg, `start ${start}`).toEqual({ memory: 1 });
+  }
+  expect(loop.state.phase).toBe("replica");
+});
+
+test("a replica promoted during a slow query of the previous candidate does not follow its old source", async () => {
+  writableNode = "a";
+  await grant("a");
+  [writableNode, queryMs] = [null, 2000];
+  for (const next of ["c", "b"]) {
+    await submit({ type: "master.release", ...setVersion, term: term(), next });
+    await submit({ type: "master.released", replicaset: SET, term: term(), position: "0" });
+    await clock.advance(500);
+  }
+  expect(loop.state).toMatchObject({ phase: "primary", running: { "peer c": { type: "queryPeer" } } });
+  attempted = [];
+  await clock.advance(35_000);
+  expect(new Set(primaries())).toEqual(new Set(["b"]));
+  expect(localState.current.follows?.master).toBe("b");
 });
 
 test("falls back to the previous options after repeated crashes", async () => {
@@ -256,13 +285,13 @@ test("falls back to the previous options after repeated crashes", async () => {
   configureError = new EngineUnreachable("it has ended");
   await submit({ type: "config.apply" });
   for (let start = 1; start <= 3; start += 1) {
-    configurator.started();
+    loop.wake({ type: "started" });
     await clock.advance(500);
   }
   const before = attempted.length;
   configureError = null;
   rejectedOptions = { memory: 1 };
-  configurator.started();
+  loop.wake({ type: "started" });
   await clock.advance(0);
   expect(attempted.slice(before).map(({ cfg }) => cfg)).toEqual([{ memory: 2 }, { memory: 1 }]);
   expect(accepted.at(-1)).toMatchObject({ cfg: { memory: 2 } });
@@ -279,7 +308,7 @@ test("retries an unreachable database with backoff", async () => {
   expect(attempted.length).toBeLessThan(first + 15);
   configureError = null;
   await clock.advance(15_000);
-  expect(configurator).toMatchObject({ applied: 1, error: null });
+  expect(loop).toMatchObject({ applied: 1, error: null });
 });
 
 test("reports and skips a database while another host owns it", async () => {
@@ -288,10 +317,10 @@ test("reports and skips a database while another host owns it", async () => {
   await grant("a");
   await clock.advance(60_000);
   expect(attempted).toEqual([]);
-  expect(configurator).toMatchObject({ applied: null, error: "host-1 has it" });
+  expect(loop).toMatchObject({ applied: null, error: "host-1 has it" });
   elsewhere = null;
   await clock.advance(30_000);
-  expect(configurator).toMatchObject({ applied: 1, error: null });
+  expect(loop).toMatchObject({ applied: 1, error: null });
 });
 
 test("reinitializes a diverged database and follows the primary immediately", async () => {
@@ -300,7 +329,7 @@ test("reinitializes a diverged database and follows the primary immediately", as
   await grant("a");
   await clock.advance(1);
   expect(reinitializations).toEqual([["it has writes that db-a lacks", "a"]]);
-  expect(configurator).toMatchObject({ applied: 1, error: null });
+  expect(loop).toMatchObject({ applied: 1, error: null });
 });
 
 test("reports and retries a blocked reinitialization", async () => {
@@ -308,7 +337,7 @@ test("reports and retries a blocked reinitialization", async () => {
   configureError = new Diverged("it has writes that db-a lacks");
   obstacle = "its master has no data";
   await grant("a");
-  expect(configurator).toMatchObject({
+  expect(loop).toMatchObject({
     applied: null,
     error: "it has writes that db-a lacks; its master has no data",
   });
@@ -317,7 +346,7 @@ test("reports and retries a blocked reinitialization", async () => {
   obstacle = null;
   await clock.advance(30_000);
   expect(reinitializations).toHaveLength(2);
-  expect(configurator).toMatchObject({ applied: 1, error: null });
+  expect(loop).toMatchObject({ applied: 1, error: null });
 });
 
 test.each([null, "it is the master"])(
@@ -339,12 +368,12 @@ test.each([null, "it is the master"])(
       reinitializer.pendingRequest = null;
       return reinitialize(...how);
     };
-    configurator.wake();
+    loop.wake();
     await clock.advance(1);
     expect(reinitializations).toEqual([["somebody has asked for it", "a"]]);
     await clock.advance(1);
     expect(attempted.length).toBe(before + 1);
-    expect(configurator).toMatchObject({ applied: 1, error: null });
+    expect(loop).toMatchObject({ applied: 1, error: null });
   },
 );
 
@@ -369,7 +398,7 @@ describe("when a backup is restored to the set", () => {
     await restore("c");
     await clock.advance(1000);
     expect(attempted.at(-1)?.replicaSet).toMatchObject({ master: { uuid: "b" }, peers: [], isOff: true });
-    expect(configurator.error).toContain("waits for db-c");
+    expect(loop.error).toContain("waits for db-c");
     await submit({ type: "master.released", replicaset: SET, term: term(), position: null });
     await grant("c");
     await clock.advance(1000);

@@ -1,0 +1,44 @@
+import { expect, test, vi } from "vitest";
+
+import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import { DatabaseActions } from "#agent/databases/ha/actions.ts";
+import { ENGINE_LEASE_MS, ENGINE_RESTART_GRACE_MS } from "#shared/lib/limits.ts";
+import { loopDeps } from "#test/support/fakes/database-loop-fixture.ts";
+import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
+import { FakeClock } from "#test/support/fakes/fake-clock.ts";
+
+async function fencing(managed: boolean, agentAgeMs = 0) {
+  const clock = new FakeClock();
+  const kill = vi.fn<Supervisor["kill"]>(async () => undefined);
+  const deps = loopDeps({ clock, registry: new LocalRegistry({ clock }) });
+  const actions = new DatabaseActions({
+    ...deps,
+    setting: { ...deps.setting, managed },
+    supervisor: { ...deps.supervisor, kill },
+  });
+  await clock.advance(agentAgeMs);
+  const onFenced = vi.fn<() => void>();
+  const done = actions.fence({ term: 1, isHung: true }).then(onFenced);
+  return { clock, kill, over: onFenced, done };
+}
+
+test("fences a managed database by killing it", async () => {
+  const { kill, done } = await fencing(true);
+  await done;
+  expect(kill.mock.calls.map(([workDir]) => workDir)).toEqual(["/srv/shop"]);
+});
+
+test.each([
+  [ENGINE_LEASE_MS, ENGINE_RESTART_GRACE_MS],
+  [ENGINE_RESTART_GRACE_MS, 0],
+])(
+  "fences an unmanaged database by waiting %i ms if the agent started %i ms ago",
+  async (leaseMs, agentAgeMs) => {
+    const { clock, kill, over: onFenced } = await fencing(false, agentAgeMs);
+    await clock.advance(leaseMs - 1);
+    expect(onFenced).not.toHaveBeenCalled();
+    await clock.advance(1);
+    expect(onFenced).toHaveBeenCalledOnce();
+    expect(kill).not.toHaveBeenCalled();
+  },
+);

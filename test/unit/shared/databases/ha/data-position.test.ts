@@ -1,0 +1,83 @@
+import { expect, test } from "vitest";
+
+import { electPrimary } from "#shared/databases/ha/election.ts";
+import type { EngineReport } from "#shared/model/engine-status.ts";
+
+// Redis `a` was the primary of `b` and `c` in term 5.
+
+type Reports = Record<string, Partial<EngineReport>>;
+
+const running = (term: number, offset: number, isExact = true) => ({
+  position: `h${term}:${offset}`,
+  history: [`h${term}`],
+  epoch: { term, isExact },
+});
+const restarted = (offset: number, more: Partial<EngineReport> = {}) => ({
+  ...running(5, offset),
+  restored: true as const,
+  atMost: `h5:${offset + 1100}`,
+  ...more,
+});
+const SOURCE = restarted(100, { epoch: { term: 5, isExact: true, isSource: true } });
+
+function elected(reports: Reports, quorum: number | null): string | null {
+  const set = { replicaset: "s", version: 1 };
+  const step = electPrimary({
+    ...set,
+    configuredPrimary: "a",
+    setMembers: ["a", "b", "c"].map((node) => ({
+      node,
+      engine: "redis",
+      zone: 1,
+      peer: node,
+      inService: true,
+      priority: 100,
+    })),
+    master: {
+      ...set,
+      term: 6,
+      node: null,
+      host: "a",
+      former: "a",
+      next: null,
+      released: true,
+      position: null,
+      begun: true,
+      writer: { node: "a", term: 5 },
+    },
+    vacantMs: 1e9,
+    idleMs: 0,
+    recordAgeMs: 0,
+    isLeaseExpired: true,
+    isUp: () => true,
+    isDown: () => false,
+    isPending: () => false,
+    quorum,
+    failover: true,
+    reportOf: (node) => (reports[node] ?? null) as EngineReport | null,
+  });
+  return step?.type === "master.grant" ? step.node : null;
+}
+
+test.each<[string, Reports, withQuorum: string | null, without: string]>([
+  ["offsets in one term", { b: running(5, 10), c: running(5, 20) }, "c", "c"],
+  ["a higher offset in an older term", { b: running(4, 900), c: running(5, 20) }, "c", "c"],
+  ["a term that is a lower bound", { b: running(4, 900, false), c: running(5, 20) }, null, "c"],
+  ["offsets that are lower bounds", { b: restarted(10), c: restarted(20) }, null, "c"],
+  [
+    "exact offsets after a restart",
+    { b: restarted(10, { isAll: true }), c: restarted(20, { isAll: true }) },
+    "c",
+    "c",
+  ],
+  ["a primary that stored every write", { a: SOURCE, b: restarted(200) }, "a", "b"],
+  [
+    "a primary with an outdated disk",
+    { a: SOURCE, b: restarted(9000, { stored: { after: 200, bytes: 8000 } }) },
+    null,
+    "b",
+  ],
+  ["a single report", { c: running(5, 20) }, null, "c"],
+])("an election with %s", (_what, reports, withQuorum, without) => {
+  expect([elected(reports, 2), elected(reports, null)]).toEqual([withQuorum, without]);
+});
