@@ -60,6 +60,8 @@ export function recordConfiguration({ state, assignment, nowMs, resyncRequest }:
   if (event.type === "probe" && event.value?.diverged === true && report?.diverged !== true) dueIn(0);
   if (!("startedMs" in event) || event.type !== state.running["data"]?.type) return;
   if (event.failure !== undefined) {
+    // The process has survived being configured with the accepted options.
+    if (event.type === "configure" && event.fallback !== null && event.failure.name === "CfgRefused") config.starts = 0;
     const version = "assignment" in event ? event.assignment.version : (assignment?.version ?? 0);
     return dueIn(
       recordFailure(config, event.failure, { version, isResyncRequested: resyncRequest !== null }),
@@ -180,11 +182,11 @@ function yieldsToSwitchover(
 
 /** A former primary's clients find the new one only when they reconnect. */
 function disconnectFormerWriters(
-  { state: { config }, local, start }: Step,
+  { state: { config }, local, otherOwner, start }: Step,
   record: Primary | undefined,
 ): void {
   const writer = record?.writer;
   if (writer === undefined || writer.term !== record?.term || writer.term === config.disconnectedTerm) return;
   const wasPrimary = local.follows?.master === local.uuid && writer.node !== local.uuid;
-  if (wasPrimary && start({ type: "disconnectWriters" })) config.disconnectedTerm = writer.term;
+  if (wasPrimary && otherOwner() === null && start({ type: "disconnectWriters" })) config.disconnectedTerm = writer.term;
 }

@@ -59,7 +59,7 @@ export function isBusy({ phase, silence }: Readonly<State>): boolean {
 }
 
 function newTenure(held: Held, nowMs: number): Tenure {
-  const unknown = { lease: null, error: null, refusesSinceMs: null, caughtUpMs: null };
+  const unknown = { lease: null, leasedMs: null, error: null, refusesSinceMs: null, caughtUpMs: null };
   return { held, sinceMs: nowMs, renewAtMs: nowMs, mayHaveWritten: true, announced: [], ...unknown };
 }
 
@@ -73,6 +73,7 @@ function recordLease({ state, nowMs }: Step, tenure: Tenure, event: Extract<Even
     if (failure.name === "NotCaughtUp") tenure.mayHaveWritten = false;
   } else if (event.type === "acquireLease") {
     tenure.lease = { untilMs: event.value?.untilMs ?? 0, engine: "unasked" };
+    tenure.leasedMs ??= nowMs;
     tenure.renewAtMs = nowMs + (event.value?.nextInMs ?? 0);
   } else {
     tenure.mayHaveWritten = event.value !== false;
@@ -96,7 +97,7 @@ function reasonToStepDown(now: Step, held: Held, tenure: Tenure): State["demotio
   if (!wasPromoted(now, held)) {
     if (engine === "unpromoted" && tenure.held.hasBegun && held.position === null)
       return stopped("the primary may have lost its data");
-    const isLate = nowMs - tenure.sinceMs >= PROMOTION_MS && state.running["writes"] === undefined;
+    const isLate = nowMs - (tenure.leasedMs ?? nowMs) >= PROMOTION_MS && state.running["writes"] === undefined;
     return isLate ? because(tenure.error ?? "the promotion timed out") : null;
   }
   // After a restart, the primary may lack writes that its replicas have.

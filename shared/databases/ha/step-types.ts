@@ -101,6 +101,8 @@ export type Event = Result | { readonly type: "started" } | { readonly type: "ex
 export interface Tenure {
   readonly held: Held;
   readonly sinceMs: number;
+  /** When the first lease arrived, from which on the promotion is timed. */
+  leasedMs: number | null;
   renewAtMs: number;
   /** The newest lease from the cluster, and what the engine made of it. Null after a failure. */
   lease: {

@@ -95,7 +95,8 @@ function record({ state, nowMs }: Step, event: Event): void {
   }
   const { type, startedMs, failure } = event;
   state.running = { ...state.running, [laneOf(event)]: undefined };
-  if (failure !== undefined) state.retryAtMs = { ...state.retryAtMs, [type]: nowMs + RETRY_MS };
+  // Work on the configuration has a backoff of its own.
+  if (failure !== undefined && laneOf(event) !== "data") state.retryAtMs = { ...state.retryAtMs, [type]: nowMs + RETRY_MS };
   if (type === "queryPeer")
     state.peers = {
       ...state.peers,

@@ -53,6 +53,9 @@ export class PositionTracker {
   /** The latest checkpoints, oldest first. Undefined until the position file has been read. */
   #records: readonly PositionRecord[] | undefined;
   #writtenMs = -Infinity;
+  #isSaved = true;
+  /** The `run_id` of the Redis whose AOF had all data at the last sample. */
+  #completeAofRun: string | null = null;
 
   constructor(clock: Clock, locate: Locate) {
     this.#locate = locate;
@@ -100,13 +103,15 @@ export class PositionTracker {
       const record = { ...checkpoint, number: (last?.number ?? 0) + 1 };
       this.#records = [...(this.#records ?? []), record].slice(-SLOTS);
       this.#writtenMs = this.#clock.monotonicMs();
-      await writePosition(directory, record);
+      this.#isSaved = await writePosition(directory, record).then(() => true, () => false);
       return record;
     };
     if (isUntouched && last?.run !== run) return write(await this.#startupRecord(sample, directory, last));
     if (isUntouched && last?.start?.own === info.get("master_replid")) return last;
     // After a full sync, the file on disk is stale until Redis has rewritten it.
-    if (!isAofComplete(info)) {
+    const staysComplete = this.#completeAofRun === run && primaryOf(info) === null && info.get("aof_enabled") === "1";
+    this.#completeAofRun = isAofComplete(info) || staysComplete ? run : null;
+    if (this.#completeAofRun === null) {
       if (last?.start?.own) await write({ ...last, start: { ...last.start, own: "" } });
       return undefined;
     }
@@ -119,7 +124,7 @@ export class PositionTracker {
       isDeepStrictEqual(last.epoch, epoch) &&
       sameHistory(last.position, position);
     const isRecent = this.#clock.monotonicMs() - this.#writtenMs < POLL_MS / 2;
-    if (isSameStream && (isRecent || (last.bytes === bytes && last.position === position))) return last;
+    if (isSameStream && (isRecent || (this.#isSaved && last.bytes === bytes && last.position === position))) return last;
     const file = await aofIdentity(directory, options);
     return write({ run, position, at: this.#clock.now(), bytes, file, start: null, ...(epoch && { epoch }) });
   }
@@ -154,10 +159,14 @@ export class PositionTracker {
     // A rewritten file has all data up to the checkpoint, but its size says nothing about the rest.
     const isSameFile =
       last.bytes !== null &&
-      (last.file === file || (last.file === undefined && (bytes >= last.bytes || last.seen !== undefined)));
+      ((last.file === file && file !== "") || bytes === last.bytes || (last.file === undefined && (bytes >= last.bytes || last.seen !== undefined)));
     const added = isSameFile ? bytes - (last.bytes ?? 0) : 0;
-    const position =
-      last.seen === undefined ? advance(last.position, Math.min(0, added)) : advance(last.seen, -Infinity);
+    // If the file has lost its tail, only an earlier checkpoint is a lower bound.
+    const earlier = this.#records?.findLast(
+      (one) => one.run === last.run && one.file === file && sameHistory(one.position, last.position) && (one.bytes ?? Infinity) <= bytes,
+    );
+    const bound = added < 0 ? earlier : last;
+    const position = bound?.position || advance(last.seen ?? last.position, -Infinity);
     const before =
       last.start === null ? advance(last.seen ?? last.position, UNWRITTEN_BYTES) : last.start.atMost;
     const isAll = isSameFile && added === 0 && last.seen === undefined && last.start?.isAll !== false;
@@ -166,8 +175,8 @@ export class PositionTracker {
       isAll,
       ...(isSameFile && before !== undefined && { atMost: advance(before, added) }),
     };
-    const epoch = added < 0 ? epochOf({ ...sample, options: {} }, position) : last.epoch;
-    return { ...unknown, position, at: last.at, bytes, file, start, ...(epoch && { epoch }) };
+    const epoch = added < 0 ? epochOf({ ...sample, options: {} }, advance(last.position, added)) : last.epoch;
+    return { ...unknown, position, at: (bound ?? last).at, bytes, file, start, ...(epoch && { epoch }) };
   }
 
   /** How much the AOF has grown since the oldest checkpoint in the same file and stream. */
