@@ -53,6 +53,7 @@ export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
   const parts = [
     aligned(head),
     nodesTable(access),
+    historyTable(access),
     notes.map(escapeControls).join("\n"),
     aligned(connectionRows),
   ];
@@ -77,6 +78,13 @@ function nodesTable({ nodes, unit }: DatabaseAccess): string {
       node.version?.replace(/^tarantool /i, "") ?? "-",
     ]),
   );
+}
+
+/** Empty until the first primary has been replaced. */
+function historyTable({ history = [] }: DatabaseAccess): string {
+  if (!history.some(({ event }) => event === "demoted")) return "";
+  const rows = history.map(({ at_ms: at, host, event, reason }) => [formatTime(at), host, event, reason]);
+  return table(["TIME", "PRIMARY", "EVENT", "REASON"], rows);
 }
 
 /** Describes the data that would be lost if the primary's host failed. */

@@ -1,12 +1,7 @@
 import type { ControllerView } from "#agent/ports/controllers.ts";
+import { BACKOFF_MS, POLL_MS, STABLE_MS } from "#shared/databases/ha/timing.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-
-/** Delay between elections when primaries keep failing. Doubles up to `BACKOFF_MS_MAX`. */
-const BACKOFF_INITIAL_MS = 1000;
-const BACKOFF_MS_MAX = 30_000;
-/** A primary that lasts this long resets the election backoff. */
-const STABLE_AFTER_MS = 60_000;
 
 /**
  * This leader's observations of a replica set's primary or an instance's host, used to bound the lease that it may hold
@@ -64,10 +59,10 @@ export class FailoverTracker {
 
   /** Records a primary election and delays the next one, unless this is the first after a stable period. */
   recordElection(nowMs: number): void {
-    const isLate = nowMs - this.#lastElectionMs >= STABLE_AFTER_MS;
+    const isLate = nowMs - this.#lastElectionMs >= STABLE_MS;
     this.#rapidElections = isLate ? 0 : this.#rapidElections + 1;
     this.#lastElectionMs = nowMs;
-    const waitMs = backoffMs(this.#rapidElections - 1, BACKOFF_INITIAL_MS, BACKOFF_MS_MAX);
+    const waitMs = backoffMs(this.#rapidElections - 1, POLL_MS, BACKOFF_MS);
     this.nextElectionAtMs = nowMs + (this.#rapidElections === 0 ? 0 : waitMs);
   }
 

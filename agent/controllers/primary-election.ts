@@ -11,6 +11,8 @@ import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { currentGenerationReport } from "#shared/databases/ha/restore-generations.ts";
+import { reasonField } from "#shared/databases/ha/desired-replication-role.ts";
+import { POLL_MS, RETRY_MS, STALL_MS } from "#shared/databases/ha/timing.ts";
 import { nextStep, releaseMsOf } from "#shared/databases/ha/primary-decisions.ts";
 import { supportsWriteQuorum, quorumOf } from "#shared/databases/ha/write-quorum.ts";
 import { nodeLocationsOf, setMembersOf, usedBefore } from "#shared/databases/ha/replica-set-members.ts";
@@ -25,11 +27,8 @@ const CHANGES_MAX = 64;
 const UNSEEN_HOST_GRACE_MS = 10_000;
 /** How long a database report stays valid while its replica set has a primary. */
 const REPORT_TTL_MS = 15_000;
-/** Minimum interval between queries to a host while a replica set has no primary. */
-const ELECTION_POLL_INTERVAL_MS = 250;
-/** Interval between checks that each primary accepts writes. */
-const PRIMARY_POLL_INTERVAL_MS = 10_000;
-const RETRY_MS = 1000;
+/** Interval between checks that each primary accepts writes: two before it counts as stalled. */
+const PRIMARY_POLL_INTERVAL_MS = STALL_MS / 2;
 
 interface Deps {
   readonly registry: Pick<Registry, "submit" | "status">;
@@ -129,8 +128,7 @@ export class PrimaryController implements Controller {
       for (const node of nodes) {
         const peer = peers.get(node) ?? null;
         if (peer === null || !alive.has(peer)) continue;
-        if (isVacant || isLapsed)
-          this.#poller.poll(peer, nowMs, ELECTION_POLL_INTERVAL_MS, () => view.runAgain(0));
+        if (isVacant || isLapsed) this.#poller.poll(peer, nowMs, RETRY_MS, () => view.runAgain(0));
         else this.#poller.poll(peer, nowMs);
       }
     };
@@ -173,13 +171,13 @@ export class PrimaryController implements Controller {
     command: PrimaryCommand,
     options: Pick<SubmitOptions, "expect">,
     tracker: FailoverTracker,
-    { nowMs, term, runAgain }: ControllerView,
+    { state, nowMs, term, runAgain }: ControllerView,
   ): void {
     if (nowMs < tracker.retryAtMs) return;
-    tracker.retryAtMs = nowMs + RETRY_MS;
+    tracker.retryAtMs = nowMs + POLL_MS;
     tracker.isChanging = true;
     this.#changes += 1;
-    void this.#commit(command, options, (index) => {
+    void this.#commit(state, command, options, (index) => {
       tracker.retryAtMs = 0;
       if (command.type === "master.grant") tracker.recordElection(nowMs);
       else tracker.recordRelease(index, term);
@@ -192,21 +190,25 @@ export class PrimaryController implements Controller {
 
   /** Commits a change of a replica set's primary. Never rejects. */
   async #commit(
-    command: PrimaryCommand,
+    state: Readonly<RegistryState>,
+    { reason, ...command }: PrimaryCommand,
     options: Pick<SubmitOptions, "expect">,
     done: (index: number) => void,
   ): Promise<void> {
     const { log, registry } = this.#deps;
     const { type, replicaset } = command;
     try {
-      const { index, result } = await registry.submit(command, { ...options, by: "agent" });
+      const { index, result } = await registry.submit(
+        { ...command, ...reasonField(state, reason) },
+        { ...options, by: "agent" },
+      );
       // The primary's record changed; the next run sees the new state.
       if (!result.ok) return;
       const text =
         type === "master.grant"
           ? "assigned a primary to a replica set"
           : "requested that a primary stop accepting writes";
-      log.info({ ...command }, text);
+      log.info({ ...command, reason }, text);
       done(index);
     } catch (error) {
       log.warn({ replicaset, err: error }, "failed to change the primary of a replica set");

@@ -179,6 +179,17 @@ export const DatabaseAccess = Type.Object({
   unit: Nullable(Type.Enum(["bytes", "changes"])),
   /** Data that would be lost if the primary's host failed now. Null: all since the last backup, or unknown. */
   at_risk: Nullable(Type.Number()),
+  /** The latest changes of the primary, oldest first. Absent from agents before version 0.4.0. */
+  history: Type.Optional(
+    Type.Array(
+      Type.Object({
+        at_ms: Type.Number(),
+        host: Type.String(),
+        event: Type.Enum(["elected", "demoted"]),
+        reason: Type.String(),
+      }),
+    ),
+  ),
   /** The database's backup status; null if backups are disabled or no host reports it. */
   backup: Nullable(
     Type.Object({ newest_ms: Nullable(Type.Number()), error: Nullable(Type.String()), late: Type.Boolean() }),

@@ -158,3 +158,7 @@ export const REFUSAL_NAMES_MAX = 32;
 export const LEVEL_WAIT_MS = 3_600_000;
 /** Longest lease that a primary may request while its agent is down. Since level 2. */
 export const PRIMARY_LEASE_MS_MAX = 60_000;
+
+/** How many changes of a replica set's primary the registry remembers, and how long each reason may be. */
+export const ROLE_CHANGES_MAX = 20;
+export const ROLE_CHANGE_REASON_CHARS_MAX = 200;

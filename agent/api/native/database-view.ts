@@ -105,6 +105,12 @@ export async function databaseView(
         : lags.length === 0
           ? null
           : Math.min(...lags),
+    history: (registry.masters.get(uuid)?.history ?? []).map(({ at, node, event, reason }) => ({
+      at_ms: at,
+      host: registry.nodes.get(node)?.hostname ?? node,
+      event,
+      reason,
+    })),
     backup:
       backups === null && backupMs === null
         ? null

@@ -7,7 +7,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { primaryRoleOf, type Held } from "#shared/databases/ha/desired-replication-role.ts";
+import { primaryRoleOf, reasonField, type Held } from "#shared/databases/ha/desired-replication-role.ts";
 import { failsafeGrantorsOf } from "#shared/databases/ha/failsafe-lease.ts";
 import type { Actions } from "#shared/databases/ha/step-types.ts";
 import { ACTION_MS } from "#shared/databases/ha/timing.ts";
@@ -131,7 +131,16 @@ export class DatabaseActions implements Executors {
     const [best] = await awaitSuccessor(this.#deps, { replicaset, primary, waitMs, signal });
     if (best?.obstacle !== null || signal.aborted) return;
     await this.submit(
-      { command: { type: "master.release", replicaset, term, next: best.node, version } },
+      {
+        command: {
+          type: "master.release",
+          replicaset,
+          term,
+          next: best.node,
+          version,
+          ...reasonField(registry.state, reason),
+        },
+      },
       signal,
     );
     log.info({ replicaset, term, next: best.node, reason }, "switching over to another primary");

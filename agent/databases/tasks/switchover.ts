@@ -4,6 +4,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { awaitSuccessor, type PeerDatabases } from "#agent/databases/ha/peer-status.ts";
+import { reasonField } from "#shared/databases/ha/desired-replication-role.ts";
 import { ACTION_MS, PROMOTION_MS, REPORT_MS, RETRY_MS } from "#shared/databases/ha/timing.ts";
 import { SwitchoverParams } from "#shared/databases/plans/switchover.ts";
 import { AppError } from "#shared/errors/app-error.ts";
@@ -56,7 +57,14 @@ export async function switchOver(
     // Mark a configuration that names the old primary as handled, so that it does not cause a switch back.
     const handledVersion = configuredPrimary === node ? (applied?.version ?? version) : version;
     const { result } = await registry.submit(
-      { type: "master.release", replicaset, term, next, version: handledVersion },
+      {
+        type: "master.release",
+        replicaset,
+        term,
+        next,
+        version: handledVersion,
+        ...reasonField(registry.state, "a job requested a switchover"),
+      },
       { by: "agent", timeoutMs: ACTION_MS, signal },
     );
     if (!result.ok && primary()?.node === node) throw AppError.of(result.refusal);

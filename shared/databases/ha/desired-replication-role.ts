@@ -1,4 +1,5 @@
 import type { MemberId } from "#shared/lib/ids.ts";
+import { ROLE_CHANGE_REASON_CHARS_MAX } from "#shared/registry/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { inClearText, type DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
@@ -133,4 +134,9 @@ export function primaryRoleOf(state: State, uuid: string, host: MemberId): Prima
   const followed = applied !== null && set?.master === uuid ? applied.version : version;
   const hasOthers = set?.nodes.some((node) => node.uuid !== uuid && !node.off) ?? false;
   return { type: "holds", replicaset, term, position, hasOthers, hasBegun, version: followed, leaseMs };
+}
+
+/** The field that puts a change of the primary into its replica set's history. Rules before level 4 have none. */
+export function reasonField({ level }: State, reason: string): { readonly reason?: string } {
+  return level < 4 ? {} : { reason: reason.slice(0, ROLE_CHANGE_REASON_CHARS_MAX).toWellFormed() };
 }

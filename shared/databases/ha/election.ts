@@ -57,11 +57,12 @@ function electSuccessor(
     return unreported.length === 0 && report !== null && !holdsData(report, engine);
   });
   if (isEmpty && all.length === 0 && primary.former !== null && formerReport !== null)
-    return grant(view, primary.former, formerReport.position);
+    return grant(view, primary.former, formerReport.position, "no replica has data");
   const eligible = eligibleAmong(view, primary, all, unreported.length === 0);
   const [highest] = eligible;
   if (highest === undefined) return null;
-  const elect = (one: Candidate, target = one) => grant(view, one.node, target.report.position);
+  const elect = (one: Candidate, reason: string, target = one) =>
+    grant(view, one.node, target.report.position, reason);
   // The former primary's last writes may still be in flight, unless they are stuck in its queue.
   const isInFlight = primary.position !== null && !highest.isCaughtUp && formerReport?.stuck !== true;
   if (isInFlight && vacantMs < BACKOFF_MS) return null;
@@ -70,7 +71,7 @@ function electSuccessor(
       mayHaveLostTail(highest, primary) && unreported.some((one) => isFailoverCandidate(view, primary, one));
     return mayBeOutdone && vacantMs < RETURN_MS && !isSwitchoverRequested(view, primary)
       ? null
-      : elect(highest);
+      : elect(highest, "it has the most data of the available replicas");
   }
   const hasAll = (one: Candidate): boolean =>
     one.isCaughtUp ||
@@ -80,12 +81,13 @@ function electSuccessor(
       all.filter((other) => contains(one, other)),
     );
   const proven = eligible.find(hasAll);
-  if (proven !== undefined) return elect(proven);
+  if (proven !== undefined) return elect(proven, "it has every acknowledged write");
   // A replica that may not be promoted can still pass its writes on.
   const holder = all.find((one) => one.isExact && hasAll(one));
-  if (holder !== undefined) return elect(highest, holder);
+  if (holder !== undefined)
+    return elect(highest, "it can catch up from a replica with every acknowledged write", holder);
   const named = eligible.find(({ node }) => isNamedByOperator(view, primary, node));
-  return named === undefined ? null : elect(named);
+  return named === undefined ? null : elect(named, "an operator forced its promotion");
 }
 
 /** Returns the replicas whose data counts, the most advanced first. `rank` breaks ties. */
@@ -150,7 +152,10 @@ export function grantAfterRestore(view: SetView, node: string): PrimaryStep {
   const { released = false, among } = view.master ?? {};
   const isKnown = released || node === view.master?.former || (among?.includes(node) ?? true);
   if (!isLoaded || !isKnown || setMemberOf(view, node) === undefined) return { type: "ask", nodes: [node] };
-  return { ...grant(view, node, report.position), version: view.version };
+  return {
+    ...grant(view, node, report.position, "it has loaded the restored backup"),
+    version: view.version,
+  };
 }
 
 /** Returns whether the former primary may still write under a failsafe lease, so positions are not final. */
@@ -173,11 +178,12 @@ function electFirstPrimary(
   });
   const first = firstPrimary(candidates, configuredPrimary);
   if (first.type === "rivals") return first;
-  if (first.type === "chosen") return grant(view, first.node, master?.position ?? null);
+  if (first.type === "chosen")
+    return grant(view, first.node, master?.position ?? null, "the replica set is new");
   const [other] = candidates;
   return !failover || other === undefined
     ? queryUnreported
-    : grant(view, other.node, master?.position ?? null);
+    : grant(view, other.node, master?.position ?? null, "the replica set is new");
 }
 
 /** A node that is still loading its data counts as not having reported. */
@@ -198,7 +204,7 @@ function isAwaited(view: SetView, member: SetMember): boolean {
   );
 }
 
-function grant(view: SetView, node: string, position: Position | null): PrimaryCommand {
+function grant(view: SetView, node: string, position: Position | null, reason: string): PrimaryCommand {
   const { master, replicaset, configuredPrimary, version } = view;
   const isFollowed = configuredPrimary === node || configuredPrimary === master?.former;
   return {
@@ -207,6 +213,7 @@ function grant(view: SetView, node: string, position: Position | null): PrimaryC
     term: master?.term ?? 0,
     node,
     position,
+    reason,
     version: isFollowed ? version : (master?.version ?? 0),
   };
 }

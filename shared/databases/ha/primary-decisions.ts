@@ -11,6 +11,7 @@ import {
   type SetView,
 } from "./replica-set-view.ts";
 import { grantAfterRestore, electPrimary } from "./election.ts";
+import { STABLE_MS, STALL_MS } from "./timing.ts";
 
 /** How long an unresponsive primary may still accept writes after its release: its lease plus clock drift. */
 export const RELEASE_MS_MAX = ENGINE_LEASE_MS + 100;
@@ -19,12 +20,6 @@ export const RELEASE_MS_MAX = ENGINE_LEASE_MS + 100;
 export function releaseMsOf(primary: Primary | null): number {
   return RELEASE_MS_MAX + Math.max(0, (primary?.leaseMs ?? 0) - ENGINE_LEASE_MS);
 }
-
-/** A primary that neither accepts writes nor steps down by itself is replaced after this time. */
-export const IDLE_MS_MAX = 20_000;
-
-/** Minimum time as primary before a drain moves the role, in case primaries fail one after another. */
-export const DRAIN_AFTER_MS = 60_000;
 
 export function nextStep(view: SetView): PrimaryStep {
   const { master } = view;
@@ -41,13 +36,17 @@ function reviewPrimary(view: SetView, master: Primary, node: string): PrimarySte
   const member = setMemberOf(view, node);
   // The primary was removed from the set or moved to another host.
   const isGone = member === undefined || (member.peer !== null && member.peer !== master.host);
-  if (isGone) return release(master, null, version);
+  if (isGone) return release(master, null, version, "it left the replica set or its host");
   // An agent that stopped deliberately does not count as dead. Its extended lease sets the grace period.
   const isLost = member.peer === null || (master.leaseMs === undefined && view.isDown(member.peer));
   // A configuration version that names this primary is fulfilled. One that names another node stays pending.
   const isLapsed = view.isLeaseExpired && hasLiveCandidate(view, master);
-  const isReplaced = view.failover && (isLost || isLapsed || isStuck(view, master, node));
-  if (isReplaced) return release(master, null, configuredPrimary === node ? view.version : version);
+  const failure =
+    (isLost && "its host is down") ||
+    (isLapsed && "its host did not renew the lease") ||
+    (isStuck(view, master, node) && "it has stopped accepting writes");
+  if (view.failover && failure)
+    return release(master, null, configuredPrimary === node ? view.version : version, failure);
   const named = setMemberOf(view, configuredPrimary);
   const isRequested = configuredPrimary !== node && view.version > version;
   if (isRequested && named !== undefined && canBecomePrimary(view, named)) {
@@ -58,11 +57,11 @@ function reviewPrimary(view: SetView, master: Primary, node: string): PrimarySte
       (isLost || hasBegun(view, master, node)) &&
       whyIneligible(candidate, { type: "version", primary }) === null;
     return isReady
-      ? release(master, configuredPrimary, view.version)
+      ? release(master, configuredPrimary, view.version, "the topology names another primary")
       : { type: "ask", nodes: [configuredPrimary, node] };
   }
   const isOutOfService = isUp(view, member) && !canBecomePrimary(view, member);
-  return isOutOfService && view.recordAgeMs >= DRAIN_AFTER_MS ? drain(view, master, node) : null;
+  return isOutOfService && view.recordAgeMs >= STABLE_MS ? drain(view, master, node) : null;
 }
 
 /** Moves the primary off a host that is out of service. */
@@ -77,16 +76,21 @@ function drain(view: SetView, master: Primary, node: string): PrimaryStep {
   );
   if (best === undefined || best.report === null || !hasBegun(view, master, node))
     return { type: "ask", nodes: [...ranked.map((one) => one.node), node] };
-  return release(master, best.node, master.version);
+  return release(master, best.node, master.version, "its host is out of service");
 }
 
-function release({ replicaset, term }: Primary, next: string | null, version: number): PrimaryStep {
-  return { type: "master.release", replicaset, term, next, version };
+function release(
+  { replicaset, term }: Primary,
+  next: string | null,
+  version: number,
+  reason: string,
+): PrimaryStep {
+  return { type: "master.release", replicaset, term, next, version, reason };
 }
 
 /** Returns whether the primary's host is alive but partitioned or unhealthy, and a replica could take over. */
 function isStuck(view: SetView, primary: Primary, node: string): boolean {
-  if (view.idleMs < IDLE_MS_MAX) return false;
+  if (view.idleMs < STALL_MS) return false;
   // A set that was never written to needs no failover.
   const hasWritten = primary.begun === true || hasData(view, node) === true;
   return hasWritten && hasLiveCandidate(view, primary);

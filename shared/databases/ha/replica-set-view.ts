@@ -49,7 +49,9 @@ export interface SetView {
   readonly isPending: (node: string) => boolean;
 }
 
-export type PrimaryCommand = CommandOf<"master.release"> | CommandOf<"master.grant">;
+export type PrimaryCommand = (CommandOf<"master.release"> | CommandOf<"master.grant">) & {
+  readonly reason: string;
+};
 
 /** The next action for a replica set: a command, a status query, or null for none. */
 export type PrimaryStep =

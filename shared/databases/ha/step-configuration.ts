@@ -61,7 +61,8 @@ export function recordConfiguration({ state, assignment, nowMs, resyncRequest }:
   if (!("startedMs" in event) || event.type !== state.running["data"]?.type) return;
   if (event.failure !== undefined) {
     // The process has survived being configured with the accepted options.
-    if (event.type === "configure" && event.fallback !== null && event.failure.name === "CfgRefused") config.starts = 0;
+    if (event.type === "configure" && event.fallback !== null && event.failure.name === "CfgRefused")
+      config.starts = 0;
     const version = "assignment" in event ? event.assignment.version : (assignment?.version ?? 0);
     return dueIn(
       recordFailure(config, event.failure, { version, isResyncRequested: resyncRequest !== null }),
@@ -188,5 +189,6 @@ function disconnectFormerWriters(
   const writer = record?.writer;
   if (writer === undefined || writer.term !== record?.term || writer.term === config.disconnectedTerm) return;
   const wasPrimary = local.follows?.master === local.uuid && writer.node !== local.uuid;
-  if (wasPrimary && otherOwner() === null && start({ type: "disconnectWriters" })) config.disconnectedTerm = writer.term;
+  if (wasPrimary && otherOwner() === null && start({ type: "disconnectWriters" }))
+    config.disconnectedTerm = writer.term;
 }

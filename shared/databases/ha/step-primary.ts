@@ -2,7 +2,7 @@ import { ENGINES } from "#shared/model/engine-kinds.ts";
 import type { EngineReport, Position } from "#shared/model/engine-status.ts";
 import { shareHistory } from "#shared/model/replication-positions.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
-import type { Held, SetTerm } from "./desired-replication-role.ts";
+import { reasonField, type Held, type SetTerm } from "./desired-replication-role.ts";
 import { hasCaughtUp } from "./promotion-candidates.ts";
 import type { Event, State, Step, Tenure } from "./step-types.ts";
 import { LAG_MS, POLL_MS, PROMOTION_MS, RETRY_MS, WRITE_ERROR_MS } from "./timing.ts";
@@ -26,10 +26,14 @@ export function actAsPrimary(now: Step): void {
     state.demotion ??= reasonToStepDown(now, role, state.tenure);
     if (state.demotion === null) return hold(now, role, state.tenure);
   }
-  const { position, isHung } = state.demotion;
+  const { position, isHung, reason } = state.demotion;
   const { replicaset, term } = role;
   if (position === undefined) now.start({ type: "fence", term, isHung });
-  else now.start({ type: "submit", command: { type: "master.released", replicaset, term, position } });
+  else
+    now.start({
+      type: "submit",
+      command: { type: "master.released", replicaset, term, position, ...reasonField(now.registry, reason) },
+    });
 }
 
 export function recordTenure(now: Step, event: Event): void {
@@ -97,7 +101,8 @@ function reasonToStepDown(now: Step, held: Held, tenure: Tenure): State["demotio
   if (!wasPromoted(now, held)) {
     if (engine === "unpromoted" && tenure.held.hasBegun && held.position === null)
       return stopped("the primary may have lost its data");
-    const isLate = nowMs - (tenure.leasedMs ?? nowMs) >= PROMOTION_MS && state.running["writes"] === undefined;
+    const isLate =
+      nowMs - (tenure.leasedMs ?? nowMs) >= PROMOTION_MS && state.running["writes"] === undefined;
     return isLate ? because(tenure.error ?? "the promotion timed out") : null;
   }
   // After a restart, the primary may lack writes that its replicas have.

@@ -96,7 +96,8 @@ function record({ state, nowMs }: Step, event: Event): void {
   const { type, startedMs, failure } = event;
   state.running = { ...state.running, [laneOf(event)]: undefined };
   // Work on the configuration has a backoff of its own.
-  if (failure !== undefined && laneOf(event) !== "data") state.retryAtMs = { ...state.retryAtMs, [type]: nowMs + RETRY_MS };
+  if (failure !== undefined && laneOf(event) !== "data")
+    state.retryAtMs = { ...state.retryAtMs, [type]: nowMs + RETRY_MS };
   if (type === "queryPeer")
     state.peers = {
       ...state.peers,

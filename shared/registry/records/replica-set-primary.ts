@@ -5,6 +5,15 @@ import { Count, Id } from "./shared-field-schemas.ts";
 
 const Node = Type.Union([Id, Type.Null()]);
 
+/** A node gaining or losing the primary role. */
+const RoleChange = Type.Object({
+  at: Count,
+  node: Id,
+  event: Type.Enum(["elected", "demoted"]),
+  reason: Type.String(),
+});
+export type RoleChange = Readonly<Static<typeof RoleChange>>;
+
 /**
  * Records which node of a replica set may accept writes, following the applied configuration and failovers. A new
  * primary may start only after the previous one has confirmed that it stopped writing, or its lease has expired.
@@ -68,5 +77,7 @@ export const Primary = Type.Object({
   writer: Type.Optional(Type.Object({ node: Id, term: Count })),
   /** Maximum primary lease during planned agent downtime; absent means the default. */
   leaseMs: Type.Optional(Count),
+  /** The latest changes of the primary, oldest first. */
+  history: Type.Optional(Type.Array(RoleChange)),
 });
 export type Primary = Readonly<Static<typeof Primary>>;

@@ -1,12 +1,18 @@
 import { Type } from "typebox";
 
-import { PRIMARY_LEASE_MS_MAX, POSITION_CHARS_MAX, REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
+import {
+  PRIMARY_LEASE_MS_MAX,
+  POSITION_CHARS_MAX,
+  REPLICA_SET_NODES_MAX,
+  ROLE_CHANGES_MAX,
+  ROLE_CHANGE_REASON_CHARS_MAX,
+} from "#shared/registry/limits.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { detectedNode } from "#shared/registry/queries/database-nodes.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
-import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
+import type { Primary, RoleChange } from "#shared/registry/records/replica-set-primary.ts";
 import { done, refuse, recordSet, type Refused, type Touched } from "./result-types.ts";
-import { ruleSince } from "./define-command.ts";
+import { newSince, ruleSince } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
@@ -14,12 +20,14 @@ const Position = Nullable(Type.String({ maxLength: POSITION_CHARS_MAX }));
 const LeaseMs = Type.Integer({ minimum: 1, maximum: PRIMARY_LEASE_MS_MAX });
 const Nodes = Type.Array(Uuid, { maxItems: REPLICA_SET_NODES_MAX });
 const SetTerm = { replicaset: Uuid, term: Count };
+const Reason = newSince(4, Type.Optional(Type.String({ maxLength: ROLE_CHANGE_REASON_CHARS_MAX })));
+const SWITCHOVER_REASON = "it was chosen for the switchover";
 
 /** Requests that the primary stop accepting writes. `next` is promoted as soon as `master.released` arrives. */
 const release = ruleSince(
   2,
-  { ...SetTerm, next: Nullable(Uuid), version: Count },
-  (state, { replicaset, term, next, version }, { index }) => {
+  { ...SetTerm, next: Nullable(Uuid), version: Count, reason: Reason },
+  (state, { replicaset, term, next, version, reason }, { index, at }) => {
     const existing = state.masters.get(replicaset);
     if (existing?.term !== term || existing.node === null) return staleTerm(replicaset);
     if (next !== null && !isEnabledMember(state, replicaset, next)) {
@@ -27,7 +35,8 @@ const release = ruleSince(
     }
     const former = existing.node;
     const releasing = { term: index, node: null, former, next, released: false, position: null };
-    return done([put(state, { ...existing, ...releasing, ...endedIn(state), version })]);
+    const history = historyWith(existing, { at, node: former, event: "demoted", reason });
+    return done([put(state, { ...existing, ...releasing, ...history, ...endedIn(state), version })]);
   },
 );
 
@@ -35,39 +44,49 @@ const release = ruleSince(
  * Submitted by the primary's agent once the engine has stopped accepting writes, on request or by exiting. `position`
  * is its final replication position.
  */
-const released = ruleSince(2, { ...SetTerm, position: Position }, (state, command, { index }) => {
-  const { replicaset, term, position } = command;
-  const existing = state.masters.get(replicaset);
-  if (existing?.term !== term || existing.released) return staleTerm(replicaset);
-  // The successor needs a position to catch up to, and a newer configuration may have removed it from the set.
-  const canPromote =
-    position !== null && existing.next !== null && isEnabledMember(state, replicaset, existing.next);
-  const next = canPromote ? existing.next : null;
-  const former = existing.node ?? existing.former;
-  const host = next === null ? existing.host : hostOf(state, next);
-  const free = {
-    ...withoutLease(existing),
-    ...inheritSyncState(existing, next),
-    term: index,
-    former,
-    host,
-    next: null,
-    position,
-  };
-  if (next === null) {
-    const ended = existing.node === null ? {} : endedIn(state);
-    return done([put(state, { ...free, ...ended, node: null, released: true })]);
-  }
-  const { endedIn: _over, began: _former, ...serving } = free;
-  const staged = state.level < 3 ? [] : stageNewPrimary(state, replicaset, former, next);
-  return done([put(state, { ...serving, node: next, released: false }), ...staged]);
-});
+const released = ruleSince(
+  2,
+  { ...SetTerm, position: Position, reason: Reason },
+  (state, command, { index, at }) => {
+    const { replicaset, term, position, reason } = command;
+    const existing = state.masters.get(replicaset);
+    if (existing?.term !== term || existing.released) return staleTerm(replicaset);
+    // The successor needs a position to catch up to, and a newer configuration may have removed it from the set.
+    const canPromote =
+      position !== null && existing.next !== null && isEnabledMember(state, replicaset, existing.next);
+    const next = canPromote ? existing.next : null;
+    const former = existing.node ?? existing.former;
+    const host = next === null ? existing.host : hostOf(state, next);
+    const free = {
+      ...withoutLease(existing),
+      ...inheritSyncState(existing, next),
+      ...historyWith(
+        existing,
+        next === null
+          ? { at, node: existing.node, event: "demoted", reason }
+          : { at, node: next, event: "elected", reason: reason && SWITCHOVER_REASON },
+      ),
+      term: index,
+      former,
+      host,
+      next: null,
+      position,
+    };
+    if (next === null) {
+      const ended = existing.node === null ? {} : endedIn(state);
+      return done([put(state, { ...free, ...ended, node: null, released: true })]);
+    }
+    const { endedIn: _over, began: _former, ...serving } = free;
+    const staged = state.level < 3 ? [] : stageNewPrimary(state, replicaset, former, next);
+    return done([put(state, { ...serving, node: next, released: false }), ...staged]);
+  },
+);
 
 /** Makes a node primary; it accepts writes once it reaches `position`. `term` is 0 for a set's first primary. */
 const grant = ruleSince(
   2,
-  { ...SetTerm, node: Uuid, position: Position, version: Count },
-  (state, { replicaset, term, node, position, version }, { index }) => {
+  { ...SetTerm, node: Uuid, position: Position, version: Count, reason: Reason },
+  (state, { replicaset, term, node, position, version, reason }, { index, at }) => {
     const existing = state.masters.get(replicaset);
     const isFree = existing === undefined || existing.node === null;
     if ((existing?.term ?? 0) !== term || !isFree) return staleTerm(replicaset);
@@ -87,6 +106,7 @@ const grant = ruleSince(
       released: false,
       position,
       ...begun,
+      ...historyWith(existing, { at, node, event: "elected", reason }),
       ...(existing === undefined ? {} : inheritSyncState(existing, node)),
       ...(existing?.writer === undefined ? {} : { writer: existing.writer }),
       ...(restore === undefined ? {} : restored(restore)),
@@ -173,6 +193,21 @@ const restore = ruleSince(
 /** Completes a pending restore: only the new primary has the restored data, so no replica is in sync. */
 function restored({ awaited, ...restore }: NonNullable<Primary["restore"]>): Partial<Primary> {
   return { restore, ...(awaited === true ? { synced: [], among: [] } : {}) };
+}
+
+/** Adds a change to the record's history, if the command gave a reason. */
+function historyWith(
+  existing: Primary | undefined,
+  {
+    at,
+    event,
+    node,
+    reason,
+  }: Pick<RoleChange, "at" | "event"> & { readonly node: string | null; readonly reason: string | undefined },
+): Pick<Primary, "history"> {
+  const added = node === null || reason === undefined ? [] : [{ at, event, node, reason }];
+  const history = [...(existing?.history ?? []), ...added].slice(-ROLE_CHANGES_MAX);
+  return history.length === 0 ? {} : { history };
 }
 
 function endedIn(state: RegistryState): Pick<Primary, "endedIn"> {

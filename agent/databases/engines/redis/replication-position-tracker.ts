@@ -103,13 +103,17 @@ export class PositionTracker {
       const record = { ...checkpoint, number: (last?.number ?? 0) + 1 };
       this.#records = [...(this.#records ?? []), record].slice(-SLOTS);
       this.#writtenMs = this.#clock.monotonicMs();
-      this.#isSaved = await writePosition(directory, record).then(() => true, () => false);
+      this.#isSaved = await writePosition(directory, record).then(
+        () => true,
+        () => false,
+      );
       return record;
     };
     if (isUntouched && last?.run !== run) return write(await this.#startupRecord(sample, directory, last));
     if (isUntouched && last?.start?.own === info.get("master_replid")) return last;
     // After a full sync, the file on disk is stale until Redis has rewritten it.
-    const staysComplete = this.#completeAofRun === run && primaryOf(info) === null && info.get("aof_enabled") === "1";
+    const staysComplete =
+      this.#completeAofRun === run && primaryOf(info) === null && info.get("aof_enabled") === "1";
     this.#completeAofRun = isAofComplete(info) || staysComplete ? run : null;
     if (this.#completeAofRun === null) {
       if (last?.start?.own) await write({ ...last, start: { ...last.start, own: "" } });
@@ -124,7 +128,8 @@ export class PositionTracker {
       isDeepStrictEqual(last.epoch, epoch) &&
       sameHistory(last.position, position);
     const isRecent = this.#clock.monotonicMs() - this.#writtenMs < POLL_MS / 2;
-    if (isSameStream && (isRecent || (this.#isSaved && last.bytes === bytes && last.position === position))) return last;
+    if (isSameStream && (isRecent || (this.#isSaved && last.bytes === bytes && last.position === position)))
+      return last;
     const file = await aofIdentity(directory, options);
     return write({ run, position, at: this.#clock.now(), bytes, file, start: null, ...(epoch && { epoch }) });
   }
@@ -159,11 +164,17 @@ export class PositionTracker {
     // A rewritten file has all data up to the checkpoint, but its size says nothing about the rest.
     const isSameFile =
       last.bytes !== null &&
-      ((last.file === file && file !== "") || bytes === last.bytes || (last.file === undefined && (bytes >= last.bytes || last.seen !== undefined)));
+      ((last.file === file && file !== "") ||
+        bytes === last.bytes ||
+        (last.file === undefined && (bytes >= last.bytes || last.seen !== undefined)));
     const added = isSameFile ? bytes - (last.bytes ?? 0) : 0;
     // If the file has lost its tail, only an earlier checkpoint is a lower bound.
     const earlier = this.#records?.findLast(
-      (one) => one.run === last.run && one.file === file && sameHistory(one.position, last.position) && (one.bytes ?? Infinity) <= bytes,
+      (one) =>
+        one.run === last.run &&
+        one.file === file &&
+        sameHistory(one.position, last.position) &&
+        (one.bytes ?? Infinity) <= bytes,
     );
     const bound = added < 0 ? earlier : last;
     const position = bound?.position || advance(last.seen ?? last.position, -Infinity);

@@ -2,7 +2,8 @@ import { describe, expect, test } from "vitest";
 
 import { DatabaseActions } from "#agent/databases/ha/actions.ts";
 import { switchOver } from "#agent/databases/tasks/switchover.ts";
-import { nextStep, DRAIN_AFTER_MS } from "#shared/databases/ha/primary-decisions.ts";
+import { nextStep } from "#shared/databases/ha/primary-decisions.ts";
+import { STABLE_MS } from "#shared/databases/ha/timing.ts";
 import { appliedSetMembers } from "#shared/databases/ha/replica-set-members.ts";
 import type { SetView } from "#shared/databases/ha/replica-set-view.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
@@ -62,7 +63,7 @@ function clusterWith({ report = {}, priority = 100, zone = 1, isDrained }: Repli
     master,
     vacantMs: 60_000,
     idleMs: 0,
-    recordAgeMs: DRAIN_AFTER_MS,
+    recordAgeMs: STABLE_MS,
     isLeaseExpired: false,
     isUp: () => true,
     isDown: () => false,

@@ -37,6 +37,7 @@ describe("a database node's assignment", () => {
           { uuid: "a", address: "a:3301" },
           { uuid: "c", address: "c:3301" },
         ],
+        epoch: { term: expect.any(Number) },
         exists: false,
       },
     });

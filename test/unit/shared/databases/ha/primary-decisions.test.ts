@@ -3,14 +3,9 @@ import { describe, expect, test } from "vitest";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { predatesRestore } from "#shared/databases/ha/restore-generations.ts";
-import {
-  IDLE_MS_MAX,
-  nextStep,
-  releaseMsOf,
-  DRAIN_AFTER_MS,
-} from "#shared/databases/ha/primary-decisions.ts";
+import { nextStep, releaseMsOf } from "#shared/databases/ha/primary-decisions.ts";
 import type { PrimaryStep, SetMember, SetView } from "#shared/databases/ha/replica-set-view.ts";
-import { RETURN_MS, REPORT_MS, BACKOFF_MS } from "#shared/databases/ha/timing.ts";
+import { RETURN_MS, REPORT_MS, BACKOFF_MS, STALL_MS, STABLE_MS } from "#shared/databases/ha/timing.ts";
 
 /** Number of changes each database reports; null means no report. An unlisted database's host is down. */
 type ChangeCounts = Readonly<Record<string, number | null>>;
@@ -82,7 +77,7 @@ function decide({
     master: known,
     vacantMs: 0,
     idleMs: 0,
-    recordAgeMs: DRAIN_AFTER_MS,
+    recordAgeMs: STABLE_MS,
     isLeaseExpired: false,
     isUp,
     isDown: (peer) => !isUp(peer),
@@ -103,6 +98,7 @@ const release = (next: string | null, version: number) => ({
   replicaset: "s",
   term: 7,
   next,
+  reason: expect.any(String),
   version,
 });
 const grant = (node: string, more: object = {}) => ({
@@ -112,6 +108,7 @@ const grant = (node: string, more: object = {}) => ({
   node,
   position: '{"1":9}',
   version: 1,
+  reason: expect.any(String),
   ...more,
 });
 const query = (...nodes: string[]) => ({ type: "ask", nodes });
@@ -167,15 +164,15 @@ describe("a replica set with a primary", () => {
       { version: 2, configuredPrimary: "b", changeCounts: { c: 9 } },
       release(null, 1),
     ],
-    ["releases a primary that stays unwritable", { idleMs: IDLE_MS_MAX }, release(null, 1)],
+    ["releases a primary that stays unwritable", { idleMs: STALL_MS }, release(null, 1)],
     [
       "keeps an unwritable primary with no candidate",
-      { idleMs: IDLE_MS_MAX, changeCounts: { a: 9 }, isDown: () => false },
+      { idleMs: STALL_MS, changeCounts: { a: 9 }, isDown: () => false },
       null,
     ],
     [
       "keeps an unwritable primary while empty",
-      { begun: false, idleMs: IDLE_MS_MAX, changeCounts: { a: 0, b: 0 } },
+      { begun: false, idleMs: STALL_MS, changeCounts: { a: 0, b: 0 } },
       null,
     ],
     ["keeps a primary not known to be down", { changeCounts: { b: 9 }, isDown: () => false }, null],
@@ -254,7 +251,7 @@ describe("a replica set whose primary's host is drained", () => {
     ["is unchanged if all are drained", { drained: ["a", "b", "c"] }, null],
     ["is unchanged with no replica up", { changeCounts: { a: 9 } }, null],
     ["is unchanged without failover", { failover: false }, null],
-    ["keeps a newly promoted primary for a while", { recordAgeMs: DRAIN_AFTER_MS - 1 }, null],
+    ["keeps a newly promoted primary for a while", { recordAgeMs: STABLE_MS - 1 }, null],
   ])("%s", (_what, testCase, step) => expect(decide({ drained: ["a"], ...testCase })).toEqual(step));
 
   test.each<[string, Case, object | null]>([
@@ -473,7 +470,7 @@ describe("a node with stale data", () => {
       { master: lost, changeCounts: { c: 9 }, version: 4, configuredPrimary: "c", vacantMs: 1e9 },
       query("a", "b", "c"),
     ],
-    ["does not displace an isolated primary", { master: { synced: [] }, idleMs: IDLE_MS_MAX }, null],
+    ["does not displace an isolated primary", { master: { synced: [] }, idleMs: STALL_MS }, null],
   ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
 });
 

@@ -107,7 +107,7 @@ describe("the persisted replication position", () => {
     test.each([
       ["is unchanged", 3000, { position: "h:3000", isAll: true }],
       ["has grown", 5000, { position: "h:3000", isAll: false, atMost: "h:6024" }],
-      ["has shrunk", 1000, { position: "h:1000", isAll: false, atMost: "h:2024" }],
+      ["has shrunk", 1000, { position: "h:0", isAll: false, atMost: "h:2024" }],
     ])("and restored with its term if the AOF %s", async (_what, bytes, start) => {
       await newTracker().observe(sample(info(3000)));
       for (const run of ["second", "third"])
