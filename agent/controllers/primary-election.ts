@@ -118,12 +118,8 @@ export class PrimaryController implements Controller {
 
     // Database reports from before the current primary was named are stale.
     const reportsValidFromMs = isVacant ? freeFromMs : Math.max(tracker.sinceMs, nowMs - REPORT_TTL_MS);
-    const reportOf = (node: string): EngineReport | null => {
-      const peer = peers.get(node) ?? null;
-      return peer === null
-        ? null
-        : currentGenerationReport(master, this.#poller.reportOf(peer, node, reportsValidFromMs));
-    };
+    const polled = (node: string) => this.#poller.reportOf(peers.get(node) ?? "", node, reportsValidFromMs);
+    const reportOf = (node: string): EngineReport | null => currentGenerationReport(master, polled(node));
     const pollNodes = (nodes: Iterable<string>): void => {
       for (const node of nodes) {
         const peer = peers.get(node) ?? null;
@@ -152,6 +148,7 @@ export class PrimaryController implements Controller {
       quorum: supportsWriteQuorum(own[0]?.engine, set) ? quorumOf(applied, set) : null,
       failover: state.cluster?.settings.automaticFailover ?? true,
       reportOf,
+      predatesRestore: (node) => polled(node) !== reportOf(node),
       isPending: (node) => this.#poller.isPending(peers.get(node) ?? "", reportsValidFromMs),
     });
     if (step === null) return;

@@ -33,6 +33,8 @@ export interface DesiredEngineState {
      * Absent if unknown.
      */
     readonly from?: Position;
+    /** The replicas that a new primary may catch up from. Others may have diverged, or predate a restore. */
+    readonly inSync?: readonly string[];
     /** The primary's term, and a position that it has published in it. Absent while the role is vacant. */
     readonly epoch?: { readonly term: number; readonly at?: string };
     /** If set, writes are acknowledged only once enough replicas have them. */

@@ -69,6 +69,7 @@ export function assignmentOf(
           ...(known?.node === uuidOfPrimary && {
             epoch: { term: known.term, ...(known.began && { at: known.began.at }) },
           }),
+          ...(known?.node === uuid && known.synced !== undefined && { inSync: known.synced }),
           ...(set.promise === undefined ? {} : { promise: set.promise }),
           ...(state.level >= PORT_USERS_LEVEL && confirmsAtPort(applied, set) && { writesViaPort: true }),
           ...(state.level >= PORT_USERS_LEVEL && set.readPort !== undefined && { hasReadPort: true }),

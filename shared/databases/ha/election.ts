@@ -132,14 +132,24 @@ function mayHaveLostTail({ node, report }: Candidate, { former }: Primary): bool
 
 /** Whether the nodes together hold every acknowledged write, under the current and last primary's membership. */
 function coversAll(
-  { setMembers, quorum }: SetView,
+  { setMembers, quorum, reportOf, predatesRestore }: SetView,
   primary: Primary,
   responders: readonly Candidate[],
 ): boolean {
+  const responds = (node: string | null): boolean => responders.some((one) => one.node === node);
+  // A replica that has yet to get its data has confirmed no write. An empty one may instead have lost its disk, so it
+  // counts only beside the former primary.
+  const unsynced = setMembers.filter(({ node, engine }) => {
+    const report = reportOf(node);
+    if (report === null) return predatesRestore(node);
+    return !holdsData(report, engine) && primary.synced?.includes(node) === false && responds(primary.former);
+  });
   const now = setMembers.map(({ node }) => node);
   const before = primary.among && [...primary.among, ...(primary.former === null ? [] : [primary.former])];
   return [now, before ?? now].every((nodes) => {
-    const covered = responders.filter((one) => nodes.includes(one.node)).length;
+    const covered = nodes.filter(
+      (node) => responds(node) || unsynced.some((one) => one.node === node),
+    ).length;
     return intersectsEveryQuorum(covered, nodes.length, Math.min(quorum ?? 1, majorityOf(nodes.length)));
   });
 }

@@ -45,6 +45,8 @@ export interface SetView {
    * after the last one stopped count.
    */
   readonly reportOf: (node: string) => EngineReport | null;
+  /** Whether a node has reported data from before the last restore, which `reportOf` ignores. */
+  readonly predatesRestore: (node: string) => boolean;
   /** Whether a node's status report is missing only because no recent query to its host has ended yet. */
   readonly isPending: (node: string) => boolean;
 }

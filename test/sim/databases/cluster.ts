@@ -21,7 +21,7 @@ export class Cluster {
   leader: Agent | null = null;
   /** The chance that a message is delayed by seconds. */
   delayChance = 0;
-  onCommit = (_command: Command): void => {};
+  onCommit = (_command: Command, _by?: Agent): void => {};
   readonly #log = new Map<number, LogEntry>();
   #term = 0;
 
@@ -64,7 +64,7 @@ export class Cluster {
     return this.#viaLeader(
       from,
       options.timeoutMs ?? SUBMIT_MS,
-      () => this.#commit(command, options) as Submitted<C>,
+      () => this.#commit(command, options, from) as Submitted<C>,
     );
   }
 
@@ -130,7 +130,7 @@ export class Cluster {
     return promise;
   }
 
-  #commit(command: Command, { expect }: Pick<SubmitOptions, "expect">): Submitted {
+  #commit(command: Command, { expect }: Pick<SubmitOptions, "expect">, by?: Agent): Submitted {
     const index = this.committed.index + 1;
     const envelope = { v: 2, origin: `command-${index}`, session: 1, seq: 1, ack: 1, by: "agent" };
     const data = JSON.stringify({ ...envelope, at: this.world.nowMs, expect, command });
@@ -139,7 +139,7 @@ export class Cluster {
     this.#log.set(index, entry);
     const text = JSON.stringify({ ...command, replicaset: undefined });
     this.world.record(`entry ${index} ${result?.ok === true ? "" : "REFUSED "}${text}`);
-    if (result?.ok === true) this.onCommit(command);
+    if (result?.ok === true) this.onCommit(command, by);
     if (this.leader !== null) this.#catchUp(this.leader);
     return { index, result } as Submitted;
   }

@@ -7,13 +7,16 @@ import type { Machine } from "./models/machine.ts";
 
 /** An election must consider a replica that has been running and reachable for this long. */
 const AVAILABLE_MS = 1500;
+/** A restarted Redis cannot tell exactly how many of the writes in this last period it has. */
+const UNCERTAIN_MS = 1000;
 
 /**
  * Checks what the manual promises, from the true state of the databases:
  *
  * - No two databases accept writes at once.
  * - `safe` loses no acknowledged write.
- * - `fast` loses none in a switchover, and in a failover none that an available, eligible replica has.
+ * - `fast` loses none in a switchover, and in a failover none that an available, eligible replica has. The last second
+ *   before a Redis restarted is exempt.
  */
 export class Oracle {
   readonly violations: string[] = [];
@@ -21,6 +24,8 @@ export class Oracle {
   readonly acknowledged = new Map<Write, number>();
   readonly #cluster: Cluster;
   readonly #isSafe: boolean;
+  readonly #forgetsPosition: boolean;
+  readonly #startedMs = new Map<EngineProcess | null, number>();
   readonly #availableSinceMs = new Map<Machine, number>();
   /** The writes that the next primary may lack. */
   #excused = new Set<Write>();
@@ -32,7 +37,8 @@ export class Oracle {
   /** The data that the next primary must start with, after a restore. */
   #backup: readonly Write[] | null = null;
 
-  constructor(cluster: Cluster, isSafe: boolean) {
+  constructor(cluster: Cluster, { isSafe, forgetsPosition }: { isSafe: boolean; forgetsPosition: boolean }) {
+    this.#forgetsPosition = forgetsPosition;
     this.#cluster = cluster;
     this.#isSafe = isSafe;
   }
@@ -47,6 +53,7 @@ export class Oracle {
     const { machines, nowMs } = this.#cluster.world;
     for (const machine of machines)
       if (!this.#isAvailable(machine)) this.#availableSinceMs.set(machine, nowMs);
+    for (const { engine } of machines) if (!this.#startedMs.has(engine)) this.#startedMs.set(engine, nowMs);
     const writers = machines.filter(({ engine }) => engine?.life.frozen === false && engine.isWritable);
     if (writers.length > 1) this.fail(`two writers: ${writers.map(({ name }) => name).join(" and ")}`);
     const [writer] = writers;
@@ -73,13 +80,13 @@ export class Oracle {
     this.#backup = backup;
   }
 
-  onCommit(command: Command): void {
+  onCommit(command: Command, by: Machine | undefined): void {
     const before = this.#record;
     this.#record = this.#cluster.committed.masters.get(SET);
     if (before?.node !== null) this.#vacantSinceMs = this.#cluster.world.nowMs;
     if (command.type !== "master.grant" || before === undefined) return;
     if (before.restore?.awaited === true) this.#expectBackup();
-    else if (!this.#isSafe) this.#excuseUnavailable(before);
+    else if (!this.#isSafe) this.#excuseUnavailable(before, by);
   }
 
   #expectBackup(): void {
@@ -88,21 +95,31 @@ export class Oracle {
     this.#excused.clear();
   }
 
-  #excuseUnavailable({ former, synced }: Primary): void {
+  #excuseUnavailable({ former, synced }: Primary, elector: Machine | undefined): void {
     const { machines, nowMs } = this.#cluster.world;
     // Replication may still deliver writes after the election has read a replica's position.
     const sinceMs = Math.min(nowMs - AVAILABLE_MS, Math.max(this.#vacantSinceMs, nowMs - 5000));
     const witnesses = machines.filter(
       (machine) =>
+        // No replica was available to a leader that decided while it was cut off.
+        elector === this.#cluster.leader?.machine &&
         (machine.name === former || synced?.includes(machine.name) === true) &&
         Math.max(this.#availableSinceMs.get(machine) ?? 0, machine.lagsUntilMs) < sinceMs,
     );
-    const held = new Set(witnesses.flatMap(({ engine }) => engine?.data ?? []));
+    const held = new Set(witnesses.flatMap(({ engine }) => this.#provableWritesOf(engine)));
     for (const write of this.acknowledged.keys()) if (!held.has(write)) this.#excused.add(write);
     const counts = machines.map(
       (one) => `${one.name}=${one.engine?.data.at(-1)?.key}${witnesses.includes(one) ? "*" : ""}`,
     );
     this.#cluster.world.record(`last writes (* must be kept): ${counts.join(" ")}`);
+  }
+
+  #provableWritesOf(engine: EngineProcess | null): readonly Write[] {
+    const data = engine?.data ?? [];
+    const timeOf = (write: Write): number => this.acknowledged.get(write) ?? 0;
+    const lastMs = Math.max(...data.map(timeOf));
+    const isExact = !this.#forgetsPosition || (this.#startedMs.get(engine) ?? 0) <= lastMs;
+    return isExact ? data : data.filter((write) => timeOf(write) < lastMs - UNCERTAIN_MS);
   }
 
   #isAvailable(machine: Machine): boolean {

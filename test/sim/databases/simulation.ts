@@ -52,8 +52,11 @@ export class FailoverSimulation implements Disposable {
     this.#writeBytes = world.prng.pick([70, 200, 5000]);
     if (this.durability === "safe") world.proxyQuorum = majorityOf(replicas);
     this.cluster = new Cluster(world, this.#initialRegistry());
-    this.oracle = new Oracle(this.cluster, this.durability === "safe");
-    this.cluster.onCommit = (command) => this.oracle.onCommit(command);
+    this.oracle = new Oracle(this.cluster, {
+      isSafe: this.durability === "safe",
+      forgetsPosition: this.engine === "redis",
+    });
+    this.cluster.onCommit = (command, by) => this.oracle.onCommit(command, by?.machine);
     const snapshot = encodeState(this.cluster.committed);
     for (const machine of world.machines) this.#registries.set(machine, decodeState(snapshot));
     world.record(`${this.engine}, ${this.durability}, ${replicas} replicas on ${hosts} hosts`);

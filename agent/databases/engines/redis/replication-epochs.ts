@@ -36,6 +36,12 @@ export function epochAt({ known }: Epochs, position: string): Epoch | undefined 
   return known.slice(0, at + 1).findLast(({ start }) => start <= offset);
 }
 
+/** Where Redis left its previous replication id; null if it has had none since its start or last full sync. */
+export function forkPointOf(info: Info): string | null {
+  const previous = info.get("master_replid2") ?? "";
+  return /[^0]/.test(previous) ? `${previous}:${Number(info.get("second_repl_offset")) - 1}` : null;
+}
+
 /**
  * Records Redis's current replication id.
  *
@@ -62,8 +68,9 @@ export function withCurrentId(
   // A replica's terms only rise, even if the registry was recovered from a backup. A primary's first replica changes
   // the id within a term.
   const lowest = last === undefined ? 0 : last.term + Number(!(isOwn && last.isOwn && last.term === term));
-  const isPartialSync = !isOwn && /[^0]/.test(info.get("master_replid2") ?? "");
-  const start = current?.start ?? (isPartialSync ? splitPosition(next?.from ?? "").offset : 0);
+  const fork = forkPointOf(info);
+  const start =
+    current?.start ?? (fork === null ? 0 : splitPosition(isOwn ? fork : (next?.from ?? "")).offset);
   const isExact = (isOwn || confirmed !== undefined) && term >= lowest;
   return { ...epochs, known: [...earlier, { history, term: Math.max(term, lowest), isExact, start, isOwn }] };
 }

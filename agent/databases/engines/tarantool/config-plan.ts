@@ -171,7 +171,10 @@ function sourcesOfPrimary(
 ): StartRequest["sources"] {
   const from = replicaSet?.from;
   const isCaughtUp = from === undefined || VCLOCK_COMPARATOR.reaches(formatPosition(position), from);
-  return isReadOnly && !isCaughtUp ? others : [];
+  const trusted = replicaSet?.peers.filter(({ uuid }) => replicaSet.inSync?.includes(uuid) ?? true) ?? [];
+  return isReadOnly && !isCaughtUp
+    ? others.filter((one) => trusted.some(({ address }) => address === one.address))
+    : [];
 }
 
 /** Tarantool stops replication for good after some errors. Reconnecting helps unless the data conflicts. */

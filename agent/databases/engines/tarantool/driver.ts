@@ -73,10 +73,10 @@ export class TarantoolEngine implements Engine {
     });
   }
 
-  fenceWrites(): Promise<Position> {
+  fenceWrites(): Promise<Position | null> {
     return this.#enqueue(async () => {
-      const { position = {} } = await this.#execute("seal", {});
-      return formatPosition(position);
+      const { position } = await this.#execute("seal", {});
+      return position === undefined ? null : formatPosition(position);
     });
   }
 

@@ -150,6 +150,10 @@ local function found(set)
     end
 end
 
+local function is_as_loaded()
+    return kept.loaded ~= nil and reaches(position(), kept.loaded)
+end
+
 -- The Tarantool operations that the agent calls over the admin console
 
 local calls = {}
@@ -199,7 +203,7 @@ function calls.look()
     result.read_only = info.ro
     result.position = position()
     result.turn = turn_number(turns_in(box.space._schema))
-    result.is_as_loaded = kept.loaded ~= nil and reaches(position(), kept.loaded) or nil
+    result.is_as_loaded = is_as_loaded() or nil
     result.is_stuck = is_queue_stuck() or nil
     result.full = what_is_full()
     result.is_safe = kept.is_safe == true
@@ -308,6 +312,8 @@ end
 function calls.seal()
     if not is_loaded() then return UNLOADED end
     fence_writes()
+    -- A restart may have cost the WAL's tail, which replicas still have.
+    if is_as_loaded() then return DONE end
     return {position = position()}
 end
 

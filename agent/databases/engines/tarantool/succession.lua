@@ -61,7 +61,11 @@ end
 local function find_surplus(turns)
     local after, is_known = compare_turns(turns)
     if after ~= nil then return surplus_over(after) end
-    return not is_known and 'the replica accepted writes that the primary lacks' or nil
+    if is_known then return nil end
+    -- A primary that lost its own epoch with its WAL tail is merely behind, until it begins another.
+    local own = turns_in(box.space._schema)
+    local author = box.space._cluster:get(own[#own][4] or 0)
+    return (author == nil or author[2] ~= kept.master_uuid) and 'the replica accepted writes that the primary lacks' or nil
 end
 
 local function connect_to(master)

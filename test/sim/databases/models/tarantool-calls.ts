@@ -138,7 +138,7 @@ export class TarantoolCalls {
     box.isReadOnly = true;
     if (this.#hasBeenWritable && box.storage.schema.isSync) await this.#sleep(QUEUE_MS);
     box.rollBack();
-    return { position: { ...box.storage.vclock } };
+    return this.#loadedRows === box.storage.wal.entries.length ? {} : { position: { ...box.storage.vclock } };
   }
 
   async promote({

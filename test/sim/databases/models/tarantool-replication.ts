@@ -1,7 +1,7 @@
 import type { RunningState } from "#agent/databases/engines/tarantool/response-schemas.ts";
 import type { Machine } from "./machine.ts";
 import type { TarantoolProcess } from "./tarantool-process.ts";
-import type { Row, TarantoolStorage } from "./tarantool-storage.ts";
+import type { Row } from "./tarantool-storage.ts";
 
 const CHECK_EVERY_MS = 1000;
 /** A connection without traffic for this long counts as lost. */
@@ -42,7 +42,7 @@ export class Applier {
     if (source === null || this.diverged !== null) return;
     if (this.isPrimary && nowMs >= this.#checkAtMs) {
       this.#checkAtMs = nowMs + CHECK_EVERY_MS;
-      if (this.#hasSurplus(source.storage)) this.diverged = DIVERGED;
+      if (this.#hasSurplus(source)) this.diverged = DIVERGED;
       this.#isChecked = true;
     }
     if (this.diverged !== null || this.#stopped !== null || !machine.receivesFrom(source.machine)) return;
@@ -68,12 +68,15 @@ export class Applier {
     return upstream(isLost ? { status: "disconnected", message: "timed out" } : { lag: idleMs / 1000 });
   }
 
-  #hasSurplus({ schema: { epochs } }: TarantoolStorage): boolean {
+  #hasSurplus(source: TarantoolProcess): boolean {
+    const { epochs } = source.storage.schema;
     const { storage } = this.#own;
     const own = storage.schema.epochs;
     const next = epochs[epochs.findLastIndex((epoch) => own.includes(epoch)) + 1];
     if (next !== undefined) return storage.isBeyond(next);
-    return !this.#isChecked && own.slice(-1).some((last) => !epochs.includes(last));
+    return (
+      !this.#isChecked && own.slice(-1).some((last) => !epochs.includes(last) && last.primary !== source.id)
+    );
   }
 
   #apply(row: Row): boolean {

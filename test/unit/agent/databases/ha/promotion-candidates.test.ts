@@ -68,6 +68,7 @@ function clusterWith({ report = {}, priority = 100, zone = 1, isDrained }: Repli
     isUp: () => true,
     isDown: () => false,
     isPending: () => false,
+    predatesRestore: () => false,
     quorum: null,
     failover: true,
     reportOf,

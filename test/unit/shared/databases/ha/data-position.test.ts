@@ -20,7 +20,11 @@ const restarted = (offset: number, more: Partial<EngineReport> = {}) => ({
 });
 const SOURCE = restarted(100, { epoch: { term: 5, isExact: true, isSource: true } });
 
-function elected(reports: Reports, quorum: number | null): string | null {
+function elected(
+  reports: Reports,
+  quorum: number | null,
+  { synced = ["b", "c"], obsolete = "" } = {},
+): string | null {
   const set = { replicaset: "s", version: 1 };
   const step = electPrimary({
     ...set,
@@ -43,6 +47,7 @@ function elected(reports: Reports, quorum: number | null): string | null {
       released: true,
       position: null,
       begun: true,
+      synced,
       writer: { node: "a", term: 5 },
     },
     vacantMs: 1e9,
@@ -52,6 +57,7 @@ function elected(reports: Reports, quorum: number | null): string | null {
     isUp: () => true,
     isDown: () => false,
     isPending: () => false,
+    predatesRestore: (node) => node === obsolete,
     quorum,
     failover: true,
     reportOf: (node) => (reports[node] ?? null) as EngineReport | null,
@@ -80,4 +86,13 @@ test.each<[string, Reports, withQuorum: string | null, without: string]>([
   ["a single report", { c: running(5, 20) }, null, "c"],
 ])("an election with %s", (_what, reports, withQuorum, without) => {
   expect([elected(reports, 2), elected(reports, null)]).toEqual([withQuorum, without]);
+});
+
+test("a write quorum does not wait for replicas that have yet to get their data", () => {
+  const empty = { position: "new:0" };
+  expect(elected({ b: running(5, 10) }, 2, { obsolete: "c" })).toBe("b");
+  expect(elected({ a: restarted(10), c: empty }, 2, { synced: [] })).toBe("a");
+  // In these cases, the empty replica may have lost an acknowledged write with its disk.
+  expect(elected({ a: restarted(10), c: empty }, 2)).toBeNull();
+  expect(elected({ b: running(5, 10), c: empty }, 2, { synced: [] })).toBeNull();
 });

@@ -82,6 +82,7 @@ function decide({
     isUp,
     isDown: (peer) => !isUp(peer),
     isPending: () => false,
+    predatesRestore: () => false,
     quorum: null,
     failover: true,
     reportOf: (node) => {
