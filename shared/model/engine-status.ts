@@ -65,6 +65,8 @@ const EngineReport = Type.Object({
   turn: Type.Optional(Type.Number()),
   /** Absent for Tarantool, which has `turn`, and for data that an agent before version 0.4.0 has managed. */
   epoch: Type.Optional(DataEpoch),
+  /** The position in its predecessor's stream at which a Redis primary's term began. */
+  forkedAt: Type.Optional(Text),
   /** How many bytes Redis has stored after a recent replication offset. */
   stored: Type.Optional(Type.Object({ after: Type.Number(), bytes: Type.Number() })),
   /** Set if replication stopped because the node has writes that its primary lacks, or cannot apply the primary's. */

@@ -26,6 +26,7 @@ export const VCLOCK_COMPARATOR: PositionComparator = {
  * every 10 s.
  */
 export const UNWRITTEN_BYTES = 1024;
+export const PING_BYTES = 14;
 /** Size of the `SELECT` that an append-only file may have where the replication stream has none. */
 export const SELECT_BYTES = 23;
 

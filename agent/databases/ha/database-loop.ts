@@ -121,6 +121,7 @@ export class DatabaseLoop implements AsyncDisposable {
     return {
       nowMs: clock.monotonicMs(),
       engine: setting.engine,
+      isManaged: setting.managed,
       busyTimeoutMs: deps.busyTimeoutMs,
       promotesWithoutConfigure: engine.promotesWithoutConfigure === true,
       registry: registry.state,

@@ -1,6 +1,11 @@
 import { ENGINES } from "#shared/model/engine-kinds.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
-import { SELECT_BYTES, shareHistory, UNWRITTEN_BYTES } from "#shared/model/replication-positions.ts";
+import {
+  PING_BYTES,
+  SELECT_BYTES,
+  shareHistory,
+  UNWRITTEN_BYTES,
+} from "#shared/model/replication-positions.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { compareRanks, type SetMember } from "./replica-set-view.ts";
 
@@ -47,6 +52,15 @@ export function contains(one: Positioned, other: Positioned): boolean {
   return (
     reaches(one, other.report.position) || (other.isTermExact && (order > 0 || one.offset >= other.offset))
   );
+}
+
+/** Whether a Redis replica has writes beyond the point where its primary's term began. Tarantool checks that itself. */
+export function hasDiverged({ position }: EngineReport, { forkedAt }: EngineReport): boolean {
+  const { comparator } = ENGINES.redis;
+  if (forkedAt === undefined || !comparator.reaches(position, forkedAt)) return false;
+  const surplus = comparator.progress(position) - comparator.progress(forkedAt);
+  // A former primary goes on sending pings, which advance the offset too.
+  return surplus > UNWRITTEN_BYTES || surplus % PING_BYTES !== 0;
 }
 
 export function reaches({ engine, report }: Reported, position: string): boolean {

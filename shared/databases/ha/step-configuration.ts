@@ -2,6 +2,7 @@ import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
+import { hasDiverged } from "./data-position.ts";
 import type { Assignment } from "./desired-replication-role.ts";
 import { predatesRestore } from "./restore-generations.ts";
 import type { Action, Configuration, Event, Failure, Step } from "./step-types.ts";
@@ -74,7 +75,7 @@ export function recordConfiguration({ state, assignment, nowMs, resyncRequest }:
     Object.assign(config, { applied, starts: 0, rejected: null, error: null, divergence: null });
     dueIn(event.upstream === master ? BACKOFF_MS : RETRY_MS);
   } else if (event.type === "resync") {
-    if (event.value === null) config.applied = null;
+    if (event.value === null) [config.applied, state.report] = [null, null];
     // A requested resync reports its obstacle to the requester.
     const isBlocked = event.value !== null && !event.isRequested;
     config.divergence = isBlocked ? { reason: event.reason, isNew: false } : null;
@@ -137,9 +138,26 @@ function nextWork(now: Step, assignment: Assignment, record: Primary | undefined
     return "wait";
   }
   if (isRequested) return { type: "resync", reason: resyncRequest, primary, isRequested };
+  if (upstream !== former && former !== local.uuid && hasWritesToRetain(now, upstream))
+    return {
+      type: "resync",
+      reason: "the replica has writes that the new primary lacks",
+      primary,
+      isRequested,
+    };
   // Rejected options must not block a start or a change of primary.
   const fallback = rejected?.version === version && local.applied !== version ? local.applied : null;
   return { type: "configure", assignment, upstream, fallback };
+}
+
+/** Whether following a new primary would silently discard writes that may have been acknowledged. */
+function hasWritesToRetain(
+  { state: { report, peers }, registry, local, isManaged }: Step,
+  primary: string,
+): boolean {
+  const theirs = peers[primary]?.report ?? null;
+  const isAtRisk = isManaged && appliedSetOf(registry, local.uuid)?.promise !== "safe";
+  return isAtRisk && report !== null && theirs !== null && hasDiverged(report, theirs);
 }
 
 /** This replica's part in a restore of its set: to load the backup, or to resync once that has happened. */

@@ -17,6 +17,8 @@ export type Phase =
 export interface Observation {
   readonly nowMs: number;
   readonly engine: EngineKind;
+  /** Whether the agent runs the process and may move its files. */
+  readonly isManaged: boolean;
   readonly busyTimeoutMs: number;
   readonly promotesWithoutConfigure: boolean;
   readonly registry: Readonly<RegistryState>;

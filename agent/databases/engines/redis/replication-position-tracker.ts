@@ -18,7 +18,7 @@ import {
   type StartupPosition,
 } from "./parse-info.ts";
 import type { Options } from "./options.ts";
-import { epochAt, type Epochs } from "./replication-epochs.ts";
+import { epochAt, forkPointOf, type Epochs } from "./replication-epochs.ts";
 import { readPositions, SLOTS, writePosition, type PositionRecord } from "./replication-position-file.ts";
 
 export const TRACKED_OPTIONS = ["dir", "dbfilename", "appendfsync", "appenddirname", "appendfilename"];
@@ -33,7 +33,7 @@ export interface Sample {
   readonly hasUnsavedAof: boolean;
 }
 
-export interface Tracked extends Pick<EngineReport, "epoch" | "stored"> {
+export interface Tracked extends Pick<EngineReport, "epoch" | "stored" | "forkedAt"> {
   /** What a restarted Redis has loaded, until it gets new data. */
   readonly start: StartupPosition | null;
 }
@@ -84,7 +84,8 @@ export class PositionTracker {
       };
     const isUnknown = info.get("master_repl_offset") === "0" && sample.epochs.next !== undefined;
     const known = live ?? (isUnknown ? { term: 0, isExact: false } : undefined);
-    return { start: null, ...(known && { epoch: known }), ...stored };
+    const forkedAt = primaryOf(info) === null ? forkPointOf(info) : null;
+    return { start: null, ...(known && { epoch: known }), ...(forkedAt !== null && { forkedAt }), ...stored };
   }
 
   /** Clears the cached checkpoints when Redis's data files are replaced. */

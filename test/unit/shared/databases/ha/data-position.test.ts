@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
 
+import { hasDiverged } from "#shared/databases/ha/data-position.ts";
 import { electPrimary } from "#shared/databases/ha/election.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 
@@ -95,4 +96,15 @@ test("a write quorum does not wait for replicas that have yet to get their data"
   // In these cases, the empty replica may have lost an acknowledged write with its disk.
   expect(elected({ a: restarted(10), c: empty }, 2)).toBeNull();
   expect(elected({ b: running(5, 10), c: empty }, 2, { synced: [] })).toBeNull();
+});
+
+test.each([
+  ["is behind", "old:50", false],
+  ["is level", "old:100", false],
+  ["got two more pings", "old:128", false],
+  ["got another write", "old:131", true],
+  ["got many writes", "old:14100", true],
+  ["already follows it", "new:900", false],
+])("divergence from a new primary of a replica that %s", (_what, position, expected) => {
+  expect(hasDiverged({ position } as EngineReport, { forkedAt: "old:100" } as EngineReport)).toBe(expected);
 });

@@ -27,6 +27,7 @@ test("does not mutate its inputs from promotion to demotion", () => {
     const observation: Observation = {
       nowMs,
       engine: "tarantool",
+      isManaged: true,
       busyTimeoutMs: 30_000,
       promotesWithoutConfigure: false,
       registry,
