@@ -68,9 +68,10 @@ export class DatabaseActions implements Executors {
     return this.#deps.reportOf(node);
   }
 
-  async submit({ command }: Params<"submit">, signal: AbortSignal) {
+  async submit({ command, expect }: Params<"submit">, signal: AbortSignal) {
     const { result } = await this.#deps.registry.submit(command, {
       by: "agent",
+      ...(expect && { expect }),
       timeoutMs: ACTION_MS,
       signal,
     });
@@ -78,11 +79,11 @@ export class DatabaseActions implements Executors {
   }
 
   /** Asks the cluster quorum and, if that is slow, also all other replicas. */
-  async acquireLease({ held, failsafe }: Params<"acquireLease">) {
+  async acquireLease({ held, leaseMs, failsafe }: Params<"acquireLease">) {
     const { leaseManager, clock, uptimeMs } = this.#deps;
     const fromMs = uptimeMs();
     const done = new AbortController();
-    const sources = [leaseManager.renew()];
+    const sources = [leaseManager.renew(leaseMs)];
     if (failsafe !== null)
       sources.push(
         clock.sleep(LEASE_TICK_MS, done.signal).then(() => this.#acquireFailsafeLease(held, failsafe)),

@@ -4,6 +4,7 @@ import { shareHistory } from "#shared/model/replication-positions.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { reasonField, type Held, type SetTerm } from "./desired-replication-role.ts";
 import { hasCaughtUp } from "./promotion-candidates.ts";
+import { adaptLeaseLength, announceLease, recordLeaseLength } from "./step-lease-length.ts";
 import type { Event, State, Step, Tenure } from "./step-types.ts";
 import { LAG_MS, POLL_MS, PROMOTION_MS, RETRY_MS, WRITE_ERROR_MS } from "./timing.ts";
 
@@ -42,6 +43,7 @@ export function recordTenure(now: Step, event: Event): void {
   if (event.type === "fence" && event.value !== undefined && demotion?.term === event.term)
     state.demotion = { ...demotion, position: finalPosition(now, event.value) };
   if (tenure === null || ("held" in event && event.held.term !== tenure.held.term)) return;
+  recordLeaseLength(now, tenure, event);
   if (event.type === "started" || event.type === "exited") tenure.renewAtMs = nowMs;
   else if (event.type === "queryPeer") {
     if (
@@ -64,7 +66,17 @@ export function isBusy({ phase, silence }: Readonly<State>): boolean {
 
 function newTenure(held: Held, nowMs: number): Tenure {
   const unknown = { lease: null, leasedMs: null, error: null, refusesSinceMs: null, caughtUpMs: null };
-  return { held, sinceMs: nowMs, renewAtMs: nowMs, mayHaveWritten: true, announced: [], ...unknown };
+  // The agent's previous run may have left a long lease.
+  const length = { untilMs: 0, delayMs: 0, slowMs: -Infinity, isLeaseLong: false, longLeaseMs: nowMs };
+  return {
+    held,
+    ...length,
+    sinceMs: nowMs,
+    renewAtMs: nowMs,
+    mayHaveWritten: true,
+    announced: [],
+    ...unknown,
+  };
 }
 
 function recordLease({ state, nowMs }: Step, tenure: Tenure, event: Extract<Event, { held: Held }>): void {
@@ -76,7 +88,8 @@ function recordLease({ state, nowMs }: Step, tenure: Tenure, event: Extract<Even
     tenure.error = `${event.type === "promote" ? NOT_YET : "the primary cannot accept writes"}: ${failure.message}`;
     if (failure.name === "NotCaughtUp") tenure.mayHaveWritten = false;
   } else if (event.type === "acquireLease") {
-    tenure.lease = { untilMs: event.value?.untilMs ?? 0, engine: "unasked" };
+    tenure.untilMs = Math.max(tenure.untilMs, event.value?.untilMs ?? 0);
+    tenure.lease = { untilMs: tenure.untilMs, engine: "unasked" };
     tenure.leasedMs ??= nowMs;
     tenure.renewAtMs = nowMs + (event.value?.nextInMs ?? 0);
   } else {
@@ -131,8 +144,9 @@ function hold(now: Step, held: Held, tenure: Tenure): void {
   const { state, nowMs, start, isDue } = now;
   const { lease } = tenure;
   const isPromoted = wasPromoted(now, held);
+  const leaseMs = adaptLeaseLength(now, held, tenure);
   if (isDue(tenure.renewAtMs))
-    start({ type: "acquireLease", held, failsafe: isPromoted ? tenure.announced : null });
+    start({ type: "acquireLease", held, leaseMs, failsafe: isPromoted ? tenure.announced : null });
   if (lease?.engine === "unasked") start({ type: "extendLease", held, untilMs: lease.untilMs });
   if (lease?.engine === "unpromoted") promote(now, held, tenure, lease.untilMs);
   if (lease?.engine === "promoted") serve(now, held, tenure);
@@ -143,13 +157,11 @@ function hold(now: Step, held: Held, tenure: Tenure): void {
 }
 
 function promote(now: Step, held: Held, tenure: Tenure, untilMs: number): void {
-  const { replicaset, term } = held;
   if (now.hasGrantedFailsafeLease) tenure.error = `${NOT_YET}: the former primary's lease may still be valid`;
   // Work that began while the database was a replica must not take effect once it is the primary.
-  else if (now.local.follows?.replicaset !== replicaset || now.state.running["data"] !== undefined)
+  else if (now.local.follows?.replicaset !== held.replicaset || now.state.running["data"] !== undefined)
     tenure.error ??= `${NOT_YET}: the replica is not configured yet`;
-  else if (!held.hasBegun)
-    now.start({ type: "submit", command: { type: "master.serve", replicaset, term, lease_ms: null } });
+  else if (!held.hasBegun) announceLease(now, held, null);
   else if (
     now.start({ type: "promote", held, untilMs, after: wasPromoted(now, held) ? null : held.position })
   )
@@ -159,13 +171,10 @@ function promote(now: Step, held: Held, tenure: Tenure, untilMs: number): void {
 /** The duties of a primary that has a lease. */
 function serve(now: Step, held: Held, tenure: Tenure): void {
   const { state, registry, nowMs, start } = now;
-  const { replicaset, term, leaseMs } = held;
+  const { replicaset, term } = held;
   const record = registry.level < ANNOUNCEMENTS_LEVEL ? undefined : registry.masters.get(replicaset);
   if (record !== undefined && record.writer?.term !== term)
     start({ type: "submit", command: { type: "master.writes", replicaset, term } });
-  // The long lease that kept the primary writable across the agent's restart has expired.
-  if (leaseMs !== null && nowMs - tenure.sinceMs > leaseMs)
-    start({ type: "submit", command: { type: "master.serve", replicaset, term, lease_ms: null } });
   const own = state.reportMs >= tenure.sinceMs ? state.report : null;
   if (own?.takesWrites !== true) return;
   if (record !== undefined) announceInSync(now, record, tenure, own);

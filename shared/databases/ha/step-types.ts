@@ -45,9 +45,10 @@ export interface Observation {
 export interface Actions {
   probe(params: object): EngineReport;
   queryPeer(params: { node: string; own: EngineReport | null }): EngineReport | null;
-  submit(params: { command: Command }): void;
+  /** `expect`: the version that the record must still have. */
+  submit(params: { command: Command; expect?: { topic: "masters"; id: string; version: number } }): void;
   /** `failsafe`: the replicas announced so far, if the primary may fall back on a failsafe lease. */
-  acquireLease(params: { held: Held; failsafe: readonly string[] | null }): {
+  acquireLease(params: { held: Held; leaseMs: number; failsafe: readonly string[] | null }): {
     untilMs: number;
     nextInMs: number;
   };
@@ -111,6 +112,14 @@ export interface Tenure {
     readonly untilMs: number;
     readonly engine: "unasked" | "silent" | "promoted" | "unpromoted";
   } | null;
+  /** The latest expiry of any lease in this term. */
+  untilMs: number;
+  /** Moving average of the time that a lease takes to reach the engine, and when it was last too high. */
+  delayMs: number;
+  slowMs: number;
+  /** Whether long leases may be taken, and when the last one may have been. */
+  isLeaseLong: boolean;
+  longLeaseMs: number;
   /** False while it is certain that the database has accepted no writes in this term. */
   mayHaveWritten: boolean;
   /** Why the primary does not accept writes. */

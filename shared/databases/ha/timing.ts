@@ -1,5 +1,7 @@
 // The durations of failover, other than the lease itself (`ENGINE_LEASE_MS`). None of them decides which data is newer.
 
+/** A host on which a lease takes this long on average to reach the local database is overloaded. */
+export const SLOW_MS = 50;
 /** Delay before a failed action is retried, or a pending change is checked again. */
 export const RETRY_MS = 200;
 /** Interval between status reports of a healthy database. A primary that is idle and silent this long is hung. */

@@ -44,6 +44,18 @@ export const FAULTS = {
   "host pause": ({ cluster }, machine) => pause(cluster.agents.get(machine), machine.engine),
   "agent pause": ({ cluster }, machine) => pause(cluster.agents.get(machine)),
   "database pause": (_sim, machine) => pause(machine.engine),
+
+  "busy host"({ world: { prng, schedule } }, machine) {
+    let isBusy = true;
+    const waitForCpu = (): void => {
+      const waitMs = prng.below(400);
+      schedule.after(waitMs, pause(machine.engine));
+      if (isBusy) schedule.after(waitMs + 30, waitForCpu);
+    };
+    waitForCpu();
+    return () => void (isBusy = false);
+  },
+
   "database crash": (_sim, machine) => machine.killEngine(),
 
   "agent crash"(sim, machine) {
@@ -58,7 +70,7 @@ export const FAULTS = {
     if (agent?.isActive !== true || database === null) return;
     agent.willRestart = prng.chance(0.5);
     agent.database = null;
-    void database[Symbol.asyncDispose]().then(() => {
+    void database[Symbol.asyncDispose]().finally(() => {
       sim.killAgent(machine);
       schedule.after(prng.below(12_000), () => sim.startAgent(machine));
     });

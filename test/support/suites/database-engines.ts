@@ -14,7 +14,7 @@ import { APPLICATION } from "#test/support/instances/application-login.ts";
 const REPLICATION: Login = { name: "copier", password: "kept-by-the-copier" };
 
 /** The time on a database's host. */
-export interface TestTime {
+interface TestTime {
   uptimeMs(): number;
   /** Retries `check` until it no longer throws. */
   waitFor<T>(check: () => Promise<T>): Promise<T>;

@@ -2,6 +2,8 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
+import type { Lease } from "#agent/databases/engines/engine-interface.ts";
+import { STABLE_MS } from "#shared/databases/ha/timing.ts";
 import { isBusy } from "#shared/databases/ha/step-primary.ts";
 import { ENGINE_RESTART_GRACE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
@@ -28,6 +30,8 @@ let isProcessActive: boolean;
 /** Why the database rejects writes, if it does. */
 let refuses: string | null;
 let isBound: boolean;
+/** How long a lease takes to reach the database. */
+let leaseDelayMs: number;
 const BUSY_TIMEOUT_MS = 30_000;
 /** Hook that lets a test change the registry during a lease renewal. */
 let beforeRenew: (() => Promise<void>) | null;
@@ -53,6 +57,10 @@ async function startAgent(): Promise<void> {
       nextRenewalInMs: (fromMs) => leaseManager.nextRenewalInMs(fromMs),
     },
     engine: Object.assign(new FakeEngine(instance), {
+      renewLease: async (lease: Lease) => {
+        if (leaseDelayMs > 0) await clock.sleep(leaseDelayMs);
+        return new FakeEngine(instance).renewLease(lease);
+      },
       report: async () => ({ ...(await report()), ...(refuses !== null && { refuses }) }),
     }),
     localState,
@@ -89,6 +97,7 @@ beforeEach(async () => {
   isRestarting = false;
   isProcessActive = false;
   isBound = false;
+  leaseDelayMs = 0;
   refuses = null;
   beforeRenew = null;
   await startAgent();
@@ -383,4 +392,34 @@ test("a new primary that waited long for its first lease is still promoted", asy
   await clock.advance(1000);
   expect(primary()).toMatchObject({ node: "a" });
   expect(instance.takesWrites).toBe(true);
+});
+
+test.each([
+  ["one slow renewal", 500, false],
+  ["a series of slow renewals", 4000, true],
+])("whether a primary outlasts a missed lease after %s", async (_what, slowMs, isLong) => {
+  await grant("a");
+  leaseDelayMs = 300;
+  await clock.advance(slowMs);
+  leaseDelayMs = 0;
+  await clock.advance(1000);
+  registry.quorum = false;
+  await clock.advance(2 * ENGINE_LEASE_MS);
+  expect([instance.takesWrites, primary()?.leaseMs]).toEqual([
+    isLong,
+    isLong ? ENGINE_RESTART_GRACE_MS : undefined,
+  ]);
+});
+
+test("the registry forgets a long lease only after the load has ended and that lease has expired", async () => {
+  await grant("a");
+  leaseDelayMs = 300;
+  await clock.advance(4000);
+  leaseDelayMs = 0;
+  await clock.advance(STABLE_MS);
+  expect(primary()?.leaseMs).toBe(ENGINE_RESTART_GRACE_MS);
+  for (let left = 200; left > 0 && primary()?.leaseMs !== undefined; left -= 1) await clock.advance(100);
+  registry.quorum = false;
+  await clock.advance(ENGINE_LEASE_MS);
+  expect([instance.takesWrites, primary()?.leaseMs]).toEqual([false, undefined]);
 });
