@@ -1,6 +1,7 @@
 import { beforeEach, expect, test } from "vitest";
 
 import { switchOver } from "#agent/databases/tasks/switchover.ts";
+import { RETRY_MS } from "#shared/databases/ha/timing.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
@@ -85,7 +86,7 @@ test("accepts a concurrent switchover by the leader and keeps its primary", asyn
   await must({ type: "master.release", replicaset: SET, term, next: "c", version: 1 });
   await completeSwitchover("c");
   changeCounts = { a: 5, b: 5 };
-  await clock.advance(100);
+  await clock.advance(RETRY_MS);
   expect(registry.state.masters.get(SET)?.node).toBe("c");
   expect(await response).toEqual({ host: "tnt3.public.i" });
 });
