@@ -1,6 +1,7 @@
 import { BACKUPS } from "./backups.ts";
 import { CONSENSUS } from "./consensus.ts";
 import { DURABILITY } from "./durability.ts";
+import { FAILOVER } from "./failover.ts";
 import type { MutationGroup } from "./mutation.ts";
 import { PERMISSIONS } from "./permissions.ts";
 import { STALE_INPUTS } from "./stale-inputs.ts";
@@ -8,6 +9,7 @@ import { STALE_INPUTS } from "./stale-inputs.ts";
 export const MUTATION_GROUPS: readonly MutationGroup[] = [
   BACKUPS,
   DURABILITY,
+  FAILOVER,
   PERMISSIONS,
   STALE_INPUTS,
   CONSENSUS,

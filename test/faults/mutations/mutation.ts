@@ -8,5 +8,7 @@ export interface MutationGroup {
   readonly area: string;
   /** repo-relative test files or directories, all run by `npm test` */
   readonly tests: readonly string[];
+  /** Seeds per simulation, if the default is too few. */
+  readonly seeds?: number;
   readonly mutations: readonly Mutation[];
 }

@@ -10,7 +10,7 @@ import { parseArgs } from "node:util";
 import type { JsonTestResults } from "vitest/node";
 
 import { MUTATION_GROUPS } from "./groups.ts";
-import type { Mutation } from "./mutation.ts";
+import type { Mutation, MutationGroup } from "./mutation.ts";
 
 // Applies one mutation at a time to a temporary copy of the repository, and prints the first test that fails.
 // Options: --area AREA, --name TEXT (part of a mutation's name), --seeds N (per simulation). Exits with 1 unless every mutation is caught.
@@ -33,7 +33,7 @@ const { values: options } = parseArgs({
   options: {
     area: { type: "string" },
     name: { type: "string", default: "" },
-    seeds: { type: "string", default: "100" },
+    seeds: { type: "string" },
   },
 });
 
@@ -60,7 +60,7 @@ function classify({ testResults: files, numPassedTests }: JsonTestResults, exitC
   return { status: numPassedTests > 0 ? "passed" : "error", detail: `${numPassedTests} tests passed` };
 }
 
-async function runTests(copy: string, tests: readonly string[]): Promise<Result> {
+async function runTests(copy: string, { tests, seeds = 100 }: MutationGroup): Promise<Result> {
   const report = join(copy, "mutation-report.json");
   await rm(report, { force: true });
   interrupt.signal.throwIfAborted();
@@ -79,7 +79,7 @@ async function runTests(copy: string, tests: readonly string[]): Promise<Result>
   ];
   const child = spawn(process.execPath, args, {
     cwd: copy,
-    env: { ...process.env, SIM_SEEDS: options.seeds },
+    env: { ...process.env, SIM_SEEDS: options.seeds ?? String(seeds) },
     stdio: "ignore",
     // A separate process group, so that the workers can be killed with it.
     detached: true,
@@ -96,7 +96,7 @@ async function runTests(copy: string, tests: readonly string[]): Promise<Result>
   return classify(JSON.parse(await readFile(report, "utf8")) as JsonTestResults, child.exitCode);
 }
 
-async function runMutated(copy: string, tests: readonly string[], { edits }: Mutation): Promise<Result> {
+async function runMutated(copy: string, group: MutationGroup, { edits }: Mutation): Promise<Result> {
   await using undo = new AsyncDisposableStack();
   for (const { file, find, put } of edits) {
     const path = join(copy, file);
@@ -107,12 +107,12 @@ async function runMutated(copy: string, tests: readonly string[], { edits }: Mut
     undo.defer(() => writeFile(path, original));
     await writeFile(path, parts.join(put));
   }
-  return await runTests(copy, tests);
+  return await runTests(copy, group);
 }
 
-const groups = MUTATION_GROUPS.flatMap(({ area, tests, mutations: all }) => {
+const groups = MUTATION_GROUPS.flatMap(({ area, mutations: all, ...rest }) => {
   const mutations = all.filter(({ name }) => name.includes(options.name));
-  return area === (options.area ?? area) && mutations.length > 0 ? [{ area, tests, mutations }] : [];
+  return area === (options.area ?? area) && mutations.length > 0 ? [{ area, mutations, ...rest }] : [];
 });
 if (groups.length === 0)
   throw new Error(`no mutation matches; the areas are ${MUTATION_GROUPS.map(({ area }) => area).join(", ")}`);
@@ -122,15 +122,16 @@ const copy = await mkdtemp(join(tmpdir(), "muster-mutation-"));
 try {
   await cp(ROOT, copy, { recursive: true, filter: (path) => !NOT_COPIED.has(relative(ROOT, path)) });
   await symlink(join(ROOT, "node_modules"), join(copy, "node_modules"));
-  for (const { area, tests, mutations } of groups) {
-    const baseline = await runTests(copy, tests);
+  for (const group of groups) {
+    const { area, mutations } = group;
+    const baseline = await runTests(copy, group);
     if (baseline.status !== "passed") {
       console.log(`${area}: ERROR, the unmutated tests do not pass\n    ${baseline.detail}`);
       continue;
     }
     console.log(`${area}: ${baseline.detail} unmutated`);
     for (const mutation of mutations) {
-      const { status, detail } = await runMutated(copy, tests, mutation);
+      const { status, detail } = await runMutated(copy, group, mutation);
       if (status === "failed") caught += 1;
       console.log(`  ${VERDICTS[status]}: ${mutation.name}\n    ${detail}`);
     }

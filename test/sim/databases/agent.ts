@@ -17,6 +17,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import type { Cluster } from "./cluster.ts";
 import { Leadership } from "./leadership.ts";
 import { AGENT_DIR, AgentProcess, PORT, WORK_DIR, type Machine } from "./models/machine.ts";
+import type { Testimony } from "./oracle.ts";
 import { SimulatedSupervisor } from "./supervisor.ts";
 
 const STATUS_RPC_MS = 4000;
@@ -37,6 +38,10 @@ export class Agent extends AgentProcess {
   readonly #reports: EngineReports = {
     of: (peer) => this.cluster.request(this, peer, STATUS_RPC_MS, (to) => to.statuses()),
   };
+  /** What the databases really had when they last reported to this agent's controller. */
+  readonly #reported = new Map<string, Testimony>();
+  /** The same, at the time of its last election. */
+  testimonies: readonly Testimony[] = [];
 
   constructor(machine: Machine, cluster: Cluster, state: RegistryState) {
     super(machine);
@@ -46,7 +51,10 @@ export class Agent extends AgentProcess {
     const registry: Pick<Registry, "state" | "status" | "submit" | "readBarrier"> = {
       state,
       status: () => ({ quorum: true, quarantined: false }) as RegistryStatus,
-      submit: (command, options) => cluster.submit(this, command, options),
+      submit: (command, options) => {
+        if (command.type === "master.grant") this.testimonies = [...this.#reported.values()];
+        return cluster.submit(this, command, options);
+      },
       readBarrier: ({ timeoutMs }) => cluster.readBarrier(this, timeoutMs),
     };
     this.#registry = registry as Registry;
@@ -54,7 +62,7 @@ export class Agent extends AgentProcess {
     this.#controller = new PrimaryController({
       registry,
       membership,
-      reports: this.#reports,
+      reports: { of: (peer) => this.#poll(peer) },
       log: this.#log,
     });
   }
@@ -122,6 +130,17 @@ export class Agent extends AgentProcess {
       },
       { setting, directory: AGENT_DIR, locate: this.locate },
     );
+  }
+
+  async #poll(peer: string): Promise<readonly EngineStatus[]> {
+    const { machines, nowMs: askedMs } = this.cluster.world;
+    const machine = machines.find((one) => one.peer === peer) as Machine;
+    const { engine } = machine;
+    const data = [...(engine?.data ?? [])];
+    const statuses = await this.#reports.of(peer);
+    if (statuses[0]?.report && engine !== null) this.#reported.set(peer, { machine, engine, data, askedMs });
+    else this.#reported.delete(peer);
+    return statuses;
   }
 
   async #host(supervisor: SimulatedSupervisor, { watcher }: HostingOptions): Promise<HostedEngine> {

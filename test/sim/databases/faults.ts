@@ -1,6 +1,8 @@
 import { SET } from "#test/support/fleet/replica-set-builder.ts";
-import { WORK_DIR, type Machine } from "./models/machine.ts";
+import { TICK_MS, WORK_DIR, type Machine } from "./models/machine.ts";
 import type { FailoverSimulation } from "./simulation.ts";
+
+const LAG_MS_MAX = 3000;
 
 /** Starts a fault at a machine. Returns the function that ends it, if it lasts. */
 type Fault = (sim: FailoverSimulation, machine: Machine) => (() => void) | void;
@@ -22,6 +24,23 @@ export const FAULTS = {
     return () => {
       for (const boot of boots) boot();
     };
+  },
+
+  /** Leaves the replicas with different data, and keeps them from catching up until there is a primary again. */
+  "power outage during lag"(sim, spared) {
+    const { machines, schedule, prng } = sim.world;
+    const stopReplicating = (one: Machine) => () => void (one.lagsUntilMs = Infinity);
+    for (const one of machines) schedule.after(prng.below(LAG_MS_MAX), stopReplicating(one));
+    const resume = (): void => {
+      if (sim.oracle.observe() === undefined) schedule.after(TICK_MS, resume);
+      else for (const one of machines) one.lagsUntilMs = sim.world.nowMs;
+    };
+    schedule.after(LAG_MS_MAX, () => {
+      const victims = machines.filter((one) => one !== spared || one === sim.primary);
+      for (const one of victims) schedule.after(prng.below(500), cutPower(sim, one));
+      resume();
+    });
+    sim.expectFaultsFor(LAG_MS_MAX + 500);
   },
 
   partition({ world }, machine) {

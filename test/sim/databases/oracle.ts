@@ -1,22 +1,31 @@
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { SET } from "#test/support/fleet/replica-set-builder.ts";
+import type { Agent } from "./agent.ts";
 import type { Cluster } from "./cluster.ts";
 import type { EngineProcess, Write } from "./models/engine-model.ts";
-import type { Machine } from "./models/machine.ts";
+import { WORK_DIR, type Machine } from "./models/machine.ts";
+import { AOF_NAME } from "./models/redis-persistence.ts";
 
 /** An election must consider a replica that has been running and reachable for this long. */
 const AVAILABLE_MS = 1500;
-/** A restarted Redis cannot tell exactly how many of the writes in this last period it has. */
+/** After a rewrite of its AOF or a full disk, a restarted Redis cannot tell which writes of this last period it has. */
 const UNCERTAIN_MS = 1000;
+
+/** A database's true data at the time of a status request. */
+export interface Testimony {
+  readonly machine: Machine;
+  readonly engine: EngineProcess;
+  readonly data: readonly Write[];
+  readonly askedMs: number;
+}
 
 /**
  * Checks what the manual promises, from the true state of the databases:
  *
  * - No two databases accept writes at once.
  * - `safe` loses no acknowledged write.
- * - `fast` loses none in a switchover, and in a failover none that an available, eligible replica has. The last second
- *   before a Redis restarted is exempt.
+ * - `fast` loses none in a switchover, and in a failover none that an eligible replica has which is available or has reported.
  */
 export class Oracle {
   readonly violations: string[] = [];
@@ -24,7 +33,9 @@ export class Oracle {
   readonly acknowledged = new Map<Write, number>();
   readonly #cluster: Cluster;
   readonly #isSafe: boolean;
-  readonly #forgetsPosition: boolean;
+  /** The times at which the size of some AOF lost its meaning. */
+  readonly #uncertainMs: number[] = [];
+  readonly #aofs = new Set<unknown>([undefined]);
   readonly #startedMs = new Map<EngineProcess | null, number>();
   readonly #availableSinceMs = new Map<Machine, number>();
   /** The writes that the next primary may lack. */
@@ -34,11 +45,11 @@ export class Oracle {
   #latest: Write | null = null;
   #record: Primary | undefined;
   #vacantSinceMs = 0;
+  #changedMs = 0;
   /** The data that the next primary must start with, after a restore. */
   #backup: readonly Write[] | null = null;
 
-  constructor(cluster: Cluster, { isSafe, forgetsPosition }: { isSafe: boolean; forgetsPosition: boolean }) {
-    this.#forgetsPosition = forgetsPosition;
+  constructor(cluster: Cluster, isSafe: boolean) {
     this.#cluster = cluster;
     this.#isSafe = isSafe;
   }
@@ -54,6 +65,11 @@ export class Oracle {
     for (const machine of machines)
       if (!this.#isAvailable(machine)) this.#availableSinceMs.set(machine, nowMs);
     for (const { engine } of machines) if (!this.#startedMs.has(engine)) this.#startedMs.set(engine, nowMs);
+    for (const { disk } of machines) {
+      const aof = disk.files.get(`${WORK_DIR}/${AOF_NAME}`);
+      if (!this.#aofs.has(aof) || (aof !== undefined && disk.isFull)) this.#uncertainMs.push(nowMs);
+      this.#aofs.add(aof);
+    }
     const writers = machines.filter(({ engine }) => engine?.life.frozen === false && engine.isWritable);
     if (writers.length > 1) this.fail(`two writers: ${writers.map(({ name }) => name).join(" and ")}`);
     const [writer] = writers;
@@ -80,9 +96,10 @@ export class Oracle {
     this.#backup = backup;
   }
 
-  onCommit(command: Command, by: Machine | undefined): void {
+  onCommit(command: Command, by: Agent | undefined): void {
     const before = this.#record;
     this.#record = this.#cluster.committed.masters.get(SET);
+    if (command.type !== "master.grant") this.#changedMs = this.#cluster.world.nowMs;
     if (before?.node !== null) this.#vacantSinceMs = this.#cluster.world.nowMs;
     if (command.type !== "master.grant" || before === undefined) return;
     if (before.restore?.awaited === true) this.#expectBackup();
@@ -95,31 +112,35 @@ export class Oracle {
     this.#excused.clear();
   }
 
-  #excuseUnavailable({ former, synced }: Primary, elector: Machine | undefined): void {
+  #excuseUnavailable(record: Primary, elector: Agent | undefined): void {
     const { machines, nowMs } = this.#cluster.world;
     // Replication may still deliver writes after the election has read a replica's position.
     const sinceMs = Math.min(nowMs - AVAILABLE_MS, Math.max(this.#vacantSinceMs, nowMs - 5000));
-    const witnesses = machines.filter(
-      (machine) =>
-        // No replica was available to a leader that decided while it was cut off.
-        elector === this.#cluster.leader?.machine &&
-        (machine.name === former || synced?.includes(machine.name) === true) &&
-        Math.max(this.#availableSinceMs.get(machine) ?? 0, machine.lagsUntilMs) < sinceMs,
+    // No replica was available to a leader that decided while it was cut off.
+    const available = (elector === this.#cluster.leader ? machines : []).flatMap((machine) => {
+      const { engine, lagsUntilMs } = machine;
+      const isAvailable = Math.max(this.#availableSinceMs.get(machine) ?? 0, lagsUntilMs) < sinceMs;
+      return engine !== null && isAvailable ? [{ machine, engine, data: engine.data }] : [];
+    });
+    const reported = (elector?.testimonies ?? []).filter(
+      ({ askedMs, engine }) => askedMs >= this.#changedMs && engine.life.alive,
     );
-    const held = new Set(witnesses.flatMap(({ engine }) => this.#provableWritesOf(engine)));
+    const witnesses = [...available, ...reported].filter(
+      ({ machine: { name } }) => name === record.former || record.synced?.includes(name) === true,
+    );
+    const held = new Set(witnesses.flatMap((witness) => this.#provableWritesOf(witness)));
     for (const write of this.acknowledged.keys()) if (!held.has(write)) this.#excused.add(write);
-    const counts = machines.map(
-      (one) => `${one.name}=${one.engine?.data.at(-1)?.key}${witnesses.includes(one) ? "*" : ""}`,
-    );
-    this.#cluster.world.record(`last writes (* must be kept): ${counts.join(" ")}`);
+    const ends = witnesses.map(({ machine, data }) => `${machine.name}=${data.at(-1)?.key}`);
+    this.#cluster.world.record(`last writes that must be kept: ${ends.join(" ")}`);
   }
 
-  #provableWritesOf(engine: EngineProcess | null): readonly Write[] {
-    const data = engine?.data ?? [];
+  #provableWritesOf({ engine, data }: Pick<Testimony, "engine" | "data">): readonly Write[] {
     const timeOf = (write: Write): number => this.acknowledged.get(write) ?? 0;
     const lastMs = Math.max(...data.map(timeOf));
-    const isExact = !this.#forgetsPosition || (this.#startedMs.get(engine) ?? 0) <= lastMs;
-    return isExact ? data : data.filter((write) => timeOf(write) < lastMs - UNCERTAIN_MS);
+    const hasRestarted = (this.#startedMs.get(engine) ?? 0) > lastMs;
+    const isUncertain =
+      hasRestarted && this.#uncertainMs.some((ms) => Math.abs(ms - lastMs) < 2 * UNCERTAIN_MS);
+    return isUncertain ? data.filter((write) => timeOf(write) < lastMs - UNCERTAIN_MS) : data;
   }
 
   #isAvailable(machine: Machine): boolean {

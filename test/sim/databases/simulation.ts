@@ -52,11 +52,8 @@ export class FailoverSimulation implements Disposable {
     this.#writeBytes = world.prng.pick([70, 200, 5000]);
     if (this.durability === "safe") world.proxyQuorum = majorityOf(replicas);
     this.cluster = new Cluster(world, this.#initialRegistry());
-    this.oracle = new Oracle(this.cluster, {
-      isSafe: this.durability === "safe",
-      forgetsPosition: this.engine === "redis",
-    });
-    this.cluster.onCommit = (command, by) => this.oracle.onCommit(command, by?.machine);
+    this.oracle = new Oracle(this.cluster, this.durability === "safe");
+    this.cluster.onCommit = (command, by) => this.oracle.onCommit(command, by);
     const snapshot = encodeState(this.cluster.committed);
     for (const machine of world.machines) this.#registries.set(machine, decodeState(snapshot));
     world.record(`${this.engine}, ${this.durability}, ${replicas} replicas on ${hosts} hosts`);
@@ -81,6 +78,11 @@ export class FailoverSimulation implements Disposable {
     await this.#injectFaults();
     await this.#checkRecovery();
     return this.oracle.violations;
+  }
+
+  /** Postpones the check for recovery. */
+  expectFaultsFor(ms: number): void {
+    this.#faultsEndMs = Math.max(this.#faultsEndMs, this.world.nowMs + ms);
   }
 
   startAgent(machine: Machine): void {
@@ -151,7 +153,7 @@ export class FailoverSimulation implements Disposable {
       const end = inject(this, machine);
       if (end === undefined) continue;
       world.schedule.after(lastsMs, end);
-      this.#faultsEndMs = Math.max(this.#faultsEndMs, world.nowMs + lastsMs);
+      this.expectFaultsFor(lastsMs);
     }
     await this.#until(this.#faultsEndMs - world.nowMs + 1, () => false);
   }
