@@ -44,7 +44,7 @@ export const FAILOVER: MutationGroup = {
         {
           file: ELECTION,
           find: BY_DATA,
-          put: `(a.isExact !== b.isExact && Number(b.isExact && b.offset === 0) - Number(a.isExact && a.offset === 0)) || ${BY_DATA}`,
+          put: `Number(!b.report.restored && b.offset === 0) - Number(!a.report.restored && a.offset === 0) || ${BY_DATA}`,
         },
       ],
     },

@@ -1,3 +1,4 @@
+import { POSITION_FILE } from "#agent/databases/engines/redis/replication-position-file.ts";
 import { SET } from "#test/support/fleet/replica-set-builder.ts";
 import { TICK_MS, WORK_DIR, type Machine } from "./models/machine.ts";
 import type { FailoverSimulation } from "./simulation.ts";
@@ -37,7 +38,11 @@ export const FAULTS = {
     };
     schedule.after(LAG_MS_MAX, () => {
       const victims = machines.filter((one) => one !== spared || one === sim.primary);
+      // A replica that is far behind may also come back without its recorded position.
+      const sizeOf = (one?: Machine): number => one?.engine?.data.length ?? NaN;
+      const stale = victims.find((one) => sizeOf(one) < sizeOf(sim.primary) - 10);
       for (const one of victims) schedule.after(prng.below(500), cutPower(sim, one));
+      stale?.disk.files.delete(`${WORK_DIR}/${POSITION_FILE}`);
       resume();
     });
     sim.expectFaultsFor(LAG_MS_MAX + 500);
