@@ -113,6 +113,9 @@ test.each(IS_EXTENDED ? ["redis", "tarantool"] : ["redis"])(
       return now?.address ?? "";
     }, LONG);
     expect(await client.missing(newPrimaryAddress, ["a"])).toEqual([]);
+    expect((await accessTo(other, name)).history).toContainEqual(
+      expect.objectContaining({ host: host.name, event: "demoted", reason: expect.stringMatching(/\w/) }),
+    );
     // The restarted agent resumes the database, although its settings do not list it.
     await host.start();
     await vi.waitFor(

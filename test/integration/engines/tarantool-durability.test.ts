@@ -229,6 +229,21 @@ describe("divergence detection", () => {
     expect(await b.read("lost")).toBeNull();
   });
 
+  test("a primary that lost its own epoch vouches for no position, and its replicas can take over", async () => {
+    await a.engine.fenceWrites();
+    const [name, size] = (await newestWal(a)) as [string, number];
+    await takeWritesAgain("lost");
+    await untilReplicated(b, "lost", "9");
+    await a.kill();
+    await truncate(join(a.process.directory, name), size);
+    for (const each of [a, b]) {
+      await each.restart();
+      await follow(each, a);
+    }
+    expect(await a.engine.fenceWrites()).toBeNull();
+    expect(await b.engine.report()).not.toHaveProperty("diverged");
+  });
+
   test("works after two promotions of the primary, and across a replica restart", async () => {
     await loseLastWrites();
     // Block the replica's `net.box` connections, so that only native replication reconnects.

@@ -80,3 +80,11 @@ test("highlights the problems of an unhealthy database", () => {
   expect(lines).toContain("db2: its disk is full");
   expect(lines).toContain("db9 is not listening on port 10000: another program has it");
 });
+
+test("lists the changes of the primary once there has been a failover", () => {
+  const elected = { at_ms: NOW, host: "db1", event: "elected", reason: "the replica set is new" } as const;
+  expect(render({ history: [elected] })).toEqual(render({}));
+  expect(
+    render({ history: [elected, { ...elected, event: "demoted", reason: "its host is down" }] }),
+  ).toContain("2026-01-02T03:00:00Z  db1      demoted  its host is down");
+});

@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { RECOVERY_INDEX_GAP } from "#shared/lib/limits.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { invariantViolations } from "#shared/registry/invariants.ts";
+import { ROLE_CHANGES_MAX } from "#shared/registry/limits.ts";
 import { detectedNode, detectedNodes } from "#shared/registry/queries/database-nodes.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { recoverState } from "#shared/registry/build-recovered-state.ts";
@@ -168,4 +169,26 @@ test("after a restore, only the restored node can be promoted and no replica cou
   log.must(grant("c"));
   expect(primary(log).restore).toEqual(restore);
   expect(invariantViolations(log.state)).toEqual([]);
+});
+
+test("the history has the latest changes of the primary, and survives a snapshot", () => {
+  const log = serving({ level: 4 });
+  for (let n = 0; n < ROLE_CHANGES_MAX; n += 1) {
+    log.must({ type: "master.release", ...currentTerm(log), next: null, version: 1, reason: `lost ${n}` });
+    log.must({ type: "master.released", ...currentTerm(log), position: null, reason: "as requested" });
+    log.must({
+      type: "master.grant",
+      ...currentTerm(log),
+      node: "b",
+      position: null,
+      version: 1,
+      reason: "best",
+    });
+  }
+  const history = decodeState(encodeState(log.state)).masters.get(SET)?.history;
+  expect(history).toHaveLength(ROLE_CHANGES_MAX);
+  expect(history?.slice(-2)).toMatchObject([
+    { event: "demoted", node: "b", reason: `lost ${ROLE_CHANGES_MAX - 1}` },
+    { event: "elected", node: "b", reason: "best" },
+  ]);
 });

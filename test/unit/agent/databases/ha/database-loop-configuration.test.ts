@@ -425,3 +425,29 @@ describe("when a backup is restored to the set", () => {
     expect(reinitializations).toEqual([]);
   });
 });
+
+test.each([
+  ["old:100", []],
+  ["old:131", ["the replica has writes that the new primary lacks"]],
+])(
+  "whether a Redis replica at %s retains its data before it follows a new primary",
+  async (position, expected) => {
+    await loop[Symbol.asyncDispose]();
+    await localState.change({ follows: { replicaset: SET, master: "a" } });
+    const report = async () =>
+      ({ position: reinitializations.length === 0 ? position : "new:0" }) as EngineReport;
+    loop = startLoop({
+      registry,
+      clock,
+      self: "peer-2",
+      engine: engineWith(clock, { report, configure: async () => [] }),
+      localState,
+      reinitializer,
+      reportOf: async () => ({ takesWrites: true, forkedAt: "old:100" }) as EngineReport,
+    });
+    await grant("c");
+    await clock.advance(2000);
+    expect(reinitializations.map(([reason]) => reason)).toEqual(expected);
+    expect(localState.current.follows?.master).toBe("c");
+  },
+);

@@ -131,6 +131,12 @@ describe("a change plan", () => {
     expect(changeAt({ 1: 6 }, false)).toMatchObject({ sources: [], follows: false });
   });
 
+  test("a new primary catches up only from replicas that were in sync", () => {
+    const replicaSet = { uuid: SET, master: A, peers: [B, C], from: '{"1":7}', inSync: [C.uuid] };
+    const behind = runningAs(inSet(B, [B, C]), { position: { 1: 6 }, read_only: true });
+    expect(changes(behind, { ...ALONE, replicaSet }).change.sources).toEqual([uriOf(C)]);
+  });
+
   test("sets a majority write quorum in `safe` mode unless a larger one is configured", () => {
     const quorum = "replication_synchro_quorum";
     const inSafeMode = (others: readonly Peer[], cfg = {}): DesiredEngineState => {
