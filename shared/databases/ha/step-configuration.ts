@@ -180,7 +180,7 @@ function replaceData(
   return canResync === null ? null : { type: "detach", assignment, generation, canResync };
 }
 
-/** Returns whether a peer accepts writes, or null until it has answered a query made for this decision. */
+/** Returns whether a peer accepts writes, or null until it has responded to a query made for this decision. */
 function acceptsWrites({ state, start }: Step, node: string): boolean | null {
   const peer = state.peers[node];
   if (peer !== undefined && peer.askedMs >= state.config.dueMs) return peer.report?.takesWrites === true;

@@ -168,7 +168,7 @@ function promote(now: Step, held: Held, tenure: Tenure, untilMs: number): void {
     tenure.mayHaveWritten = true;
 }
 
-/** The duties of a primary that has a lease. */
+/** The work of a primary that has a lease. */
 function serve(now: Step, held: Held, tenure: Tenure): void {
   const { state, registry, nowMs, start } = now;
   const { replicaset, term } = held;
@@ -197,10 +197,10 @@ function announceInSync(now: Step, record: Primary, tenure: Tenure, own: EngineR
   const caughtUpMs = (tenure.caughtUpMs ??= Object.fromEntries(
     (record.synced ?? among).map((node) => [node, nowMs]),
   ));
-  // A replica is judged as of its last query, so that a stall of this host does not count as lag.
+  // A replica is classified as of its last query, so that a stall of this host does not count as lag.
   const askedMs = (node: string): number => state.peers[node]?.askedMs ?? -Infinity;
   const nodes = among.filter(
-    (node) => node in caughtUpMs && (state.peers[node]?.answeredMs ?? 0) - (caughtUpMs[node] ?? 0) <= LAG_MS,
+    (node) => node in caughtUpMs && (state.peers[node]?.respondedMs ?? 0) - (caughtUpMs[node] ?? 0) <= LAG_MS,
   );
   for (const node of among) {
     const hadAll = (caughtUpMs[node] ?? -Infinity) >= askedMs(node);

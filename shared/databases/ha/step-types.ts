@@ -170,7 +170,7 @@ export interface State {
   peers: Readonly<
     Record<
       string,
-      { readonly askedMs: number; readonly answeredMs: number; readonly report: EngineReport | null }
+      { readonly askedMs: number; readonly respondedMs: number; readonly report: EngineReport | null }
     >
   >;
   tenure: Tenure | null;

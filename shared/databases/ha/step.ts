@@ -101,7 +101,7 @@ function record({ state, nowMs }: Step, event: Event): void {
   if (type === "queryPeer")
     state.peers = {
       ...state.peers,
-      [event.node]: { askedMs: startedMs, answeredMs: nowMs, report: event.value ?? null },
+      [event.node]: { askedMs: startedMs, respondedMs: nowMs, report: event.value ?? null },
     };
   if (type === "probe" && event.value !== undefined)
     [state.report, state.reportMs] = [event.value, startedMs];

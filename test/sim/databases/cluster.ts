@@ -80,12 +80,12 @@ export class Cluster {
     if (peer === from.machine.peer) return handle(from);
     const { promise, resolve, reject } = Promise.withResolvers<T>();
     const to = this.agents.values().find(({ machine }) => machine.peer === peer);
-    let isAnswered = false;
-    from.life.after(timeoutMs, () => isAnswered || reject(new AppError("peer_timeout", { peer })));
+    let hasResponse = false;
+    from.life.after(timeoutMs, () => hasResponse || reject(new AppError("peer_timeout", { peer })));
     if (to === undefined) return promise;
     const respond = (response: T): void =>
       this.#send(to, from, () => {
-        isAnswered = true;
+        hasResponse = true;
         resolve(response);
       });
     this.#send(from, to, () => void handle(to).then(respond, () => {}));

@@ -9,7 +9,7 @@ import { AOF_NAME } from "./models/redis-persistence.ts";
 
 /** An election must consider a replica that has been running and reachable for this long. */
 const AVAILABLE_MS = 1500;
-/** After a rewrite of its AOF or a full disk, a restarted Redis cannot tell which writes of this last period it has. */
+/** After a rewrite of its AOF or a full disk, a restarted Redis cannot determine which writes of this last period it has. */
 const UNCERTAIN_MS = 1000;
 
 /** A database's true data at the time of a status request. */

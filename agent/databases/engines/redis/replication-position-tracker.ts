@@ -43,7 +43,7 @@ type Checkpoint = Omit<PositionRecord, "number">;
 /**
  * Keeps term and offset across restarts: Redis forgets its position when it loads an append-only file (AOF). A
  * checkpoint next to the data pairs a position with the AOF's size at that moment. After a crash, the size that Redis
- * loaded tells where the data ends relative to it.
+ * loaded shows where the data ends relative to it.
  */
 export class PositionTracker {
   readonly #clock: Clock;

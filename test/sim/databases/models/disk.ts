@@ -13,7 +13,7 @@ export class LogFile<Entry extends { readonly bytes: number }> {
   readonly entries: Entry[];
   /** The part of the file that the agent can parse. */
   readonly header: string;
-  /** Stands for the creation time, which tells a rewritten file from its predecessor. */
+  /** Stands for the creation time, which distinguishes a rewritten file from its predecessor. */
   readonly serial = (filesCreated += 1);
   bytes: number;
   #synced: number;

@@ -4,7 +4,7 @@ import type { ProcessLifetime } from "#test/sim/cluster/process-lifetime.ts";
 import type { LogFile } from "./disk.ts";
 import type { AgentProcess, Machine } from "./machine.ts";
 
-/** A client's write. Replicas share the object, so its identity tells whether a database has the write. */
+/** A client's write. Replicas share the object, so its identity shows whether a database has the write. */
 export interface Write {
   readonly key: string;
   readonly value: string;

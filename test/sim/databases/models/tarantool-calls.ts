@@ -12,7 +12,7 @@ const DISK_FULL = "Failed to write to disk";
 /** How long queued writes may still wait for replicas when the primary is fenced. */
 const QUEUE_MS = 100;
 
-/** A model of the operations in instance.lua, under their names there. */
+/** A model of the operations in instance.lua, mostly under their names there. */
 export class TarantoolCalls {
   readonly #box: TarantoolProcess;
   readonly #startedMs: number;
@@ -75,7 +75,7 @@ export class TarantoolCalls {
     const { machine } = box;
     const isNew = !machine.disk.files.has(WAL_PATH);
     if (box.isLoaded || (isNew && start.only_loads === true)) return {};
-    const verdict = this.judge({
+    const verdict = this.validate({
       options: Object.entries(start.cfg).map(([name, value]) => ({ name, value })),
     });
     if (verdict.refused !== undefined) return verdict;
@@ -98,7 +98,7 @@ export class TarantoolCalls {
     return {};
   }
 
-  judge({ options }: { readonly options: readonly Option[] }): Outcome {
+  validate({ options }: { readonly options: readonly Option[] }): Outcome {
     const wrong = options.find(({ name, value }) => {
       if (name === "listen" || value === null) return false;
       return typeof value !== typeof DEFAULT_OPTIONS[name] || (name === "checkpoint_count" && value === 0);
@@ -109,10 +109,10 @@ export class TarantoolCalls {
   async change(change: ChangeRequest): Promise<Outcome> {
     const box = this.#box;
     this.#primary = change.master;
-    if (change.seals) await this.seal();
+    if (change.seals) await this.fence();
     if (change.founds !== null)
       this.#setSchema({ setUuid: change.founds.uuid, logins: change.founds.logins });
-    const verdict = this.judge(change);
+    const verdict = this.validate(change);
     if (verdict.refused !== undefined) return verdict;
     for (const { name, value } of change.options)
       Object.assign(box.cfg, { [name]: value ?? DEFAULT_OPTIONS[name] });
@@ -130,7 +130,7 @@ export class TarantoolCalls {
     return {};
   }
 
-  async seal(): Promise<Outcome> {
+  async fence(): Promise<Outcome> {
     const box = this.#box;
     if (!box.isLoaded) return UNLOADED;
     this.#requests += 1;

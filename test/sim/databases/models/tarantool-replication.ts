@@ -8,7 +8,7 @@ const CHECK_EVERY_MS = 1000;
 export const DISCONNECT_MS = 4000;
 const DIVERGED = "the replica has changes that the primary lacks";
 
-/** Returns the loaded Tarantool that answers at a replication URI, or null. */
+/** Returns the loaded Tarantool that listens at a replication URI, or null. */
 export function connectTo(from: Machine, uri: string): TarantoolProcess | null {
   const machine = from.world.machineAt(uri.slice(uri.indexOf("@") + 1));
   if (machine === undefined || !from.world.connects(from, machine)) return null;
@@ -16,7 +16,7 @@ export function connectTo(from: Machine, uri: string): TarantoolProcess | null {
   return process !== null && !process.life.frozen && process.cfg["listen"] !== undefined ? process : null;
 }
 
-/** Replication from one source, with the divergence checks of succession.lua if that source is the primary. */
+/** Replication from one source, with the divergence checks of `succession.lua` if that source is the primary. */
 export class Applier {
   readonly uri: string;
   isPrimary: boolean;

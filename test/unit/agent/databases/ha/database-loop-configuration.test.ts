@@ -22,7 +22,7 @@ let loop: DatabaseLoop;
 let writableNode: string | null;
 let outdatedSignal: AbortSignal | undefined;
 let configureError: Error | null;
-/** How long a peer takes to answer a status query. */
+/** How long a peer takes to respond to a status query. */
 let queryMs: number;
 let rivals: string | null;
 let elsewhere: string | null;
