@@ -1,3 +1,5 @@
+import { setTimeout as sleep } from "node:timers/promises";
+
 import { portUser } from "#shared/databases/proxy-user-variants.ts";
 import type { PortLogin } from "#shared/databases/proxy/login-rewriter.ts";
 import type { Route, ConfirmationConfig } from "#shared/databases/proxy/control-messages.ts";
@@ -14,8 +16,18 @@ const CONFIRM_MS_MAX = 5000;
 const WAIT_MS = 500;
 /** How long a new primary may have too few replicas before clients are admitted anyway, for reads. */
 const INITIAL_REPLICA_WAIT_MS = 5000;
-/** Pub/sub channel that needs no subscriber. Its messages replicate like writes but change no data. */
-const CHANNEL = "muster:confirm";
+/** Delay before querying a primary again that is busy with a script. */
+const BUSY_RETRY_MS = 20;
+/** A message that replicates like a write but changes no data. Patterns do not apply to shard channels. */
+const MARKER = ["SPUBLISH", "muster:confirm", ""];
+/** Redis 6 has no shard channels, but there `*` does not match an empty channel name. */
+const REDIS_6_MARKER = ["PUBLISH", "", ""];
+
+/** What depends on the primary's version. */
+interface Features {
+  readonly marker: readonly string[];
+  readonly hasWaitAof: boolean;
+}
 
 interface Write {
   readonly gate: ConfirmationGate;
@@ -26,7 +38,7 @@ interface Write {
 interface ConfirmerCallbacks {
   /** Called when the proxy can admit clients, with its port's login; null if the application's user may write. */
   readonly onReady: (user: PortLogin | null) => void;
-  /** Called once, when the Redis primary goes away or is replaced. */
+  /** Called once, when the Redis primary goes away or is replaced, before pending writes are marked lost. */
   readonly onLost: (reason: string) => void;
 }
 
@@ -42,13 +54,13 @@ export class WriteConfirmer {
   #client: RedisClient | null = null;
   /** Whether replicas must also have the writes on disk. See `peers` in `Route`. */
   #checksDisks = false;
-  #hasWaitAof = false;
+  #features: Features | null = null;
   /** A primary that was promoted right after a full sync has no append-only file yet. */
   #isPrimaryDurable = false;
   #waiting: Write[] = [];
   #isConfirming = false;
   #isClosed = false;
-  #mayWrite: (command: string) => boolean = () => true;
+  #mayWrite = writeCommandClassifier([]);
 
   constructor(
     target: NonNullable<Route["target"]>,
@@ -89,15 +101,31 @@ export class WriteConfirmer {
     const client = await redisClient({ ...target, login });
     if (this.#isClosed) return;
     this.#client = client;
-    client.on("error", (error: unknown) => this.#end(error));
+    client.on("error", (error: unknown) => {
+      // The client also reports a refused keep-alive PING here.
+      if (!isBusy(error)) this.#end(error);
+    });
     await client.connect();
-    this.#mayWrite = writeCommandClassifier(await client.sendCommand(["COMMAND"]));
-    const [waitAof] = await client.sendCommand<unknown[]>(["COMMAND", "INFO", "WAITAOF"]);
-    this.#hasWaitAof = Array.isArray(waitAof);
     const user = login === null ? null : await logInAsWriter(client, login);
     const fromMs = performance.now();
-    while (!(await this.#isConfirmed()) && performance.now() - fromMs < INITIAL_REPLICA_WAIT_MS);
+    try {
+      while (!(await this.#isConfirmed()) && performance.now() - fromMs < INITIAL_REPLICA_WAIT_MS);
+    } catch (error) {
+      // Admit clients to a busy primary, since one of them may bring SCRIPT KILL.
+      if (!isBusy(error)) throw error;
+    }
     if (!this.#isClosed) this.#callbacks.onReady(user);
+  }
+
+  async #readCommands(client: RedisClient): Promise<Features> {
+    this.#mayWrite = writeCommandClassifier(await client.sendCommand(["COMMAND"]));
+    const [spublish, waitAof] = await client.sendCommand<unknown[]>([
+      "COMMAND",
+      "INFO",
+      "SPUBLISH",
+      "WAITAOF",
+    ]);
+    return { marker: Array.isArray(spublish) ? MARKER : REDIS_6_MARKER, hasWaitAof: Array.isArray(waitAof) };
   }
 
   /** Confirms the replication of pending writes in batches. One check covers all writes that preceded it. */
@@ -106,7 +134,7 @@ export class WriteConfirmer {
     try {
       while (this.#waiting.length > 0) {
         const batch = new Set(this.#waiting);
-        const isConfirmed = await this.#isConfirmed();
+        const isConfirmed = await this.#isConfirmed().catch(pauseIfBusy);
         const nowMs = performance.now();
         if (isConfirmed) this.#settle("open", (write) => batch.has(write));
         else this.#settle("lost", ({ untilMs }) => untilMs <= nowMs);
@@ -120,12 +148,13 @@ export class WriteConfirmer {
   async #isConfirmed(): Promise<boolean> {
     const client = this.#client;
     if (client === null) return false;
-    if (!this.#checksDisks) return this.#waitForReplicas(client);
+    const { marker, hasWaitAof } = (this.#features ??= await this.#readCommands(client));
+    if (!this.#checksDisks) return this.#waitForReplicas(client, marker);
     this.#isPrimaryDurable ||= (await readState(client, "persistence")).hasCompleteAof;
     const needed = this.#replicas + (this.#isPrimaryDurable ? 0 : 1);
     const [before, isReplicated, { syncs }] = await Promise.all([
       readState(client, "replication"),
-      this.#waitForReplicas(client),
+      this.#waitForReplicas(client, marker),
       readState(client, "stats"),
     ]);
     if (!isReplicated) return false;
@@ -133,18 +162,18 @@ export class WriteConfirmer {
     if (this.#isPrimaryDurable && this.#probes.areAllDurable(written)) return true;
     if (await this.#probes.reach(written, needed, WAIT_MS))
       return (await readState(client, "stats")).syncs === syncs;
-    if (!this.#hasWaitAof) return false;
-    // WAITAOF distinguishes a routine rewrite from the first one. It is the last resort: right after a PUBLISH it waits
+    if (!hasWaitAof) return false;
+    // WAITAOF distinguishes a routine rewrite from the first one. It is the last resort: right after a marker it waits
     // for a replica's next periodic acknowledgement, and it never counts replicas older than 7.2.
     const command = ["WAITAOF", "0", String(this.#replicas), String(WAIT_MS)];
     const [own, replicas] = await client.sendCommand<[number, number]>(command);
     return replicas >= (own === 1 ? this.#replicas : needed);
   }
 
-  async #waitForReplicas(client: RedisClient): Promise<boolean> {
+  async #waitForReplicas(client: RedisClient, marker: Features["marker"]): Promise<boolean> {
     // Since Redis 7.2, WAIT covers only writes made on the same connection.
     const [, replicas] = await Promise.all([
-      client.sendCommand(["PUBLISH", CHANNEL, ""]),
+      client.sendCommand(marker),
       client.sendCommand(["WAIT", String(this.#replicas), String(WAIT_MS)]),
     ]);
     return Number(replicas) >= this.#replicas;
@@ -159,9 +188,19 @@ export class WriteConfirmer {
 
   #end(error: unknown): void {
     if (this.#isClosed) return;
-    this.close();
     this.#callbacks.onLost(errorMessage(error));
+    this.close();
   }
+}
+
+/** Whether Redis refused a command because a script is running. The connection remains usable. */
+function isBusy(error: unknown): boolean {
+  return error instanceof Error && error.message.startsWith("BUSY ");
+}
+
+function pauseIfBusy(error: unknown): Promise<false> {
+  if (!isBusy(error)) throw error;
+  return sleep(BUSY_RETRY_MS, false);
 }
 
 /**

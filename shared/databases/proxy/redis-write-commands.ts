@@ -2,15 +2,20 @@
 const [NAME, FLAGS, SUBCOMMANDS] = [0, 2, 9];
 /** EXEC runs the queued commands, so it may write although its flags do not show that. */
 const EXEC = "exec";
+/** Commands that Redis accepts while a script runs, when it refuses `COMMAND`. None changes data. */
+const ALLOWED_WHILE_BUSY =
+  "auth discard function|kill function|stats hello multi quit reset script unwatch watch".split(" ");
 
 /**
  * Returns a predicate for whether a lowercase command name may change data. Scripts are recognized only by
- * `movablekeys`. Unknown commands count as writes.
+ * `movablekeys`. Unknown commands count as writes. A subcommand is named like `function|load`.
  *
  * @param commands Redis's reply to `COMMAND`.
  */
 export function writeCommandClassifier(commands: unknown): (name: string) => boolean {
-  const known = new Map(listOf(commands).map((command) => [nameOf(command), writes(command)]));
+  const all = listOf(commands).flatMap((command) => [command, ...listOf(command[SUBCOMMANDS])]);
+  const known = new Map(ALLOWED_WHILE_BUSY.map((name) => [name, false]));
+  for (const command of all) known.set(nameOf(command), writes(command));
   known.set(EXEC, true);
   return (name) => known.get(name) ?? true;
 }

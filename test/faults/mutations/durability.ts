@@ -71,8 +71,18 @@ export const DURABILITY: MutationGroup = {
       edits: [
         {
           file: "agent/databases/proxy/write-confirmer.ts",
-          find: '["PUBLISH", CHANNEL, ""]',
-          put: '["PING"]',
+          find: "sendCommand(marker)",
+          put: 'sendCommand(["PING"])',
+        },
+      ],
+    },
+    {
+      name: "a busy primary confirms a write",
+      edits: [
+        {
+          file: "agent/databases/proxy/write-confirmer.ts",
+          find: "BUSY_RETRY_MS, false",
+          put: "BUSY_RETRY_MS, true",
         },
       ],
     },

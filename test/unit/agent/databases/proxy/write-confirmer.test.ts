@@ -51,12 +51,15 @@ async function setUp(replicas: number, { primaryHasAof = true } = {}) {
   const time = { ms: 0 };
   const now = vi.spyOn(performance, "now").mockImplementation(() => time.ms);
   onTestFinished(() => now.mockRestore());
+  const script = { isRunning: false };
   const commands: string[] = [];
   const waits: ((reply: string) => void)[] = [];
   const primary = await fakeRedis(({ name, argument }) => {
     if (name !== "ping") commands.push(`${name} ${argument}`);
     if (name === "wait") return new Promise((resolve) => void waits.push(resolve));
     if (name === "info") return infoReply(primaryHasAof, 100);
+    if (name === "spublish" && script.isRunning) return "-BUSY Redis is busy running a script.\r\n";
+    if (name === "command" && argument === "info") return "*2\r\n*0\r\n$-1\r\n";
     return name === "command" ? "*0\r\n" : ":0\r\n";
   });
   const events: string[] = [];
@@ -82,7 +85,7 @@ async function setUp(replicas: number, { primaryHasAof = true } = {}) {
   };
   await replyToWait(replicas);
   commands.length = 0;
-  return { confirmer, primary, time, commands, events, write, untilWait, replyToWait };
+  return { confirmer, primary, script, time, commands, events, write, untilWait, replyToWait };
 }
 
 test.each([
@@ -98,11 +101,11 @@ test.each([
   expect(gate.state).toBe(state);
 });
 
-test("WAIT follows a PUBLISH, because it covers only the writes of its own connection", async () => {
+test("WAIT follows a replicated message, because it covers only the writes of its own connection", async () => {
   const { write, replyToWait, commands } = await setUp(2);
   write();
   await replyToWait(2);
-  expect(commands).toEqual(["publish muster:confirm", "wait 2"]);
+  expect(commands).toEqual(["spublish muster:confirm", "wait 2"]);
 });
 
 test("writes that arrive during a WAIT are confirmed together by the next one", async () => {
@@ -114,6 +117,18 @@ test("writes that arrive during a WAIT are confirmed together by the next one", 
   expect(gates.map(({ state }) => state)).toEqual(["open", "waits", "waits"]);
   await replyToWait(1);
   expect(gates.map(({ state }) => state)).toEqual(["open", "open", "open"]);
+});
+
+test("a busy primary is asked again, and a WAIT after a refused message confirms nothing", async () => {
+  const { write, untilWait, replyToWait, script, events } = await setUp(1);
+  script.isRunning = true;
+  const gate = write();
+  await untilWait();
+  script.isRunning = false;
+  await replyToWait(1);
+  expect(gate.state).toBe("waits");
+  await replyToWait(1);
+  expect([gate.state, events]).toEqual(["open", ["ready"]]);
 });
 
 test("an unconfirmed write fails five seconds after its own arrival", async () => {
