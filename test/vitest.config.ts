@@ -127,6 +127,7 @@ export default defineConfig({
           include: [
             "test/integration/engines/redis-driver.test.ts",
             "test/integration/engines/redis-durability.test.ts",
+            "test/integration/engines/redis-proxy.test.ts",
           ],
           env: { PATH: `${directory}:${process.env["PATH"]}` },
           testTimeout: 60 * SECONDS,

@@ -132,7 +132,7 @@ export class ProxyConnection {
     });
   }
 
-  #startRelay(server: Socket, { confirmer, filter }: Upstream): void {
+  #startRelay(server: Socket, { confirmer, login, filter }: Upstream): void {
     const client = this.#client;
     this.#isRelaying = true;
     clearTimeout(this.#deadline);
@@ -142,7 +142,7 @@ export class ProxyConnection {
     this.#early = [];
     if (confirmer === null) relay(server, client);
     else {
-      const held = new ReplyBuffer((command) => confirmer.mayWrite(command));
+      const held = new ReplyBuffer((command) => confirmer.mayWrite(command), login !== null);
       // The proxy's reply buffer must see each client request before the database receives it.
       for (const bytes of early) held.onRequestData(bytes);
       client.on("data", (bytes: Buffer) => held.onRequestData(bytes));
@@ -197,13 +197,13 @@ function relayAfterConfirmation(
   confirmer: NonNullable<Upstream["confirmer"]>,
 ): void {
   const flush = (): void => {
-    if (client.destroyed) return;
+    if (!client.writable) return;
     const { pieces, ends } = held.take();
     client.cork();
     for (const chunk of pieces) client.write(chunk);
     client.uncork();
-    if (ends) client.destroy();
-    else if (held.bytes === 0 && server.destroyed) closeAfterFlush(client);
+    if (ends) server.destroy();
+    if (ends || (held.bytes === 0 && server.destroyed)) closeAfterFlush(client);
     else if (held.bytes === 0 && server.readableEnded) end(client);
     else if (client.writableNeedDrain || held.bytes > HELD_BYTES_MAX) server.pause();
     else if (server.isPaused()) server.resume();

@@ -90,14 +90,15 @@ export class ReplicaSetPort {
 
   #reroute(): void {
     clearTimeout(this.#retry);
+    // Disconnect clients first, so that their pending writes end with the connection and not with an error.
+    this.#setUpstream(null);
     this.#confirmer?.close();
     this.#confirmer = null;
     const { target, safe, peers, readOnly } = this.#route;
     if (target === null || safe === null) {
-      this.#setUpstream(target === null ? null : { target, confirmer: null, ...filtering(readOnly) });
+      if (target !== null) this.#setUpstream({ target, confirmer: null, ...filtering(readOnly) });
       return;
     }
-    this.#setUpstream(null);
     // Connect no write confirmer while the proxy port has no clients, so a primary need not serve every host.
     if (this.#connections.size === 0) {
       this.#failingSinceMs = null;

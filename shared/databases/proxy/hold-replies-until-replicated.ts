@@ -6,6 +6,9 @@ export interface ConfirmationGate {
   state: "waits" | "open" | "lost";
 }
 
+/** A reply waits for a confirmation, waits only for earlier replies (null), or is not meant for the client. */
+type Handling = ConfirmationGate | null | "drop";
+
 /** Whole or partial replies that are released to the client together. */
 interface Segment {
   /** The write confirmation that these held replies wait for; null if they wait only for earlier replies. */
@@ -24,6 +27,11 @@ const QUEUE_TRIM_THRESHOLD = 1024;
 /** Redis commands that run scripts. A script chooses its own reply, so even an error may follow a write. */
 const SCRIPTS = new Set(["eval", "evalsha", "fcall"]);
 
+/** Redis's refusal to start a command while a script runs. No confirmation is possible until that script ends. */
+const BUSY = /^-BUSY \w+ is busy running a /;
+/** Recognizes the reply to RESET, or its refusal, where replies cannot be matched to commands. */
+const RESET_REPLY = /^(?:\+RESET$|-.*['`]reset['`])/i;
+
 /** Returns whether a command produces no reply, several replies, or an endless one. */
 function breaksReplyPairing({ name, argument }: SentCommand): boolean {
   const never = ["monitor", "sync", "psync", "replconf"];
@@ -36,6 +44,7 @@ function breaksReplyPairing({ name, argument }: SentCommand): boolean {
  */
 export class ReplyBuffer {
   readonly #mayWrite: (command: string) => boolean;
+  readonly #hasImplicitLogin: boolean;
   readonly #commands = new CommandReader();
   readonly #replies = new ReplyReader();
   #pendingCommands: string[] = [];
@@ -43,17 +52,27 @@ export class ReplyBuffer {
   #isQueueing = false;
   #next = 0;
   #isPaired = true;
+  #isResp = true;
   #hasWritten = false;
-  /** The write confirmation that the Redis reply being read must wait for. Undefined before the first reply. */
-  #current: ConfirmationGate | null | undefined;
-  /** Chunks of an incomplete Redis status reply, which may yet have to be held until a write is replicated. */
-  #line: Uint8Array[] = [];
+  /** RESET commands that await their reply and are followed by the proxy's own login. */
+  #resets = 0;
+  #isLoginNext = false;
+  /** How the reply being read is handled. Undefined until that is decided. */
+  #current: Handling | undefined;
+  /** Whether that reply was matched to a command, so that an error can replace it. */
+  #isCounted = false;
+  /** Chunks of a status or error reply that is still too short to be classified. */
+  readonly #line: Uint8Array[] = [];
   #held: Segment[] = [];
   #heldBytes = 0;
 
-  /** @param mayWrite Returns whether a Redis command may write, given its lowercase name. */
-  constructor(mayWrite: (command: string) => boolean) {
+  /**
+   * @param mayWrite Returns whether a Redis command may write, given its lowercase name.
+   * @param hasImplicitLogin Whether `LoginRewriter` logs in after each RESET. The client must not see that reply.
+   */
+  constructor(mayWrite: (command: string) => boolean, hasImplicitLogin = false) {
     this.#mayWrite = mayWrite;
+    this.#hasImplicitLogin = hasImplicitLogin;
   }
 
   get bytes(): number {
@@ -62,7 +81,6 @@ export class ReplyBuffer {
 
   /** Tracks data from the client. Call before forwarding it to the database. */
   onRequestData(bytes: Uint8Array): void {
-    if (!this.#isPaired && this.#hasWritten) return;
     const commands = this.#commands.push(bytes);
     if (commands === null) {
       this.#isPaired = false;
@@ -70,9 +88,12 @@ export class ReplyBuffer {
       return;
     }
     for (const command of commands) {
-      this.#hasWritten ||= this.#mayWrite(command.name);
+      // Only some subcommands of FUNCTION write, and others must work while a function runs.
+      const name = command.name === "function" ? `function|${command.argument}` : command.name;
+      this.#hasWritten ||= this.#mayWrite(name);
+      if (this.#hasImplicitLogin && name === "reset") this.#resets += 1;
       if (breaksReplyPairing(command)) this.#isPaired = false;
-      if (this.#isPaired) this.#pendingCommands.push(command.name);
+      if (this.#isPaired) this.#pendingCommands.push(name);
     }
   }
 
@@ -85,10 +106,11 @@ export class ReplyBuffer {
     let isUsed = false;
     let at = 0;
     while (at < bytes.length) {
-      const begins = this.#replies.isComplete;
-      const to = this.#isPaired ? this.#replies.read(bytes, at) : null;
+      if (this.#replies.isComplete) this.#current = undefined;
+      const to = this.#isResp ? this.#replies.read(bytes, at) : null;
+      if (this.#replies.hasNoReplicasError) break;
       if (to === null) {
-        // From here on, replies cannot be matched to commands.
+        this.#isResp = false;
         this.#isPaired = false;
         this.#flushLine(this.#hasWritten ? gate : null);
         this.#hold(bytes.subarray(at), this.#hasWritten ? gate : null, 0);
@@ -96,25 +118,30 @@ export class ReplyBuffer {
       }
       const chunk = bytes.subarray(at, to);
       at = to;
-      const { isComplete, isStatus } = this.#replies;
-      if (isStatus && !isComplete) {
-        this.#line.push(chunk);
-        this.#heldBytes += chunk.length;
-        continue;
+      const { text } = this.#replies;
+      if (this.#current === undefined) {
+        if (text === null) this.#line.push(chunk);
+        else {
+          this.#current = this.#classify(text, gate);
+          this.#flushLine(this.#current);
+          this.#isCounted = this.#isPaired;
+          this.#hold(chunk, this.#current, Number(this.#isCounted));
+        }
+      } else {
+        // CLIENT REPLY can leave a transaction's reply incomplete, so what seems to continue it may answer a new write.
+        if (!this.#isPaired && this.#hasWritten && !this.#isCounted && this.#current !== "drop")
+          this.#current = gate;
+        this.#hold(chunk, this.#current, 0);
       }
-      if (begins || isStatus) {
-        this.#current = this.#mustWait() ? gate : null;
-        isUsed ||= this.#current === gate;
-        this.#flushLine(this.#current);
-        this.#hold(chunk, this.#current, 1);
-      } else this.#hold(chunk, this.#current ?? null, 0);
+      isUsed ||= this.#current === gate;
     }
     return isUsed ? gate : null;
   }
 
   /**
-   * Returns the data that may be sent to the client now. `ends` means that an unconfirmed reply cannot be replaced by
-   * an error, so the connection must close.
+   * Returns the data that may be sent to the client now. `ends` means that the connection must then close: either an
+   * unconfirmed reply cannot be replaced by an error, or the next reply is NOREPLICAS. A fenced primary sends that
+   * error, which many clients treat as fatal, whereas they reconnect after a close.
    */
   take(): { readonly pieces: readonly (Uint8Array | string)[]; readonly ends: boolean } {
     const pieces: (Uint8Array | string)[] = [];
@@ -128,13 +155,30 @@ export class ReplyBuffer {
       else if (!this.#isPaired) return { pieces, ends: true };
     }
     if (done > 0) this.#held = this.#held.slice(done);
-    return { pieces, ends: false };
+    return { pieces, ends: this.#replies.hasNoReplicasError && this.#held.length === 0 };
   }
 
-  /** Returns whether the reply that is starting belongs to an executed write. */
-  #mustWait(): boolean {
+  /** Decides on the reply that is starting. Returns `gate` if it may belong to an executed write. */
+  #classify(text: string, gate: ConfirmationGate): Handling {
     const { isPush, isError, isQueued } = this.#replies;
-    if (isPush) return false;
+    if (isPush) return null;
+    if (this.#isLoginNext) {
+      this.#isLoginNext = false;
+      return "drop";
+    }
+    const name = this.#isPaired ? this.#nextCommand() : undefined;
+    if (this.#resets > 0 && (this.#isPaired ? name === "reset" : RESET_REPLY.test(text))) {
+      this.#resets -= 1;
+      this.#isLoginNext = true;
+    }
+    this.#isQueueing = name === "multi" ? !isError : this.#isQueueing && isQueued;
+    if (isError && BUSY.test(text)) return null;
+    if (!this.#isPaired) return this.#hasWritten ? gate : null;
+    if (name === undefined) return isError ? null : gate;
+    return this.#mayWrite(name) && !this.#isQueueing && (!isError || SCRIPTS.has(name)) ? gate : null;
+  }
+
+  #nextCommand(): string | undefined {
     const name = this.#pendingCommands[this.#next];
     this.#next += 1;
     if (this.#next === this.#pendingCommands.length) {
@@ -144,20 +188,15 @@ export class ReplyBuffer {
       this.#pendingCommands = this.#pendingCommands.slice(this.#next);
       this.#next = 0;
     }
-    this.#isQueueing = name === "multi" ? !isError : this.#isQueueing && isQueued;
-    if (name === undefined) return !isError;
-    return this.#mayWrite(name) && !this.#isQueueing && (!isError || SCRIPTS.has(name));
+    return name;
   }
 
-  #flushLine(gate: ConfirmationGate | null): void {
-    for (const chunk of this.#line) {
-      this.#heldBytes -= chunk.length;
-      this.#hold(chunk, gate, 0);
-    }
-    this.#line = [];
+  #flushLine(gate: Handling): void {
+    if (this.#line.length > 0) for (const chunk of this.#line.splice(0)) this.#hold(chunk, gate, 0);
   }
 
-  #hold(chunk: Uint8Array, gate: ConfirmationGate | null, replyCount: number): void {
+  #hold(chunk: Uint8Array, gate: Handling, replyCount: number): void {
+    if (gate === "drop") return;
     this.#heldBytes += chunk.length;
     const last = this.#held.at(-1);
     if (last === undefined || last.gate !== gate) {

@@ -29,6 +29,8 @@ export class LoginRewriter implements RequestFilter {
   /** Bytes received so far of the incomplete Redis command. */
   #size = 0;
   #hasOtherUser = false;
+  /** Whether the previous command was CLIENT REPLY, which can suppress the next reply. */
+  #maySkipReply = false;
 
   constructor(user: PortLogin) {
     this.#user = user;
@@ -42,15 +44,19 @@ export class LoginRewriter implements RequestFilter {
   /** Returns the client's data to send to Redis. Sets `ends` if no more may follow, as its user would be unknown. */
   push(bytes: Uint8Array): Filtered {
     const commands = this.#commands.push(bytes);
-    if (commands === null) return { pieces: [], ends: true };
+    // A login that is not rewritten loses the permission to write at a `safe` port, but would gain it at a read port.
+    const isSafe = this.#user.role === "safe";
+    // Redis reports the protocol error itself.
+    if (commands === null)
+      return { pieces: isSafe ? [...this.#pending.splice(0), bytes] : [], ends: !isSafe };
     const pieces: Uint8Array[] = [];
     let [passed, start] = [0, 0];
     const passUpTo = (end: number): void => {
       if (end > passed) pieces.push(...this.#pending.splice(0), bytes.subarray(passed, end));
       passed = end;
     };
-    for (const { name, end } of commands) {
-      if (name === "auth" || name === "hello") {
+    for (const { name, argument, end } of commands) {
+      if (isLogin(name)) {
         passUpTo(start);
         const isWithinLimit = this.#size + end - start <= LOGIN_BYTES_MAX;
         const words = isWithinLimit ? decode([...this.#pending, bytes.subarray(start, end)]) : null;
@@ -62,15 +68,21 @@ export class LoginRewriter implements RequestFilter {
           passed = end;
         }
       } else if (name === "reset" && isOpen(this.#user.login)) {
-        // RESET returns to the default user, and this client will not log in again.
+        // RESET returns to the default user, and this client will not log in again. The proxy can do so only where
+        // `ReplyBuffer` removes the extra reply.
         passUpTo(end);
-        return { pieces, ends: true };
+        const login = isSafe && !this.#maySkipReply ? implicitLogin(this.#user) : null;
+        if (login === null) return { pieces, ends: true };
+        pieces.push(login);
       }
+      this.#maySkipReply = name === "client" && argument === "reply";
       start = end;
       this.#size = 0;
     }
     this.#size += bytes.length - start;
-    passUpTo(this.#size > LOGIN_BYTES_MAX ? bytes.length : start);
+    const next = this.#commands.incompleteName;
+    const mayBeLogin = this.#size <= LOGIN_BYTES_MAX && (next === null || isLogin(next));
+    passUpTo(mayBeLogin ? start : bytes.length);
     if (passed < bytes.length) this.#pending.push(bytes.subarray(passed));
     return { pieces, ends: false };
   }
@@ -93,6 +105,10 @@ export class LoginRewriter implements RequestFilter {
 /** The command with which the proxy logs in for an application that sends no login; null: the application sends one. */
 export function implicitLogin({ login, role }: PortLogin): Uint8Array | null {
   return isOpen(login) ? UTF8.encode(encode(["AUTH", portUser(login.name, role), ""], 2)) : null;
+}
+
+function isLogin(name: string): name is "auth" | "hello" {
+  return name === "auth" || name === "hello";
 }
 
 function decode(pieces: readonly Uint8Array[]): readonly string[] | null {

@@ -14,6 +14,8 @@ export interface SentCommand {
 const WORD_MAX = 32;
 /** Maximum length of an inline command, as in Redis. */
 const LINE_MAX = 64 * 1024;
+/** Maximum number of words in a command, as in Redis. */
+const COUNT_MAX = 2 ** 31 - 1;
 
 const [LF, CR, STAR, DOLLAR, MINUS, ZERO, NINE] = [10, 13, 42, 36, 45, 48, 57];
 
@@ -29,6 +31,7 @@ export class CommandReader {
   #read: string[] = [];
   #word = "";
   #line = "";
+  #isInvalid = false;
 
   /** The name of the partly received command. Null if there is none or its name is incomplete. */
   get incompleteName(): string | null {
@@ -37,6 +40,12 @@ export class CommandReader {
 
   /** Returns the Redis commands that this chunk completes. Null means invalid input: the rest cannot be parsed. */
   push(bytes: Uint8Array): readonly SentCommand[] | null {
+    const found = this.#isInvalid ? null : this.#parse(bytes);
+    this.#isInvalid = found === null;
+    return found;
+  }
+
+  #parse(bytes: Uint8Array): readonly SentCommand[] | null {
     const found: SentCommand[] = [];
     let at = 0;
     while (at < bytes.length) {
@@ -81,9 +90,9 @@ export class CommandReader {
   /** Consumes one byte of a RESP array count or string length. Returns false if it is invalid there. */
   #digit(byte: number): boolean {
     if (byte >= ZERO && byte <= NINE) this.#number = this.#number * 10 + byte - ZERO;
-    else if (byte === MINUS) this.#isNegative = true;
+    else if (byte === MINUS && this.#state === "count") this.#isNegative = true;
     else return byte === CR || byte === LF || (byte === DOLLAR && this.#state === "length");
-    return this.#number <= Number.MAX_SAFE_INTEGER;
+    return this.#number <= (this.#state === "count" ? COUNT_MAX : Number.MAX_SAFE_INTEGER);
   }
 
   #endNumber(): void {
@@ -103,9 +112,9 @@ export class CommandReader {
 
   #endLine(found: SentCommand[], end: number): void {
     this.#read = this.#line
-      .replaceAll(/["']/g, "")
-      .split(/\s+/)
-      .filter((word) => word !== "");
+      .split(/[ \t\r]+/)
+      .filter((word) => word !== "")
+      .map((word) => word.replaceAll(/["']/g, ""));
     this.#line = "";
     this.#state = "begin";
     if (this.#read.length > 0) this.#emit(found, end);

@@ -1,7 +1,7 @@
 // Streaming parser for Redis replies in RESP2 and RESP3.
 // https://redis.io/docs/latest/develop/reference/protocol-spec/
 
-const [LF, MINUS, PLUS, ZERO, NINE] = [10, 45, 43, 48, 57];
+const [LF, CR, MINUS, PLUS, ZERO, NINE] = [10, 13, 45, 43, 48, 57];
 const typeBytes = (signs: string): ReadonlySet<number> =>
   new Set(signs.split("").map((sign) => sign.charCodeAt(0)));
 /** RESP types followed by a length, that many bytes, and CRLF. */
@@ -17,6 +17,10 @@ const PUSH = 62;
 
 /** Redis's reply to a command that is queued in a transaction. */
 const QUEUED = "+QUEUED";
+/** Redis's refusal of a write under `min-replicas-to-write`. EXEC and scripts add their own text around it. */
+const NO_REPLICAS = /^-(?:EXECABORT .*)?NOREPLICAS Not enough good replicas/;
+/** How much of a status or error line is kept. */
+const TEXT_MAX = 96;
 
 /** Finds Redis reply boundaries in a stream, regardless of how it is chunked. */
 export class ReplyReader {
@@ -27,10 +31,13 @@ export class ReplyReader {
   #lineType = 0;
   #number = 0;
   #isNegative = false;
-  #statusPrefix = "";
+  /** The start of the reply's latest status or error line, with its type byte. */
+  #text = "";
 
   /** RESP type byte of the most recent Redis reply. */
   type = 0;
+  /** Whether any reply so far was a NOREPLICAS error or contained one. */
+  hasNoReplicasError = false;
 
   get isComplete(): boolean {
     return this.#values === 0;
@@ -44,13 +51,14 @@ export class ReplyReader {
     return this.type === MINUS;
   }
 
-  /** Whether the reply is a RESP simple string. The check for `+QUEUED` is valid only once that is complete. */
-  get isStatus(): boolean {
-    return this.type === PLUS;
+  /** The start of a status or error reply; empty for other types. Null until enough of it has been read. */
+  get text(): string | null {
+    if (this.type !== PLUS && this.type !== MINUS) return "";
+    return this.isComplete || this.#text.length === TEXT_MAX ? this.#text : null;
   }
 
   get isQueued(): boolean {
-    return this.#statusPrefix === QUEUED;
+    return this.text === QUEUED;
   }
 
   /** Reads to the end of the reply or the chunk and returns that offset. Returns null for invalid RESP. */
@@ -58,7 +66,6 @@ export class ReplyReader {
     let at = from;
     if (this.#values === 0) {
       this.#values = 1;
-      this.#statusPrefix = "";
       this.type = bytes[at] ?? 0;
     }
     while (at < bytes.length && this.#values > 0) {
@@ -76,12 +83,10 @@ export class ReplyReader {
         this.#lineType = byte;
         this.#number = 0;
         this.#isNegative = false;
-        if (byte === PLUS && this.isStatus) this.#statusPrefix = "+";
+        if (byte === PLUS || byte === MINUS) this.#text = String.fromCharCode(byte);
       } else if (byte === LF) this.#endLine();
-      else if (this.isStatus) {
-        // Keep one character more than `+QUEUED`, which is enough for an exact comparison.
-        if (byte !== 13 && this.#statusPrefix.length <= QUEUED.length)
-          this.#statusPrefix += String.fromCharCode(byte);
+      else if (this.#lineType === PLUS || this.#lineType === MINUS) {
+        if (byte !== CR && this.#text.length < TEXT_MAX) this.#text += String.fromCharCode(byte);
       } else if (byte === MINUS) this.#isNegative = true;
       else if (byte >= ZERO && byte <= NINE) this.#number = this.#number * 10 + byte - ZERO;
     }
@@ -91,6 +96,7 @@ export class ReplyReader {
   #endLine(): void {
     const sign = this.#lineType;
     this.#lineType = 0;
+    if (sign === MINUS) this.hasNoReplicasError ||= NO_REPLICAS.test(this.#text);
     const number = this.#isNegative ? -1 : this.#number;
     if (BULK_TYPES.has(sign)) {
       if (number >= 0) this.#bulkBytesLeft = number + 2;

@@ -4,6 +4,7 @@ import { connect, type Socket } from "node:net";
 import { createClient } from "redis";
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test, vi } from "vitest";
 
+import { FENCE_REPLICA_COUNT, REPLICAS_NEEDED } from "#agent/databases/engines/redis/options.ts";
 import { ReplicaSetPort } from "#agent/databases/proxy/replica-set-listener.ts";
 import type { Route } from "#shared/databases/proxy/control-messages.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
@@ -15,6 +16,7 @@ const ADDRESS = "127.0.0.1";
 const LOGIN = { name: "tester", password: "kept-by-the-tester" };
 /** Allows pub/sub on all channels, as agent/databases/engines/redis/acl-user-definitions.ts does for applications. */
 const LINES = { lines: ["acl-pubsub-default allchannels"] };
+const CLOSED = /Socket closed|ECONNRESET/;
 const LONG = { timeout: 15_000, interval: 50 };
 
 const stack = new AsyncDisposableStack();
@@ -119,16 +121,67 @@ test("a delayed response is delivered after the client half-closes", async () =>
   expect(got).toBe("+OK\r\n+OK\r\n$1\r\n5\r\n");
 });
 
+test("a subscriber of all channels receives only what applications publish", async () => {
+  using one = await clientOf(2);
+  using subscriber = await clientOf(2);
+  await subscriber.client.set("a", "1");
+  const { promise: firstChannel, resolve } = Promise.withResolvers<string>();
+  await subscriber.client.pSubscribe("*", (_, channel) => resolve(channel));
+  await one.client.set("a", "2");
+  await one.client.publish("news", "hello");
+  expect(await firstChannel).toBe("news");
+});
+
+test.each(["before", "after"])(
+  "SCRIPT KILL works when the proxy connects %s the script starts",
+  async (when) => {
+    await primary?.send(["CONFIG", "SET", "lua-time-limit", "10"]);
+    using runner = await clientOf(2);
+    using early = await clientOf(2);
+    const script = runner.client.eval("while true do end").catch(String);
+    await vi.waitFor(() => expect(early.client.ping()).rejects.toThrow(/^BUSY/), LONG);
+    if (when === "after") set.setRoute(route(2));
+    using killer = await clientOf(3);
+    await expect(killer.client.eval("return 1")).rejects.toThrow(/^BUSY/);
+    expect(await killer.client.scriptKill()).toBe("OK");
+    expect(await script).toMatch(when === "after" ? CLOSED : /killed/);
+    await vi.waitFor(() => killer.client.set("a", "1"), LONG);
+  },
+);
+
+test("a write to a fenced primary closes only its own connection", async () => {
+  using writer = await clientOf(2);
+  using reader = await clientOf(2);
+  await primary?.send(["CONFIG", "SET", REPLICAS_NEEDED, FENCE_REPLICA_COUNT]);
+  const reply = await writer.client.set("fenced", "1").catch(String);
+  await primary?.send(["CONFIG", "SET", REPLICAS_NEEDED, "0"]);
+  expect(reply).toMatch(CLOSED);
+  expect(await reader.client.get("fenced")).toBeNull();
+});
+
+test("a pending write ends with its connection when the primary changes", async () => {
+  using one = await clientOf(2);
+  await first?.freeze();
+  await second?.freeze();
+  const write = one.client.set("switched", "1").catch(String);
+  await vi.waitFor(
+    async () => expect(await primary?.send(["INFO", "clients"])).toContain("blocked_clients:1"),
+    LONG,
+  );
+  set.setRoute(route(3));
+  expect(await write).toMatch(CLOSED);
+});
+
 test("a pending write fails when the primary dies, and the proxy reconnects after its restart", async () => {
   using one = await clientOf(2);
   await first?.freeze();
   await second?.freeze();
   const write = one.client.set("pending", "1");
-  const settled = write.then(String, () => "no answer");
+  const settled = write.catch(String);
   await vi.waitFor(async () => expect(await primary?.send(["GET", "pending"])).toBe("1"), LONG);
   await primary?.kill();
   await primary?.restart();
-  expect(await settled).toBe("no answer");
+  expect(await settled).toMatch(CLOSED);
   first?.thaw();
   second?.thaw();
   await vi.waitFor(async () => {

@@ -52,6 +52,7 @@ describe("with arbitrary chunk boundaries", () => {
       fc.oneof(
         fc.array(word, { minLength: 1, maxLength: 5 }).map((words) => ({ text: command(...words), words })),
         fc.constant({ text: "set a  b\r\n", words: ["set", "a"] }),
+        fc.constant({ text: '""\r\n', words: [""] }),
         fc.constantFrom("*0\r\n", "\r\n", "*-1\r\n").map((text) => ({ text, words: [] })),
       ),
     );
@@ -97,12 +98,27 @@ test("a TLS handshake is not parsed as a command", () => {
   expect(new CommandReader().push(new Uint8Array([0x16, 3, 1, 2, 0]))).toBeNull();
 });
 
-const WRITES = ["set", "incr", "exec", "eval"];
+const WRITES = ["set", "incr", "exec", "eval", "function|load"];
 
 /** Simulates one proxied Redis connection and the replies its client receives. */
 class Connection {
-  readonly #responses = new ReplyBuffer((name) => WRITES.includes(name));
+  readonly #responses: ReplyBuffer;
   ends = false;
+
+  constructor({ hasImplicitLogin = false } = {}) {
+    this.#responses = new ReplyBuffer((name) => WRITES.includes(name), hasImplicitLogin);
+  }
+
+  /** Receives the text in chunks and confirms each at once. Returns what the client gets. */
+  confirmed(text: string, at: readonly number[]): string {
+    return splitAt(text, at)
+      .map((piece) => {
+        const gate = this.#responses.onReplyData(piece);
+        if (gate !== null) gate.state = "open";
+        return this.take();
+      })
+      .join("");
+  }
 
   sent(...commands: readonly (readonly string[])[]): void {
     for (const words of commands) this.#responses.onRequestData(bytes(command(...words)));
@@ -248,5 +264,88 @@ test("for any chunking, replies arrive intact and write replies only after confi
         expect(one.heldBytes).toBe(0);
       },
     ),
+  );
+});
+
+test("holds only the FUNCTION subcommands that write", () => {
+  const one = new Connection();
+  one.sent(["FUNCTION", "STATS"], ["FUNCTION", "LOAD"]);
+  expect(one.got("*0\r\n")).toBeNull();
+  expect(one.got("$1\r\na\r\n")).not.toBeNull();
+});
+
+test("holds a write's reply that follows an incomplete reply to EXEC", () => {
+  const one = new Connection();
+  one.sent(["MULTI"], ["CLIENT", "REPLY", "OFF"], ["CLIENT", "REPLY", "ON"], ["EXEC"], ["SET"]);
+  one.confirmed("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n", []);
+  expect(one.got("+OK\r\n")).not.toBeNull();
+  expect(one.take()).toBe("");
+});
+
+test.each(["+", "-"])("streams a long %s line, which could otherwise fill the buffer for good", (type) => {
+  const one = new Connection();
+  one.sent(["EVAL"]);
+  expect(one.confirmed(type.padEnd(1000, "x"), [10])).toHaveLength(1000);
+});
+
+describe.each([
+  ["are matched to commands", ["PING"]],
+  ["cannot be matched to commands", ["CLIENT", "REPLY", "ON"]],
+])("when replies %s", (_, first) => {
+  const FENCED = "NOREPLICAS Not enough good replicas to write.";
+  const connectionAfter = (...names: readonly string[]): Connection => {
+    const one = new Connection({ hasImplicitLogin: true });
+    one.sent(first, ...names.map((name) => [name]));
+    one.confirmed("+OK\r\n", []);
+    return one;
+  };
+
+  test("forwards Redis's BUSY error at once, but holds a script's own", () => {
+    const one = connectionAfter("EVAL", "EVAL");
+    expect(one.got("-BUSY Redis is busy running a script. You can only call SCRIPT KILL\r\n")).toBeNull();
+    expect(one.got("-BUSY lock taken\r\n")).not.toBeNull();
+  });
+
+  test.each([
+    ["SET", `-${FENCED}\r\n`],
+    ["EVAL", `-${FENCED} script: ${"0".repeat(40)}, on @user_script:1.\r\n`],
+    ["EXEC", `-EXECABORT Transaction discarded because of: ${FENCED}\r\n`],
+    ["EXEC", `*2\r\n:1\r\n-${FENCED}\r\n`],
+  ])("closes instead of delivering the refusal of %s: %j", (name, reply) => {
+    fc.assert(
+      fc.property(offsets, (at) => {
+        const one = connectionAfter("SET", name, "PING");
+        const got = one.confirmed(`+OK\r\n${reply}+PONG\r\n`, at);
+        expect(got).toMatch(/^\+OK\r\n/);
+        expect(got).not.toMatch(/NOREPLICAS.*\r\n|PONG/);
+        expect(one.ends).toBe(true);
+      }),
+    );
+  });
+
+  test("a write that precedes NOREPLICAS still waits for its confirmation", () => {
+    const one = connectionAfter("SET", "SET");
+    const gate = one.got(`+OK\r\n-${FENCED}\r\n`) as ConfirmationGate;
+    expect([one.take(), one.ends]).toEqual(["", false]);
+    gate.state = "open";
+    expect([one.take(), one.ends]).toEqual(["+OK\r\n", true]);
+  });
+
+  test("delivers a value that looks like NOREPLICAS", () => {
+    const reply = `$${FENCED.length + 1}\r\n-${FENCED}\r\n`;
+    expect(connectionAfter("GET").confirmed(reply, [])).toBe(reply);
+  });
+
+  test.each(["+RESET\r\n", "-ERR unknown command `RESET`\r\n"])(
+    "hides the proxy's login after %j",
+    (reply) => {
+      fc.assert(
+        fc.property(offsets, (at) => {
+          const one = connectionAfter("RESET", "INCR", "GET");
+          expect(one.confirmed(`${reply}+OK\r\n`, at)).toBe(reply);
+          expect(one.got(":1\r\n")).not.toBeNull();
+        }),
+      );
+    },
   );
 });

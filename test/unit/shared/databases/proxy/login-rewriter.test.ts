@@ -50,6 +50,22 @@ test("rewrites only the application's logins, for any chunking", () => {
 test("closes the connection when its user cannot be determined", () => {
   const open: PortLogin = { login: { name: "default", password: "" }, role: "read" };
   expect(rewrite(open, "RESET\r\nSET a 1\r\n")).toBe("RESET\r\nEND");
-  expect(rewrite(SAFE, "\u0016\u0003\u0001")).toBe("END");
+  expect(rewrite(open, "\u0016\u0003\u0001")).toBe("END");
   expect(rewrite(SAFE, resp(`AUTH shop ${"x".repeat(17_000)}`))).toBe("END");
+});
+
+test.each([
+  "*3000000000\r\n",
+  "*1\r\nfoo\r\n",
+  "*1\r\n$-10\r\n",
+  "*2\r\n$3\r\nGET\r\n$2000000000\r\n",
+  "\0abc",
+])("a `safe` port forwards %j, so that Redis reports the protocol error", (text) => {
+  for (const chunk of [1, Infinity]) expect(rewrite(SAFE, `PING\r\n${text}`, chunk)).toBe(`PING\r\n${text}`);
+});
+
+test("a `safe` port logs in again after RESET for an application without a login", () => {
+  const open: PortLogin = { login: { name: "default", password: "" }, role: "safe" };
+  expect(rewrite(open, "RESET\r\nPING\r\n")).toBe(`RESET\r\n${resp("AUTH default:safe ")}PING\r\n`);
+  expect(rewrite(open, "CLIENT REPLY SKIP\r\nRESET\r\n")).toMatch(/RESET\r\nEND$/);
 });
