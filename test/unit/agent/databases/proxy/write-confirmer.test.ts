@@ -55,10 +55,10 @@ async function setUp(replicas: number, { primaryHasAof = true } = {}) {
   const commands: string[] = [];
   const waits: ((reply: string) => void)[] = [];
   const primary = await fakeRedis(({ name, argument }) => {
-    if (name !== "ping") commands.push(`${name} ${argument}`);
+    if (name !== "ping" || script.isRunning) commands.push(`${name} ${argument}`);
     if (name === "wait") return new Promise((resolve) => void waits.push(resolve));
     if (name === "info") return infoReply(primaryHasAof, 100);
-    if (name === "spublish" && script.isRunning) return "-BUSY Redis is busy running a script.\r\n";
+    if (script.isRunning) return "-BUSY Redis is busy running a script.\r\n";
     if (name === "command" && argument === "info") return "*2\r\n*0\r\n$-1\r\n";
     return name === "command" ? "*0\r\n" : ":0\r\n";
   });
@@ -129,6 +129,18 @@ test("a busy primary is asked again, and a WAIT after a refused message confirms
   expect(gate.state).toBe("waits");
   await replyToWait(1);
   expect([gate.state, events]).toEqual(["open", ["ready"]]);
+});
+
+test("a keep-alive PING that a busy primary refuses does not end the connection", async () => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const { script, commands, events } = await setUp(1);
+  script.isRunning = true;
+  await until(() => {
+    vi.runOnlyPendingTimers();
+    return commands.length > 1 || events.includes("lost");
+  });
+  expect(events).toEqual(["ready"]);
 });
 
 test("an unconfirmed write fails five seconds after its own arrival", async () => {
