@@ -2,9 +2,11 @@
 const [NAME, FLAGS, SUBCOMMANDS] = [0, 2, 9];
 /** EXEC runs the queued commands, so it may write although its flags do not show that. */
 const EXEC = "exec";
-/** Commands that Redis accepts while a script runs, when it refuses `COMMAND`. None changes data. */
+/** Commands that Redis or Valkey accepts while a script runs, when it refuses `COMMAND`. None changes data. */
 const ALLOWED_WHILE_BUSY =
-  "auth discard function|kill function|stats hello multi quit reset script unwatch watch".split(" ");
+  "auth client discard function|kill function|stats hello multi quit reset script select unwatch watch".split(
+    " ",
+  );
 
 /**
  * Returns a predicate for whether a lowercase command name may change data. Scripts are recognized only by

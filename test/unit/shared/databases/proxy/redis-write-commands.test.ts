@@ -35,3 +35,8 @@ test("the shorter entries of Redis 6 are classified by their flags", () => {
 test("without a command table, even reads need confirmation", () => {
   expect(writeCommandClassifier(null)("get")).toBe(true);
 });
+
+test("a client can log in and kill a script before the command table is known", () => {
+  const names = ["auth", "hello", "client", "select", "script", "function|kill", "function|load", "set"];
+  expect(names.filter(writeCommandClassifier([]))).toEqual(["function|load", "set"]);
+});
