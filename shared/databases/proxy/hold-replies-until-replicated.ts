@@ -128,7 +128,7 @@ export class ReplyBuffer {
           this.#hold(chunk, this.#current, Number(this.#isCounted));
         }
       } else {
-        // CLIENT REPLY can leave a transaction's reply incomplete, so what seems to continue it may answer a new write.
+        // CLIENT REPLY can leave a transaction's reply incomplete, so its apparent rest may acknowledge a new write.
         if (!this.#isPaired && this.#hasWritten && !this.#isCounted && this.#current !== "drop")
           this.#current = gate;
         this.#hold(chunk, this.#current, 0);
