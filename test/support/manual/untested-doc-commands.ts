@@ -29,6 +29,7 @@ export const UNTESTED_COMMANDS: readonly { readonly why: string; readonly comman
       "npm run sim:scale",
       "npm run test:databases",
       "npm run test:extended",
+      "npm run test:failover",
       "npm run test:mutations",
     ],
   },

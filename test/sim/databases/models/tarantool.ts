@@ -12,6 +12,12 @@ class ControlledTarantool extends TarantoolProcess {
   readonly calls = new TarantoolCalls(this);
 }
 
+/** The Lua calls that the model names differently. */
+const METHODS = new Map([
+  ["judge", "validate"],
+  ["seal", "fence"],
+]);
+
 /** The real Tarantool driver, sending its calls to a model of the server and of the agent's Lua program. */
 export const TARANTOOL_MODEL: EngineModel = {
   dataFiles: [WAL_NAME],
@@ -51,7 +57,9 @@ function channelOf(agent: AgentProcess): ControlChannel {
       };
       watch();
       void agent
-        .call<unknown>(box.life, () => box.calls[name as keyof TarantoolCalls](request as never))
+        .call<unknown>(box.life, () =>
+          box.calls[(METHODS.get(name) ?? name) as keyof TarantoolCalls](request as never),
+        )
         .then(resolve, reject)
         .then(() => (isPending = false));
       return promise;

@@ -134,7 +134,9 @@ describe("a change plan", () => {
   test("a new primary catches up only from replicas that were in sync", () => {
     const replicaSet = { uuid: SET, master: A, peers: [B, C], from: '{"1":7}', inSync: [C.uuid] };
     const behind = runningAs(inSet(B, [B, C]), { position: { 1: 6 }, read_only: true });
-    expect(changes(behind, { ...ALONE, replicaSet }).change.sources).toEqual([expect.stringContaining(C.address)]);
+    expect(changes(behind, { ...ALONE, replicaSet }).change.sources).toEqual([
+      expect.stringContaining(C.address),
+    ]);
   });
 
   test("sets a majority write quorum in `safe` mode unless a larger one is configured", () => {
