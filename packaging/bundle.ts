@@ -20,6 +20,7 @@ const ENTRIES = {
   "slow-child": "agent/host/inventory/slow-child.ts",
   "certificate-child": "agent/api/tls/certificate-child.ts",
   "forwarder-child": "agent/databases/proxy/forwarder-child.ts",
+  "watchdog-child": "agent/databases/engines/redis/watchdog/watchdog-child.ts",
   "verify-worker": "agent/cluster/backup/verify-worker.ts",
   privileged: "agent/privileged/main.ts",
 };
@@ -209,11 +210,7 @@ export async function bundle(
   if (prebuilt === undefined) throw new Error(`LevelDB has no build for ${arch} with ${libc}`);
   await copyFile(join(ROOT, prebuilds, prebuilt), join(out, ADDON));
   const programs = (await readdir(join(ROOT, ENGINES, "tarantool"))).filter((name) => name.endsWith(".lua"));
-  for (const name of [
-    ...programs.map((program) => `tarantool/${program}`),
-    "redis/guard.sh",
-    "redis/load.sh",
-  ]) {
+  for (const name of [...programs.map((program) => `tarantool/${program}`), "redis/load.sh"]) {
     await copyFile(join(ROOT, ENGINES, name), join(out, basename(name)));
   }
   for (const name of [

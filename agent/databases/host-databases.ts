@@ -37,6 +37,7 @@ import {
 import type { MeshDatabaseBackups } from "./backups/peer-transfer.ts";
 import { BackupManager } from "./backup-manager.ts";
 import type { FailsafeLeaseRpc } from "#agent/databases/ha/failsafe-lease-rpc.ts";
+import { stopLegacyWatchdogs } from "./engines/redis/watchdog/process.ts";
 import { DRIVERS } from "./engines/supported-engines.ts";
 import { Database } from "./local-database-runtime.ts";
 import { InstalledEngines } from "./installed-engines.ts";
@@ -247,7 +248,12 @@ export class Databases implements AsyncDisposable {
         describeDivergence: (uuid) => neighbours.describeDivergence(uuid),
         describeOtherOwner: (uuid) => neighbours.describeOtherOwner(uuid),
       },
-      { setting, directory, locate: locatorOf(setting, this.#dataDir, this.#forbiddenPaths) },
+      {
+        setting,
+        directory,
+        watchdogDirectory: this.#watchdogDirectory,
+        locate: locatorOf(setting, this.#dataDir, this.#forbiddenPaths),
+      },
     );
     this.#running.push(database);
   }
@@ -266,7 +272,9 @@ export class Databases implements AsyncDisposable {
     const running = this.#running;
     this.#stack.defer(async () => {
       await Promise.all(running.map((one) => one[Symbol.asyncDispose]()));
-      if (this.#endWithAgent) await Promise.all(this.#entries.map((one) => this.#stopProcesses(one)));
+      if (!this.#endWithAgent) return;
+      await Promise.all(this.#entries.map((one) => this.#stopProcesses(one)));
+      await this.#stopWatchdog();
     });
     const scheduler = this.#stack.use(await this.#backups.startScheduler(running));
     const statuses = () => Promise.all(running.map((one) => one.status(scheduler)));
@@ -327,7 +335,15 @@ export class Databases implements AsyncDisposable {
   async #stopProcesses({ setting, directory }: DatabaseEntry): Promise<void> {
     const supervisor = await this.#ensureSupervisor();
     if (setting.managed) await supervisor.end(setting.workDir, STOP_OPTIONS);
-    await supervisor.end(join(directory, "guard"), STOP_OPTIONS);
+    await stopLegacyWatchdogs(supervisor, directory);
+  }
+
+  get #watchdogDirectory(): string {
+    return join(this.#dataDir, "watchdog");
+  }
+
+  async #stopWatchdog(): Promise<void> {
+    await this.#supervisor?.end(this.#watchdogDirectory, STOP_OPTIONS);
   }
 
   async #waitUntilPublished(
@@ -361,6 +377,7 @@ export class Databases implements AsyncDisposable {
     const [former] = entryIndex === -1 ? [] : this.#entries.splice(entryIndex, 1);
     if (former !== undefined) {
       await this.#stopProcesses(former);
+      if (!this.#entries.some(({ setting }) => setting.engine === "redis")) await this.#stopWatchdog();
       await rm(former.directory, { recursive: true, force: true });
     }
     const retainedPath = await this.#provisioned.remove(uuid, { keeps });

@@ -13,7 +13,7 @@ import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts"
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { BackupScheduler } from "./backups/scheduler.ts";
 import type { BackupSource } from "./backups/store-interface.ts";
-import type { EngineDriver, HostedEngine } from "./engines/engine-hosting-interface.ts";
+import type { EngineDriver, HostedEngine, HostingOptions } from "./engines/engine-hosting-interface.ts";
 import { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
 import type { SetTerm } from "#shared/databases/ha/desired-replication-role.ts";
 import { isBusy } from "#shared/databases/ha/step-primary.ts";
@@ -73,11 +73,8 @@ interface TaskParts {
   readonly report: () => Promise<EngineReport | null>;
 }
 
-interface Options {
+interface Options extends Omit<HostingOptions, "uuid" | "watcher"> {
   readonly setting: EngineSetting;
-  /** The agent's state directory for this database. */
-  readonly directory: string;
-  readonly locate: Locate;
 }
 
 /** A local database: its engine driver and the loops that manage it. */
@@ -158,14 +155,13 @@ export class Database implements AsyncDisposable {
   }
 
   static async start(deps: Deps, options: Options): Promise<Database> {
-    const { setting, directory, locate } = options;
+    const { setting, ...paths } = options;
     // Process events can arrive before the components that handle them are constructed.
     const ready = Promise.withResolvers<Database>();
     const exitReason = new ExitReason(setting.workDir, deps.log);
     const hosted = await deps.driver.host(deps, setting, {
       uuid: deps.localState.current.uuid,
-      directory,
-      locate,
+      ...paths,
       watcher: {
         started: () => void ready.promise.then((one) => one.#onProcessStart()),
         ended: (reason) => {

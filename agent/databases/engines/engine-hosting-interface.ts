@@ -14,6 +14,8 @@ export interface HostingOptions {
   readonly uuid: string;
   /** The agent's state directory for this database. Already exists. */
   readonly directory: string;
+  /** The directory of the lease watchdog that the host's databases share. By default, the database gets its own. */
+  readonly watchdogDirectory?: string;
   readonly locate: Locate;
   readonly watcher: ProcessWatcher;
 }

@@ -14,7 +14,7 @@ export type Locate = (path: string, purpose?: "include") => Promise<WorkloadPath
 
 /** The agent's own entries in its data directory. Operators keep declared databases beside them. */
 const AGENT_ENTRIES =
-  /^(?:(?:store|login-keys|engines|databases|instances|images|persist|tmp|forwarder|balancers|container-runtime)(?:\/|$)|[^/]+\.(?:pem|json)$)/;
+  /^(?:(?:store|login-keys|engines|databases|instances|images|persist|tmp|forwarder|watchdog|balancers|container-runtime)(?:\/|$)|[^/]+\.(?:pem|json)$)/;
 const AGENT_SECRETS = /^\/(?:proc|run\/credentials|run\/muster)\/|^\/etc\/muster\/(?!.*\.conf$)/;
 
 /**

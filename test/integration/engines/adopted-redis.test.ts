@@ -1,5 +1,5 @@
 import { once } from "node:events";
-import { readFile, stat, writeFile } from "node:fs/promises";
+import { writeFile } from "node:fs/promises";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
@@ -63,10 +63,9 @@ describe("adopting an unmanaged Redis", () => {
       watcher: {},
     });
     stack.use(hosted.engine);
-    stack.defer(() => supervisor.end(join(directory, "guard"), { timeoutMs: 5000 }));
+    stack.defer(() => supervisor.end(join(directory, "watchdog"), { timeoutMs: 5000 }));
     return hosted;
   };
-  const guardsFile = ({ directory }: UnmanagedRedis, name: string) => join(directory, "guard", name);
 
   test("authenticates with `login_file`, and names that setting in errors", async () => {
     const old = stack.use(await UnmanagedRedis.start(["requirepass Old-pass-1"]));
@@ -79,10 +78,6 @@ describe("adopting an unmanaged Redis", () => {
     await expect(engine.configure(DESIRED)).rejects.toThrow(advice);
     await writeFile(login_file, "\uFEFFdefault:Old-pass-1\r\n");
     expect(await engine.configure(DESIRED)).toContain("hz");
-    expect((await stat(guardsFile(old, "access"))).mode & 0o777).toBe(0o600);
-    expect(await readFile(guardsFile(old, "access"), "utf8")).toBe(
-      `host 127.0.0.1\nport ${old.port}\nuser default\npassword Old-pass-1\n`,
-    );
   });
 
   test("warns in `safe` mode about users that can write directly", async () => {
@@ -154,11 +149,6 @@ describe("adopting an unmanaged Redis", () => {
       const address = `127.0.0.1:${other.port}`;
       expect((await engine.report()).replication).toMatchObject([{ state: "online", address }]);
     }, LONG);
-    expect(await readFile(guardsFile(old, "access"), "utf8")).toContain("\ntls yes\n");
-    expect(await readFile(guardsFile(old, "key.pem"), "utf8")).toBe(own.key);
-    expect((await stat(guardsFile(old, "key.pem"))).mode & 0o777).toBe(0o600);
-    await adopt(old);
-    await expect(stat(guardsFile(old, "key.pem"))).rejects.toThrow("ENOENT");
   });
 
   test("the lease watchdog fences a server with TLS, a password and renamed commands", async () => {
@@ -201,9 +191,6 @@ describe("adopting an unmanaged Redis", () => {
     const engine = await adopt(old, { renamed_commands_file: join(old.directory, "redis.conf") });
     expect(await engine.configure(DESIRED)).toContain("hz");
     expect(await engine.configure(DESIRED)).toEqual([]);
-    expect(await readFile(guardsFile(old, "access"), "utf8")).toContain(
-      "\ncommand:CONFIG cfg-7f3a\ncommand:REPLICAOF follow\n",
-    );
   });
 
   test("reports a server that is not Redis", async () => {

@@ -239,7 +239,7 @@ export class TestHosts implements AsyncDisposable {
     const { clock, privileged } = this;
     await using supervisor = new Supervisor({ clock, privileged, log: new RecordingLog() });
     for (const { directory, setting } of this.#directories()) {
-      await supervisor.end(join(directory, "engines", setting.name, "guard"), { timeoutMs: 5000 });
+      await supervisor.end(join(directory, "watchdog"), { timeoutMs: 5000 });
       await supervisor.end(setting.workDir, STOP_OPTIONS);
     }
     await rm(this.#root, { recursive: true });

@@ -4,22 +4,18 @@ import { mkdir, rename, rmdir, stat, writeFile } from "node:fs/promises";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import type { Login, DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
-import { notifyWatchdog, waitUntilArmed } from "#agent/databases/engines/redis/lease-watchdog.ts";
 import { isVersionAtLeast } from "#agent/databases/engines/redis/parse-info.ts";
-import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
 import { engineSuite } from "#test/support/suites/database-engines.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { redisStateFile } from "#agent/databases/engines/redis/local-state.ts";
-import { RedisServer } from "./redis-server-fixture.ts";
+import { CLOSED, RedisServer } from "./redis-server-fixture.ts";
 
-const [, program, version = ""] =
-  /^(\w+) server v=(\S+)/.exec(execFileSync("redis-server", ["--version"], { encoding: "utf8" })) ?? [];
+const [, version = ""] =
+  / server v=(\S+)/.exec(execFileSync("redis-server", ["--version"], { encoding: "utf8" })) ?? [];
 /** Redis before 7.0 has no per-subcommand statistics and cannot validate an option without setting it. */
 const isBefore7 = !isVersionAtLeast(version, "7.0");
-/** Redis 8.4 and later read commands ahead, so input queued behind a blocking command is not visible. */
-const readsAhead = program === "Redis" && isVersionAtLeast(version, "8.4");
 
 engineSuite("RedisEngine", async () => {
   const servers = new AsyncDisposableStack();
@@ -56,43 +52,31 @@ describe("Redis-specific behaviour", () => {
     await one.engine.configure({ ...DESIRED, user: null });
     await one.startWatchdog();
     await using agent = await one.connect();
-    notifyWatchdog(one.directory, uptimeMs() + 1500);
+    await one.watchdog.send({ term: 1, untilMs: uptimeMs() + 1500 });
     const unfence = ["CONFIG", "SET", "min-replicas-to-write", "0"];
     await agent.client.sendCommand(unfence);
-    await one.send(["SET", "a", "1"]);
-    await vi.waitFor(() => expect(one.send(["SET", "a", "2"])).rejects.toThrow("NOREPLICAS"), LONG);
+    await vi.waitFor(async () => expect(await one.isFenced()).toBe(true), LONG);
     await expect(agent.client.sendCommand(unfence)).rejects.toThrow();
-    await expect(one.send(["SET", "a", "3"])).rejects.toThrow("NOREPLICAS");
+    await expect(one.send(["SET", "a", "3"])).rejects.toThrow();
   });
 
-  test("a primary paused past its lease is fenced before it processes queued writes", async () => {
+  test("a primary paused past its lease acknowledges no queued write, and applies no later one", async () => {
     const replicaSet = { uuid: "s", master: one.self, peers: [] };
     await one.engine.configure({ ...DESIRED, replicaSet });
     await one.startWatchdog();
     expect(await one.read("a")).toBeNull();
     const endsMs = uptimeMs() + 4000;
     await one.engine.promote({ ...AT_ONCE, lease: { term: 1, untilMs: endsMs } });
-    await one.write("a", "1");
+    await using other = await one.connect(APPLICATION);
     await one.freezeIdle();
-    const late = expect(one.write("a", "2")).rejects.toThrow("NOREPLICAS");
+    const queued = expect(one.sendAsApplication(["SET", "b", "1"])).rejects.toThrow(CLOSED);
     await vi.waitFor(() => expect(uptimeMs()).toBeGreaterThan(endsMs + ENGINE_FENCE_MS), LONG);
+    const late = expect(other.client.sendCommand(["SET", "a", "1"])).rejects.toThrow(CLOSED);
+    await new Promise(setImmediate); // The client sends its commands in the next turn.
     one.thaw();
-    await late;
-    expect(await one.read("a")).toBe("1");
+    await Promise.all([queued, late]);
+    expect(await vi.waitFor(() => one.read("a"), LONG)).toBeNull();
   });
-
-  test.skipIf(readsAhead)(
-    "the watchdog queues its fencing commands in Redis as soon as it gets the first lease",
-    async () => {
-      await one.startWatchdog();
-      await one.preemptWatchdog();
-      await using other = await one.connect();
-      const untilMs = uptimeMs() + 2000;
-      notifyWatchdog(one.directory, untilMs);
-      expect(await waitUntilArmed(one.directory, untilMs, { clock: new SystemClock() })).toBe(true);
-      expect(await other.client.sendCommand(["CLIENT", "LIST"])).toMatch(/ qbuf=[1-9]\d* .* cmd=xread /);
-    },
-  );
 
   test("remote peers require a user unless protected mode is off", async () => {
     const peers = [{ uuid: "far", address: "10.0.0.1:6379" }];

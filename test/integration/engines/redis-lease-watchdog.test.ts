@@ -1,6 +1,5 @@
-import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { access, open, rm, writeFile } from "node:fs/promises";
+import { access, readFile, rm } from "node:fs/promises";
 import { connect, type Socket } from "node:net";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
@@ -10,17 +9,14 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import type { DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
-import {
-  WATCHDOG_SCRIPT,
-  writeFenceCommands,
-  notifyWatchdog,
-  waitUntilArmed,
-} from "#agent/databases/engines/redis/lease-watchdog.ts";
+import { LeaseExpiry, redisStateFile } from "#agent/databases/engines/redis/driver.ts";
+import { runWatchdog } from "#agent/databases/engines/redis/watchdog/process.ts";
+import { readOutputTail } from "#agent/host/supervision/output-log.ts";
 import { ENGINE_LEASE_MS, ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
 import { IS_EXTENDED } from "#test/support/extended.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { UnmanagedRedis } from "./unmanaged-redis-fixture.ts";
-import { RedisServer, TESTER } from "./redis-server-fixture.ts";
+import { CLOSED, RedisServer, TESTER } from "./redis-server-fixture.ts";
 
 const clock = new SystemClock();
 const AT_ONCE = { after: null, timeoutMs: 0 };
@@ -78,16 +74,92 @@ function client(): Socket {
   return one.resume();
 }
 
-test("the watchdog reads a lease correctly when it arrives byte by byte", async () => {
-  await redis.startWatchdog();
-  notifyWatchdog(redis.directory, uptimeMs() + 60_000);
-  const untilMs = Math.floor(uptimeMs()) + 120_000;
-  await using pipe = await open(join(redis.directory, "lease"), "w");
-  for (const piece of `${untilMs}\n`) {
-    await pipe.write(piece);
-    await pause(50); // The injected fault: a slow writer.
-  }
-  expect(await waitUntilArmed(redis.directory, untilMs, { clock })).toBe(true);
+const untilFenced = (one = redis) => vi.waitFor(async () => expect(await one.isFenced()).toBe(true), LONG);
+const untilBlocked = (count: number) =>
+  vi.waitFor(async () => expect(await redis.blockedClients()).toBe(count), LONG);
+const untilPast = (untilMs: number) => vi.waitUntil(() => uptimeMs() > untilMs + ENGINE_FENCE_MS, LONG);
+const untilReplaced = (pid: number) =>
+  vi.waitFor(() => expect(redis.watchdogPid !== pid && redis.watchdog.isReady).toBe(true), LONG);
+
+/** Connects another database to the same watchdog. */
+function watchAlso(
+  directory: string,
+  port: number,
+  localState = redisStateFile(join(directory, "agent.json")),
+) {
+  const { supervisor, watchdogDirectory } = redis;
+  const watchdog = new LeaseExpiry(
+    { clock, supervisor },
+    { host: "127.0.0.1", port, directory, watchdogDirectory, localState },
+  );
+  watchdog.start();
+  return watchdog;
+}
+
+test("an idle primary has no blocked client until its renewal is overdue", async () => {
+  await promote();
+  await redis.engine.renewLease({ term: 1, untilMs: uptimeMs() + 60_000 });
+  for (let n = 0; n < 20; n += 1) expect(await redis.blockedClients()).toBe(0);
+  await redis.engine.renewLease(lease());
+  await untilBlocked(1);
+  keepRenewingLease();
+  await untilBlocked(0);
+});
+
+test("a primary in use fences itself if it is frozen together with its watchdog", async () => {
+  await promote();
+  await redis.write("a", "1");
+  const untilMs = uptimeMs() + 4000;
+  await redis.engine.renewLease({ term: 1, untilMs });
+  await untilBlocked(1);
+  process.kill(redis.watchdogPid, "SIGSTOP");
+  await redis.freezeIdle();
+  const late = expect(redis.sendAsApplication(["SET", "a", "2"])).rejects.toThrow(CLOSED);
+  await untilPast(untilMs);
+  redis.thaw();
+  await late;
+  expect([await redis.read("a"), await redis.isFenced()]).toEqual(["1", true]);
+  process.kill(redis.watchdogPid, "SIGCONT");
+});
+
+test("a frozen Redis does not delay the fence of another", async () => {
+  await promote();
+  await using other = await RedisServer.start();
+  await using watchdog = watchAlso(other.directory, Number(other.self.address.split(":")[1]));
+  await watchdog.send(lease());
+  await redis.freeze();
+  await other.send(["SET", "a", "1"]);
+  await untilFenced(other);
+});
+
+test("a lease that expires during an endless script is enforced once the script ends", async () => {
+  await redis.send(["CONFIG", "SET", "lua-time-limit", "10"]);
+  await promote();
+  const socket = client();
+  await using tester = await redis.connect(TESTER);
+  const script = redis.sendAsApplication(["EVAL", "while true do end", "0"]).catch(() => {});
+  await untilPast(lease().untilMs);
+  await tester.client.sendCommand(["SCRIPT", "KILL"]).catch(() => {});
+  await script;
+  await vi.waitUntil(() => socket.closed, LONG);
+  await untilFenced();
+});
+
+test("a hung watchdog is replaced", async () => {
+  await promote();
+  const pid = redis.watchdogPid;
+  process.kill(pid, "SIGSTOP");
+  keepRenewingLease();
+  await untilReplaced(pid);
+});
+
+test("a watchdog that another version started is replaced", async () => {
+  runWatchdog(redis.supervisor, redis.watchdogDirectory, "0.0.1");
+  const pid = await vi.waitFor(() => redis.watchdogPid, LONG);
+  await vi.waitFor(promote, LONG);
+  keepRenewingLease();
+  await untilReplaced(pid);
+  await vi.waitFor(() => redis.write("a", "1"), LONG);
 });
 
 test("a primary keeps accepting writes while clients exceed maxclients", async () => {
@@ -115,14 +187,21 @@ test("a restarted agent can reach a primary that is at maxclients", async () => 
   expect(await redis.engine.renewLease(lease())).toBe(true);
 });
 
-test("the agent makes a connection available to a watchdog that starts at maxclients", async () => {
+test("a watchdog that could not connect at its start does not disturb the first promotion", async () => {
   const replicaSet: DesiredEngineState["replicaSet"] = { uuid: "s", master: redis.self, peers: [] };
   await redis.engine.configure({ user: APPLICATION, replUser: null, cfg: {}, replicaSet });
   await redis.read("a");
+  await using tester = await redis.connect(TESTER);
   await exhaustConnections();
-  await redis.startWatchdog();
-  await redis.engine.promote({ ...AT_ONCE, lease: lease() });
+  await tester.client.sendCommand(["CONFIG", "RESETSTAT"]);
+  redis.watchdog.start();
+  await vi.waitFor(
+    async () => expect(await readOutputTail(redis.watchdogDirectory)).toContain("failed"),
+    LONG,
+  );
+  await redis.engine.promote({ ...AT_ONCE, lease: { term: 1, untilMs: uptimeMs() + 60_000 } });
   await redis.write("a", "1");
+  expect(await tester.client.sendCommand(["INFO", "commandstats"])).not.toContain("client|kill");
 });
 
 test("writes queued behind a command longer than the lease succeed if the lease is renewed", async () => {
@@ -166,7 +245,7 @@ test("writes succeed between back-to-back slow read-only commands", async () => 
   while (uptimeMs() < endMs) expect(await application.client.sendCommand(["SET", "a", "1"])).toBe("OK");
 });
 
-test("writes queued behind a slow command are rejected if the lease expires meanwhile", async () => {
+test("writes queued behind a slow command are not acknowledged if the lease expires meanwhile", async () => {
   await promote();
   await redis.write("a", "1");
   // A blocked Redis cannot reply, so a snapshot in the same pipeline shows that the command has arrived.
@@ -177,44 +256,45 @@ test("writes queued behind a slow command are rejected if the lease expires mean
     .multi()
     .addCommand(["SAVE"])
     .addCommand(["DEBUG", "SLEEP", "4"])
-    .execAsPipeline();
+    .execAsPipeline()
+    .catch(() => {});
   await vi.waitFor(() => access(snapshot), LONG);
-  await expect(redis.write("a", "2")).rejects.toThrow("NOREPLICAS");
+  await expect(redis.write("a", "2")).rejects.toThrow(CLOSED);
   await slow;
-  expect(await redis.read("a")).toBe("1");
+  await untilFenced();
 });
 
-test("a restarted watchdog continues to enforce the current lease", async () => {
-  await promote();
-  const { untilMs } = lease();
-  await redis.engine.renewLease({ term: 1, untilMs });
-  await redis.write("a", "1");
-  await redis.killWatchdog();
-  await redis.startWatchdog();
-  await redis.write("a", "2");
-  await vi.waitFor(() => expect(redis.write("a", "3")).rejects.toThrow("NOREPLICAS"), LONG);
-  expect(uptimeMs()).toBeGreaterThan(untilMs - ENGINE_FENCE_MS);
-});
+test.each(["running", "restarted"])(
+  "a restarted watchdog continues to enforce the lease of a %s agent",
+  async (agent) => {
+    await promote();
+    const [untilMs, pid] = [Math.floor(uptimeMs()) + 5000, redis.watchdogPid];
+    await redis.engine.renewLease({ term: 1, untilMs });
+    await vi.waitUntil(
+      async () => Number(await readFile(join(redis.directory, "guard", "armed"), "utf8")) === untilMs,
+      LONG,
+    );
+    await redis.killWatchdog();
+    if (agent === "restarted") await redis.reopen();
+    await untilReplaced(pid);
+    await redis.write("a", "2");
+    await untilFenced();
+    expect(uptimeMs()).toBeGreaterThan(untilMs - ENGINE_FENCE_MS);
+  },
+);
 
 test("the watchdog sends no password or changes to a foreign Redis on its port", async () => {
   await using other = await UnmanagedRedis.start();
-  const memory = join(other.directory, "agent.json");
-  await writeFile(memory, JSON.stringify({ ownRunId: "that-of-the-own-one", password: "secret" }));
-  const watchdog = spawn(WATCHDOG_SCRIPT, ["127.0.0.1", String(other.port), memory], {
-    cwd: other.directory,
-  });
-  try {
-    await vi.waitFor(() => expect(notifyWatchdog(other.directory, uptimeMs() + 5000)).toBe(true), LONG);
-    const connections = async () =>
-      Number(/total_connections_received:(\d+)/.exec(String(await other.send(["INFO", "stats"])))?.[1]);
-    const before = await connections();
-    await vi.waitFor(async () => expect(await connections()).toBeGreaterThan(before + 30), LONG);
-    expect(await other.unexpectedCommands()).toEqual([]);
-    expect(String(await other.send(["INFO", "commandstats"]))).not.toContain("cmdstat_auth");
-  } finally {
-    watchdog.kill("SIGKILL");
-    await once(watchdog, "exit");
-  }
+  const localState = redisStateFile(join(other.directory, "agent.json"));
+  await localState.change({ ownRunId: "that-of-the-own-one", password: "secret" });
+  await using watchdog = watchAlso(other.directory, other.port, localState);
+  const untilMs = uptimeMs() + 4000;
+  await watchdog.send({ term: 1, untilMs });
+  await untilPast(untilMs);
+  expect(await other.unexpectedCommands()).toEqual([]);
+  const commands = String(await other.send(["INFO", "commandstats"]));
+  expect(commands).toMatch(/cmdstat_info:calls=\d\d/);
+  expect(commands).not.toContain("cmdstat_auth");
 });
 
 // The agent disables scripts on Redis before 7.0, where they can write despite `min-replicas-to-write`.
@@ -222,7 +302,7 @@ test("on lease expiry, the watchdog runs the agent's stored commands to disable 
   await promote();
   const script = ["EVAL", "return 1", "0"];
   expect(await redis.send(script, APPLICATION)).toBe(1);
-  await writeFenceCommands(redis.directory, [["ACL", "SETUSER", APPLICATION.name, "-@scripting"]]);
+  redis.watchdog.setFenceCommands([["ACL", "SETUSER", APPLICATION.name, "-@scripting"]]);
   await vi.waitFor(async () => expect(await redis.option("min-replicas-to-write")).toBe("2147483647"), LONG);
   await vi.waitFor(() => expect(redis.send(script, APPLICATION)).rejects.toThrow("NOPERM"), LONG);
 });
@@ -242,7 +322,7 @@ test("without an agent, the watchdog repeatedly disconnects a primary's clients,
   await untilDisconnected();
   await redis.send(["REPLICAOF", "127.0.0.1", "1"]);
   const stays = client();
-  // Prove that nothing happens when the next disconnection is due, after three seconds.
+  // Prove that nothing happens when the next disconnection is due.
   await pause(IS_EXTENDED ? 12_000 : 5000);
   expect(stays.closed).toBe(false);
 });

@@ -1,15 +1,15 @@
-import { execFile, spawn } from "node:child_process";
+import { spawn } from "node:child_process";
 import type { ChildProcess } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
-import { access, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { promisify } from "node:util";
+import { setTimeout as pause } from "node:timers/promises";
 
 import { createClient } from "redis";
-import { vi } from "vitest";
+import { expect, vi } from "vitest";
 
 import { permissiveLocator } from "#test/support/database-path-locator.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
@@ -17,7 +17,10 @@ import type { Login, Peer } from "#agent/databases/engines/engine-interface.ts";
 import { DEFAULT_ACCESS } from "#agent/databases/engines/redis/connection-credentials.ts";
 import { RedisEngine } from "#agent/databases/engines/redis/driver.ts";
 import { UNMANAGED_OWNERSHIP } from "#agent/databases/engines/redis/port-ownership.ts";
-import { WATCHDOG_SCRIPT } from "#agent/databases/engines/redis/lease-watchdog.ts";
+import { FENCE_REPLICA_COUNT, REPLICAS_NEEDED } from "#agent/databases/engines/redis/fence-commands.ts";
+import { LeaseExpiry } from "#agent/databases/engines/redis/lease-expiry.ts";
+import { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { redisStateFile } from "#agent/databases/engines/redis/local-state.ts";
 import { POSITION_FILE } from "#agent/databases/engines/redis/replication-position-file.ts";
 import type { TestInstance } from "#test/support/suites/database-engines.ts";
@@ -25,10 +28,13 @@ import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
 import { freezeIdle } from "#test/support/fleet/freeze-process.ts";
 
-const run = promisify(execFile);
+const STOP = { timeoutMs: 5000 };
 
 /** A Redis administrator for tests, not managed by the agent. */
 export const TESTER: Login = { name: "tester", password: "kept-by-the-tester" };
+
+/** Matches the errors of a connection that Redis has closed. */
+export const CLOSED = /Socket closed|ECONNRESET|EPIPE/;
 
 /** Shortens the driver's timeouts while Redis is frozen, when no call can succeed anyway. */
 class DriverClock extends SystemClock {
@@ -63,12 +69,15 @@ interface StartOptions {
 export class RedisServer implements TestInstance, AsyncDisposable {
   readonly self: Peer;
   readonly directory: string;
+  readonly supervisor = new Supervisor({ clock: new SystemClock(), log: new RecordingLog() });
+  /** The current driver's client of the lease watchdog. */
+  watchdog!: LeaseExpiry;
   readonly #clock = new DriverClock();
   readonly #port: number;
   readonly #login: Login | null;
   readonly #defaults: Readonly<Record<string, string>>;
   #process: ChildProcess | null = null;
-  #watchdog: ChildProcess | null = null;
+  #isWatched = false;
   #engine: RedisEngine;
   #application: Client | null = null;
 
@@ -115,8 +124,20 @@ export class RedisServer implements TestInstance, AsyncDisposable {
     return this.#engine;
   }
 
+  /** Rejects if the fence refuses the write or holds it. */
   async write(key: string, value: string): Promise<void> {
-    await (await this.#asApplication()).sendCommand(["SET", key, value]);
+    const client = await this.#asApplication();
+    const written = client.sendCommand(["SET", key, value]).then(() => true);
+    while (!(await Promise.race([written, pause(100, false)])))
+      if ((await this.isFenced().catch(() => false)) && client.isOpen) client.destroy();
+  }
+
+  async isFenced(): Promise<boolean> {
+    return (await this.option(REPLICAS_NEEDED)) === FENCE_REPLICA_COUNT;
+  }
+
+  async blockedClients(): Promise<number> {
+    return Number(/blocked_clients:(\d+)/.exec(String(await this.send(["INFO", "clients"])))?.[1]);
   }
 
   async read(key: string): Promise<string | null> {
@@ -187,32 +208,25 @@ export class RedisServer implements TestInstance, AsyncDisposable {
     await freezeIdle(this.#process?.pid ?? 0);
   }
 
+  get watchdogDirectory(): string {
+    return join(this.directory, "watchdog");
+  }
+
+  get watchdogPid(): number {
+    return this.supervisor.pidOf(this.watchdogDirectory) ?? expect.unreachable("no watchdog is running");
+  }
+
+  /** Starts the lease watchdog, which fences a primary that has no lease. */
   async startWatchdog(): Promise<void> {
-    const args = ["127.0.0.1", String(this.#port), this.localStatePath];
-    const guard = spawn(WATCHDOG_SCRIPT, args, { cwd: this.directory, stdio: "inherit" });
-    this.#watchdog = guard;
-    await once(guard, "spawn");
-    await vi.waitFor(() => access(join(this.directory, "lease")));
-    await this.reopen(); // Reconnect, because the lease watchdog may have closed the driver's connections.
+    this.#isWatched = true;
+    this.watchdog.start();
+    const isSettled = async () => this.watchdog.isReady && (await this.isFenced());
+    await vi.waitUntil(isSettled, { timeout: 30_000 });
   }
 
-  /** Kills the lease watchdog, as the OOM killer might. */
-  async killWatchdog(): Promise<void> {
-    const guard = this.#watchdog;
-    this.#watchdog = null;
-    if (guard === null) return;
-    guard.kill("SIGKILL");
-    await once(guard, "exit");
-  }
-
-  /**
-   * Pins Redis and its lease watchdog to one core and gives Redis priority, so that it reads each chunk as soon as the
-   * watchdog writes it. Best effort without root.
-   */
-  async preemptWatchdog(): Promise<void> {
-    const redis = String(this.#process?.pid);
-    for (const pid of [redis, String(this.#watchdog?.pid)]) await run("taskset", ["-pc", "0", pid]);
-    await run("chrt", ["--fifo", "-p", "1", redis]).catch(() => undefined);
+  /** Kills the lease watchdog, as the OOM killer might. The supervisor restarts it. */
+  killWatchdog(): Promise<void> {
+    return this.supervisor.kill(this.watchdogDirectory, STOP);
   }
 
   thaw(): void {
@@ -243,7 +257,7 @@ export class RedisServer implements TestInstance, AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#watchdog?.kill();
+    await this.supervisor.end(this.watchdogDirectory, STOP);
     await this.kill();
     if (this.#application?.isOpen === true) this.#application.destroy();
     await this.#engine[Symbol.asyncDispose]();
@@ -259,17 +273,23 @@ export class RedisServer implements TestInstance, AsyncDisposable {
   }
 
   #driver(): RedisEngine {
+    const { supervisor, directory, watchdogDirectory } = this;
+    const localState = redisStateFile(this.localStatePath);
+    const access = { ...DEFAULT_ACCESS, login: this.#login };
+    const options = { host: "127.0.0.1", port: this.#port, directory, watchdogDirectory, localState };
+    this.watchdog = new LeaseExpiry({ clock: new SystemClock(), supervisor }, options);
+    this.watchdog.access = access;
+    if (this.#isWatched) this.watchdog.start();
     return new RedisEngine(
-      { clock: this.#clock },
+      { clock: this.#clock, watchdog: this.watchdog },
       {
         uuid: this.self.uuid,
         locate: permissiveLocator,
         host: "127.0.0.1",
         port: this.#port,
-        access: async () => ({ ...DEFAULT_ACCESS, login: this.#login }),
+        access: async () => access,
         ownership: UNMANAGED_OWNERSHIP,
-        localState: redisStateFile(this.localStatePath),
-        watchdogDirectory: this.directory,
+        localState,
         defaults: this.#defaults,
       },
     );

@@ -360,9 +360,13 @@ export function engineSuite(name: string, make: () => Promise<EngineHarness>): v
         await a.write("a", "1");
         expect(await a.engine.renewLease(leaseOf(7, 1500))).toBe(true);
         const endsMs = timeAt(a).uptimeMs() + 1500;
-        await refusesWrites(a);
+        let lastAcceptedMs = 0;
+        await timeAt(a).waitFor(() => {
+          const sentMs = timeAt(a).uptimeMs();
+          return expect(a.write("refused", "x").then(() => (lastAcceptedMs = sentMs))).rejects.toThrow();
+        });
         expect(timeAt(a).uptimeMs()).toBeGreaterThan(endsMs - 100);
-        expect(timeAt(a).uptimeMs()).toBeLessThan(endsMs + 400);
+        expect(lastAcceptedMs).toBeLessThan(endsMs + 400);
         expect(await a.engine.renewLease(leaseOf(6, LONG_MS))).toBe(false);
         await expect(a.write("a", "2")).rejects.toThrow();
         await a.reopen();

@@ -4,13 +4,14 @@ import {
   APPEND_ONLY,
   ignoredLegacyOptions,
   planOptions,
+  REPLICA_LAG,
   REPLICAS_NEEDED,
   FENCE_REPLICA_COUNT,
   type OptionChange,
   type Options,
 } from "./options.ts";
 import type { RedisContext } from "./driver-context-type.ts";
-import { isFenced } from "./read-only-fence.ts";
+import { fenceOptions, isFenced } from "./read-only-fence.ts";
 
 /** Applies options, and rolls them back if Redis rejects one. */
 export async function setOptions(
@@ -63,8 +64,13 @@ async function optionsIgnoringFence(
   names: readonly string[],
 ): Promise<Options> {
   const options = await redis.options(names);
-  if (options[REPLICAS_NEEDED] !== FENCE_REPLICA_COUNT) return options;
-  return { ...options, [REPLICAS_NEEDED]: (await localState.read()).replicasNeeded };
+  const { replicasNeeded, replicaLag } = await localState.read();
+  const isHeld = options[REPLICA_LAG] === "0" && (await isFenced(redis));
+  return {
+    ...options,
+    ...(options[REPLICAS_NEEDED] === FENCE_REPLICA_COUNT && { [REPLICAS_NEEDED]: replicasNeeded }),
+    ...(isHeld && { [REPLICA_LAG]: replicaLag }),
+  };
 }
 
 async function setOptionKeepingFence(
@@ -73,5 +79,11 @@ async function setOptionKeepingFence(
   value: string,
 ): Promise<void> {
   if (name === REPLICAS_NEEDED && (await isFenced(redis))) await localState.change({ replicasNeeded: value });
+  else if (
+    name === REPLICA_LAG &&
+    /^[1-9]\d{0,8}$/.test(value) &&
+    (await fenceOptions({ redis, localState })).isHeld
+  )
+    await localState.change({ replicaLag: value });
   else await redis.setOption(name, value);
 }

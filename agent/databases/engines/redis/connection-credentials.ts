@@ -1,10 +1,9 @@
-// oxlint-disable-next-line no-restricted-imports -- reads the operator's files; the guard's directory is private
-import { mkdir, readFile, rm } from "node:fs/promises";
-import { join } from "node:path";
+// oxlint-disable-next-line no-restricted-imports -- reads the operator's files
+import { readFile } from "node:fs/promises";
 
-import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
 import type { RedisFiles } from "#agent/ports/database-engines.ts";
 import { EngineUnreachable, type Login } from "#agent/databases/engines/engine-interface.ts";
+import { DEFAULT_USER } from "#shared/databases/proxy-user-variants.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import {
   parseRedisFile,
@@ -24,7 +23,7 @@ export interface Access {
 export const DEFAULT_ACCESS: Access = { login: null, tls: null, renamed: new Map() };
 
 /** Reads the operator's credential files. Rejects with an `EngineUnreachable` naming any unusable file. */
-async function readAccess(files: RedisFiles): Promise<Access> {
+export async function readAccess(files: RedisFiles): Promise<Access> {
   const [login, ca, cert, key, renamed] = await Promise.all([
     read(files, "login_file"),
     read(files, "tls_ca_file"),
@@ -51,59 +50,11 @@ async function read<File extends RedisFile>(
   return content;
 }
 
-/**
- * Copies the Redis credentials into the lease watchdog's directory, readable only by the agent's user. The watchdog
- * must work after the agent has exited and its systemd credentials are gone.
- *
- * The file `access` has `NAME VALUE` lines. The value is unquoted and runs from the first space to the end of the line:
- *
- * - `host`, `port`
- * - `user`, `password`: both or neither. Default: user `default`, with the password in redis.json, if any.
- * - `tls yes`: only with TLS. `ca.pem` then exists, and `cert.pem` and `key.pem` if clients need them.
- * - `command:CONFIG other`: one line per renamed command.
- */
-async function writeWatchdogAccess(
-  directory: string,
-  { host, port }: { readonly host: string; readonly port: number },
-  { login, tls, renamed }: Access,
-): Promise<void> {
-  await mkdir(directory, { recursive: true, mode: 0o700 });
-  const { ca, cert, key } = tls ?? {};
-  for (const [name, pem] of Object.entries({ "ca.pem": ca, "cert.pem": cert, "key.pem": key })) {
-    if (pem === undefined) await rm(join(directory, name), { force: true });
-    else await writeIfChanged(join(directory, name), pem);
-  }
-  const lines = [
-    `host ${host}`,
-    `port ${port}`,
-    ...(login === null ? [] : [`user ${login.name}`, `password ${login.password}`]),
-    ...(tls === null ? [] : ["tls yes"]),
-    ...[...renamed].map(([command, other]) => `command:${command} ${other}`),
-  ];
-  await writeIfChanged(join(directory, "access"), lines.map((line) => `${line}\n`).join(""));
-}
-
-async function writeIfChanged(path: string, text: string): Promise<void> {
-  const before = await readFile(path, "utf8").catch(() => null);
-  if (before !== text) await writeFileAtomic(path, text, 0o600);
-}
-
-/** Returns a function that rereads the credentials for each connection and updates the watchdog's copy. */
-export function accessLoader(
-  files: RedisFiles,
-  watchdogDirectory: string,
-  endpoint: { readonly host: string; readonly port: number },
-): () => Promise<Access> {
-  let pending: Promise<Access> | null = null;
-  const load = async (): Promise<Access> => {
-    const access = await readAccess(files);
-    await writeWatchdogAccess(watchdogDirectory, endpoint, access);
-    return access;
-  };
-  return () => {
-    pending ??= load().finally(() => {
-      pending = null;
-    });
-    return pending;
-  };
+/** Falls back to the login that the agent generated. */
+export function withOwnLogin(
+  access: Access,
+  { password, ownUser }: { readonly password: string | null; readonly ownUser: string | null },
+): Access {
+  const own = password === null ? null : { name: ownUser ?? DEFAULT_USER, password };
+  return { ...access, login: access.login ?? own };
 }

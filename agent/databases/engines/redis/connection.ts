@@ -3,13 +3,13 @@ import { createClient, ErrorReply } from "redis";
 import type { Clock } from "#agent/ports/clock.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
-import { DEFAULT_USER } from "#shared/databases/proxy-user-variants.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import type { Access } from "./connection-credentials.ts";
+import { withOwnLogin, type Access } from "./connection-credentials.ts";
 import { joinAddress } from "./address.ts";
 import { parseInfo, type Info } from "./parse-info.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import type { Ownership } from "./port-ownership.ts";
+import { WATCHDOG_RETRY_MS } from "./watchdog/messages.ts";
 
 /** Sends one command. Rejects with an ErrorReply when Redis refuses it. */
 export type Send = (command: readonly string[]) => Promise<unknown>;
@@ -60,9 +60,8 @@ interface OpenConnection {
 const UNAVAILABLE_REPLY = /^(?:LOADING|BUSY|NOAUTH|WRONGPASS) /;
 
 const MAX_CLIENTS_ERROR = /max number of clients|Socket closed|ECONNRESET/;
-/** How many times to request a higher `maxclients`, and how long each increase lasts. */
+/** How many times to request a higher `maxclients`. */
 const RAISE_LIMIT_ATTEMPTS = 5;
-const RAISED_LIMIT_MS = 100;
 const CONNECT_RETRY_MS = 10;
 
 function connectErrorHint(message: string, { tls }: Access): string | null {
@@ -124,9 +123,9 @@ export class RedisConnection implements AsyncDisposable {
       } catch (error) {
         const isFull = error instanceof EngineUnreachable && MAX_CLIENTS_ERROR.test(error.message);
         const isOver =
-          signal.aborted || tries === (RAISE_LIMIT_ATTEMPTS * RAISED_LIMIT_MS) / CONNECT_RETRY_MS;
+          signal.aborted || tries === (RAISE_LIMIT_ATTEMPTS * WATCHDOG_RETRY_MS) / CONNECT_RETRY_MS;
         if (!isFull || isOver) throw error;
-        if (tries % (RAISED_LIMIT_MS / CONNECT_RETRY_MS) === 0 && !this.#options.requestExtraConnections())
+        if (tries % (WATCHDOG_RETRY_MS / CONNECT_RETRY_MS) === 0 && !this.#options.requestExtraConnections())
           throw error;
         await this.#clock.sleep(CONNECT_RETRY_MS);
       }
@@ -160,12 +159,7 @@ export class RedisConnection implements AsyncDisposable {
 
   /** Returns the Redis credentials, falling back to the password that the agent generated. */
   async access(): Promise<Access> {
-    const [access, { password, ownUser }] = await Promise.all([
-      this.#options.access(),
-      this.#options.localState.read(),
-    ]);
-    const own = password === null ? null : { name: ownUser ?? DEFAULT_USER, password };
-    return { ...access, login: access.login ?? own };
+    return withOwnLogin(await this.#options.access(), await this.#options.localState.read());
   }
 
   /**

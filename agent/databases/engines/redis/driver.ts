@@ -31,7 +31,7 @@ import {
   reportOf,
   type Info,
 } from "./parse-info.ts";
-import { LeaseExpiry, type LeaseWatchdog } from "./lease-expiry.ts";
+import type { LeaseWatchdog } from "./lease-expiry.ts";
 import {
   requirePeerAccess,
   evictUnauthenticated,
@@ -52,6 +52,8 @@ import { writeErrorOf } from "./predict-write-error.ts";
 import {
   admitReplicas,
   allowScripts,
+  becomeHeldPrimary,
+  demote,
   isFenced,
   WRITABLE_STATE,
   saveConfig,
@@ -65,8 +67,8 @@ import { validateOptions, setOptions } from "./apply-options.ts";
 import { isIdleAfter } from "./backlog-idle-check.ts";
 import { adaptRulesToVersion, usersOf } from "./acl-user-definitions.ts";
 
-export { accessLoader } from "./connection-credentials.ts";
-export { WATCHDOG_SCRIPT, moveLegacyWatchdog } from "./lease-watchdog.ts";
+export { readAccess } from "./connection-credentials.ts";
+export { LeaseExpiry } from "./lease-expiry.ts";
 export { whyNotIsolable } from "./isolation-check.ts";
 export { UNMANAGED_OWNERSHIP, ManagedOwnership } from "./port-ownership.ts";
 export { redisStateFile } from "./local-state.ts";
@@ -77,12 +79,12 @@ const POSITION_POLL_INTERVAL_MS = 10;
 const NOT_SAFE_OVER_TLS =
   "durability mode `safe` has no effect because muster cannot confirm writes to a Redis that uses TLS; run `muster databases change NAME --durability fast`";
 
-/** The driver's channels to Redis and its watchdog. They default to the real ones. */
+/** The driver's channels to Redis and its watchdog. The optional ones default to sockets. */
 interface Deps {
   readonly clock: Clock;
   readonly createClient?: typeof socketClient;
   readonly isIdleAfter?: typeof isIdleAfter;
-  readonly watchdog?: LeaseWatchdog;
+  readonly watchdog: LeaseWatchdog;
 }
 
 interface RedisEngineOptions {
@@ -94,8 +96,6 @@ interface RedisEngineOptions {
   readonly access: () => Promise<Access>;
   readonly ownership: Ownership;
   readonly localState: RedisStateFile;
-  /** Working directory of the lease watchdog (guard.sh). Without one, Redis cannot take a lease. */
-  readonly watchdogDirectory?: string;
   readonly defaults?: Options;
   /** Whether the agent prepares the Redis config file before each start. */
   readonly managesConfigFile?: boolean;
@@ -132,7 +132,7 @@ export class RedisEngine implements Engine {
   constructor(deps: Deps, options: RedisEngineOptions) {
     this.#clock = deps.clock;
     this.#uuid = options.uuid;
-    this.#watchdog = deps.watchdog ?? new LeaseExpiry(deps, options.watchdogDirectory ?? null);
+    this.#watchdog = deps.watchdog;
     this.#isIdleAfter = deps.isIdleAfter ?? isIdleAfter;
     this.#options = options;
     this.#appendOnlyFile = new AppendOnlyFile(deps.clock, options.locate);
@@ -245,9 +245,9 @@ export class RedisEngine implements Engine {
       if (options.after !== null) await this.#waitForPosition(redis, options.after, options.timeoutMs);
       const isOpen = primaryOf(await redis.info()) === null && !(await isFenced(redis));
       if (isOpen && lease === undefined) return database.localState.change({ hasWritten: true });
-      await fenceWrites(database);
+      await fenceWrites(database, { holds: lease !== undefined });
       if (lease !== undefined) await this.#beginTerm(database, lease.term);
-      await replicateFrom(redis, null);
+      await becomeHeldPrimary(redis);
       // Save the config before the first write. Otherwise Redis could restart as a replica and replace its writes with
       // the former primary's data.
       await this.#save(database);
@@ -265,10 +265,12 @@ export class RedisEngine implements Engine {
         const { promotion } = await database.localState.read();
         if (!isSameTerm || promotion?.term !== lease.term) return false;
         if (promotion.runId !== (await runIdOf(database))) return false;
-        if ((await isFenced(database.redis)) && (await this.#watchdog.isArmed(database.redis, lease))) {
-          // The promotion may have been interrupted before it enabled writes.
-          await this.#enableWrites(database);
-        }
+        const fenced = await isFenced(database.redis);
+        if (!fenced && this.#watchdog.isReady) return true;
+        // Arming also lets a restarted watchdog connect at `maxclients`.
+        const isArmed = await this.#watchdog.isArmed(database.redis, lease);
+        // The lease had expired, or the promotion was interrupted before it enabled writes.
+        if (fenced && isArmed) await this.#enableWrites(database);
         return true;
       },
       ENGINE_LEASE_RESPONSE_MS_MAX,
@@ -303,6 +305,7 @@ export class RedisEngine implements Engine {
     await this.#connection[Symbol.asyncDispose]();
     await this.#localState.flushed();
     await this.#leaseConnection[Symbol.asyncDispose]();
+    await this.#watchdog[Symbol.asyncDispose]();
   }
 
   #call<T>(
@@ -360,6 +363,7 @@ export class RedisEngine implements Engine {
   ): Promise<readonly string[]> {
     const { redis } = database;
     if (set === null) {
+      await this.#watchdog.release();
       return [
         ...(await replicateFrom(redis, null)),
         ...(await liftFence(database)),
@@ -368,8 +372,8 @@ export class RedisEngine implements Engine {
     }
     if (set.isOff === true) {
       await fenceWrites(database);
-      const changed = await replicateFrom(redis, null);
-      await disconnectFormerWriters(database);
+      const changed = await demote(database, null);
+      await this.#watchdog.release();
       return changed;
     }
     const { epoch, from = "" } = set;
@@ -382,9 +386,9 @@ export class RedisEngine implements Engine {
       throw error;
     });
     if (epoch !== undefined) await this.#expectTerm(redis, { term: epoch.term, from });
-    const changed = await replicateFrom(redis, set.master.address);
+    const changed = await demote(database, set.master.address);
     await allowScripts(database); // Scripts cannot write on a replica.
-    await disconnectFormerWriters(database);
+    await this.#watchdog.release();
     return [...changed, ...(await admitReplicas(database))];
   }
 
@@ -468,10 +472,7 @@ export class RedisEngine implements Engine {
   async #save(database: RedisContext): Promise<void> {
     if (!this.#files.isDirty) return;
     await saveConfig(database);
-    const { renamed } = await this.#connection.access();
-    const commands = await scriptBlockingCommands(database.redis);
-    const renamedCommands = commands.map(([name = "", ...rest]) => [renamed.get(name) ?? name, ...rest]);
-    await this.#watchdog.setFenceCommands(renamedCommands);
+    this.#watchdog.setFenceCommands(await scriptBlockingCommands(database.redis));
     this.#files.isDirty = false;
   }
 }

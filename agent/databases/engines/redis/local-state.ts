@@ -33,6 +33,8 @@ const State = Type.Object({
   firstAppending: Type.Union([Type.String(), Type.Null()]),
   /** The value of `min-replicas-to-write` while the database is not fenced. */
   replicasNeeded: Type.String(),
+  /** The value of `min-replicas-max-lag` while writes are not held. Never zero. */
+  replicaLag: Type.String(),
   /** Whether clients may still be connected from when this database was the primary. */
   hasWriters: Type.Boolean(),
   /** Whether clients of unmanaged Redis users were disconnected since `safe` durability mode was enabled. */
@@ -63,6 +65,7 @@ const DEFAULTS: State = {
   former: {},
   firstAppending: null,
   replicasNeeded: "0",
+  replicaLag: "10",
   hasWriters: true,
   sentToPort: false,
   set: null,

@@ -1,16 +1,12 @@
 import { CfgRefused, type DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
 import { isOpen } from "#shared/databases/proxy-user-variants.ts";
 import { DURABLE_REDIS_OPTIONS } from "#shared/model/durability-options.ts";
+import { FENCE_REPLICA_COUNT, REPLICA_LAG, REPLICAS_NEEDED } from "./fence-commands.ts";
+
+export { FENCE_REPLICA_COUNT, REPLICA_LAG, REPLICAS_NEEDED };
 
 /** Redis option values, keyed by their modern names. */
 export type Options = Readonly<Record<string, string>>;
-
-/** Redis refuses writes while fewer replicas than this are connected. */
-export const REPLICAS_NEEDED = "min-replicas-to-write";
-/** An unreachable replica count, which blocks all client writes. The largest value that Redis accepts. */
-export const FENCE_REPLICA_COUNT = "2147483647";
-/** Setting `min-replicas-max-lag` to zero would disable `min-replicas-to-write`. */
-export const REPLICA_LAG = "min-replicas-max-lag";
 
 export const APPEND_ONLY = "appendonly";
 

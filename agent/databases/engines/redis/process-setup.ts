@@ -39,7 +39,7 @@ function loadRedis() {
 async function hostRedis(
   { clock, supervisor }: HostingDeps,
   setting: EngineSetting,
-  { uuid, directory, watcher, ...hosting }: HostingOptions,
+  { uuid, directory, watcher, watchdogDirectory = join(directory, "watchdog"), ...hosting }: HostingOptions,
 ): Promise<HostedEngine> {
   const driver = await loadRedis();
   const { workDir, listen, command, managed, files = {} } = setting;
@@ -75,16 +75,17 @@ async function hostRedis(
     obstacle: () => driver.whyNotIsolable({ ...setting, locate }, program),
   });
   const launched = { command: program, workDir, prepare, ...isolation };
-  const watchdogDirectory = join(directory, "guard");
-  const legacyDirectory = await driver.moveLegacyWatchdog(supervisor, watchdogDirectory);
   // Redis advances its offset only while it has a backlog, which it drops after an hour without replicas.
   const defaults = {
     ...(managed && { appendonly: "yes", "repl-backlog-ttl": "0" }),
     // If this Redis uses TLS for clients, its peers do too, so replication needs TLS.
     ...(files.tls_ca_file !== undefined && { "tls-replication": "yes" }),
   };
-  const watchdogArgs = [driver.WATCHDOG_SCRIPT, reachable, String(port), statePath, legacyDirectory];
-  const loadAccess = driver.accessLoader(files, watchdogDirectory, endpoint);
+  const watchdog = new driver.LeaseExpiry(
+    { clock, supervisor },
+    { ...endpoint, directory, watchdogDirectory, localState },
+  );
+  const loadAccess = async () => (watchdog.access = await driver.readAccess(files));
   // The watchdog may need the credentials before the first connection, which reports any invalid file.
   await loadAccess().catch(() => {});
   const ownership = managed
@@ -92,13 +93,13 @@ async function hostRedis(
     : driver.UNMANAGED_OWNERSHIP;
   const managesConfigFile = managed && driver.configFileOf(program, workDir) !== null;
   const connection = { ...endpoint, access: loadAccess, ownership, localState };
-  const settings = { uuid, ...connection, watchdogDirectory, defaults, managesConfigFile, locate };
+  const settings = { uuid, ...connection, defaults, managesConfigFile, locate };
   return {
-    engine: new driver.RedisEngine({ clock }, settings),
+    engine: new driver.RedisEngine({ clock, watchdog }, settings),
     run: managed ? () => supervisor.run(launched, watcher) : null,
     data,
     clearUpstream: () => driver.clearUpstream(base, program, localState),
-    startWatchdog: () => supervisor.run({ command: ["bash", ...watchdogArgs], workDir: watchdogDirectory }),
+    startWatchdog: () => watchdog.start(),
     shard: null,
     completeUpgrade: null,
   };

@@ -1,7 +1,7 @@
 import type { RedisCommands } from "./typed-command-wrappers.ts";
 
 const LIMIT = "maxclients";
-const EXTRA_CONNECTIONS = 8;
+export const EXTRA_CONNECTIONS = 8;
 
 /** Raises `maxclients` while `work` runs, in case clients have used up all connections. */
 export async function withExtraConnections<T>(redis: RedisCommands, work: () => Promise<T>): Promise<T> {

@@ -20,14 +20,24 @@ export async function isFenced(redis: RedisCommands): Promise<boolean> {
   return (await redis.options([REPLICAS_NEEDED]))[REPLICAS_NEEDED] === FENCE_REPLICA_COUNT;
 }
 
-/** Blocks all writes, even by administrators. On a full disk, state that cannot be saved stays in memory. */
-export async function fenceWrites({ redis, localState }: RedisContext): Promise<void> {
+/**
+ * Blocks all writes, even by administrators. A primary that had a lease holds them; any other Redis rejects them. On a
+ * full disk, state that cannot be saved stays in memory.
+ */
+export async function fenceWrites(
+  { redis, localState }: RedisContext,
+  { holds = false } = {},
+): Promise<void> {
+  const hadLease = (await localState.read()).promotion !== null;
   await localState.change({ promotion: null }).catch(ignore);
-  const options = await redis.options([REPLICAS_NEEDED, REPLICA_LAG]);
-  if (options[REPLICA_LAG] === "0") await redis.setOption(REPLICA_LAG, "10");
-  const needed = options[REPLICAS_NEEDED] ?? "0";
-  if (needed !== FENCE_REPLICA_COUNT) {
-    await localState.change({ replicasNeeded: needed }).catch(ignore);
+  const { needed, lag, isHeld } = await fenceOptions({ redis, localState });
+  await localState
+    .change({ replicaLag: lag, ...(needed !== FENCE_REPLICA_COUNT && { replicasNeeded: needed }) })
+    .catch(ignore);
+  const shouldHold = (holds || hadLease || isHeld) && primaryOf(await redis.info()) === null;
+  if (shouldHold && (await redis.canHoldWrites())) await redis.holdWrites();
+  else if (isHeld || needed !== FENCE_REPLICA_COUNT) {
+    await redis.setOption(REPLICA_LAG, lag);
     await redis.setOption(REPLICAS_NEEDED, FENCE_REPLICA_COUNT);
   }
   await blockScripts({ redis, localState });
@@ -37,6 +47,43 @@ export async function fenceWrites({ redis, localState }: RedisContext): Promise<
   // Saving the fenced position is not awaited, because clients are waiting for the next primary. If it is lost, the
   // only cost is an unnecessary retained copy of the data.
   void localState.change({ sealedAt: fencedAt }).catch(ignore);
+}
+
+/** Reads the options that the fence uses. `lag` is the value that applies outside a hold. */
+export async function fenceOptions({ redis, localState }: RedisContext) {
+  const { [REPLICAS_NEEDED]: needed = "0", [REPLICA_LAG]: actualLag = "0" } = await redis.options([
+    REPLICAS_NEEDED,
+    REPLICA_LAG,
+  ]);
+  const lag = actualLag === "0" ? (await localState.read()).replicaLag : actualLag;
+  return { needed, lag, actualLag, isHeld: needed === FENCE_REPLICA_COUNT && actualLag === "0" };
+}
+
+/** Makes a fenced replica a primary that holds writes. One pipeline leaves no moment in which to reject them. */
+export async function becomeHeldPrimary(redis: RedisCommands): Promise<void> {
+  if (primaryOf(await redis.info()) === null) return;
+  const canHold = await redis.canHoldWrites();
+  await Promise.all([redis.replicateFrom(null), ...(canHold ? [redis.holdWrites()] : [])]);
+}
+
+/**
+ * Sets a fenced Redis's replication source, and ends its hold, which would also stop replication. The same pipeline
+ * first disconnects a former primary's clients, so that no waiting command gets an error. Returns the changed options.
+ */
+export async function demote(
+  { redis, localState }: RedisContext,
+  source: string | null,
+): Promise<readonly string[]> {
+  const { lag, isHeld } = await fenceOptions({ redis, localState });
+  const { hasWriters } = await localState.read();
+  const isChanged = primaryOf(await redis.info()) !== source;
+  await Promise.all([
+    ...(hasWriters || isHeld ? [redis.disconnectClients()] : []),
+    ...(isChanged ? [redis.replicateFrom(source)] : []),
+    redis.endHold(lag),
+  ]);
+  await localState.change({ hasWriters: false }).catch(ignore);
+  return isChanged ? ["replicaof"] : [];
 }
 
 async function blockScripts({ redis, localState }: RedisContext): Promise<void> {
@@ -85,9 +132,11 @@ export const WRITABLE_STATE = { hasWriters: true, hasWritten: true, sealedAt: nu
 
 /** Lifts the read-only fence. Returns the names of the changed options. */
 export async function liftFence({ redis, localState }: RedisContext): Promise<readonly string[]> {
-  if (!(await isFenced(redis))) return [];
+  const { needed, lag } = await fenceOptions({ redis, localState });
+  if (needed !== FENCE_REPLICA_COUNT) return [];
   await localState.change(WRITABLE_STATE);
-  await redis.setOption(REPLICAS_NEEDED, (await localState.read()).replicasNeeded);
+  const { replicasNeeded } = await localState.read();
+  await Promise.all([redis.setOption(REPLICAS_NEEDED, replicasNeeded), redis.endHold(lag)]);
   await allowScripts({ redis, localState });
   return [REPLICAS_NEEDED];
 }
@@ -142,11 +191,16 @@ async function aofReplayOverrides({ redis, localState }: RedisContext): Promise<
 }
 
 async function fenceOverrides({ redis, localState }: RedisContext): Promise<TemporaryOverride[]> {
-  const { [REPLICAS_NEEDED]: needed = "0" } = await redis.options([REPLICAS_NEEDED]);
-  if (needed === FENCE_REPLICA_COUNT) return [];
-  await localState.change({ replicasNeeded: needed });
-  const set = (value: string) => ["CONFIG", "SET", REPLICAS_NEEDED, value];
-  return [{ set: set(FENCE_REPLICA_COUNT), undo: set(needed) }];
+  const { needed, lag, actualLag } = await fenceOptions({ redis, localState });
+  const isOpen = needed !== FENCE_REPLICA_COUNT;
+  await localState.change({ replicaLag: lag, ...(isOpen && { replicasNeeded: needed }) });
+  const override = (name: string, saved: string, actual: string): TemporaryOverride[] =>
+    saved === actual ? [] : [{ set: ["CONFIG", "SET", name, saved], undo: ["CONFIG", "SET", name, actual] }];
+  // A pause does not survive a restart, so the file must reject the writes that are now held.
+  return [
+    ...override(REPLICAS_NEEDED, FENCE_REPLICA_COUNT, needed),
+    ...override(REPLICA_LAG, lag, actualLag),
+  ];
 }
 
 /**

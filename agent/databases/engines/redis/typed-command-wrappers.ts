@@ -3,6 +3,7 @@ import { ErrorReply } from "redis";
 import { CfgRefused } from "#agent/databases/engines/engine-interface.ts";
 import { splitAddress } from "./address.ts";
 import type { Send } from "./connection.ts";
+import { DISCONNECT_CLIENTS, endHold, HOLD_WRITES, pauseWrites } from "./fence-commands.ts";
 import { parseInfo, type Info } from "./parse-info.ts";
 import type { Options } from "./options.ts";
 import { parseUsers, userCommand, type AclUser } from "./acl-user-definitions.ts";
@@ -19,7 +20,12 @@ export interface TemporaryOverride {
   readonly undo: readonly string[];
 }
 
-/** Typed wrappers for the Redis commands that the driver uses. */
+function falseIfRefused(error: unknown): false {
+  if (error instanceof ErrorReply) return false;
+  throw error;
+}
+
+/** Typed wrappers for the Redis commands that the driver uses. Commands sent in the same tick form one pipeline. */
 export class RedisCommands {
   readonly #send: Send;
   readonly #files: ConfigFilesState;
@@ -108,19 +114,27 @@ export class RedisCommands {
 
   /** Starts a background save. Returns false if Redis cannot start one now, for example during another. */
   async dump(): Promise<boolean> {
-    return this.#send(["BGSAVE"]).then(
-      () => true,
-      (error: unknown) => {
-        if (error instanceof ErrorReply) return false;
-        throw error;
-      },
-    );
+    return this.#send(["BGSAVE"]).then(() => true, falseIfRefused);
   }
 
   /** Closes all connections except replication links and the current connection. */
   async disconnectClients(): Promise<void> {
-    for (const type of ["normal", "pubsub"])
-      await this.#send(["CLIENT", "KILL", "TYPE", type, "SKIPME", "yes"]);
+    await this.#sendAll(DISCONNECT_CLIENTS);
+  }
+
+  /** Whether Redis can hold writes, which needs version 6.2 and the permission to pause clients. */
+  canHoldWrites(): Promise<boolean> {
+    return this.#send(pauseWrites(0)).then(() => true, falseIfRefused);
+  }
+
+  /** Fences Redis so that writes wait. See fence-commands.ts. */
+  async holdWrites(): Promise<void> {
+    await Promise.all(HOLD_WRITES.map((command) => this.#change(command)));
+  }
+
+  /** Lets waiting writes proceed, to be executed or rejected. A Redis that cannot hold writes has none. */
+  async endHold(lag: string): Promise<void> {
+    await this.#sendAll(endHold(lag)).catch(falseIfRefused);
   }
 
   /**

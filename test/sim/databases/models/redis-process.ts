@@ -1,5 +1,11 @@
 import type { Login } from "#agent/databases/engines/engine-interface.ts";
-import { FENCE_REPLICA_COUNT, REPLICAS_NEEDED, REPLICA_LAG } from "#agent/databases/engines/redis/options.ts";
+import {
+  endHold,
+  FENCE_REPLICA_COUNT,
+  HOLD_WRITES,
+  REPLICAS_NEEDED,
+  REPLICA_LAG,
+} from "#agent/databases/engines/redis/fence-commands.ts";
 import type { ProcessLifetime } from "#test/sim/cluster/process-lifetime.ts";
 import type { EngineProcess, Write } from "./engine-model.ts";
 import type { Machine } from "./machine.ts";
@@ -10,7 +16,7 @@ import { RedisReplication } from "./redis-replication.ts";
 /** What the proxy's confirmation of a write adds to the replication stream. It reaches no file. */
 const CONFIRMATION: Command = { bytes: 81 };
 const CONFIRM_MS_MAX = 5000;
-/** How long after fencing the lease watchdog disconnects clients. */
+/** How long after fencing the lease watchdog disconnects clients again. */
 const DISCONNECT_AFTER_MS = 1000;
 
 /** A model of Redis 7, with its lease watchdog and the proxy's confirmation of `safe` writes. */
@@ -24,6 +30,8 @@ export class RedisProcess implements EngineProcess {
   readonly connections = new Set<object>();
   readonly #runId: string;
   readonly #startedMs: number;
+  /** Whether `CLIENT PAUSE WRITE` is in effect. The model's clients give up instead of waiting. */
+  #isPaused = false;
   #leaseEndsMs = Infinity;
   #disconnectAtMs = Infinity;
   #unconfirmed: { readonly offset: number; readonly untilMs: number; readonly acknowledge: () => void }[] =
@@ -50,7 +58,8 @@ export class RedisProcess implements EngineProcess {
 
   get isWritable(): boolean {
     this.enforceLease();
-    return this.replication.source === null && this.option(REPLICAS_NEEDED) !== FENCE_REPLICA_COUNT;
+    const rejects = this.option(REPLICAS_NEEDED) === FENCE_REPLICA_COUNT && this.option(REPLICA_LAG) !== "0";
+    return this.replication.source === null && !rejects && !this.#isPaused;
   }
 
   option(name: string): string {
@@ -96,14 +105,15 @@ export class RedisProcess implements EngineProcess {
     this.enforceLease();
   }
 
-  /** The expiry is armed inside Redis, so it takes effect before any request that arrives later. */
+  /** The watchdog's fence is queued in a stalled Redis, which acknowledges nothing before it takes effect. */
   enforceLease(): void {
     const nowMs = this.machine.uptimeMs();
     if (nowMs >= this.#leaseEndsMs) {
       this.#leaseEndsMs = Infinity;
       this.#disconnectAtMs = nowMs + DISCONNECT_AFTER_MS;
-      this.config.set([REPLICAS_NEEDED, FENCE_REPLICA_COUNT]);
-      this.connections.clear();
+      const undo = this.replication.source === null ? [] : endHold(this.option(REPLICA_LAG));
+      for (const command of [...HOLD_WRITES, ...undo]) this.execute(command, this);
+      this.#disconnectClients();
     } else if (nowMs >= this.#disconnectAtMs) {
       this.#disconnectAtMs = Infinity;
       if (this.replication.source === null) this.#disconnectClients();
@@ -154,6 +164,10 @@ export class RedisProcess implements EngineProcess {
         return config.setUser(args);
       case "ACL DELUSER":
         return config.removeUser(first);
+      case "CLIENT PAUSE":
+        return (this.#isPaused ||= first !== "0");
+      case "CLIENT UNPAUSE":
+        return (this.#isPaused = false);
       case "CLIENT KILL":
         if (!args.includes("USER")) this.#disconnectClients();
         this.connections.add(connection);

@@ -33,7 +33,10 @@ export const REDIS_MODEL: EngineModel = {
           send: async ({ untilMs }) => agent.life.enter(() => redis()?.setLease(untilMs)),
           isArmed: async (_redis, { untilMs }) => machine.uptimeMs() < untilMs,
           raiseClientLimit: () => false,
-          setFenceCommands: async () => {},
+          setFenceCommands: () => {},
+          isReady: true,
+          release: async () => agent.life.enter(() => redis()?.setLease(Infinity)),
+          [Symbol.asyncDispose]: async () => {},
         },
       },
       {
