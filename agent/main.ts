@@ -9,6 +9,7 @@ import { explainFailure } from "#agent/wiring/explain-failure.ts";
 import { releaseMemoryWhenIdle, growYoungHeap } from "#agent/wiring/heap-tuning.ts";
 import { printsToJournal } from "#agent/telemetry/log/journald.ts";
 import { createLog, type RootLog } from "#agent/telemetry/log/logger.ts";
+import { prioritizeOwnSession } from "#agent/host/supervision/scheduling-priority.ts";
 import { Notifier, NOTIFY_VARIABLES, notifySettings, notifyFailure } from "#agent/host/systemd/notify.ts";
 
 const SHUTDOWN_TIMEOUT_MS = 5000;
@@ -63,6 +64,7 @@ async function run(config: Config): Promise<number> {
     started.resolve(() => agent.reload());
     growYoungHeap(true);
     releaseMemoryWhenIdle();
+    void prioritizeOwnSession();
     log.info({ urls: agent.urls, data_dir: config.dataDir }, "agent is ready");
     await notifier.ready(
       () => agent.summary(),

@@ -36,3 +36,15 @@ export function startTimer(clock: Pick<Clock, "sleep">, ms: number, onTimeout: (
   clock.sleep(ms, canceled.signal).then(onTimeout, () => undefined);
   return { [Symbol.dispose]: () => canceled.abort() };
 }
+
+/** Returns a clock that stands still while this process waits for a CPU, so that no timeout blames that on others. */
+export function excludingCpuWait(clock: Clock): Pick<Clock, "sleep"> {
+  return {
+    async sleep(ms, signal) {
+      const ownMs = (): number => clock.monotonicMs() - (clock.cpuWaitMs?.() ?? 0);
+      const endMs = ownMs() + ms;
+      for (let leftMs = ms; leftMs >= 1; leftMs = Math.min(leftMs - 1, endMs - ownMs()))
+        await clock.sleep(leftMs, signal);
+    },
+  };
+}

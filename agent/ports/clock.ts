@@ -6,6 +6,8 @@ export interface Clock {
   now(): EpochMs;
   /** Milliseconds from an arbitrary start, never going back. */
   monotonicMs(): number;
+  /** How long the process has waited for a CPU in total. */
+  cpuWaitMs?(): number;
   /** Resolves after `ms`, or rejects with the signal's reason. Does not keep the process alive. */
   sleep(ms: number, signal?: AbortSignal): Promise<void>;
   /** Calls back every `ms` until disposed, passing how late the tick is. Does not keep the process alive. */

@@ -1,8 +1,8 @@
 import { serverStateOf, type ServerState } from "#shared/databases/proxy/replica-durability.ts";
 import type { Server } from "#shared/databases/proxy/control-messages.ts";
 
-/** Keep-alive interval, since Redis may be configured to close idle connections. */
-const PING_EVERY_MS = 10_000;
+/** Keep-alive interval, since Redis may close idle connections. A longer silence reveals a stall. */
+export const PING_EVERY_MS = 1000;
 
 export type RedisClient = Awaited<ReturnType<typeof redisClient>>;
 

@@ -1,3 +1,4 @@
+import { readFileSync } from "node:fs";
 import { performance } from "node:perf_hooks";
 
 import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
@@ -14,6 +15,14 @@ export class SystemClock implements Clock {
 
   monotonicMs(): number {
     return performance.now();
+  }
+
+  cpuWaitMs(): number {
+    try {
+      return Number(readFileSync("/proc/self/schedstat", "utf8").split(" ")[1]) / 1e6;
+    } catch {
+      return 0; // The kernel keeps no scheduler statistics.
+    }
   }
 
   sleep(ms: number, signal?: AbortSignal): Promise<void> {

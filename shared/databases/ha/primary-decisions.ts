@@ -90,7 +90,7 @@ function release(
 
 /** Returns whether the primary's host is alive but partitioned or unhealthy, and a replica could take over. */
 function isStuck(view: SetView, primary: Primary, node: string): boolean {
-  if (view.idleMs < STALL_MS) return false;
+  if (view.idleMs < (primary.leaseMs === undefined ? STALL_MS : STABLE_MS)) return false;
   // A set that was never written to needs no failover.
   const hasWritten = primary.begun === true || hasData(view, node) === true;
   return hasWritten && hasLiveCandidate(view, primary);

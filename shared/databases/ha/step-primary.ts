@@ -6,7 +6,7 @@ import { reasonField, type Held, type SetTerm } from "./desired-replication-role
 import { hasCaughtUp } from "./promotion-candidates.ts";
 import { adaptLeaseLength, announceLease, recordLeaseLength } from "./step-lease-length.ts";
 import type { Event, State, Step, Tenure } from "./step-types.ts";
-import { LAG_MS, POLL_MS, PROMOTION_MS, RETRY_MS, WRITE_ERROR_MS } from "./timing.ts";
+import { LAG_MS, POLL_MS, PROMOTION_MS, RETRY_MS, STABLE_MS, WRITE_ERROR_MS } from "./timing.ts";
 
 /** The first rules level at which the registry records the writer and its in-sync replicas. */
 const ANNOUNCEMENTS_LEVEL = 3;
@@ -115,7 +115,8 @@ function reasonToStepDown(now: Step, held: Held, tenure: Tenure): State["demotio
     if (engine === "unpromoted" && tenure.held.hasBegun && held.position === null)
       return stopped("the primary may have lost its data");
     const isLate =
-      nowMs - (tenure.leasedMs ?? nowMs) >= PROMOTION_MS && state.running["writes"] === undefined;
+      nowMs - (tenure.leasedMs ?? nowMs) >= (held.leaseMs === null ? PROMOTION_MS : STABLE_MS) &&
+      state.running["writes"] === undefined;
     return isLate ? because(tenure.error ?? "the promotion timed out") : null;
   }
   // After a restart, the primary may lack writes that its replicas have.

@@ -2,7 +2,7 @@ import { createClient, ErrorReply } from "redis";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
-import { raceTimeout } from "#agent/lib/timeouts.ts";
+import { excludingCpuWait, raceTimeout } from "#agent/lib/timeouts.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { withOwnLogin, type Access } from "./connection-credentials.ts";
 import { joinAddress } from "./address.ts";
@@ -105,7 +105,7 @@ export class RedisConnection implements AsyncDisposable {
     const run = (signal: AbortSignal): Promise<T> =>
       this.#open(signal).then((opened) => work((command) => this.#send(opened, command)));
     try {
-      return await raceTimeout(this.#clock, deadlineMs, run, () => {
+      return await raceTimeout(excludingCpuWait(this.#clock), deadlineMs, run, () => {
         throw this.#unreachable("the request timed out");
       });
     } catch (error) {

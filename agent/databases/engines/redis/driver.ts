@@ -242,7 +242,12 @@ export class RedisEngine implements Engine {
     const { lease } = options;
     return this.#call(async (database) => {
       const { redis } = database;
-      if (options.after !== null) await this.#waitForPosition(redis, options.after, options.timeoutMs);
+      // An interrupted promotion had reached the position, and has changed the replication id since.
+      const { next } = (await database.localState.read()).epochs;
+      const isResumed =
+        next?.runId !== undefined && next.term === lease?.term && next.runId === (await runIdOf(database));
+      if (options.after !== null && !isResumed)
+        await this.#waitForPosition(redis, options.after, options.timeoutMs);
       const isOpen = primaryOf(await redis.info()) === null && !(await isFenced(redis));
       if (isOpen && lease === undefined) return database.localState.change({ hasWritten: true });
       await fenceWrites(database, { holds: lease !== undefined });

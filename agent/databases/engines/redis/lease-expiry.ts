@@ -8,7 +8,7 @@ import { createInterface } from "node:readline";
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
 import type { HostingDeps } from "#agent/databases/engines/engine-hosting-interface.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
-import { raceTimeout } from "#agent/lib/timeouts.ts";
+import { excludingCpuWait, raceTimeout } from "#agent/lib/timeouts.ts";
 import { ENGINE_FENCE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import { DEFAULT_ACCESS, withOwnLogin, type Access } from "./connection-credentials.ts";
@@ -193,6 +193,8 @@ export class LeaseExpiry implements LeaseWatchdog {
     };
     const response = new Promise<boolean>((resolve) => this.#pending.set(id, resolve));
     this.#socket.write(`${JSON.stringify(request)}\n`);
-    return raceTimeout(this.#deps.clock, ENGINE_FENCE_MS, response).finally(() => this.#pending.delete(id));
+    return raceTimeout(excludingCpuWait(this.#deps.clock), ENGINE_FENCE_MS, response).finally(() =>
+      this.#pending.delete(id),
+    );
   }
 }

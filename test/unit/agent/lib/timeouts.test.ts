@@ -2,7 +2,7 @@ import { getEventListeners } from "node:events";
 
 import { expect, test, vi } from "vitest";
 
-import { raceAbort, raceTimeout, startTimer } from "#agent/lib/timeouts.ts";
+import { excludingCpuWait, raceAbort, raceTimeout, startTimer } from "#agent/lib/timeouts.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 
 const hang = (_signal?: AbortSignal) => new Promise<never>(() => undefined);
@@ -45,4 +45,15 @@ test("a timer fires unless it is disposed", async () => {
   startTimer(clock, 100, () => fired.push("disposed"))[Symbol.dispose]();
   await clock.advance(100);
   expect(fired).toEqual(["kept"]);
+});
+
+test("time spent waiting for a CPU can be excluded from a timeout", async () => {
+  let [waitedMs, hasFired] = [0, false];
+  const starved = Object.assign(new FakeClock(), { cpuWaitMs: () => waitedMs });
+  using _timer = startTimer(excludingCpuWait(starved), 1000, () => (hasFired = true));
+  waitedMs = 900;
+  await starved.advance(1899);
+  expect(hasFired).toBe(false);
+  await starved.advance(1);
+  expect(hasFired).toBe(true);
 });

@@ -8,6 +8,7 @@ import { resolve } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { LEASE_NICENESS, prioritizeOwnSession } from "#agent/host/supervision/scheduling-priority.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { ENGINE_FENCE_MS, ENGINE_LEASE_MS, ENGINE_RESTART_GRACE_MS } from "#shared/lib/limits.ts";
 import { LeaseEnforcer } from "./lease-enforcer.ts";
@@ -15,8 +16,6 @@ import { WATCHDOG_SOCKET, type WatchdogRequest, type WatchdogResponse } from "./
 
 // The lease watchdog: one process per host, which outlives the agent and stops the writes of each Redis whose lease
 // expires. Its argument is the version of the agent that started it. No fence waits for the disk, which may hang.
-
-const NICENESS = -10;
 
 const enforcers = new Map<string, Promise<LeaseEnforcer>>();
 const saving = new Set<string>();
@@ -76,9 +75,8 @@ async function exitIfSafeFor(ms: number): Promise<void> {
 }
 
 try {
-  setPriority(Math.min(NICENESS, getPriority()));
-  // Where the kernel shares processors between sessions first, only the session's niceness counts. See sched(7).
-  await writeFile("/proc/self/autogroup", String(NICENESS));
+  await prioritizeOwnSession();
+  setPriority(Math.min(LEASE_NICENESS, getPriority()));
 } catch {
   // Raising the priority needs root or RLIMIT_NICE.
 }
