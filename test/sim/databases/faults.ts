@@ -38,9 +38,12 @@ export const FAULTS = {
     };
     schedule.after(LAG_MS_MAX, () => {
       const victims = machines.filter((one) => one !== spared || one === sim.primary);
-      // A replica that is far behind may also come back without its recorded position.
+      // The replica that is furthest behind may also come back without its recorded position, and then ranks last.
       const sizeOf = (one?: Machine): number => one?.engine?.data.length ?? NaN;
-      const stale = victims.find((one) => sizeOf(one) < sizeOf(sim.primary) - 10);
+      const stale = victims.find(
+        (one) =>
+          sizeOf(one) < sizeOf(sim.primary) - 10 && !machines.some((other) => sizeOf(other) < sizeOf(one)),
+      );
       for (const one of victims) schedule.after(prng.below(500), cutPower(sim, one));
       stale?.disk.files.delete(`${WORK_DIR}/${POSITION_FILE}`);
       resume();
