@@ -242,6 +242,29 @@ test("upgrading agents during a switchover loses no writes", async () => {
   await expectAgreement(agents);
 });
 
+// By default, the two tests above cover role changes between versions.
+test.runIf(IS_EXTENDED)(
+  "agents of three versions switch over and fail over without losing writes",
+  async () => {
+    await using later = await ReleasedAgent.unpack("0.3.0");
+    await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 0 });
+    const { agents, sets } = cluster;
+    await replace(agents[1] as AgentProcess, later.main, cluster);
+    await replace(agents[2] as AgentProcess, MAIN, cluster);
+    for (const agent of agents.toReversed()) {
+      await cluster.switchTo(agent);
+      for (const set of sets) await vi.waitFor(() => expect(primaryOf(set).host).toBe(agent), LONG);
+      for (const set of sets) await expectNoLostWrites(set);
+      await agent.stop("SIGKILL");
+      for (const set of sets) await vi.waitFor(() => expect(primaryOf(set).host).not.toBe(agent), LONG);
+      await agent.start();
+      await untilClusterHealthy(agent, agents.length);
+      for (const set of sets) await expectNoLostWrites(set);
+    }
+    await expectAgreement(agents);
+  },
+);
+
 // By default, test/package/systemd/upgrade-workloads.test.ts covers starting databases on an older release's files.
 test.runIf(IS_EXTENDED)("hosts upgraded while shut down keep their data", async () => {
   await using cluster = await Cluster.startUnderLoad({ tarantool: 0, redis: 1 });
