@@ -9,9 +9,11 @@ export type RedisClient = Awaited<ReturnType<typeof redisClient>>;
 /** Creates a Redis client that is not connected yet, and never reconnects. */
 export async function redisClient({ host, port, login }: Server) {
   // Imported lazily, because most hosts never need the Redis library.
-  const { createClient } = await import("redis");
-  return createClient({
-    RESP: 2,
+  const library = await import("redis");
+  const protocol = { RESP: 2 } as const;
+  // The factory's class is cached, whereas `createClient` takes some 30 ms to build one for each address.
+  return library.RedisClient.factory(protocol)({
+    ...protocol,
     socket: { host, port, reconnectStrategy: false },
     disableClientInfo: true,
     maintNotifications: "disabled",

@@ -17,8 +17,8 @@ const CONFIRM_MS_MAX = 5000;
 const WAIT_MS = 500;
 /** How long a new primary may have too few replicas before clients are admitted anyway, for reads. */
 const INITIAL_REPLICA_WAIT_MS = 5000;
-/** Delay before querying a primary again that is busy with a script. */
-const BUSY_RETRY_MS = 20;
+/** Delay before querying a primary again that is busy with a script, or whose replicas are still connecting. */
+const RETRY_MS = 20;
 /** A message that replicates like a write but changes no data. Patterns do not apply to shard channels. */
 const MARKER = ["SPUBLISH", "muster:confirm", ""];
 /** Redis 6 has no shard channels, but there `*` does not match an empty channel name. */
@@ -113,7 +113,7 @@ export class WriteConfirmer {
     const user = login === null ? null : await logInAsWriter(client, login);
     const fromMs = performance.now();
     try {
-      while (!(await this.#isConfirmed()) && performance.now() - fromMs < INITIAL_REPLICA_WAIT_MS);
+      while (!(await this.#isConfirmed(RETRY_MS)) && performance.now() - fromMs < INITIAL_REPLICA_WAIT_MS);
     } catch (error) {
       // Admit clients to a busy primary, since one of them may bring SCRIPT KILL.
       if (!isBusy(error)) throw error;
@@ -168,16 +168,16 @@ export class WriteConfirmer {
     this.#lastReplyMs = nowMs;
   }
 
-  async #isConfirmed(): Promise<boolean> {
+  async #isConfirmed(waitMs = WAIT_MS): Promise<boolean> {
     const client = this.#client;
     if (client === null) return false;
     const { marker, hasWaitAof } = (this.#features ??= await this.#readCommands(client));
-    if (!this.#checksDisks) return this.#waitForReplicas(client, marker);
+    if (!this.#checksDisks) return this.#waitForReplicas(client, marker, waitMs);
     this.#isPrimaryDurable ||= (await readState(client, "persistence")).hasCompleteAof;
     const needed = this.#replicas + (this.#isPrimaryDurable ? 0 : 1);
     const [before, isReplicated, { syncs }] = await Promise.all([
       readState(client, "replication"),
-      this.#waitForReplicas(client, marker),
+      this.#waitForReplicas(client, marker, waitMs),
       readState(client, "stats"),
     ]);
     if (!isReplicated) return false;
@@ -193,11 +193,11 @@ export class WriteConfirmer {
     return replicas >= (own === 1 ? this.#replicas : needed);
   }
 
-  async #waitForReplicas(client: RedisClient, marker: Features["marker"]): Promise<boolean> {
+  async #waitForReplicas(client: RedisClient, marker: Features["marker"], waitMs: number): Promise<boolean> {
     // Since Redis 7.2, WAIT covers only writes made on the same connection.
     const [, replicas] = await Promise.all([
       client.sendCommand(marker),
-      client.sendCommand(["WAIT", String(this.#replicas), String(WAIT_MS)]),
+      client.sendCommand(["WAIT", String(this.#replicas), String(waitMs)]),
     ]);
     return Number(replicas) >= this.#replicas;
   }
@@ -223,7 +223,7 @@ function isBusy(error: unknown): boolean {
 
 function pauseIfBusy(error: unknown): Promise<false> {
   if (!isBusy(error)) throw error;
-  return sleep(BUSY_RETRY_MS, false);
+  return sleep(RETRY_MS, false);
 }
 
 /**

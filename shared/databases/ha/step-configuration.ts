@@ -190,13 +190,13 @@ function acceptsWrites({ state, start }: Step, node: string): boolean | null {
 
 /** Clients wait during a switchover and driver calls are serialized, so a configured database is briefly left alone. */
 function yieldsToSwitchover(
-  { state, assignment, promotesWithoutConfigure }: Step,
+  { state, assignment, role, promotesWithoutConfigure }: Step,
   record: Primary | undefined,
 ): boolean {
   const { applied, starts, error } = state.config;
   if (record === undefined || applied !== assignment?.version || starts > 0 || error !== null) return false;
   const isPromoting = record.node !== null && record.position !== null && record.writer?.term !== record.term;
-  return promotesWithoutConfigure && (record.next !== null || isPromoting);
+  return promotesWithoutConfigure && (record.next !== null || isPromoting || role.type === "holds");
 }
 
 /** A former primary's clients find the new one only when they reconnect. */

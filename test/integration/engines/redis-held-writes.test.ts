@@ -78,6 +78,15 @@ test("a write that reaches the new primary before its lease succeeds", async () 
   expect(await early).toBe("OK");
 });
 
+test("a promotion that failed after ending replication can be repeated", async () => {
+  const position = await one.engine.fenceWrites();
+  vi.spyOn(two.watchdog, "send").mockRejectedValueOnce(new Error("no watchdog"));
+  await expect(promote(two, 2, position)).rejects.toThrow("no watchdog");
+  await promote(two, 2, position);
+  await configure(one, two);
+  await expectReplication(two, one);
+});
+
 test("after a lapsed lease, reconnecting clients are disconnected again or wait for the renewal", async () => {
   await letLeaseLapse();
   expect(await outcomeOf(one, "SET", "a", "1")).toMatch(CLOSED);

@@ -1,4 +1,4 @@
-import { createClient, ErrorReply } from "redis";
+import { ErrorReply, RedisClient } from "redis";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
@@ -43,8 +43,10 @@ export function socketClient(
   const endpoint = { host, port, reconnectStrategy: false } as const;
   // Redis is on this host, so skip hostname verification, as Redis's own tools do.
   const secure = { ...endpoint, ...tls, tls: true, checkServerIdentity: () => undefined } as const;
-  return createClient({
-    RESP: 2,
+  const protocol = { RESP: 2 } as const;
+  // Unlike `createClient`, the factory does not build a new class for each address.
+  return RedisClient.factory(protocol)({
+    ...protocol,
     socket: tls === null ? endpoint : secure,
     disableClientInfo: true,
     maintNotifications: "disabled",

@@ -248,14 +248,14 @@ export class RedisEngine implements Engine {
         next?.runId !== undefined && next.term === lease?.term && next.runId === (await runIdOf(database));
       if (options.after !== null && !isResumed)
         await this.#waitForPosition(redis, options.after, options.timeoutMs);
-      const isOpen = primaryOf(await redis.info()) === null && !(await isFenced(redis));
+      const isOpen = primaryOf(await redis.identity()) === null && !(await isFenced(redis));
       if (isOpen && lease === undefined) return database.localState.change({ hasWritten: true });
       await fenceWrites(database, { holds: lease !== undefined });
       if (lease !== undefined) await this.#beginTerm(database, lease.term);
       await becomeHeldPrimary(redis);
       // Save the config before the first write. Otherwise Redis could restart as a replica and replace its writes with
-      // the former primary's data.
-      await this.#save(database);
+      // the former primary's data. The new term is recorded meanwhile, because clients are waiting.
+      await Promise.all([this.#track(redis, await redis.info(), true), this.#save(database)]);
       if (lease !== undefined) await this.#takeLease(database, lease);
       await this.#enableWrites(database);
     }, ENGINE_CALL_MS + options.timeoutMs);
@@ -442,13 +442,13 @@ export class RedisEngine implements Engine {
   async #beginTerm(database: RedisContext, term: number): Promise<void> {
     const { redis, localState } = database;
     await this.#expectTerm(redis, { term, from: "", runId: await runIdOf(database) });
-    const info = await redis.info();
-    const current = epochAt((await localState.read()).epochs, positionOf(info));
-    if (primaryOf(info) === null && (current?.term ?? term) !== term)
-      await redis.renewReplicationId(this.#options);
+    if (primaryOf(await redis.identity()) !== null) return;
+    const current = epochAt((await localState.read()).epochs, positionOf(await redis.info()));
+    if ((current?.term ?? term) !== term) await redis.renewReplicationId(this.#options);
   }
 
   async #waitForPosition(redis: RedisCommands, position: Position, timeoutMs: number): Promise<void> {
+    if (hasReached(await redis.info(), position)) return;
     const { start } = await this.#track(redis, await redis.info(), await isFenced(redis));
     if (start !== null && isAtOrAfter(start.position, position)) return;
     const endMs = this.#clock.monotonicMs() + timeoutMs;
@@ -491,5 +491,5 @@ function withDirectWrites(desired: DesiredEngineState): DesiredEngineState {
 
 /** Returns Redis's `run_id`, which changes with each process start. */
 async function runIdOf({ redis }: RedisContext): Promise<string> {
-  return (await redis.info()).get("run_id") ?? "";
+  return (await redis.identity()).get("run_id") ?? "";
 }

@@ -34,7 +34,7 @@ export async function fenceWrites(
   await localState
     .change({ replicaLag: lag, ...(needed !== FENCE_REPLICA_COUNT && { replicasNeeded: needed }) })
     .catch(ignore);
-  const shouldHold = (holds || hadLease || isHeld) && primaryOf(await redis.info()) === null;
+  const shouldHold = (holds || hadLease || isHeld) && primaryOf(await redis.identity()) === null;
   if (shouldHold && (await redis.canHoldWrites())) await redis.holdWrites();
   else if (isHeld || needed !== FENCE_REPLICA_COUNT) {
     await redis.setOption(REPLICA_LAG, lag);
@@ -61,7 +61,7 @@ export async function fenceOptions({ redis, localState }: RedisContext) {
 
 /** Makes a fenced replica a primary that holds writes. One pipeline leaves no moment in which to reject them. */
 export async function becomeHeldPrimary(redis: RedisCommands): Promise<void> {
-  if (primaryOf(await redis.info()) === null) return;
+  if (primaryOf(await redis.identity()) === null) return;
   const canHold = await redis.canHoldWrites();
   await Promise.all([redis.replicateFrom(null), ...(canHold ? [redis.holdWrites()] : [])]);
 }
@@ -76,7 +76,7 @@ export async function demote(
 ): Promise<readonly string[]> {
   const { lag, isHeld } = await fenceOptions({ redis, localState });
   const { hasWriters } = await localState.read();
-  const isChanged = primaryOf(await redis.info()) !== source;
+  const isChanged = primaryOf(await redis.identity()) !== source;
   await Promise.all([
     ...(hasWriters || isHeld ? [redis.disconnectClients()] : []),
     ...(isChanged ? [redis.replicateFrom(source)] : []),
@@ -87,7 +87,7 @@ export async function demote(
 }
 
 async function blockScripts({ redis, localState }: RedisContext): Promise<void> {
-  if (!scriptsBypassFence(await redis.info())) return;
+  if (!scriptsBypassFence(await redis.identity())) return;
   const users = (await redis.users()).filter((user) => user.on && hasPermission(SCRIPT_PERMISSION, user));
   await localState.change({ silenced: await savedScriptRules(localState, users) }).catch(ignore);
   for (const user of users) await redis.setUser(withoutPermission(SCRIPT_PERMISSION, user));
@@ -95,7 +95,7 @@ async function blockScripts({ redis, localState }: RedisContext): Promise<void> 
 
 /** Returns the commands with which the watchdog stops scripts from writing; none if the fence does so. */
 export async function scriptBlockingCommands(redis: RedisCommands): Promise<readonly (readonly string[])[]> {
-  if (!scriptsBypassFence(await redis.info())) return [];
+  if (!scriptsBypassFence(await redis.identity())) return [];
   const users = (await redis.users()).filter((user) => user.on && hasPermission(SCRIPT_PERMISSION, user));
   const denied = SCRIPT_PERMISSION.revokes.map((part) => `-${part}`);
   return users.map(({ name }) => ["ACL", "SETUSER", name, ...denied]);
@@ -211,7 +211,7 @@ async function blockReplicaOverrides({ redis, localState }: RedisContext): Promi
   const { replicationUser, barred: before } = await localState.read();
   const users = (await redis.users()).filter(({ on }) => on);
   const syncUsers = users.filter((user) => hasPermission(SYNC_PERMISSION, user));
-  const scriptUsers = scriptsBypassFence(await redis.info())
+  const scriptUsers = scriptsBypassFence(await redis.identity())
     ? users.filter((user) => hasPermission(SCRIPT_PERMISSION, user))
     : [];
   const own = [

@@ -29,6 +29,7 @@ function falseIfRefused(error: unknown): false {
 export class RedisCommands {
   readonly #send: Send;
   readonly #files: ConfigFilesState;
+  #lastInfo: Info | null = null;
 
   constructor(send: Send, files: ConfigFilesState) {
     this.#send = send;
@@ -36,7 +37,12 @@ export class RedisCommands {
   }
 
   async info(): Promise<Info> {
-    return parseInfo((await this.#send(["INFO"])) as string);
+    return (this.#lastInfo = parseInfo((await this.#send(["INFO"])) as string));
+  }
+
+  /** `INFO` without a round trip if possible. Only the version, `run_id` and replication source are current. */
+  async identity(): Promise<Info> {
+    return this.#lastInfo ?? this.info();
   }
 
   /** Returns the options' current values, omitting options that Redis does not support. */
@@ -102,6 +108,7 @@ export class RedisCommands {
   async replicateFrom(address: string | null): Promise<void> {
     const { host, port } = address === null ? { host: "NO", port: "ONE" } : splitAddress(address);
     await this.#change(["REPLICAOF", host, port]);
+    this.#lastInfo = null;
   }
 
   /** Gives a primary a new replication id, by making it its own replica for an instant. Replicas resync partially. */
