@@ -1,10 +1,19 @@
+import { accessSync, constants } from "node:fs";
 import { availableParallelism } from "node:os";
+import { resolve } from "node:path";
 
 import { defineConfig } from "vitest/config";
 
 import { EXTRA_REDIS_VERSIONS } from "./support/redis-versions.ts";
 
 const SECONDS = 1000;
+
+/** A directory with the `tarantool` to test instead of the installed one. Workers and agents inherit the path. */
+const TARANTOOL = process.env["MUSTER_TEST_TARANTOOL"];
+if (TARANTOOL !== undefined) {
+  accessSync(resolve(TARANTOOL, "tarantool"), constants.X_OK);
+  process.env["PATH"] = `${resolve(TARANTOOL)}:${process.env["PATH"]}`;
+}
 
 /** Network namespace tests need root, network tools and several minutes, so they run only with `npm run test:netns`. */
 const netns = {
