@@ -271,7 +271,7 @@ describe("options that would crash Tarantool", () => {
 test("Tarantool's feedback telemetry is disabled", async () => {
   const one = await harness.start();
   await one.engine.configure(STANDALONE_SPEC);
-  expect(await one.option("feedback_enabled")).toBe("false");
+  expect(await one.process.evalAsAdmin("return not box.cfg.feedback_enabled")).toBe(true);
 });
 
 describe("logins", () => {

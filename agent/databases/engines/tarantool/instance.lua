@@ -183,7 +183,7 @@ function calls.look()
             downstream = down and {status = down.status, message = down.message},
         })
     end
-    result.cfg = setmetatable({}, AS_MAP)
+    result.cfg = {feedback_enabled = false} -- A Tarantool built without telemetry lacks this option.
     for name, value in pairs(box.cfg) do
         if type(value) ~= 'table' then result.cfg[name] = option_of(name) end
     end
@@ -242,7 +242,7 @@ function calls.start(start)
     end
     cfg.read_only = not is_new or source ~= nil
     if not is_new then guard_queue(cfg) end
-    local ok, err = pcall(is_new and box.cfg or load_data, cfg)
+    local ok, err = pcall(is_new and start_box or load_data, cfg)
     if not ok then return {refused = {reason = reason(err)}} end
     kept.options = start.options
     if not is_new then kept.loaded = position() end

@@ -1,7 +1,16 @@
+-- Makes the first `box.cfg` call. A Tarantool built without telemetry rejects the option that disables it.
+local function start_box(cfg)
+    local ok, err = pcall(box.cfg, cfg)
+    if ok then return end
+    if not tostring(err):find("'feedback_enabled': unexpected option", 1, true) then error(err, 0) end
+    cfg.feedback_enabled = nil
+    box.cfg(cfg)
+end
+
 -- Tarantool 2.6.0 waits for replicas while loading synchronous spaces from a snapshot, and then exits. So `is_sync` is
 -- cleared during the load. There is no API for that; the structs below match that version.
 local function load_data(cfg)
-    if not _TARANTOOL:match('^2%.6%.0') then return box.cfg(cfg) end
+    if not _TARANTOOL:match('^2%.6%.0') then return start_box(cfg) end
     local ffi = require('ffi')
     pcall(ffi.cdef, [[
         struct muster_space_def {
@@ -67,7 +76,7 @@ local function load_data(cfg)
         box.space._space:before_replace(before_space)
         box.space._index:before_replace(before_index)
     end)
-    box.cfg(cfg)
+    start_box(cfg)
     finish()
     box.space._space:before_replace(nil, before_space)
     box.space._index:before_replace(nil, before_index)
