@@ -40,7 +40,8 @@ describe("synchronous spaces", () => {
     expect(await a.process.evalAsAdmin(PAY, 1)).toBe(true);
   });
 
-  test("a dead primary's pending writes are committed by the next primary, which it follows after a restart", async () => {
+  /** Restarts the primary while a write that all replicas have is still unconfirmed. */
+  async function crashWithPendingWrite(): Promise<void> {
     await a.process.evalAsAdmin("box.cfg{replication_synchro_quorum = 4, replication_synchro_timeout = 60}");
     const outcome = a.process.evalAsAdmin(PAY, 2).catch(String);
     for (const each of [b, c])
@@ -49,8 +50,19 @@ describe("synchronous spaces", () => {
     expect(await outcome).toContain("EngineUnreachable");
     await a.restart();
     await a.engine.configure({ ...memberSpec(a, [a, b, c]), cfg: { replication_synchro_quorum: 2 } });
+  }
+
+  test("a primary restarted with pending writes commits them, or reports that it cannot", async () => {
+    await crashWithPendingWrite();
     const lease = { term: 2, untilMs: uptimeMs() + LONG_MS };
+    const canCommit = await a.process.evalAsAdmin("return box.ctl.promote ~= nil");
     const itself = a.engine.promote({ after: null, timeoutMs: LONG_MS, lease });
+    if (canCommit) {
+      await itself;
+      expect(await a.process.evalAsAdmin(PAY, 3)).toBe(true);
+      expect(await paidAt(a)).toEqual([[1], [2], [3]]);
+      return;
+    }
     const prolonged: boolean[] = [];
     const over = new AbortController();
     void itself.catch(() => null).then(() => over.abort());
@@ -59,6 +71,16 @@ describe("synchronous spaces", () => {
     await expect(itself).rejects.toMatchObject({ name: "NotCaughtUp" });
     expect(new Set(prolonged)).toEqual(new Set([false]));
     expect(await a.engine.report()).toMatchObject({ stuck: true });
+    await failOverAndBack();
+  });
+
+  test("a dead primary's pending writes block neither a fence nor the next primary, which commits them", async () => {
+    await crashWithPendingWrite();
+    for (const each of [a, c]) await each.engine.fenceWrites();
+    await failOverAndBack();
+  });
+
+  async function failOverAndBack(): Promise<void> {
     await b.engine.promote({ after: null, timeoutMs: LONG_MS });
     for (const each of [a, c]) await each.engine.configure(memberSpec(each, [b, a, c]));
     expect(await b.process.evalAsAdmin(PAY, 3)).toBe(true);
@@ -69,7 +91,7 @@ describe("synchronous spaces", () => {
     await a.engine.promote({ after: await b.engine.fenceWrites(), timeoutMs: LONG_MS });
     for (const each of [b, c]) await each.engine.configure(memberSpec(each, [a, b, c]));
     expect(await a.process.evalAsAdmin(PAY, 4)).toBe(true);
-  });
+  }
 
   test.each(["seal", "the end of its lease"])(
     "fencing by %s rejects writes that are still waiting for replicas",
@@ -197,10 +219,10 @@ describe("divergence detection", () => {
   });
 
   /** Kills the primary and truncates its WAL, dropping writes that the replicas already have. */
-  async function loseLastWrites(): Promise<void> {
+  async function loseLastWrites(count = 6): Promise<void> {
     const [name, size] = (await newestWal(a)) as [string, number];
-    for (let n = 0; n < 6; n += 1) await a.write("lost", String(n));
-    for (const each of [b, c]) await untilReplicated(each, "lost", "5");
+    for (let n = 0; n < count; n += 1) await a.write("lost", String(n));
+    for (const each of [b, c]) await untilReplicated(each, "lost", String(count - 1));
     await a.kill();
     await truncate(join(a.process.directory, name), size);
   }
@@ -211,8 +233,18 @@ describe("divergence detection", () => {
   const untilDiverged = (one: TestTarantool) =>
     vi.waitFor(async () => expect(await one.engine.report()).toMatchObject({ diverged: true }), LONG_MS);
 
-  test("flags a replica whose primary lost writes and then accepted new ones", async () => {
+  test("flags a former primary that replicates without getting its lost writes back", async () => {
     await loseLastWrites();
+    await b.engine.promote({ after: null, timeoutMs: LONG_MS });
+    await a.restart();
+    await follow(a, a);
+    // Without a connect quorum, no version asks for its own writes.
+    await a.process.evalAsAdmin("box.cfg{replication = {...}}", `copier:copies@${b.self.address}`);
+    await vi.waitFor(() => expect(follow(a, b)).rejects.toMatchObject({ name: "Diverged" }), LONG_MS);
+  });
+
+  test.each([1, 6])("flags a replica whose primary lost %i of its writes and accepted new ones", async (count) => {
+    await loseLastWrites(count);
     await a.restart();
     await follow(a, a);
     expect(await a.engine.report()).toMatchObject({ reloaded: true });
@@ -262,6 +294,12 @@ describe("divergence detection", () => {
     await c.kill();
     await a.restart(); // Until it restarts, the primary retains WAL files for the dead replica.
     await follow(a, a);
+    // Newer versions retain them across restarts.
+    await a.process.evalAsAdmin(
+      `if box.cfg.wal_cleanup_delay then box.cfg{wal_cleanup_delay = 0} end
+      if box.ctl.replica_gc then box.ctl.replica_gc(...) end`,
+      c.self.uuid,
+    );
     for (const key of ["one", "two", "three"]) {
       await takeWritesAgain(key);
       await untilReplicated(b, key, "9");
@@ -393,6 +431,17 @@ describe("`safe` durability mode", () => {
     expect(await a.engine.configure(promised)).toContain("wal_mode");
     expect(await a.engine.configure(promised)).toEqual([]);
     expect(await a.option("replication_synchro_quorum")).toBe("2");
+  });
+
+  test("accepts a formula as the quorum", async ({ skip }) => {
+    skip(Boolean(await a.process.evalAsAdmin("return box.info.synchro == nil")), "needs a newer Tarantool");
+    const desired = memberSpec(a, [a, b, c]);
+    await a.engine.configure({
+      ...desired,
+      cfg: { replication_synchro_quorum: "N" },
+      replicaSet: desired.replicaSet && { ...desired.replicaSet, promise: "safe" },
+    });
+    expect((await a.engine.report()).promise).toBe("safe");
   });
 
   test("applies to existing and new spaces until disabled", async () => {

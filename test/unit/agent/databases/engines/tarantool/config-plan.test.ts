@@ -158,7 +158,11 @@ describe("a change plan", () => {
       { name: quorum, value: 2 },
     ]);
     expect(optionsFor(inSafeMode([B, C], { [quorum]: 3 }))).toEqual([{ name: quorum, value: 3 }]);
-    expect(optionsFor(inSet(A, [B]), { is_safe: true })).toEqual([{ name: quorum, value: null }]);
+    expect(optionsFor(inSet(A, [B]), { is_safe: true })).toEqual([{ name: quorum, value: 1 }]);
+    const { cfg } = runningAs(ALONE);
+    const withQuorum = (value: string | number) => optionsFor(inSet(A, [B]), { cfg: { ...cfg, [quorum]: value } });
+    expect(withQuorum("N / 2 + 1")).toEqual([{ name: quorum, value: 1 }]);
+    expect(withQuorum(2)).toEqual([]);
   });
 
   test("restarts stopped replication unless the data conflicts", () => {
@@ -166,6 +170,8 @@ describe("a change plan", () => {
       runningAs(inSet(B, [B]), { replication: [{ uuid: "b", upstream: { status: "stopped", message } }] });
     expect(changes(stoppedWith("Failed to write to disk"), inSet(B, [B])).names).toEqual(["replication"]);
     expect(changes(stoppedWith("Duplicate key exists in unique index"), inSet(B, [B])).names).toEqual([]);
+    const split = "Split-Brain discovered: got a PROMOTE/DEMOTE with an obsolete term";
+    expect(changes(stoppedWith(split), inSet(B, [B])).names).toEqual([]);
     const unknown = "CONFIRM message arrived for an unknown master id 2, expected 0";
     expect(changes(stoppedWith(unknown), inSet(B, [B])).names).toEqual([]);
   });

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import type { RunningState } from "#agent/databases/engines/tarantool/response-schemas.ts";
+import { stateChecker, type RunningState } from "#agent/databases/engines/tarantool/response-schemas.ts";
 import { parsePosition, formatPosition } from "#agent/databases/engines/tarantool/vector-clock.ts";
 import { parseCfgError } from "#agent/databases/engines/tarantool/config-errors.ts";
 import { reportOf } from "#agent/databases/engines/tarantool/status-report.ts";
@@ -52,6 +52,12 @@ test("an unconfigured or loading database does not accept writes", () => {
   const common = { version: "2.6.0", uptime: 1 };
   expect(reportOf({ ...common, status: "bare" })).toMatchObject({ configured: false, takesWrites: false });
   expect(reportOf({ ...common, status: "loading" })).toMatchObject({ configured: true, takesWrites: false });
+});
+
+test("a database that waits for its own lost writes reports its position", () => {
+  const state: RunningState = { ...RUNNING, status: "waiting_for_own_rows", read_only: true };
+  expect(stateChecker.Check(state)).toBe(true);
+  expect(reportOf(state)).toMatchObject({ position: formatPosition(RUNNING.position), takesWrites: false });
 });
 
 test("reports configured and following peers, but not removed ones", () => {
