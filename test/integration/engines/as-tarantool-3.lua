@@ -60,7 +60,7 @@ local info = with(setmetatable({}, {
     cluster = function() return {} end,
     replicaset = function() return {uuid = beneath.info.cluster.uuid} end,
     ro = function() return beneath.info.ro or is_foreign() end,
-    synchro = function() return {queue = {owner = owner, len = 0}, quorum = 1} end,
+    synchro = function() return {queue = {owner = owner, len = 0}, quorum = beneath.cfg.replication_synchro_quorum} end,
 })
 
 local as_3 = with(beneath, {

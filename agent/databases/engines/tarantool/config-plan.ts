@@ -114,14 +114,17 @@ export function planChange(
   const names = options.map(({ name }) => name);
   const isSafe = replicaSet?.promise === "safe";
   const removed = current.options.filter((name) => name !== "listen" && !names.includes(name));
+  // The default quorum of newer versions counts removed members too, and would block leaving `safe` mode in an outage.
+  const resetsQuorum =
+    current.is_safe || removed.includes(QUORUM_OPTION) || current.cfg[QUORUM_OPTION] === "N / 2 + 1";
   const targets: readonly Option[] = [
     ...Object.entries(fixedOptions(self.version)).map(([name, value]) => ({ name, value })),
     // A running Tarantool refuses to reset wal_mode, even where it has the default, but accepts the value that it has.
     ...removed.map((name) => ({ name, value: name === "wal_mode" ? "write" : null })),
     ...(names.includes("listen") ? [] : [{ name: "listen", value: self.listen }]),
-    ...(names.includes(QUORUM_OPTION) || !(isSafe || current.is_safe)
+    ...(names.includes(QUORUM_OPTION) || !(isSafe || resetsQuorum)
       ? []
-      : [{ name: QUORUM_OPTION, value: isSafe ? majorityOf(replicaSet.peers.length + 1) : null }]),
+      : [{ name: QUORUM_OPTION, value: isSafe ? majorityOf(replicaSet.peers.length + 1) : 1 }]),
     ...options,
   ];
   const different = targets.filter(

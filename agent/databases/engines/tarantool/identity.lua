@@ -12,7 +12,8 @@ end
 local function fits(snapshot)
     local knows_instance, sets = false, {}
     for _, row in require('xlog').pairs(snapshot) do
-        local space, tuple = row.BODY.space_id, row.BODY.tuple
+        -- Raft and synchronous queue records belong to no space.
+        local space, tuple = row.BODY.space_id or 0, row.BODY.tuple
         if space >= OWN_SPACES then break end
         if space == SCHEMA then sets[tuple[1]] = tuple[2] end
         if space == CLUSTER and tuple[2] == own_uuid then knows_instance = true end

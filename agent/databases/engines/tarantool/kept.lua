@@ -47,8 +47,10 @@ local function reason(err)
     return tostring(err)
 end
 
+local LOADED = {running = true, orphan = true, waiting_for_own_rows = true}
+
 local function is_loaded()
-    return not is_bare() and (box.info.status == 'running' or box.info.status == 'orphan')
+    return not is_bare() and LOADED[box.info.status] == true
 end
 
 local function list(names)

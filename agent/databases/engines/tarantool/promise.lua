@@ -38,7 +38,9 @@ local function has_quorum()
     for id, member in pairs(box.info.replication) do
         if id ~= own and member.downstream ~= nil and member.downstream.status == 'follow' then known = known + 1 end
     end
-    return known >= option_of('replication_synchro_quorum')
+    -- In newer versions the option may be a formula.
+    local synchro = box.info.synchro
+    return known >= (synchro ~= nil and synchro.quorum or option_of('replication_synchro_quorum'))
 end
 
 -- No replica can join while writes wait for a quorum, which could deadlock. So once the quorum has been missing this

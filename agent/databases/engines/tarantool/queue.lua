@@ -24,6 +24,9 @@ end
 local function pass_barrier()
     local space = box.space[BARRIER]
     if space == nil then return true end
+    -- Since 2.10 the barrier would wait behind writes that only a promotion can confirm: another node's, or those from
+    -- before a restart. This node acknowledges nothing until then, and the promotion itself waits for the WAL.
+    if box.info.ro_reason == 'synchro' and box.info.synchro.queue.len > 0 then return true end
     if space:get(1) ~= nil then return pcall(space.delete, space, 1) end
     return pcall(space.replace, space, {1})
 end

@@ -37,7 +37,7 @@ const Process = {
 
 const RunningState = Type.Object({
   ...Process,
-  status: Type.Union([Type.Literal("running"), Type.Literal("orphan")]),
+  status: Type.Enum(["running", "orphan", "waiting_for_own_rows"]),
   uuid: Type.String(),
   set_uuid: Type.String(),
   read_only: Type.Boolean(),
@@ -123,5 +123,5 @@ export const outcomeChecker = lazyValidator(Outcome);
 export const vclockChecker = lazyValidator(Vclock);
 
 export function isRunning(state: InstanceState): state is RunningState {
-  return state.status === "running" || state.status === "orphan";
+  return state.status === "running" || state.status === "orphan" || state.status === "waiting_for_own_rows";
 }

@@ -58,7 +58,7 @@ function warningOf(state: RunningState): Pick<EngineReport, "warning"> {
 
 /** Tarantool's errors for a replicated change that conflicts with local data or with the queue loaded at restart. */
 const CONFLICT =
-  /^(Duplicate key|Space '.*' does not exist|Tuple field|Can't (create|modify|drop) |CONFIRM message arrived for an unknown master)/;
+  /^(Duplicate key|Space '.*' does not exist|Tuple field|Can't (create|modify|drop) |CONFIRM message arrived for an unknown master|Split-Brain)/;
 /** Tarantool's error when the primary's WAL starts after the replica's position. */
 const GAP = "Missing .xlog file";
 

@@ -20,6 +20,12 @@ local function turn_number(turns)
     return last ~= nil and last[3] or 0
 end
 
+-- Returns the term of the last PROMOTE record, with which a primary claims the synchronous queue. Nil before 2.10.
+local function queue_term()
+    local synchro = box.info.synchro
+    return synchro ~= nil and synchro.queue.term or nil
+end
+
 -- Records a new epoch as the primary's first write. Nothing may yield after writes are enabled, or the position would
 -- miss writes that replicas receive before this record. `is_late`: such writes may exist.
 local function begin_turn(is_late)
@@ -29,7 +35,7 @@ local function begin_turn(is_late)
     if is_late then at[tostring(box.info.id)] = ANY end
     -- Use the registry's term, so that the later of two primaries has the higher epoch even if they never synced.
     local number = math.max(turn_number(turns) + 1, kept.lease ~= nil and kept.lease.term or 0)
-    table.insert(turns, {require('uuid').str(), at, number, box.info.id})
+    table.insert(turns, {require('uuid').str(), at, number, box.info.id, queue_term()})
     kept.turn_is_due = not pcall(box.space._schema.replace, box.space._schema, {SUCCESSION, turns})
 end
 
@@ -39,6 +45,8 @@ local function surplus_over(turn, but)
     for id, lsn in pairs(position()) do
         if id ~= tostring(but) then surplus = surplus + math.max(0, lsn - (turn[2][id] or 0)) end
     end
+    -- The PROMOTE record precedes the epoch. A replica that is past it without its term has another write in its place.
+    if (queue_term() or ANY) < (turn[5] or 0) and reaches(turn[2]) then surplus = surplus + 1 end
     return surplus > 0 and ('the replica has %d %s that the primary lacks'):format(surplus, surplus == 1 and 'change' or 'changes')
         or nil
 end
@@ -85,6 +93,14 @@ local function replicate_from(uris)
     with_options(patience, function() box.cfg({replication = uris}) end)
 end
 
+-- Whether replication passed the start of an epoch without returning this database's own lost writes. Versions with the
+-- status `waiting_for_own_rows` ask for them only in the first `box.cfg` call, which has no sources.
+local function has_skipped_own_writes(turn)
+    if turn == nil or turn[4] == nil then return false end
+    local at, author, own = position(), tostring(turn[4]), tostring(box.info.id)
+    return (at[author] or 0) > (turn[2][author] or 0) and (at[own] or 0) < (turn[2][own] or 0)
+end
+
 -- Starts replicating once this database is known to have no writes that the primary lacks.
 local function try_to_follow(master)
     local connection = connect_to(master)
@@ -110,6 +126,8 @@ local function watch_turns(master)
         elseif surplus_over_next(turns) ~= nil then
             fiber.sleep(TURN_LATE_S)
             master.diverged = master.diverged or surplus_over_next(turns)
+        elseif has_skipped_own_writes(turns[#turns]) then
+            master.diverged = 'the replica lost some of its own writes, and replication did not return them'
         end
         if master.diverged == nil then fiber.sleep(CONNECT_S) end
     end
