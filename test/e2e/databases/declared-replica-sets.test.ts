@@ -4,6 +4,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, beforeEach, expect, test, vi } from "vitest";
 
 import { AdminConsole } from "#agent/databases/engines/tarantool/admin-console.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/integration/engines/database-clients.ts";
 import {
@@ -200,7 +201,8 @@ async function rejectInvalidOptionAndRollBack(original: number): Promise<void> {
   const node = async () => (await api(`/api/v1/registry/node/${uuid}`, undefined, "GET"))[uuid];
   const stage = (cfg: object) => api(`/api/v1/registry/node/${uuid}`, { cfg }, "PUT");
   const program = `return require('digest').base64_encode(require('json').encode({box.cfg.readahead}), {nowrap = true})`;
-  const readahead = () => new AdminConsole(join(workDir, "admin.sock")).run(program, ["", {}], 10_000);
+  const readahead = () =>
+    new AdminConsole(new SystemClock(), join(workDir, "admin.sock")).run(program, ["", {}], 10_000);
   expect(await readahead()).toEqual([32_640]);
   // This `memtx_memory` value, taken from the API reference's example, would terminate Tarantool.
   await stage({ memtx_memory: 100_000 });

@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 
 import { AdminConsole } from "#agent/databases/engines/tarantool/admin-console.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { fetchBackup } from "#agent/databases/backups/download.ts";
 import { DirectoryStore } from "#agent/databases/backups/directory-store.ts";
 import { verifyDump } from "#agent/databases/backups/verify-dump.ts";
@@ -105,7 +106,11 @@ describe.each([
         require('fio').symlink('../note', 'note')
         box.backup.start = function() box.backup.start = start return {name, unpack(start())} end
         return require('digest').base64_encode('true')`;
-        await new AdminConsole(join(workDir, "admin.sock")).run(program, [name, {}], 10_000);
+        await new AdminConsole(new SystemClock(), join(workDir, "admin.sock")).run(
+          program,
+          [name, {}],
+          10_000,
+        );
         await expect(b.runTask(BACKUP_TASK, 20)).rejects.toThrow("outside");
       },
       60_000,

@@ -7,6 +7,7 @@ import { expect, test, vi } from "vitest";
 
 import type { DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
 import { AdminConsole } from "#agent/databases/engines/tarantool/admin-console.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { INIT_FILE } from "#agent/databases/engines/tarantool/driver.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
 import { HostedInstance } from "./hosted-database-fixture.ts";
@@ -36,9 +37,13 @@ test("a foreign Tarantool in a database's directory is reported and not modified
   );
   for (const act of [own.engine.report(), own.engine.configure(DESIRED), own.engine.fenceWrites()])
     await expect(act).rejects.toThrow(`${own.workDir} is in use by a Tarantool (process ${pid})`);
-  expect(await new AdminConsole(join(own.workDir, "admin.sock")).run(IS_UNCONFIGURED, ["", {}], 5000)).toBe(
-    true,
-  );
+  expect(
+    await new AdminConsole(new SystemClock(), join(own.workDir, "admin.sock")).run(
+      IS_UNCONFIGURED,
+      ["", {}],
+      5000,
+    ),
+  ).toBe(true);
   process.kill(pid, "SIGKILL");
   await vi.waitFor(() => own.engine.configure(DESIRED), LONG);
   expect((await own.engine.report()).configured).toBe(true);

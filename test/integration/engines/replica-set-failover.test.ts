@@ -5,6 +5,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { AdminConsole } from "#agent/databases/engines/tarantool/admin-console.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { writeEverywhere } from "#test/support/fleet/split-brain-check.ts";
@@ -119,7 +120,11 @@ describe.each([
     async () => {
       const run = (code: string) => {
         const program = `local result = loadstring(...)() return require('digest').base64_encode(require('json').encode({result}), {nowrap = true})`;
-        return new AdminConsole(join(a.setting.workDir, "admin.sock")).run(program, [code, {}], 10_000);
+        return new AdminConsole(new SystemClock(), join(a.setting.workDir, "admin.sock")).run(
+          program,
+          [code, {}],
+          10_000,
+        );
       };
       await run("function muster_apply(cfg) heard = cfg end return true");
       await all.do({ type: "sharding.set", bucket_count: 30 });

@@ -8,6 +8,7 @@ import { join } from "node:path";
 import type { Login, Peer } from "#agent/databases/engines/engine-interface.ts";
 import { consoleChannel } from "#agent/databases/engines/tarantool/control-channel.ts";
 import { AdminConsole } from "#agent/databases/engines/tarantool/admin-console.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { INIT_FILE, TarantoolEngine } from "#agent/databases/engines/tarantool/driver.ts";
 import type { EngineHarness, TestInstance } from "#test/support/suites/database-engines.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
@@ -217,7 +218,11 @@ export class TarantoolProcess {
   }
 
   async #call(call: string, request: object): Promise<unknown> {
-    const { result } = (await new AdminConsole(this.adminSocket).run(CLIENT, [call, request], LONG_MS)) as {
+    const { result } = (await new AdminConsole(new SystemClock(), this.adminSocket).run(
+      CLIENT,
+      [call, request],
+      LONG_MS,
+    )) as {
       result: unknown;
     };
     return result;
@@ -324,7 +329,7 @@ export class TestTarantool implements TestInstance {
   #open(): TarantoolEngine {
     const { adminSocket } = this.process;
     const { uuid, address } = this.self;
-    return new TarantoolEngine(consoleChannel({ adminSocket }), {
+    return new TarantoolEngine(consoleChannel(new SystemClock(), { adminSocket }), {
       uuid,
       listen: address,
       hostMemoryBytes: totalmem(),

@@ -2,6 +2,8 @@ import { once } from "node:events";
 import type { Socket } from "node:net";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { excludingCpuWait, startTimer } from "#agent/lib/timeouts.ts";
+import type { Clock } from "#agent/ports/clock.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
 import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -15,13 +17,15 @@ const RESPONSE = /^- '?([\w+/=]+)'?$/m;
 
 /** Client for the Tarantool admin console, the Unix socket that init.lua opens. */
 export class AdminConsole {
+  readonly #clock: Clock;
   readonly #path: string;
   readonly #locate: Locate | undefined;
   /** The resolved path of Tarantool's admin socket, cached so that a lease renewal needs no file operation. */
   #socket: WorkloadPath;
 
   /** @param locate Validates a symlinked path. If absent, no link is followed, as it could lead to another database. */
-  constructor(path: string, locate?: Locate) {
+  constructor(clock: Clock, path: string, locate?: Locate) {
+    this.#clock = clock;
     this.#path = path;
     this.#locate = locate;
     this.#socket = WorkloadPath.entry(path);
@@ -42,7 +46,7 @@ export class AdminConsole {
       (text) => `decode('${Buffer.from(text).toString("base64")}')`,
     );
     const line = `local decode = require('digest').base64_decode return loadstring(${code}, '=muster')(${values.join()})`;
-    const document = await sendLine(await this.#connect(), line, timeoutMs);
+    const document = await sendLine(this.#clock, await this.#connect(), line, timeoutMs);
     const [, response] = RESPONSE.exec(document) ?? [];
     if (response === undefined) throw new Error(`the Tarantool admin call "${call}" failed: ${document}`);
     return JSON.parse(Buffer.from(response, "base64").toString());
@@ -72,18 +76,20 @@ async function connectTo(path: WorkloadPath): Promise<Socket> {
   }
 }
 
-function sendLine(connection: Socket, line: string, timeoutMs: number): Promise<string> {
+function sendLine(clock: Clock, connection: Socket, line: string, timeoutMs: number): Promise<string> {
   return new Promise((resolve, reject) => {
     let received = "";
     const fail = (why: string): void => {
       connection.destroy();
       reject(new EngineUnreachable(why));
     };
-    const deadline = setTimeout(() => fail(`Tarantool did not respond within ${timeoutMs} ms`), timeoutMs);
+    const deadline = startTimer(excludingCpuWait(clock), timeoutMs, () =>
+      fail(`Tarantool did not respond within ${timeoutMs} ms`),
+    );
     connection.setEncoding("utf8");
     connection.on("error", (error) => fail(error.message));
     connection.on("close", () => {
-      clearTimeout(deadline);
+      deadline[Symbol.dispose]();
       fail("Tarantool closed the connection without responding");
     });
     connection.on("data", (text: string) => {

@@ -4,6 +4,7 @@ import { dirname } from "node:path";
 
 import type { Lease } from "#agent/databases/engines/engine-interface.ts";
 import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
+import type { Clock } from "#agent/ports/clock.ts";
 import { AdminConsole } from "./admin-console.ts";
 import { writeLeaseFile } from "./lease-file.ts";
 
@@ -40,8 +41,11 @@ interface Options {
 }
 
 /** Sends the Lua program with every call. The agent plans each change; the program executes it. */
-export function consoleChannel({ adminSocket, locate, checkOwnership }: Options): ControlChannel {
-  const console = new AdminConsole(adminSocket, locate);
+export function consoleChannel(
+  clock: Clock,
+  { adminSocket, locate, checkOwnership }: Options,
+): ControlChannel {
+  const console = new AdminConsole(clock, adminSocket, locate);
   let program: Promise<string> | undefined;
   return {
     async call(name, request, timeoutMs) {

@@ -67,7 +67,7 @@ async function hostTarantool(
   const program = { command: command ?? (["tarantool", INIT_FILE] as const), prepare, ...isolation };
   const run = (): void => supervisor.run({ ...program, workDir }, watcher);
   const console = new ConsoleOwnership(workDir);
-  const channel = consoleChannel({
+  const channel = consoleChannel(clock, {
     ...(managed && command === null && { checkOwnership: () => console.check() }),
     adminSocket,
     locate,

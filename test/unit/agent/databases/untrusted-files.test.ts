@@ -25,6 +25,7 @@ import { redisFiles } from "#agent/databases/engines/redis/data-files.ts";
 import { inlineIncludes } from "#agent/databases/engines/redis/config-includes.ts";
 import { repairAppendOnlyFile } from "#agent/databases/engines/redis/aof-repair.ts";
 import { AdminConsole } from "#agent/databases/engines/tarantool/admin-console.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import { tarantoolFiles } from "#agent/databases/engines/tarantool/data-files.ts";
 import { writeLeaseFile } from "#agent/databases/engines/tarantool/lease-file.ts";
 import { repairWal } from "#agent/databases/engines/tarantool/wal-repair.ts";
@@ -94,9 +95,9 @@ test("a link named admin.sock does not lead to another console", async () => {
   await using server = createServer((socket) => socket.destroy()).listen(join(store, "admin.sock"));
   await once(server, "listening");
   await symlink(join(store, "admin.sock"), join(workDir, "admin.sock"));
-  await expect(new AdminConsole(join(workDir, "admin.sock")).run("", ["", {}], 5000)).rejects.toThrow(
-    "is not a socket",
-  );
+  await expect(
+    new AdminConsole(new SystemClock(), join(workDir, "admin.sock")).run("", ["", {}], 5000),
+  ).rejects.toThrow("is not a socket");
 });
 
 test("the console responds while Node's thread pool is blocked, also through the operator's symlink", async () => {
@@ -105,7 +106,7 @@ test("the console responds while Node's thread pool is blocked, also through the
   await once(server.listen(join(workDir, "real.sock")), "listening");
   await symlink("real.sock", join(workDir, "admin.sock"));
   const locate = locatorOf({ workDir, managed: true, command: null }, dataDir);
-  const console = new AdminConsole(join(workDir, "admin.sock"), locate);
+  const console = new AdminConsole(new SystemClock(), join(workDir, "admin.sock"), locate);
   await console.run("", ["", {}], 5000);
 
   const pipe = join(dataDir, "pipe");
