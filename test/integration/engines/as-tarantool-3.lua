@@ -1,6 +1,6 @@
 -- Makes a real Tarantool 2.6 appear as 3.1 to the agent, emulating the differences found in Tarantool's documentation
--- and sources.
-if rawget(_G, 'is_as_3') then return true end
+-- and sources. A real Tarantool 3 is left as it is.
+if rawget(_G, 'is_as_3') or _TARANTOOL:match('^3%.') then return true end
 local beneath = box
 
 local SET_UUID = {cluster = true, replicaset_uuid = true}

@@ -184,7 +184,11 @@ describe.each([
 test("damage to Tarantool's files is found without loading them", async () => {
   const directory = await mkdtemp(join(tmpdir(), "muster-snapshot-"));
   onTestFinished(() => rm(directory, { recursive: true }));
-  const program = `box.cfg({feedback_enabled = false, checkpoint_count = 1, log_level = 1})
+  // A Tarantool built without telemetry rejects the option that disables it.
+  const program = `local cfg = {checkpoint_count = 1, log_level = 1, feedback_enabled = false}
+    local _, err = pcall(box.cfg, cfg)
+    if tostring(err):find('feedback_enabled') then cfg.feedback_enabled = nil end
+    box.cfg(cfg)
     for _, engine in ipairs({'memtx', 'vinyl'}) do
       local space = box.schema.space.create(engine, {engine = engine})
       space:create_index('id')

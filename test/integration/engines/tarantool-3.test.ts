@@ -17,7 +17,7 @@ test("a database can seed a new set although its replica set uuid is immutable",
   const [a, b] = [await harness.start(), await harness.start()];
   await a.engine.configure(STANDALONE_SPEC);
   await a.write("own", "yes");
-  expect((await a.engine.report()).version).toBe("3.1.0-0-gstandin");
+  expect((await a.engine.report()).version).toMatch(/^3\./);
   expect(await a.engine.configure(memberSpec(a, [a, b]))).toContain("replicaset_uuid");
   expect(await a.engine.configure(memberSpec(a, [a, b]))).toEqual([]);
   await a.engine.promote({ after: null, timeoutMs: LONG_MS });

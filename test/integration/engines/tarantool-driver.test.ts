@@ -147,6 +147,8 @@ test("an application that calls box.cfg itself is fenced on detection, with a wa
   await formReplicaSet([a, b]);
   await a.restart();
   await a.process.evalAsAdmin("box.cfg({listen = (...)})", a.self.address);
+  // Newer versions stay read-only after a restart until the synchronous queue is claimed.
+  await a.process.evalAsAdmin("if box.ctl.promote then box.ctl.promote() end");
   const { takesWrites, warning } = await a.engine.report();
   expect([takesWrites, warning]).toEqual([
     true,
