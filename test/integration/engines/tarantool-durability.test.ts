@@ -243,23 +243,26 @@ describe("divergence detection", () => {
     await vi.waitFor(() => expect(follow(a, b)).rejects.toMatchObject({ name: "Diverged" }), LONG_MS);
   });
 
-  test.each([1, 6])("flags a replica whose primary lost %i of its writes and accepted new ones", async (count) => {
-    await loseLastWrites(count);
-    await a.restart();
-    await follow(a, a);
-    expect(await a.engine.report()).toMatchObject({ reloaded: true });
-    await takeWritesAgain("new");
-    expect(await a.engine.report()).not.toHaveProperty("reloaded");
-    await untilDiverged(b);
-    await expect(follow(b, a)).rejects.toMatchObject({
-      name: "Diverged",
-      message: expect.stringMatching(/that the primary lacks/),
-    });
-    await b.loseData();
-    await follow(b, a);
-    await untilReplicated(b, "new", "9");
-    expect(await b.read("lost")).toBeNull();
-  });
+  test.each([1, 6])(
+    "flags a replica whose primary lost %i of its writes and accepted new ones",
+    async (count) => {
+      await loseLastWrites(count);
+      await a.restart();
+      await follow(a, a);
+      expect(await a.engine.report()).toMatchObject({ reloaded: true });
+      await takeWritesAgain("new");
+      expect(await a.engine.report()).not.toHaveProperty("reloaded");
+      await untilDiverged(b);
+      await expect(follow(b, a)).rejects.toMatchObject({
+        name: "Diverged",
+        message: expect.stringMatching(/that the primary lacks/),
+      });
+      await b.loseData();
+      await follow(b, a);
+      await untilReplicated(b, "new", "9");
+      expect(await b.read("lost")).toBeNull();
+    },
+  );
 
   test("a primary that lost its own epoch vouches for no position, and its replicas can take over", async () => {
     await a.engine.fenceWrites();
@@ -445,6 +448,8 @@ describe("`safe` durability mode", () => {
   });
 
   test("applies to existing and new spaces until disabled", async () => {
+    const defaultQuorum = (await a.engine.report()).version.startsWith("2.6.") ? "1" : "3 / 2 + 1";
+    expect(await a.option("replication_synchro_quorum")).toBe(defaultQuorum);
     await a.process.evalAsAdmin("box.schema.space.create('paid', {is_sync = true}):create_index('pk')");
     expect((await a.engine.report()).promise).toBeUndefined();
     for (const each of [a, b, c]) expect(await configureSafe(each, [a, b, c])).toContain("promise");
@@ -460,9 +465,31 @@ describe("`safe` durability mode", () => {
       false,
     ]);
     expect((await a.engine.report()).promise).toBeUndefined();
-    expect(await a.option("replication_synchro_quorum")).toBe("1");
+    expect(await a.option("replication_synchro_quorum")).toBe(defaultQuorum);
     await a.write("last", "yes");
     for (const each of [b, c]) await untilReplicated(each, "last", "yes");
+  });
+
+  test("can be disabled in an outage without weakening the application's synchronous spaces", async () => {
+    await a.process.evalAsAdmin("box.schema.space.create('paid', {is_sync = true}):create_index('pk')");
+    for (const each of [a, b, c]) await configureSafe(each, [a, b, c]);
+    for (const each of [b, c]) await each.kill();
+    await vi.waitFor(
+      async () => expect((await a.engine.report()).warning).toContain("--durability fast"),
+      LONG_MS,
+    );
+    await a.process.evalAsAdmin(`
+      local fiber = require('fiber')
+      is_paying = true
+      fiber.create(function()
+        while is_paying and not pcall(box.space.paid.replace, box.space.paid, {1}) do fiber.sleep(0) end
+      end)`);
+    const cfg = { replication_synchro_quorum: 2, replication_synchro_timeout: 0.5 };
+    await a.engine.configure({ ...memberSpec(a, [a, b, c]), cfg });
+    await a.process.evalAsAdmin("is_paying = false");
+    await vi.waitFor(() => a.write("alone", "yes"), LONG_MS);
+    await expect(a.process.evalAsAdmin("box.space.paid:replace({2})")).rejects.toThrow("timed out");
+    expect(await a.process.evalAsAdmin("return box.space.paid:count()")).toBe(0);
   });
 
   test("loses no acknowledged write when the primary dies under load", async () => {

@@ -2,7 +2,7 @@ import type { ManagedLogin, RunningState } from "./response-schemas.ts";
 import { changedLogins, replicationUri, desiredLogins } from "./logins.ts";
 import { formatPosition } from "./vector-clock.ts";
 import { conflictOf } from "./status-report.ts";
-import { checkOptions, fixedOptions, type Option } from "./options.ts";
+import { checkOptions, defaultQuorum, fixedOptions, isDefaultQuorumFormula, type Option } from "./options.ts";
 import { CfgRefused, type Peer, type DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
 import { VCLOCK_COMPARATOR } from "#shared/model/replication-positions.ts";
 import { majorityOf, QUORUM_OPTION } from "#shared/databases/ha/write-quorum.ts";
@@ -114,9 +114,9 @@ export function planChange(
   const names = options.map(({ name }) => name);
   const isSafe = replicaSet?.promise === "safe";
   const removed = current.options.filter((name) => name !== "listen" && !names.includes(name));
-  // The default quorum of newer versions counts removed members too, and would block leaving `safe` mode in an outage.
+  const setSize = (replicaSet?.peers.length ?? 0) + 1;
   const resetsQuorum =
-    current.is_safe || removed.includes(QUORUM_OPTION) || current.cfg[QUORUM_OPTION] === "N / 2 + 1";
+    current.is_safe || removed.includes(QUORUM_OPTION) || isDefaultQuorumFormula(current.cfg[QUORUM_OPTION]);
   const targets: readonly Option[] = [
     ...Object.entries(fixedOptions(self.version)).map(([name, value]) => ({ name, value })),
     // A running Tarantool refuses to reset wal_mode, even where it has the default, but accepts the value that it has.
@@ -124,7 +124,9 @@ export function planChange(
     ...(names.includes("listen") ? [] : [{ name: "listen", value: self.listen }]),
     ...(names.includes(QUORUM_OPTION) || !(isSafe || resetsQuorum)
       ? []
-      : [{ name: QUORUM_OPTION, value: isSafe ? majorityOf(replicaSet.peers.length + 1) : 1 }]),
+      : [
+          { name: QUORUM_OPTION, value: isSafe ? majorityOf(setSize) : defaultQuorum(self.version, setSize) },
+        ]),
     ...options,
   ];
   const different = targets.filter(

@@ -172,7 +172,8 @@ function calls.look()
     watch_clients()
     watch_master()
     keep_queue_moving()
-    if kept.is_safe and box.space._schema:get(PROMISE) == nil then pcall(keep_promise) end
+    -- Retry a change of durability mode that lacked a quorum.
+    if kept.is_safe == (box.space._schema:get(PROMISE) == nil) then pcall(keep_promise) end
 
     result.replication = list({})
     for _, member in pairs(info.replication) do

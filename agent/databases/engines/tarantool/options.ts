@@ -15,11 +15,27 @@ const FIXED_OPTIONS: Readonly<Record<string, unknown>> = {
 };
 
 /** @param version Tarantool's version string, for example `3.1.0-0-g96f6d88`. */
-export function fixedOptions(version: string): Readonly<Record<string, unknown>> {
+function isAtLeast(version: string, sinceMajor: number, sinceMinor: number): boolean {
   const [major = 0, minor = 0] = version.split(".").map((part) => Number.parseInt(part, 10));
+  return major > sinceMajor || (major === sinceMajor && minor >= sinceMinor);
+}
+
+export function fixedOptions(version: string): Readonly<Record<string, unknown>> {
   // Since 2.11 the connect quorum applies only with `legacy`; otherwise Tarantool waits for unreachable hosts.
-  const isNew = major > 2 || (major === 2 && minor >= 11);
-  return isNew ? { ...FIXED_OPTIONS, bootstrap_strategy: "legacy" } : FIXED_OPTIONS;
+  return isAtLeast(version, 2, 11) ? { ...FIXED_OPTIONS, bootstrap_strategy: "legacy" } : FIXED_OPTIONS;
+}
+
+/**
+ * Returns Tarantool's default write quorum, which is `N / 2 + 1` since 2.10. The set's size replaces `N`, which also
+ * counts removed members and the source of a restored backup.
+ */
+export function defaultQuorum(version: string, setSize: number): string | number {
+  return isAtLeast(version, 2, 10) ? `${setSize} / 2 + 1` : 1;
+}
+
+/** Distinguishes the default formula, for any set size, from a quorum that the application has set. */
+export function isDefaultQuorumFormula(quorum: unknown): boolean {
+  return typeof quorum === "string" && /^(?:N|\d+) \/ 2 \+ 1$/.test(quorum);
 }
 
 /** Options that the operator cannot set, because muster derives them from the node, set, directory or process. */

@@ -43,6 +43,26 @@ local function has_quorum()
     return known >= (synchro ~= nil and synchro.quorum or option_of('replication_synchro_quorum'))
 end
 
+local NO_QUORUM = 'too few replicas are available for a write quorum'
+
+-- Runs a schema change that must succeed even in an outage. While the quorum is lowered for it, the application's own
+-- synchronous spaces (`space_ids`) reject writes, so that none is acknowledged with too few copies.
+local function despite_outage(space_ids, change)
+    if has_quorum() then return change() end
+    local function refuse() error(NO_QUORUM, 0) end
+    local barred = {}
+    for _, id in ipairs(space_ids) do
+        if id > 511 then barred[id] = box.space[id] end
+    end
+    for _, space in pairs(barred) do space:before_replace(refuse) end
+    local ok, err = pcall(function()
+        settle_queue(0)
+        with_options({replication_synchro_quorum = 1}, change)
+    end)
+    for _, space in pairs(barred) do pcall(space.before_replace, space, nil, refuse) end
+    if not ok then error(err, 0) end
+end
+
 -- No replica can join while writes wait for a quorum, which could deadlock. So once the quorum has been missing this
 -- long, writes are rejected immediately.
 local REFUSE_AFTER_S = 5
@@ -55,7 +75,7 @@ local function refuse_while_short()
     local function refuse(_, new)
         -- Never reject writes that arrive by replication, because another node may be the primary by now.
         if short_since == nil or not kept.is_safe or box.info.ro then return new end
-        error('too few replicas are available for a write quorum', 0)
+        error(NO_QUORUM, 0)
     end
     local function look()
         local is_short = kept.is_safe and not box.info.ro and not has_quorum()
@@ -96,8 +116,10 @@ local function keep_promise()
     elseif record ~= nil then
         local stays = {}
         for _, id in ipairs(record[2]) do stays[id] = true end
-        change_spaces(false, function(space) return space[6].is_sync and not stays[space[1]] end)
-        schema:delete(PROMISE)
+        despite_outage(record[2], function()
+            change_spaces(false, function(space) return space[6].is_sync and not stays[space[1]] end)
+            schema:delete(PROMISE)
+        end)
     end
 end
 

@@ -159,11 +159,24 @@ describe("a change plan", () => {
     ]);
     expect(optionsFor(inSafeMode([B, C], { [quorum]: 3 }))).toEqual([{ name: quorum, value: 3 }]);
     expect(optionsFor(inSet(A, [B]), { is_safe: true })).toEqual([{ name: quorum, value: 1 }]);
-    const { cfg } = runningAs(ALONE);
-    const withQuorum = (value: string | number) => optionsFor(inSet(A, [B]), { cfg: { ...cfg, [quorum]: value } });
-    expect(withQuorum("N / 2 + 1")).toEqual([{ name: quorum, value: 1 }]);
-    expect(withQuorum(2)).toEqual([]);
   });
+
+  test.each([
+    ["N / 2 + 1", false, "3 / 2 + 1"],
+    ["5 / 2 + 1", false, "3 / 2 + 1"],
+    [2, true, "3 / 2 + 1"],
+    ["3 / 2 + 1", false, undefined],
+    [3, false, undefined],
+    ["N", false, undefined],
+  ])(
+    "in `fast` mode on Tarantool 3, changes the quorum %j (was safe: %j) to %j",
+    (quorum, wasSafe, expected) => {
+      const desired = inSet(A, [B, C]);
+      const current = runningAs(desired, { is_safe: wasSafe, cfg: { replication_synchro_quorum: quorum } });
+      const { options } = planChange({ ...SELF, version: "3.3.0" }, current, desired).change;
+      expect(options.find(({ name }) => name === "replication_synchro_quorum")?.value).toBe(expected);
+    },
+  );
 
   test("restarts stopped replication unless the data conflicts", () => {
     const stoppedWith = (message: string) =>
