@@ -36,6 +36,7 @@ export class LegacyIsolator implements AsyncDisposable {
   readonly #uuid: string;
   readonly #loop: Loop;
   #isAlone = false;
+  #isRestarting = false;
 
   constructor(deps: Deps, { uuid }: { readonly uuid: string }) {
     this.#deps = deps;
@@ -44,7 +45,8 @@ export class LegacyIsolator implements AsyncDisposable {
   }
 
   get needsIsolation(): boolean {
-    return this.#deps.needsIsolation();
+    // A process that is shutting down may still respond, and the next node must not take it for isolated.
+    return this.#isRestarting || this.#deps.needsIsolation();
   }
 
   get warning(): string | null {
@@ -81,10 +83,12 @@ export class LegacyIsolator implements AsyncDisposable {
         return CHECK_INTERVAL_MS;
       }
       log.info({}, "restarting a database to isolate it from the agent");
+      this.#isRestarting = true;
       await restart();
     } catch (err) {
       if (!signal.aborted) log.warn({ err }, "failed to isolate a database from the agent");
     }
+    this.#isRestarting = false;
     return CHECK_INTERVAL_MS;
   }
 
