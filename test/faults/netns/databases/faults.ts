@@ -33,12 +33,15 @@ const wait = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
 const WRITES_TIMEOUT_MS = 15_000;
 
 /** Waits until the replica set accepts writes again or the timeout expires. */
-async function waitForWrites(world: DatabaseFaultHarness, kind: Kind): Promise<void> {
+async function waitForWrites(world: DatabaseFaultHarness, kind: Kind): Promise<boolean> {
   const writes = world.sets
     .get(kind)
     ?.untilMore(10)
-    .catch(() => {});
-  await Promise.race([wait(WRITES_TIMEOUT_MS), writes]);
+    .then(
+      () => true,
+      () => false,
+    );
+  return (await Promise.race([wait(WRITES_TIMEOUT_MS), writes])) === true;
 }
 
 const all = async (started: readonly Promise<Heal>[]): Promise<Heal> => {
@@ -70,6 +73,9 @@ function memberOn(world: DatabaseFaultHarness, kind: Kind, { agent }: DatabaseHo
 
 /** Requests a switchover of the engine's replica set to the given host. */
 async function switchTo(world: DatabaseFaultHarness, kind: Kind, host: DatabaseHost): Promise<void> {
+  // Naming a primary while a set has none forces the promotion, whatever it loses.
+  if (!(await waitForWrites(world, kind)))
+    return world.record("no switchover, because nothing accepts writes");
   const to = memberOn(world, kind, host);
   const sets = await host.agent.call("/api/v1/replicaset", { auth: AUTH, timeoutMs: 5000 }).catch(() => null);
   const known = (sets?.json?.data ?? {}) as Record<string, Record<string, unknown>>;
@@ -193,10 +199,7 @@ const FAULTS = {
     weight: 2,
     begin: async ({ world, kind, hosts: [host, ...others] }) => {
       const heal = await host.cutPower();
-      for (const other of others) {
-        await waitForWrites(world, kind);
-        await switchTo(world, kind, other);
-      }
+      for (const other of others) await switchTo(world, kind, other);
       await waitForWrites(world, kind);
       return heal;
     },
