@@ -23,6 +23,8 @@ export interface DataPosition {
   readonly isExact: boolean;
   /** The offset plus what a restarted Redis found in its file beyond it. Ranks replicas, but proves nothing. */
   readonly end: number;
+  /** Whether `end` is known. If not, Redis loaded another file than the one it was last seen writing. */
+  readonly isBounded: boolean;
   /** Whether this is the last primary to acknowledge writes, and it had each on its disk first. */
   readonly isSource: boolean;
 }
@@ -44,10 +46,12 @@ export function compareData(one: Positioned, other: Positioned): number {
   return compareRanks([...epochOf(one), one.end], [...epochOf(other), other.end]);
 }
 
-/** Whether `one` provably has every acknowledged write that `other` has. */
+/** Whether `one` provably has every write that `other` has confirmed. */
 export function contains(one: Positioned, other: Positioned): boolean {
   const order = compareRanks(epochOf(one), epochOf(other));
-  if (one === other || (one.isSource && order >= 0)) return true;
+  if (one.isSource && order >= 0) return true;
+  // A Redis that restarts before its config enables a new append-only file loses the writes it confirmed from there.
+  if (one === other) return one.isBounded;
   if (!other.isExact || order < 0) return false;
   return (
     reaches(one, other.report.position) || (other.isTermExact && (order > 0 || one.offset >= other.offset))
@@ -79,7 +83,7 @@ function positionOf({ engine, report }: Reported): DataPosition {
   const isExact = report.restored === true ? report.isAll === true : survivesCrash || offset > 0;
   const end = isExact || atMost === undefined ? offset : progress(atMost) - UNWRITTEN_BYTES - SELECT_BYTES;
   const { term = turn, isExact: isTermExact = true, isSource = false } = epoch ?? {};
-  return { term, isTermExact, offset, isExact, end, isSource };
+  return { term, isTermExact, offset, isExact, end, isBounded: isExact || atMost !== undefined, isSource };
 }
 
 /** Corrects a Redis's position with what the others know. */
@@ -91,6 +95,7 @@ function refine(one: Positioned, all: readonly Positioned[], { writer }: Primary
   // A primary that is back with an old copy of its disk stored less after its offset than a replica did.
   const isOutdated = related.some(({ report: { stored } }) => {
     return (
+      one.isBounded &&
       stored !== undefined &&
       stored.after >= one.offset &&
       stored.bytes > one.end - one.offset + UNWRITTEN_BYTES

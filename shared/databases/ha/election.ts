@@ -78,7 +78,8 @@ function electSuccessor(
     coversAll(
       view,
       primary,
-      all.filter((other) => contains(one, other)),
+      // A primary that is alone, as after a restore, may have no position to prove anything with.
+      all.length === 1 && one.node === primary.former ? all : all.filter((other) => contains(one, other)),
     );
   const proven = eligible.find(hasAll);
   if (proven !== undefined) return elect(proven, "it has every acknowledged write");

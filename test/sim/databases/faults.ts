@@ -32,8 +32,10 @@ export const FAULTS = {
     const { machines, schedule, prng } = sim.world;
     const stopReplicating = (one: Machine) => () => void (one.lagsUntilMs = Infinity);
     for (const one of machines) schedule.after(prng.below(LAG_MS_MAX), stopReplicating(one));
+    // A promotion may itself need replication.
+    const latestMs = sim.world.nowMs + 20_000;
     const resume = (): void => {
-      if (sim.oracle.observe() === undefined) schedule.after(TICK_MS, resume);
+      if (sim.oracle.observe() === undefined && sim.world.nowMs < latestMs) schedule.after(TICK_MS, resume);
       else for (const one of machines) one.lagsUntilMs = sim.world.nowMs;
     };
     schedule.after(LAG_MS_MAX, () => {

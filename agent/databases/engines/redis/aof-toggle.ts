@@ -104,7 +104,7 @@ export async function incompleteAofOverrides(database: RedisContext): Promise<re
 }
 
 /** Whether this Redis process has started an append-only file that is not yet known to be complete. */
-async function isInitialWritePending({ localState }: RedisContext, info: Info): Promise<boolean> {
+export async function isInitialWritePending({ localState }: RedisContext, info: Info): Promise<boolean> {
   return info.get("aof_enabled") === "1" && (await localState.read()).firstAppending === info.get("run_id");
 }
 

@@ -14,9 +14,10 @@ import {
   type Position,
   type DesiredEngineState,
 } from "#agent/databases/engines/engine-interface.ts";
+import { POLL_MS } from "#shared/databases/ha/timing.ts";
 import { ENGINE_RESPONSE_MS_MAX, ENGINE_CALL_MS, ENGINE_LEASE_RESPONSE_MS_MAX } from "#shared/lib/limits.ts";
 import type { Access } from "./connection-credentials.ts";
-import { AppendOnlyFile } from "./aof-toggle.ts";
+import { AppendOnlyFile, isInitialWritePending } from "./aof-toggle.ts";
 import { RedisCommands, type ConfigFilesState } from "./typed-command-wrappers.ts";
 import { RedisConnection, socketClient } from "./connection.ts";
 import { pollDump, pollFlush, type DumpState } from "./save-to-disk.ts";
@@ -44,7 +45,12 @@ import {
 } from "./apply-acl-users.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import { epochAt, withCurrentId, type Epochs } from "./replication-epochs.ts";
-import { TRACKED_OPTIONS, PositionTracker, type Tracked } from "./replication-position-tracker.ts";
+import {
+  TRACKED_OPTIONS,
+  PositionTracker,
+  syncsEachWrite,
+  type Tracked,
+} from "./replication-position-tracker.ts";
 import { APPEND_ONLY, optionsFor, optionsOf, type Options } from "./options.ts";
 import { describeUnreplicatedWrites } from "./describe-unreplicated-writes.ts";
 import type { Ownership } from "./port-ownership.ts";
@@ -74,7 +80,7 @@ export { UNMANAGED_OWNERSHIP, ManagedOwnership } from "./port-ownership.ts";
 export { redisStateFile } from "./local-state.ts";
 export { configFileOf, prepareStart, clearUpstream, prepareCustomStart } from "./startup-config.ts";
 
-const POSITION_POLL_INTERVAL_MS = 10;
+const POLL_INTERVAL_MS = 10;
 
 const NOT_SAFE_OVER_TLS =
   "durability mode `safe` has no effect because muster cannot confirm writes to a Redis that uses TLS; run `muster databases change NAME --durability fast`";
@@ -199,6 +205,7 @@ export class RedisEngine implements Engine {
         ...(await setUsers(database, users)),
         ...(await setDefaultUser(database, user, options)),
         ...(await setReplicationLogin(database, replUser)),
+        ...(await this.#completeAof(database)),
         ...(await this.#setPrimary(database, replicaSet)),
       );
       await database.localState.change({ set: replicaSet?.uuid ?? null });
@@ -251,6 +258,7 @@ export class RedisEngine implements Engine {
       const isOpen = primaryOf(await redis.identity()) === null && !(await isFenced(redis));
       if (isOpen && lease === undefined) return database.localState.change({ hasWritten: true });
       await fenceWrites(database, { holds: lease !== undefined });
+      await this.#completeAof(database);
       if (lease !== undefined) await this.#beginTerm(database, lease.term);
       await becomeHeldPrimary(redis);
       // Save the config before the first write. Otherwise Redis could restart as a replica and replace its writes with
@@ -460,7 +468,7 @@ export class RedisEngine implements Engine {
           `the replica is at position ${positionOf(info)} and has not reached ${position}`,
         );
       }
-      await this.#clock.sleep(POSITION_POLL_INTERVAL_MS);
+      await this.#clock.sleep(POLL_INTERVAL_MS);
     }
   }
 
@@ -472,6 +480,22 @@ export class RedisEngine implements Engine {
     this.#files.isDirty = isDirty || needsSave;
     if (needsSave) await this.#save(database);
     return step === "on" || step === "off" ? [APPEND_ONLY] : [];
+  }
+
+  /**
+   * The proxy counts a Redis as durable once its append-only file is complete, but a restart loads that file only if the
+   * config enables it. So this comes before replication. Data too large for the wait takes longer still to replicate.
+   */
+  async #completeAof(database: RedisContext): Promise<readonly string[]> {
+    const { redis } = database;
+    if (!syncsEachWrite(await redis.options(["appendfsync"]))) return [];
+    const endMs = this.#clock.monotonicMs() + POLL_MS;
+    const changed = await this.#reconcileAof(database, await redis.info());
+    while ((await isInitialWritePending(database, await redis.info())) && this.#clock.monotonicMs() < endMs) {
+      await this.#clock.sleep(POLL_INTERVAL_MS);
+      await this.#reconcileAof(database, await redis.info());
+    }
+    return changed;
   }
 
   async #save(database: RedisContext): Promise<void> {

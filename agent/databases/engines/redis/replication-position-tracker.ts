@@ -6,7 +6,7 @@ import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { POLL_MS } from "#shared/databases/ha/timing.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
-import { UNWRITTEN_BYTES } from "#shared/model/replication-positions.ts";
+import { SELECT_BYTES, UNWRITTEN_BYTES } from "#shared/model/replication-positions.ts";
 import { isAofComplete } from "./save-to-disk.ts";
 import { positionInDump } from "./rdb-header.ts";
 import {
@@ -82,8 +82,7 @@ export class PositionTracker {
         ...(epoch && { epoch }),
         ...stored,
       };
-    const isUnknown = info.get("master_repl_offset") === "0" && sample.epochs.next !== undefined;
-    const known = live ?? (isUnknown ? { term: 0, isExact: false } : undefined);
+    const known = live ?? (info.get("master_repl_offset") === "0" ? unknownEpoch(sample) : undefined);
     const forkedAt = primaryOf(info) === null ? forkPointOf(info) : null;
     return { start: null, ...(known && { epoch: known }), ...(forkedAt !== null && { forkedAt }), ...stored };
   }
@@ -157,8 +156,9 @@ export class PositionTracker {
       // If the replication offset is past the RDB dump's, the running Redis wrote the dump instead of loading it.
       if (dump === null || !["0", dump.position.split(":")[1]].includes(info.get("master_repl_offset")))
         return unknown;
-      const epoch = epochOf({ ...sample, options: {} }, dump.position);
-      return { ...unknown, ...dump, start: { own, isAll: !sample.hasUnsavedAof }, ...(epoch && { epoch }) };
+      const epoch = epochOf({ ...sample, options: {} }, dump.position) ?? unknownEpoch(sample);
+      const isAll = !sample.hasUnsavedAof && !syncsEachWrite(options);
+      return { ...unknown, ...dump, start: { own, isAll }, ...(epoch && { epoch }) };
     }
     const [bytes, file] = [aofBytes(info), await aofIdentity(directory, options)];
     if (last === undefined || (last.seen ?? last.position) === "") return { ...unknown, bytes, file };
@@ -187,7 +187,10 @@ export class PositionTracker {
       isAll,
       ...(isSameFile && before !== undefined && { atMost: advance(before, added) }),
     };
-    const epoch = added < 0 ? epochOf({ ...sample, options: {} }, advance(last.position, added)) : last.epoch;
+    const epoch =
+      added < 0
+        ? epochOf({ ...sample, options: {} }, advance(last.position, added))
+        : (followedEpoch(sample, last, added) ?? last.epoch);
     return { ...unknown, position, at: (bound ?? last).at, bytes, file, start, ...(epoch && { epoch }) };
   }
 
@@ -207,8 +210,31 @@ export class PositionTracker {
 
 function epochOf({ epochs, options }: Sample, position: string): EngineReport["epoch"] {
   const epoch = epochAt(epochs, position);
-  const isSource = epoch?.isOwn === true && options["appendfsync"] === "always";
+  const isSource = epoch?.isOwn === true && syncsEachWrite(options);
   return epoch && { term: epoch.term, isExact: epoch.isExact, ...(isSource && { isSource }) };
+}
+
+/**
+ * Returns the term of a new primary, if the AOF grew past that term's start before the next checkpoint. A file size is
+ * no proof, so this is not used where writes are confirmed.
+ */
+function followedEpoch(
+  { epochs: { next }, options }: Sample,
+  { position }: Checkpoint,
+  added: number,
+): EngineReport["epoch"] {
+  if (next === undefined || syncsEachWrite(options) || !sameHistory(position, next.from)) return undefined;
+  const missing = splitPosition(next.from).offset - splitPosition(position).offset;
+  return missing >= 0 && added - SELECT_BYTES > missing ? { term: next.term, isExact: false } : undefined;
+}
+
+/** Distinguishes a lost term from data for which none was ever recorded. */
+function unknownEpoch({ epochs }: Sample): EngineReport["epoch"] {
+  return epochs.next && { term: 0, isExact: false };
+}
+
+export function syncsEachWrite(options: Options): boolean {
+  return options["appendfsync"] === "always";
 }
 
 /** Changes with each rewrite of the AOF: the number of its base file or, before Redis 7.0, its creation time. */

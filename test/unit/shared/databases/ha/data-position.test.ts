@@ -84,6 +84,21 @@ test.each<[string, Reports, withQuorum: string | null, without: string]>([
     null,
     "b",
   ],
+  [
+    "a replica that loaded its dump",
+    { b: { ...running(5, 30), restored: true }, c: running(5, 20) },
+    null,
+    "b",
+  ],
+  [
+    "a primary that had just rewritten its file",
+    {
+      a: { ...running(5, 100), restored: true, epoch: { term: 5, isExact: true, isSource: true } },
+      b: restarted(9000, { stored: { after: 200, bytes: 8000 } }),
+    },
+    "a",
+    "b",
+  ],
   ["a single report", { c: running(5, 20) }, null, "c"],
 ])("an election with %s", (_what, reports, withQuorum, without) => {
   expect([elected(reports, 2), elected(reports, null)]).toEqual([withQuorum, without]);
