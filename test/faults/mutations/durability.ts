@@ -81,8 +81,8 @@ export const DURABILITY: MutationGroup = {
       edits: [
         {
           file: "agent/databases/proxy/write-confirmer.ts",
-          find: "BUSY_RETRY_MS, false",
-          put: "BUSY_RETRY_MS, true",
+          find: "RETRY_MS, false",
+          put: "RETRY_MS, true",
         },
       ],
     },

@@ -60,6 +60,11 @@ describe("the append-only file", () => {
     await one.reopen(); // Reconnect, because a forked Redis child that is still saving keeps the old connections open.
   };
 
+  test("that syncs each write is in the config file as soon as Redis is configured", async () => {
+    await one.engine.configure({ ...DESIRED, cfg: { appendfsync: "always" } });
+    expect(await inFile()).toBe("yes");
+  });
+
   test("is enabled on an RDB-only Redis, after which a crash loses nothing", async () => {
     expect(await one.engine.configure(DESIRED)).toContain("appendonly");
     expect(await one.engine.configure(DESIRED)).toEqual([]);

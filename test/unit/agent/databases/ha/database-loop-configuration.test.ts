@@ -190,6 +190,7 @@ test("the primary is configured immediately and bootstraps its set only once", a
   await grant("b");
   expect(attempted[0]?.replicaSet).toMatchObject({ master: { uuid: "b" }, exists: false });
   expect(localState.current.promoted).toEqual({ replicaset: SET, term: term() });
+  await clock.advance(1000);
   expect(attempted.at(-1)?.replicaSet).toMatchObject({ exists: true });
 });
 

@@ -14,7 +14,7 @@ const USERS = [
 
 const commandsFor = (version: string, role: string) =>
   scriptBlockingCommands({
-    info: async () =>
+    identity: async () =>
       parseInfo(`redis_version:${version}\r\nrole:${role}\r\nmaster_host:a\r\nmaster_port:1\r\n`),
     users: async () => parseUsers(USERS),
   } as unknown as RedisCommands);
