@@ -42,6 +42,7 @@ export class StateFile<S extends TObject> {
   readonly #defaults: Readonly<Static<S>>;
   #current: Readonly<Static<S>> | null = null;
   #stored: Readonly<Static<S>> | null = null;
+  #loading: Promise<Readonly<Static<S>>> | null = null;
   #pendingSave: Promise<void> = Promise.resolve();
 
   /** @param defaults The state to use while the state file does not exist, and for fields that it lacks. */
@@ -59,7 +60,8 @@ export class StateFile<S extends TObject> {
   /** Returns a database's local state. If its file is unreadable, rejects without revealing any of the content. */
   async read(): Promise<Readonly<Static<S>>> {
     if (this.#current !== null) return this.#current;
-    const loaded = await this.#load();
+    // Concurrent readers share one load, so that they continue in the order of their calls.
+    const loaded = await (this.#loading ??= this.#load().finally(() => (this.#loading = null)));
     // A concurrent update may have set the state while its file was being read.
     this.#current ??= loaded;
     return this.#current;
