@@ -261,9 +261,10 @@ export class RedisEngine implements Engine {
       await this.#completeAof(database);
       if (lease !== undefined) await this.#beginTerm(database, lease.term);
       await becomeHeldPrimary(redis);
+      const info = await redis.info();
       // Save the config before the first write. Otherwise Redis could restart as a replica and replace its writes with
       // the former primary's data. The new term is recorded meanwhile, because clients are waiting.
-      await Promise.all([this.#track(redis, await redis.info(), true), this.#save(database)]);
+      await Promise.all([this.#track(redis, info, true), this.#save(database)]);
       if (lease !== undefined) await this.#takeLease(database, lease);
       await this.#enableWrites(database);
     }, ENGINE_CALL_MS + options.timeoutMs);
