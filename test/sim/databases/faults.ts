@@ -32,16 +32,19 @@ export const FAULTS = {
     const { machines, schedule, prng } = sim.world;
     const stopReplicating = (one: Machine) => () => void (one.lagsUntilMs = Infinity);
     for (const one of machines) schedule.after(prng.below(LAG_MS_MAX), stopReplicating(one));
-    // A promotion may itself need replication.
+    const sizeOf = (one?: Machine): number => one?.engine?.data.length ?? NaN;
+    // If the spared replica lacks writes that may have had a quorum, a promotion may itself need replication.
+    const isBehind = () =>
+      machines.filter((one) => sizeOf(one) > (spared.engine?.data.length ?? 0)).length > 1;
     const latestMs = sim.world.nowMs + 20_000;
     const resume = (): void => {
-      if (sim.oracle.observe() === undefined && sim.world.nowMs < latestMs) schedule.after(TICK_MS, resume);
+      if (sim.oracle.observe() === undefined && (sim.world.nowMs < latestMs || !isBehind()))
+        schedule.after(TICK_MS, resume);
       else for (const one of machines) one.lagsUntilMs = sim.world.nowMs;
     };
     schedule.after(LAG_MS_MAX, () => {
       const victims = machines.filter((one) => one !== spared || one === sim.primary);
       // The replica that is furthest behind may also come back without its recorded position, and then ranks last.
-      const sizeOf = (one?: Machine): number => one?.engine?.data.length ?? NaN;
       const stale = victims.find(
         (one) =>
           sizeOf(one) < sizeOf(sim.primary) - 10 && !machines.some((other) => sizeOf(other) < sizeOf(one)),
