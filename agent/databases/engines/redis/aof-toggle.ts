@@ -98,7 +98,8 @@ async function turnOff(redis: RedisCommands): Promise<Step> {
 
 /** Returns config file overrides that keep Redis from starting with an incomplete append-only file. */
 export async function incompleteAofOverrides(database: RedisContext): Promise<readonly TemporaryOverride[]> {
-  if (!(await isInitialWritePending(database, await database.redis.info()))) return [];
+  const info = await database.redis.info();
+  if (isAofComplete(info) || !(await isInitialWritePending(database, info))) return [];
   const set = (value: string) => ["CONFIG", "SET", APPEND_ONLY, value];
   return [{ set: set("no"), undo: set("yes") }];
 }
