@@ -33,13 +33,10 @@ export const FAULTS = {
     const stopReplicating = (one: Machine) => () => void (one.lagsUntilMs = Infinity);
     for (const one of machines) schedule.after(prng.below(LAG_MS_MAX), stopReplicating(one));
     const sizeOf = (one?: Machine): number => one?.engine?.data.length ?? NaN;
-    // If the spared replica lacks writes that may have had a quorum, a promotion may itself need replication.
-    const isBehind = () =>
-      machines.filter((one) => sizeOf(one) > (spared.engine?.data.length ?? 0)).length > 1;
-    const latestMs = sim.world.nowMs + 20_000;
+    // The lag outlasts several elections, but it ends, because a promotion may itself need replication.
+    const latestMs = sim.world.nowMs + 50_000;
     const resume = (): void => {
-      if (sim.oracle.observe() === undefined && (sim.world.nowMs < latestMs || !isBehind()))
-        schedule.after(TICK_MS, resume);
+      if (sim.oracle.observe() === undefined && sim.world.nowMs < latestMs) schedule.after(TICK_MS, resume);
       else for (const one of machines) one.lagsUntilMs = sim.world.nowMs;
     };
     schedule.after(LAG_MS_MAX, () => {

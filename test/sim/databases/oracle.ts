@@ -23,7 +23,7 @@ export interface Testimony {
 /**
  * Checks what the manual promises, from the true state of the databases:
  *
- * - No two databases accept writes at once.
+ * - No two databases accept writes at once, and one that cannot is not elected again and again.
  * - `safe` loses no acknowledged write.
  * - `fast` loses none in a switchover, and in a failover none that an eligible replica has which is available or has reported.
  */
@@ -38,6 +38,8 @@ export class Oracle {
   readonly #aofs = new Set<unknown>([undefined]);
   readonly #startedMs = new Map<EngineProcess | null, number>();
   readonly #availableSinceMs = new Map<Machine, number>();
+  /** The process of each promotion that failed on unconfirmed writes. */
+  readonly #stuck: EngineProcess[] = [];
   /** The writes that the next primary may lack. */
   #excused = new Set<Write>();
   #writer: EngineProcess | null = null;
@@ -101,9 +103,18 @@ export class Oracle {
     this.#record = this.#cluster.committed.masters.get(SET);
     if (command.type !== "master.grant") this.#changedMs = this.#cluster.world.nowMs;
     if (before?.node !== null) this.#vacantSinceMs = this.#cluster.world.nowMs;
+    if (command.type === "master.released" && command.reason?.includes("unconfirmed writes") === true)
+      this.#countStuckPromotion(by?.machine.engine ?? null);
     if (command.type !== "master.grant" || before === undefined) return;
     if (before.restore?.awaited === true) this.#expectBackup();
     else if (!this.#isSafe) this.#excuseUnavailable(before, by);
+  }
+
+  #countStuckPromotion(engine: EngineProcess | null): void {
+    if (engine === null) return;
+    this.#stuck.push(engine);
+    if (this.#stuck.filter((one) => one === engine).length > 2)
+      this.fail("futile elections: the same promotion failed three times");
   }
 
   #expectBackup(): void {
