@@ -10,7 +10,7 @@ import type { ConfigVersion } from "#shared/registry/records/database-config.ts"
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { currentGenerationReport } from "#shared/databases/ha/restore-generations.ts";
+import { currentGenerationReport } from "#shared/databases/ha/data-position.ts";
 import { reasonField } from "#shared/databases/ha/desired-replication-role.ts";
 import { POLL_MS, RETRY_MS, STALL_MS } from "#shared/databases/ha/timing.ts";
 import { nextStep, releaseMsOf } from "#shared/databases/ha/primary-decisions.ts";

@@ -36,9 +36,8 @@ export function shareHistory({ reaches }: PositionComparator, one: Position, oth
 
 /** Redis positions: `HISTORY:OFFSET`, in bytes. A promotion starts a new history but continues the offset. */
 export const OFFSET_COMPARATOR: PositionComparator = {
-  reaches: (position, target) =>
-    historyOf(position) === historyOf(target) && offsetOf(position) >= offsetOf(target),
-  progress: offsetOf,
+  reaches: isAtOrAfter,
+  progress: (position) => splitPosition(position).offset,
   survivesCrash: false,
 };
 
@@ -50,11 +49,14 @@ function changesByMember(position: Position): [member: string, changes: number][
   );
 }
 
-function historyOf(position: Position): string {
-  return position.slice(0, position.indexOf(":"));
+/** Whether one Redis position is at or after another. False if their replication ids differ. */
+export function isAtOrAfter(position: Position, target: Position): boolean {
+  const [one, other] = [splitPosition(position), splitPosition(target)];
+  return one.history === other.history && one.offset >= other.offset;
 }
 
-function offsetOf(position: Position): number {
-  const offset = Number(position.slice(position.indexOf(":") + 1));
-  return Number.isSafeInteger(offset) && offset > 0 ? offset : 0;
+export function splitPosition(position: Position): { readonly history: string; readonly offset: number } {
+  const at = position.indexOf(":");
+  const offset = Number(position.slice(at + 1));
+  return { history: position.slice(0, at), offset: Number.isSafeInteger(offset) && offset > 0 ? offset : 0 };
 }

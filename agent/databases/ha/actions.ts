@@ -7,7 +7,11 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { primaryRoleOf, reasonField, type Held } from "#shared/databases/ha/desired-replication-role.ts";
+import {
+  primaryRoleOf,
+  switchoverCommand,
+  type Held,
+} from "#shared/databases/ha/desired-replication-role.ts";
 import { failsafeGrantorsOf } from "#shared/databases/ha/failsafe-lease.ts";
 import type { Actions } from "#shared/databases/ha/step-types.ts";
 import { ACTION_MS } from "#shared/databases/ha/timing.ts";
@@ -127,23 +131,11 @@ export class DatabaseActions implements Executors {
     const { uuid: node, promoted } = localState.current;
     const held = primaryRoleOf(registry.state, node, self);
     if (held.type !== "holds" || held.term !== promoted?.term) return;
-    const { replicaset, term, version } = held;
+    const { replicaset, term } = held;
     const primary = { node, report: await engine.report() };
     const [best] = await awaitSuccessor(this.#deps, { replicaset, primary, waitMs, signal });
     if (best?.obstacle !== null || signal.aborted) return;
-    await this.submit(
-      {
-        command: {
-          type: "master.release",
-          replicaset,
-          term,
-          next: best.node,
-          version,
-          ...reasonField(registry.state, reason),
-        },
-      },
-      signal,
-    );
+    await this.submit({ command: switchoverCommand(registry.state, held, best.node, reason) }, signal);
     log.info({ replicaset, term, next: best.node, reason }, "switching over to another primary");
   }
 

@@ -1,9 +1,9 @@
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { firstPrimary, type Candidate } from "#shared/databases/ha/initial-primary.ts";
-import { currentGenerationReport } from "#shared/databases/ha/restore-generations.ts";
+import { currentGenerationReport } from "#shared/databases/ha/data-position.ts";
 import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
-import { handoverChoices, whyExcluded } from "#shared/databases/ha/promotion-candidates.ts";
+import { rank, whyExcluded, whyIneligible } from "#shared/databases/ha/promotion-candidates.ts";
 import { RETRY_MS } from "#shared/databases/ha/timing.ts";
 import { appliedSetMembers, nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -56,8 +56,9 @@ export class PeerDatabases {
   /** Returns a node's report from its host's agent, or null if there is no response. */
   async reportOf(uuid: string): Promise<EngineReport | null> {
     const { state } = this.#deps.registry;
-    const sets = appliedConfiguration(state)?.replicaSets ?? [];
-    const set = sets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid));
+    const set = appliedConfiguration(state)?.replicaSets.find(({ nodes }) =>
+      nodes.some((node) => node.uuid === uuid),
+    );
     const report = (await this.statusOf(uuid))?.report ?? null;
     return currentGenerationReport(set && state.masters.get(set.uuid), report);
   }
@@ -89,7 +90,7 @@ export async function awaitSuccessor(
     reportOf,
   }: Pick<Deps, "registry"> & Pick<PeerDatabases, "reportOf"> & { readonly clock: Clock },
   { replicaset, primary, to, waitMs, signal }: Handover,
-): Promise<ReturnType<typeof handoverChoices>> {
+): Promise<readonly { readonly node: string; readonly obstacle: ReturnType<typeof whyIneligible> }[]> {
   const untilMs = clock.monotonicMs() + waitMs;
   const set = appliedSetMembers(registry.state, replicaset);
   const members = set.setMembers.filter(
@@ -97,7 +98,10 @@ export async function awaitSuccessor(
   );
   for (;;) {
     const candidates = members.map(async (one) => ({ ...one, report: await reportOf(one.node) }));
-    const choices = handoverChoices(await Promise.all(candidates), set, primary);
+    const choices = rank(await Promise.all(candidates), set, primary.node).map((one) => ({
+      node: one.node,
+      obstacle: whyIneligible(one, { type: "handover", primary }),
+    }));
     const best = choices.find(({ obstacle }) => obstacle === null);
     if (best !== undefined) return [best];
     const mayCatchUp = choices.some(({ obstacle }) => obstacle?.isBehind === true);

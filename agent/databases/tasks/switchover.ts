@@ -4,13 +4,12 @@ import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { awaitSuccessor, type PeerDatabases } from "#agent/databases/ha/peer-status.ts";
-import { reasonField } from "#shared/databases/ha/desired-replication-role.ts";
+import { primaryRoleOf, switchoverCommand } from "#shared/databases/ha/desired-replication-role.ts";
 import { ACTION_MS, PROMOTION_MS, REPORT_MS, RETRY_MS } from "#shared/databases/ha/timing.ts";
 import { SwitchoverParams } from "#shared/databases/plans/switchover.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
-import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import { waitForRegistry } from "./wait-for-registry.ts";
 
@@ -49,24 +48,11 @@ export async function switchOver(
     });
   }
   // On a drained host, the leader may have released the primary meanwhile.
-  if (next === null || primary()?.node !== node) next = null;
+  const role = primaryRoleOf(registry.state, node, primary()?.host ?? "");
+  if (next === null || role.type !== "holds") next = null;
   else {
-    const { term = 0, version = 0 } = primary() ?? {};
-    const applied = appliedConfiguration(registry.state);
-    const configuredPrimary = applied?.replicaSets.find(({ uuid }) => uuid === replicaset)?.master;
-    // Mark a configuration that names the old primary as handled, so that it does not cause a switch back.
-    const handledVersion = configuredPrimary === node ? (applied?.version ?? version) : version;
-    const { result } = await registry.submit(
-      {
-        type: "master.release",
-        replicaset,
-        term,
-        next,
-        version: handledVersion,
-        ...reasonField(registry.state, "a job requested a switchover"),
-      },
-      { by: "agent", timeoutMs: ACTION_MS, signal },
-    );
+    const command = switchoverCommand(registry.state, role, next, "a job requested a switchover");
+    const { result } = await registry.submit(command, { by: "agent", timeoutMs: ACTION_MS, signal });
     if (!result.ok && primary()?.node === node) throw AppError.of(result.refusal);
     if (!result.ok) next = null;
   }

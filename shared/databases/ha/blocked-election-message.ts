@@ -2,29 +2,26 @@ import { ENGINES } from "#shared/model/engine-kinds.ts";
 import type { Generation } from "#shared/model/engine-status.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { predatesRestore } from "./restore-generations.ts";
+import { predatesRestore } from "./data-position.ts";
 import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
 import { supportsWriteQuorum, quorumOf } from "./write-quorum.ts";
 import { nodeLocationsOf } from "./replica-set-members.ts";
 
+interface OwnData {
+  readonly dataBytes?: number | undefined;
+  /** Formatted time at which the data was last complete. */
+  readonly until?: string | undefined;
+  readonly generation?: Generation | undefined;
+}
+
 /**
  * Explains which nodes with newer data an election is waiting for, what data this node has, and how to force its
  * promotion. Returns null if the set is not waiting or this node could be promoted now.
- *
- * @param until Formatted time at which the node's data was last complete.
  */
 export function describeBlockedElection(
   state: Readonly<RegistryState>,
   uuid: string,
-  {
-    dataBytes,
-    until,
-    generation,
-  }: {
-    readonly dataBytes?: number | undefined;
-    readonly until?: string | undefined;
-    readonly generation?: Generation | undefined;
-  },
+  { dataBytes, until, generation }: OwnData,
 ): string | null {
   const applied = appliedConfiguration(state);
   if (applied === null) return null;

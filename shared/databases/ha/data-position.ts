@@ -1,5 +1,5 @@
 import { ENGINES } from "#shared/model/engine-kinds.ts";
-import type { EngineReport } from "#shared/model/engine-status.ts";
+import type { EngineReport, Generation } from "#shared/model/engine-status.ts";
 import {
   PING_BYTES,
   SELECT_BYTES,
@@ -69,6 +69,16 @@ export function hasDiverged({ position }: EngineReport, { forkedAt }: EngineRepo
 
 export function reaches({ engine, report }: Reported, position: string): boolean {
   return ENGINES[engine].comparator.reaches(report.position, position);
+}
+
+/** Whether a restore has replaced the data. A host that was down may still have it, and be ahead of the replica set. */
+export function predatesRestore(primary: Primary | null | undefined, generation?: Generation): boolean {
+  if (primary?.restore === undefined) return false;
+  return generation?.replicaset !== primary.replicaset || generation.index < primary.restore.index;
+}
+
+export function currentGenerationReport(primary: Primary | null | undefined, report: EngineReport | null) {
+  return predatesRestore(primary, report?.generation) ? null : report;
 }
 
 function epochOf({ report, term }: Positioned): readonly number[] {

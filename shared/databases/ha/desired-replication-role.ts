@@ -137,6 +137,11 @@ export function primaryRoleOf(state: State, uuid: string, host: MemberId): Prima
   return { type: "holds", replicaset, term, position, hasOthers, hasBegun, version: followed, leaseMs };
 }
 
+export function switchoverCommand(state: State, held: Held, next: string, reason: string) {
+  const { replicaset, term, version } = held;
+  return { type: "master.release", replicaset, term, next, version, ...reasonField(state, reason) } as const;
+}
+
 /** The field that puts a change of the primary into its replica set's history. Rules before level 4 have none. */
 export function reasonField({ level }: State, reason: string): { readonly reason?: string } {
   return level < 4 ? {} : { reason: reason.slice(0, ROLE_CHANGE_REASON_CHARS_MAX).toWellFormed() };

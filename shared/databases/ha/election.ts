@@ -189,12 +189,9 @@ function electFirstPrimary(
   });
   const first = firstPrimary(candidates, configuredPrimary);
   if (first.type === "rivals") return first;
-  if (first.type === "chosen")
-    return grant(view, first.node, master?.position ?? null, "the replica set is new");
-  const [other] = candidates;
-  return !failover || other === undefined
-    ? queryUnreported
-    : grant(view, other.node, master?.position ?? null, "the replica set is new");
+  const node = first.type === "chosen" ? first.node : failover ? candidates[0]?.node : undefined;
+  if (node === undefined) return queryUnreported;
+  return grant(view, node, master?.position ?? null, "the replica set is new");
 }
 
 /** A node that is still loading its data counts as not having reported. */

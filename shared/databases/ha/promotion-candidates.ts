@@ -112,15 +112,3 @@ export function rank<C extends Candidate>(
     ].map(Number);
   return candidates.toSorted((a, b) => compareRanks(rankOf(b), rankOf(a)));
 }
-
-/** The replicas to which a primary's agent could hand over, the best first, each with why it cannot. */
-export function handoverChoices(
-  candidates: readonly Candidate[],
-  set: RankedSet,
-  primary: PlannedChange["primary"],
-): readonly { readonly node: string; readonly obstacle: Ineligible | null }[] {
-  return rank(candidates, set, primary.node).map((one) => ({
-    node: one.node,
-    obstacle: whyIneligible(one, { type: "handover", primary }),
-  }));
-}

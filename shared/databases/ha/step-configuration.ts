@@ -2,9 +2,8 @@ import { nodeDisplayName } from "#shared/databases/node-display-name.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
-import { hasDiverged } from "./data-position.ts";
+import { predatesRestore, hasDiverged } from "./data-position.ts";
 import type { Assignment } from "./desired-replication-role.ts";
-import { predatesRestore } from "./restore-generations.ts";
 import type { Action, Configuration, Event, Failure, Step } from "./step-types.ts";
 import { BACKOFF_MS, POLL_MS, RETRY_MS, RETURN_MS } from "./timing.ts";
 

@@ -61,7 +61,7 @@ export const Primary = Type.Object({
    * in newer versions.
    */
   endedIn: Type.Optional(Count),
-  /** The set's last restore from a backup. Data that predates it is invalid; see shared/databases/ha/restore-generations.ts. */
+  /** The set's last restore from a backup. Data that predates it is invalid; see `predatesRestore`. */
   restore: Type.Optional(
     Type.Object({
       /** Index of the log entry that requested restoring the replica set from a backup. */

@@ -27,7 +27,7 @@ import {
   type ReinitializeParams,
 } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
-import { currentGenerationReport } from "#shared/databases/ha/restore-generations.ts";
+import { currentGenerationReport } from "#shared/databases/ha/data-position.ts";
 import { FakeMesh } from "#test/support/fakes/fake-mesh.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";

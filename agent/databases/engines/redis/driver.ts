@@ -23,15 +23,8 @@ import { RedisConnection, socketClient } from "./connection.ts";
 import { pollDump, pollFlush, type DumpState } from "./save-to-disk.ts";
 import { requireNoForeignData, replicateFrom } from "./set-replication-source.ts";
 import { checkIncludes } from "./config-includes.ts";
-import {
-  isAtOrAfter,
-  hasNeverConnected,
-  primaryOf,
-  positionOf,
-  hasReached,
-  reportOf,
-  type Info,
-} from "./parse-info.ts";
+import { isAtOrAfter } from "#shared/model/replication-positions.ts";
+import { hasNeverConnected, primaryOf, positionOf, hasReached, reportOf, type Info } from "./parse-info.ts";
 import type { LeaseWatchdog } from "./lease-expiry.ts";
 import {
   requirePeerAccess,
@@ -52,7 +45,7 @@ import {
   type Tracked,
 } from "./replication-position-tracker.ts";
 import { APPEND_ONLY, optionsFor, optionsOf, type Options } from "./options.ts";
-import { describeUnreplicatedWrites } from "./describe-unreplicated-writes.ts";
+import { describeUnreplicatedWrites, isIdleAfter } from "./unreplicated-writes.ts";
 import type { Ownership } from "./port-ownership.ts";
 import { writeErrorOf } from "./predict-write-error.ts";
 import {
@@ -70,7 +63,6 @@ import {
 } from "./read-only-fence.ts";
 import type { RedisContext } from "./driver-context-type.ts";
 import { validateOptions, setOptions } from "./apply-options.ts";
-import { isIdleAfter } from "./backlog-idle-check.ts";
 import { adaptRulesToVersion, usersOf } from "./acl-user-definitions.ts";
 
 export { readAccess } from "./connection-credentials.ts";
@@ -417,7 +409,7 @@ export class RedisEngine implements Engine {
     if (from === undefined || !mayDiffer || isReplica || primaryOf(info) === master.address) return;
     const { start } = await this.#track(redis, info, true);
     const { host, port } = this.#options;
-    const target = { host, port, access: await this.#connection.access() };
+    const target = { host, port, ...(await this.#connection.access()) };
     const writes = await describeUnreplicatedWrites({ info, start, fencedAt }, from, (after) =>
       this.#isIdleAfter(target, info, after),
     );
@@ -457,18 +449,16 @@ export class RedisEngine implements Engine {
   }
 
   async #waitForPosition(redis: RedisCommands, position: Position, timeoutMs: number): Promise<void> {
-    if (hasReached(await redis.info(), position)) return;
-    const { start } = await this.#track(redis, await redis.info(), await isFenced(redis));
+    let info = await redis.info();
+    if (hasReached(info, position)) return;
+    const { start } = await this.#track(redis, info, await isFenced(redis));
     if (start !== null && isAtOrAfter(start.position, position)) return;
     const endMs = this.#clock.monotonicMs() + timeoutMs;
-    for (;;) {
-      const info = await redis.info();
-      if (hasReached(info, position)) return;
-      if (this.#clock.monotonicMs() >= endMs) {
+    while (!hasReached((info = await redis.info()), position)) {
+      if (this.#clock.monotonicMs() >= endMs)
         throw new NotCaughtUp(
           `the replica is at position ${positionOf(info)} and has not reached ${position}`,
         );
-      }
       await this.#clock.sleep(POLL_INTERVAL_MS);
     }
   }

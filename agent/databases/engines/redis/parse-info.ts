@@ -4,6 +4,7 @@ import type {
   Position,
   ReplicationLink,
 } from "#agent/databases/engines/engine-interface.ts";
+import { splitPosition } from "#shared/model/replication-positions.ts";
 import { joinAddress } from "./address.ts";
 
 /** The replication position that Redis loaded at startup, valid until it receives new data. */
@@ -66,17 +67,6 @@ export function hasReached(info: Info, position: Position): boolean {
   const { history, offset } = splitPosition(position);
   if (history === info.get("master_replid")) return offset <= numberOf(info, "master_repl_offset");
   return history === info.get("master_replid2") && offset < numberOf(info, "second_repl_offset");
-}
-
-/** Whether the first position is at or after the second. False if their replication ids differ. */
-export function isAtOrAfter(position: Position, desired: Position): boolean {
-  const [one, other] = [splitPosition(position), splitPosition(desired)];
-  return one.history === other.history && one.offset >= other.offset;
-}
-
-export function splitPosition(position: Position): { readonly history: string; readonly offset: number } {
-  const [history, offset] = splitOnce(position, ":");
-  return { history, offset: Number(offset) };
 }
 
 export function reportOf(

@@ -1,6 +1,7 @@
 import { Type } from "typebox";
 
-import { hasNeverConnected, positionOf, primaryOf, splitPosition, type Info } from "./parse-info.ts";
+import { splitPosition } from "#shared/model/replication-positions.ts";
+import { hasNeverConnected, positionOf, primaryOf, type Info } from "./parse-info.ts";
 
 // Redis gives each primary's stream a random replication id. These records map the ids to the cluster's terms, which
 // have an order, as Kafka's leader epoch file does (KIP-101).

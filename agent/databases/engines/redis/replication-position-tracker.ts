@@ -6,17 +6,10 @@ import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { POLL_MS } from "#shared/databases/ha/timing.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
-import { SELECT_BYTES, UNWRITTEN_BYTES } from "#shared/model/replication-positions.ts";
+import { splitPosition, SELECT_BYTES, UNWRITTEN_BYTES } from "#shared/model/replication-positions.ts";
 import { isAofComplete } from "./save-to-disk.ts";
 import { positionInDump } from "./rdb-header.ts";
-import {
-  hasNeverConnected,
-  primaryOf,
-  positionOf,
-  splitPosition,
-  type Info,
-  type StartupPosition,
-} from "./parse-info.ts";
+import { hasNeverConnected, primaryOf, positionOf, type Info, type StartupPosition } from "./parse-info.ts";
 import type { Options } from "./options.ts";
 import { epochAt, forkPointOf, type Epochs } from "./replication-epochs.ts";
 import { readPositions, SLOTS, writePosition, type PositionRecord } from "./replication-position-file.ts";

@@ -1,7 +1,7 @@
 import { AGENT_USER } from "#agent/databases/engines/redis/acl-user-definitions.ts";
 import type { Client } from "#agent/databases/engines/redis/connection.ts";
 import { RedisEngine, redisStateFile } from "#agent/databases/engines/redis/driver.ts";
-import { splitPosition } from "#agent/databases/engines/redis/parse-info.ts";
+import { splitPosition } from "#shared/model/replication-positions.ts";
 import { POSITION_FILE } from "#agent/databases/engines/redis/replication-position-file.ts";
 import { LogFile } from "./disk.ts";
 import type { EngineModel } from "./engine-model.ts";

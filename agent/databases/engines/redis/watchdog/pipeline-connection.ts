@@ -14,7 +14,7 @@ export class PipelineConnection {
   readonly #waiting: PromiseWithResolvers<string>[] = [];
   #received = "";
 
-  constructor({ host, port, tls, renamed }: Target) {
+  constructor({ host, port, tls, renamed }: Pick<Target, "host" | "port" | "tls" | "renamed">) {
     this.#renamed = renamed;
     // Redis is on this host, so skip hostname verification, as Redis's own tools do.
     const secure = { host, port, ...tls, checkServerIdentity: () => undefined };

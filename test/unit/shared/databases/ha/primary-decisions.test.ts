@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
-import { predatesRestore } from "#shared/databases/ha/restore-generations.ts";
+import { predatesRestore } from "#shared/databases/ha/data-position.ts";
 import { nextStep, releaseMsOf } from "#shared/databases/ha/primary-decisions.ts";
 import type { PrimaryStep, SetMember, SetView } from "#shared/databases/ha/replica-set-view.ts";
 import { RETURN_MS, REPORT_MS, BACKOFF_MS, STALL_MS, STABLE_MS } from "#shared/databases/ha/timing.ts";

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import { parseInfo } from "#agent/databases/engines/redis/parse-info.ts";
-import { describeUnreplicatedWrites } from "#agent/databases/engines/redis/describe-unreplicated-writes.ts";
+import { describeUnreplicatedWrites } from "#agent/databases/engines/redis/unreplicated-writes.ts";
 
 const infoOf = (offset: number, changes: Readonly<Record<string, string | number>> = {}) => {
   const fields = {
