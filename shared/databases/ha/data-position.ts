@@ -1,4 +1,4 @@
-import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EngineReport, Generation } from "#shared/model/engine-status.ts";
 import {
   PING_BYTES,
@@ -81,16 +81,21 @@ export function currentGenerationReport(primary: Primary | null | undefined, rep
   return predatesRestore(primary, report?.generation) ? null : report;
 }
 
+/** Whether the data ends at the reported position. Redis counts no offset after a restart, until a replica connects. */
+export function isPositionExact(engine: EngineKind, { restored, isAll, position }: EngineReport): boolean {
+  const { progress, survivesCrash } = ENGINES[engine].comparator;
+  return restored === true ? isAll === true : survivesCrash || progress(position) > 0;
+}
+
 function epochOf({ report, term }: Positioned): readonly number[] {
   return [report.generation?.index ?? 0, term];
 }
 
 function positionOf({ engine, report }: Reported): DataPosition {
-  const { progress, survivesCrash } = ENGINES[engine].comparator;
+  const { progress } = ENGINES[engine].comparator;
   const { epoch, turn = 0, atMost } = report;
   const offset = progress(report.position);
-  // Redis counts no offset after a restart, or before its first replica connects.
-  const isExact = report.restored === true ? report.isAll === true : survivesCrash || offset > 0;
+  const isExact = isPositionExact(engine, report);
   const end = isExact || atMost === undefined ? offset : progress(atMost) - UNWRITTEN_BYTES - SELECT_BYTES;
   const { term = turn, isExact: isTermExact = true, isSource = false } = epoch ?? {};
   return { term, isTermExact, offset, isExact, end, isBounded: isExact || atMost !== undefined, isSource };

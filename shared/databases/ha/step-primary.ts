@@ -2,6 +2,7 @@ import { ENGINES } from "#shared/model/engine-kinds.ts";
 import type { EngineReport, Position } from "#shared/model/engine-status.ts";
 import { shareHistory } from "#shared/model/replication-positions.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
+import { isPositionExact } from "./data-position.ts";
 import { reasonField, type Held, type SetTerm } from "./desired-replication-role.ts";
 import { hasCaughtUp } from "./promotion-candidates.ts";
 import { adaptLeaseLength, announceLease, recordLeaseLength } from "./step-lease-length.ts";
@@ -137,7 +138,7 @@ function finalPosition(now: Step, own: Position | null): Position | null {
   }
   if (wasPromoted(now, tenure.held)) return own;
   // The position that a restarted Redis was elected with is only a lower bound.
-  const isExact = silence === null && report !== null && (report.restored !== true || report.isAll === true);
+  const isExact = silence === null && report !== null && isPositionExact(now.engine, report);
   return !tenure.mayHaveWritten && isExact ? tenure.held.position : null;
 }
 

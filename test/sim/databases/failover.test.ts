@@ -8,16 +8,23 @@ import { FailoverSimulation } from "./simulation.ts";
 // SIM_SEEDS=n runs n seeds, and SIM_SEED=k replays one. search.ts runs many, and prints a whole trace.
 
 const TRACE_LINES = 40;
+/** Seeds of rare situations. They hold only as long as the simulation draws the same random numbers. */
+const RARE_SEEDS = [
+  97_756, // A restarted Redis fails its promotion on a full disk, and cannot vouch for its position.
+];
 
 async function simulate(seed: number) {
   using sim = new FailoverSimulation(seed);
   return { violations: await sim.run(), trace: sim.world.trace };
 }
 
-test.each(selectSeeds(1000))("a replica set survives faults (SIM_SEED=%i)", async (seed) => {
-  const { violations, trace } = await simulate(seed);
-  expect(violations, trace.slice(-TRACE_LINES).join("\n")).toEqual([]);
-});
+test.each([...selectSeeds(1000), ...RARE_SEEDS])(
+  "a replica set survives faults (SIM_SEED=%i)",
+  async (seed) => {
+    const { violations, trace } = await simulate(seed);
+    expect(violations, trace.slice(-TRACE_LINES).join("\n")).toEqual([]);
+  },
+);
 
 test.each([1, 2, 3, 4])("seed %i gives the same trace every time", async (seed) => {
   expect(await simulate(seed)).toEqual(await simulate(seed));

@@ -148,7 +148,7 @@ export class Oracle {
   #provableWritesOf({ engine, data }: Pick<Testimony, "engine" | "data">): readonly Write[] {
     const timeOf = (write: Write): number => this.acknowledged.get(write) ?? 0;
     const lastMs = Math.max(...data.map(timeOf));
-    const hasRestarted = (this.#startedMs.get(engine) ?? 0) > lastMs;
+    const hasRestarted = (this.#startedMs.get(engine) ?? this.#cluster.world.nowMs) > lastMs;
     const isUncertain =
       hasRestarted && this.#uncertainMs.some((ms) => Math.abs(ms - lastMs) < 2 * UNCERTAIN_MS);
     return isUncertain ? data.filter((write) => timeOf(write) < lastMs - UNCERTAIN_MS) : data;
