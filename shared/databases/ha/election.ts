@@ -49,7 +49,9 @@ function electSuccessor(
   unreported: readonly SetMember[],
 ): PrimaryCommand | null {
   const { vacantMs, quorum } = view;
-  const all = candidatesOf(view, primary);
+  // A stuck replica cannot be promoted, but its position still shows which writes it has confirmed.
+  const witnesses = candidatesOf(view, primary);
+  const all = witnesses.filter(({ report }) => report.stuck !== true);
   const formerReport = view.reportOf(primary.former ?? "");
   // An empty replica is never chosen while another may have data, since replication would wipe that.
   const isEmpty = view.setMembers.every(({ node, engine }) => {
@@ -79,7 +81,9 @@ function electSuccessor(
       view,
       primary,
       // A primary that is alone, as after a restore, may have no position to prove anything with.
-      all.length === 1 && one.node === primary.former ? all : all.filter((other) => contains(one, other)),
+      witnesses.length === 1 && one.node === primary.former
+        ? all
+        : witnesses.filter((other) => contains(one, other)),
     );
   const proven = eligible.find(hasAll);
   if (proven !== undefined) return elect(proven, "it has every acknowledged write");
@@ -96,7 +100,9 @@ function candidatesOf(view: SetView, primary: Primary): readonly Candidate[] {
   const reported = view.setMembers.flatMap((member) => {
     const report = view.reportOf(member.node);
     const change = { type: "failover", isForced: isNamedByOperator(view, primary, member.node) } as const;
-    if (report === null || whyIneligible({ ...member, report }, change) !== null) return [];
+    if (report === null) return [];
+    const { stuck: _, ...unstuck } = report;
+    if (whyIneligible({ ...member, report: unstuck }, change) !== null) return [];
     const isCaughtUp = primary.position !== null && reaches({ ...member, report }, primary.position);
     return isCaughtUp || holdsData(report, member.engine) ? [{ ...member, report, isCaughtUp }] : [];
   });
@@ -143,7 +149,8 @@ function coversAll(
   const unsynced = setMembers.filter(({ node, engine }) => {
     const report = reportOf(node);
     if (report === null) return predatesRestore(node);
-    return !holdsData(report, engine) && primary.synced?.includes(node) === false && responds(primary.former);
+    const mayHaveSynced = primary.synced?.includes(node) ?? primary.writer !== undefined;
+    return !holdsData(report, engine) && !mayHaveSynced && responds(primary.former);
   });
   const now = setMembers.map(({ node }) => node);
   const before = primary.among && [...primary.among, ...(primary.former === null ? [] : [primary.former])];

@@ -91,7 +91,8 @@ function recordLease({ state, nowMs }: Step, tenure: Tenure, event: Extract<Even
   } else if (event.type === "acquireLease") {
     tenure.untilMs = Math.max(tenure.untilMs, event.value?.untilMs ?? 0);
     tenure.lease = { untilMs: tenure.untilMs, engine: "unasked" };
-    tenure.leasedMs ??= nowMs;
+    // Initializing a new replica set does not count toward the time for its promotion.
+    if (event.held.hasBegun) tenure.leasedMs ??= nowMs;
     tenure.renewAtMs = nowMs + (event.value?.nextInMs ?? 0);
   } else {
     tenure.mayHaveWritten = event.value !== false;
@@ -115,8 +116,9 @@ function reasonToStepDown(now: Step, held: Held, tenure: Tenure): State["demotio
   if (!wasPromoted(now, held)) {
     if (engine === "unpromoted" && tenure.held.hasBegun && held.position === null)
       return stopped("the primary may have lost its data");
+    const isSlow = held.leaseMs !== null && state.report?.stuck !== true;
     const isLate =
-      nowMs - (tenure.leasedMs ?? nowMs) >= (held.leaseMs === null ? PROMOTION_MS : STABLE_MS) &&
+      nowMs - (tenure.leasedMs ?? nowMs) >= (isSlow ? STABLE_MS : PROMOTION_MS) &&
       state.running["writes"] === undefined;
     return isLate ? because(tenure.error ?? "the promotion timed out") : null;
   }

@@ -40,7 +40,7 @@ export const FAILOVER: MutationGroup = {
     {
       name: "a Redis that has forgotten its position counts as having kept running",
       edits: [
-        { file: POSITION, find: "survivesCrash || offset > 0", put: "true" },
+        { file: POSITION, find: "survivesCrash || progress(position) > 0", put: "true" },
         {
           file: ELECTION,
           find: BY_DATA,

@@ -103,8 +103,10 @@ class RedisClient implements DatabaseClient {
     });
   }
 
+  /** Has its own connection, because it runs beside the writer and each would close the other's attempt to connect. */
   remove(keys: readonly string[]): Promise<CallResult<unknown>> {
-    return this.#send(["DEL", ...keys]);
+    const own = new RedisClient(this.#path);
+    return own.#send(["DEL", ...keys]).finally(() => own.close());
   }
 
   has(keys: readonly string[]): Promise<CallResult<readonly string[]>> {

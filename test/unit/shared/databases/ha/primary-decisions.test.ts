@@ -762,7 +762,28 @@ describe("a replica set with a write quorum", () => {
     ],
     [
       "waits with a stuck primary and too few reports",
-      from({ a: { stuck: true }, b: {} }),
+      from({ a: { stuck: true, position: '{"1":20}' }, b: {} }),
+      query("a", "b", "c"),
+    ],
+    [
+      "elects the first primary again if it stepped down before any replica had synced",
+      { master: FREE, changeCounts: { a: 9, b: 0, c: 0 } },
+      grant("a"),
+    ],
+    [
+      "counts the replicas that are stuck on unconfirmed writes, and elects the other",
+      {
+        changeCounts: { a: 9, b: 9, c: 9 },
+        reportOf: (node) => ({ ...reportWith(LINK), ...(node !== "c" && { stuck: true }) }),
+      },
+      grant("c"),
+    ],
+    [
+      "waits if the stuck replicas have more than the other",
+      {
+        changeCounts: { a: 9, b: 9, c: 8 },
+        reportOf: (node) => (node === "c" ? reportWith(LINK, 8) : { ...reportWith(LINK), stuck: true }),
+      },
       query("a", "b", "c"),
     ],
     ["does not count empty nodes", { changeCounts: { b: 9, c: 0 } }, query("a", "b", "c")],
