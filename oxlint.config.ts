@@ -171,6 +171,7 @@ export const WALLS: Walls = {
     "ajv",
     "ipaddr.js",
     "light-my-request",
+    "p-queue",
     "@peculiar/*",
     "reflect-metadata",
   ],

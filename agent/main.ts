@@ -4,7 +4,8 @@ import { flushCompileCache } from "node:module";
 import { isatty } from "node:tty";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { readConfig, type Config } from "#agent/config/read-config-sources.ts";
+import type { LocalSettings } from "#agent/config/raw-settings.ts";
+import { readConfig } from "#agent/config/read-config-sources.ts";
 import { explainFailure } from "#agent/wiring/explain-failure.ts";
 import { releaseMemoryWhenIdle, growYoungHeap } from "#agent/wiring/heap-tuning.ts";
 import { printsToJournal } from "#agent/telemetry/log/journald.ts";
@@ -37,11 +38,12 @@ switch (outcome.type) {
     await notifyFailure(notifySettings(process.env, process.pid), outcome.problems.join("; "));
     break;
   case "run":
-    process.exit(await run(outcome.config));
+    process.exit(await run(outcome.local));
 }
 
 /** Runs the agent until it stops. Returns the process exit code. */
-async function run(config: Config): Promise<number> {
+async function run(local: LocalSettings): Promise<number> {
+  const { config } = local.resolved;
   const log = await createLog({ ...config.log, host: config.name });
   const notify = notifySettings(process.env, process.pid);
   for (const variable of NOTIFY_VARIABLES) delete process.env[variable];
@@ -50,7 +52,7 @@ async function run(config: Config): Promise<number> {
   const started = Promise.withResolvers<() => Promise<void>>();
   if (!HAS_TERMINAL) {
     process.on("SIGHUP", () => {
-      log.info({}, "reloading the api certificate");
+      log.info({}, "reloading the api certificate and the settings file");
       void started.promise.then((reload) => reload());
     });
   }
@@ -60,7 +62,11 @@ async function run(config: Config): Promise<number> {
     // Imported late, so that --help and configuration errors are fast and an old Node never loads libp2p.
     const { startAgent } = await import("#agent/wiring/agent.ts");
     growYoungHeap(false);
-    let agent = await startAgent(config, { log, logBuffer: log.recent });
+    let agent = await startAgent(local, {
+      log,
+      logBuffer: log.recent,
+      configureLog: (next) => log.configure(next),
+    });
     started.resolve(() => agent.reload());
     growYoungHeap(true);
     releaseMemoryWhenIdle();
@@ -73,7 +79,6 @@ async function run(config: Config): Promise<number> {
     // Flush the compile cache (NODE_COMPILE_CACHE) now. Node would wait until exit, which a power cut skips.
     setTimeout(flushCompileCache, 0);
     while (await Promise.race([stopRequested.then(() => false), agent.restartRequired.then(() => true)])) {
-      // A host that has permanently left its cluster restarts with a new identity, so it can join again.
       log.info({}, "restarting the agent");
       agent = await agent.restart();
       log.info({ urls: agent.urls }, "agent is ready");

@@ -27,7 +27,8 @@ export const DIALECT_SERVERS = {
   redis: (app, deps) => app.register(redisDialect, deps),
   orchestrator: (app, deps) => app.register(orchestratorDialect, deps),
   ganeti: (app, deps) => app.register(ganetiDialect, deps),
-  senlin: (app, deps, { deletesInUse = false }) => app.register(senlinDialect, { ...deps, deletesInUse }),
+  senlin: (app, deps, options) =>
+    app.register(senlinDialect, { ...deps, deletesInUse: () => options.deletesInUse === true }),
   // OpenStack Identity shares its path prefix with the volume service.
   cinder: (app, deps, { identity = false }) => {
     void app.register(cinderDialect, { ...deps, identity });

@@ -107,6 +107,14 @@ export class RestApi {
     );
   };
 
+  /** Has the next request build a server with the routes of the current options. Running requests finish on the old one. */
+  rebuild(name: ServerName): void {
+    void this.#servers.get(name)?.then(
+      () => this.#servers.delete(name) && this.#ready.delete(name),
+      () => {},
+    );
+  }
+
   /** Closes the API: completes blocked requests with the current state and ends streams. */
   async close(): Promise<void> {
     this.#disposables.dispose();

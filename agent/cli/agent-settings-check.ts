@@ -76,8 +76,7 @@ interface Settings {
 }
 
 /** Registers `muster config check`, which validates the agent's settings and its systemd unit's permissions. */
-export function configCommands(program: Command): void {
-  const config = program.command("config").description("check the settings of this host's agent");
+export function settingsCheckCommand(config: Command): void {
   config
     .command("check")
     .description(

@@ -17,6 +17,7 @@ export const RISKY_COMMANDS: readonly (readonly string[])[] = [
     databases: ["scale", "switchover", "upgrade", "change", "restore", "resync", "delete"],
     instances: ["stop", "restart", "move", "migrate", "rebuild", "replica", "export", "delete"],
     "scaling-groups": ["resize", "recover", "delete"],
+    config: ["set", "unset", "rollback"],
     topology: ["apply", "rollback"],
   }).flatMap(([group, names]) => names.map((name) => [group, name])),
 ];

@@ -74,7 +74,16 @@ muster token list
 muster token revoke TOKEN_ID
 muster bootstrap
 muster agent
+muster config set database.backup_path=/mnt/backups
+muster config set log.level=debug --host two
+muster config unset log.level --host two
+muster config get database
+muster config list
+muster config diff
+muster config history
+muster config rollback 3
 muster config check
+muster restart --rolling
 muster dev --agents 5
 muster completion bash
 

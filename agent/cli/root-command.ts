@@ -16,7 +16,9 @@ import {
   yieldResultTable,
 } from "./cluster-admin-client.ts";
 import { completionCommand } from "./shell-completion.ts";
-import { configCommands } from "./agent-settings-check.ts";
+import { settingsCommands } from "./cluster-settings.ts";
+import { restartCommand } from "./rolling-restart.ts";
+import { settingsCheckCommand } from "./agent-settings-check.ts";
 import { versionCommands } from "./database-config-versions.ts";
 import {
   allowLeadingConnectionFlags,
@@ -92,7 +94,10 @@ export function musterCommand(): Command {
       process.exitCode = await runDev(options);
     });
 
-  configCommands(program);
+  const config = program.command("config").description("show and change the agents' settings");
+  settingsCommands(config);
+  settingsCheckCommand(config);
+  restartCommand(program);
   upCommand(program);
   bootstrapCommands(program);
 

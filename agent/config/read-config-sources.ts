@@ -1,5 +1,6 @@
-import { readFileSync } from "node:fs";
+import { readFileSync, statSync } from "node:fs";
 import { hostname } from "node:os";
+import { dirname, resolve } from "node:path";
 import { parseArgs, type ParseArgsOptionsConfig } from "node:util";
 
 import { parseLenientJson } from "#shared/lib/lenient-json.ts";
@@ -12,17 +13,17 @@ import type { Config, EffectiveSettings } from "./config.ts";
 
 import { resolveConfig } from "./resolve-config.ts";
 import { helpText } from "./help-text.ts";
-import type { RawSetting } from "./raw-settings.ts";
+import type { LocalSettings, RawSetting } from "./raw-settings.ts";
 import { flagOf, OLD_NAMES, SETTING_KEYS, SETTINGS, variableOf, type SettingKey } from "./schema.ts";
 
-export type { Config } from "./config.ts";
-
 const DEFAULT_CONFIG_FILE = "/etc/muster/muster.json";
+/** Where systemd passes secrets to the service: systemd.exec(5), `LoadCredential=`. */
+const CREDENTIALS_DIRECTORY = "/run/credentials/muster.service";
 const CONFIG_FILE_BYTES_MAX = 1024 * 1024;
 
 /** The action that the command line selects. Each of `problems` names an invalid key and its source. */
 export type Outcome =
-  | { readonly type: "run"; readonly config: Config }
+  | { readonly type: "run"; readonly config: Config; readonly local: LocalSettings }
   | { readonly type: "print"; readonly text: string }
   | { readonly type: "refused"; readonly problems: readonly string[] };
 
@@ -40,17 +41,35 @@ export function readConfig(
 
   const variables = readVariables(env);
   const named = flags.configFile ?? variables.configFile;
-  const file = readFile(named ?? DEFAULT_CONFIG_FILE, named === null);
-  const problems = [...file.problems, ...variables.problems, ...flags.problems];
-  if (problems.length > 0) return { type: "refused", problems };
+  const path = named ?? DEFAULT_CONFIG_FILE;
+  const host = hostname();
+  const fileDirectories = [
+    dirname(resolve(isPipe(path) ? DEFAULT_CONFIG_FILE : path)),
+    CREDENTIALS_DIRECTORY,
+  ];
+  const withFile = (file: Source): ReturnType<LocalSettings["reread"]> => {
+    const problems = [...file.problems, ...variables.problems, ...flags.problems];
+    if (problems.length > 0) return { problems };
+    const resolved = resolveConfig(
+      new Map([...file.settings, ...variables.settings, ...flags.settings]),
+      host,
+    );
+    const reread = () => withFile(isPipe(path) ? file : readFile(path, named === null));
+    return "problems" in resolved ? resolved : { resolved, hostname: host, fileDirectories, reread };
+  };
+  const local = withFile(readFile(path, named === null));
+  if ("problems" in local) return { type: "refused", problems: local.problems };
+  if (flags.action === "print-config") return { type: "print", text: unflatten(local.resolved.effective) };
+  return { type: "run", config: local.resolved.config, local };
+}
 
-  const result = resolveConfig(
-    new Map([...file.settings, ...variables.settings, ...flags.settings]),
-    hostname(),
-  );
-  if ("problems" in result) return { type: "refused", problems: result.problems };
-  if (flags.action === "print-config") return { type: "print", text: unflatten(result.effective) };
-  return { type: "run", config: result.config };
+/** Whether the path can be read only once, like a pipe or a terminal. */
+function isPipe(path: string): boolean {
+  try {
+    return !statSync(path).isFile();
+  } catch {
+    return false;
+  }
 }
 
 /** Variables that configure the `muster` CLI client. They may also be set in an agent's environment. */
@@ -78,7 +97,7 @@ class Source {
 }
 
 /** Maps the current and the old name of each setting, as one source spells them, to its key. */
-function keysByName(spell: (name: string) => string): ReadonlyMap<string, SettingKey> {
+export function keysByName(spell: (name: string) => string): ReadonlyMap<string, SettingKey> {
   return new Map(
     SETTING_KEYS.flatMap((key) => [key, OLD_NAMES[key] ?? key].map((name) => [spell(name), key] as const)),
   );
@@ -112,7 +131,7 @@ function readFile(path: string, optional: boolean): Source {
     const origin = `${path}: \`${name}\``;
     if (key !== undefined) {
       const typed = typeof value === "string" && !isList(key) ? fromText(key, value) : value;
-      source.set(key, { value: typed, origin });
+      source.set(key, { value: typed, origin, source: "file" });
     } else source.problems.push(`${origin} is not a known key${didYouMean(name, SETTING_KEYS)}`);
   }
   return source;
@@ -127,7 +146,8 @@ function readVariables(env: Readonly<Record<string, string | undefined>>): Sourc
     const key = keys.get(variable);
     if (variable === "MUSTER_CONFIG") source.configFile = value;
     else if (key !== undefined && value === "" && !isList(key)) continue;
-    else if (key !== undefined) source.set(key, { value: fromText(key, value), origin: variable });
+    else if (key !== undefined)
+      source.set(key, { value: fromText(key, value), origin: variable, source: "environment" });
     else
       source.problems.push(
         `${variable} is not a known variable${didYouMean(variable, SETTING_KEYS.map(variableOf))}`,
@@ -193,14 +213,15 @@ function readFlags(argv: readonly string[]): Source {
     if (values.length > 1 && (key === undefined || !isList(key)))
       source.problems.push(`${origin} is given twice`);
     else if (key === undefined) source.configFile = values[0] ?? null;
-    else if (isList(key)) source.set(key, { value: values.flatMap((one) => fromText(key, one)), origin });
-    else source.set(key, { value: fromText(key, values[0] ?? ""), origin });
+    else if (isList(key))
+      source.set(key, { value: values.flatMap((one) => fromText(key, one)), origin, source: "flag" });
+    else source.set(key, { value: fromText(key, values[0] ?? ""), origin, source: "flag" });
   }
   return source;
 }
 
 /** Converts a string to the setting's type. Invalid input is left unchanged for validation to reject. */
-function fromText(key: SettingKey, text: string): unknown {
+export function fromText(key: SettingKey, text: string): unknown {
   if (isList(key)) return text === "" ? [] : text.split(",").map((item) => item.trim());
   const { kind } = SETTINGS[key];
   if (kind === "json") return fromJson(text);
@@ -241,7 +262,7 @@ function isList(key: SettingKey): boolean {
   return SETTINGS[key].kind === "list";
 }
 
-function didYouMean(given: string, known: readonly string[]): string {
+export function didYouMean(given: string, known: readonly string[]): string {
   const candidate = closestMatch(given, known);
   return candidate === null ? "" : `; did you mean ${candidate}?`;
 }

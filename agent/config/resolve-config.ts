@@ -19,14 +19,12 @@ import type { Config, EffectiveSettings } from "./config.ts";
 import { findConflicts } from "./conflicts.ts";
 import { withDefaultListeners } from "./default-listeners.ts";
 import { parseEngine } from "./database-engine-settings.ts";
-import type { RawSettings } from "./raw-settings.ts";
+import type { RawSettings, Resolved } from "./raw-settings.ts";
 import { parseServiceEntry } from "./monitored-service-settings.ts";
 import { parseSystem } from "./guest-os-settings.ts";
 import { SETTING_KEYS, SETTINGS, type SettingKey } from "./schema.ts";
 
-export type ConfigResult =
-  | { readonly config: Config; readonly effective: EffectiveSettings }
-  | { readonly problems: readonly string[] };
+export type ConfigResult = Resolved | { readonly problems: readonly string[] };
 
 /** Builds a `Config` from raw settings, or returns all validation errors, each naming its source. */
 export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult {
@@ -160,10 +158,10 @@ export function resolveConfig(raw: RawSettings, hostname: string): ConfigResult 
   if (problems.length > 0) return { problems };
   for (const [key, rule] of findConflicts(config)) addProblem(key, rule);
   if (problems.length > 0) return { problems };
-  return { config: withDefaultListeners(config, values), effective: effectiveSettings(values, config) };
+  return { raw, config: withDefaultListeners(config, values), effective: effectiveSettings(values, config) };
 }
 
-function firstSchemaError(key: SettingKey, value: unknown): string | null {
+export function firstSchemaError(key: SettingKey, value: unknown): string | null {
   const first = Value.Errors(SETTINGS[key].schema, value)[0];
   if (first === undefined) return null;
   const formatted = JSON.stringify(value);

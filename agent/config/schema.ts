@@ -4,6 +4,7 @@ import { JOIN_CLOCK_OFFSET_MS_MAX } from "#shared/lib/limits.ts";
 import { SYSTEMS_PER_HOST_MAX } from "#shared/model/instance-reports.ts";
 import { SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
 import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";
+import { BACKUP_KEEP_DAYS_DEFAULT } from "#shared/model/settings.ts";
 
 const LIST_ITEMS_MAX = 32;
 
@@ -125,7 +126,7 @@ const TABLE = {
     "days after which a database backup is deleted, unless it is the newest",
     1,
     36_500,
-    7,
+    BACKUP_KEEP_DAYS_DEFAULT,
   ),
   "database.health_listen": {
     kind: "list",

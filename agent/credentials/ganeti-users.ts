@@ -25,12 +25,16 @@ interface Content {
 /** The users file of Ganeti's remote API ("Users and passwords"), read again when it has changed. */
 export class GanetiUsers implements FileUsers {
   readonly #log: Log;
-  readonly #path: string;
+  readonly #options: { readonly path: string | null };
   #content: Promise<Content> = Promise.resolve({ fingerprint: "", users: new Map() });
 
-  constructor(deps: { readonly log: Log }, options: { readonly path: string }) {
+  constructor(deps: { readonly log: Log }, options: { readonly path: string | null }) {
     this.#log = deps.log;
-    this.#path = options.path;
+    this.#options = options;
+  }
+
+  get isEnabled(): boolean {
+    return this.#options.path !== null;
   }
 
   async find({ username, password }: Credentials): Promise<FileUser | null> {
@@ -51,7 +55,7 @@ export class GanetiUsers implements FileUsers {
 
   async #fingerprint(): Promise<string> {
     try {
-      const { ino, size, mtimeNs, ctimeNs } = await stat(this.#path, { bigint: true });
+      const { ino, size, mtimeNs, ctimeNs } = await stat(this.#options.path ?? "", { bigint: true });
       return [ino, size, mtimeNs, ctimeNs].join(" ");
     } catch (error) {
       return errorCode(error) ?? "unreadable";
@@ -60,7 +64,7 @@ export class GanetiUsers implements FileUsers {
 
   /** Treats an unreadable users file as empty, so that removed users cannot retain access. */
   async #read(fingerprint: string): Promise<Content> {
-    const path = this.#path;
+    const path = this.#options.path ?? "";
     try {
       const bytes = await readFile(path);
       if (bytes.length > GANETI_USERS_BYTES_MAX)

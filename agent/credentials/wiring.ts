@@ -30,14 +30,15 @@ export interface Credentials {
   readonly proofThrottle: LoginThrottle;
   /** Throttles failed password logins at the REST API. */
   readonly loginThrottle: LoginThrottle;
-  readonly ganetiUsers?: GanetiUsers;
+  readonly ganetiUsers: GanetiUsers;
 }
 
 /** Creates the authentication services. `ganetiUsers` is the path of the users file, if any. */
 export function createCredentials(
   { clock, log }: Deps,
-  { scryptN, ganetiUsers: path }: { readonly scryptN: number; readonly ganetiUsers: string | null },
+  options: { readonly scryptN: number; readonly ganetiUsers: string | null },
 ): Credentials {
+  const { scryptN } = options;
   const n = clampScryptN(scryptN);
   if (n !== scryptN) {
     const text =
@@ -52,7 +53,14 @@ export function createCredentials(
     proofs: joinProofs(),
     proofThrottle: new QueuedLoginThrottle({ clock }, { penaltyMs: FAILED_PROOF_DELAY_MS }),
     loginThrottle: new QueuedLoginThrottle({ clock }),
-    ...(path === null ? {} : { ganetiUsers: new GanetiUsers({ log }, { path }) }),
+    ganetiUsers: new GanetiUsers(
+      { log },
+      {
+        get path() {
+          return options.ganetiUsers;
+        },
+      },
+    ),
   };
 }
 

@@ -32,7 +32,7 @@ type Setting = DatabaseBackupSetting & { readonly dataDir: string };
 export class BackupManager implements Disposable {
   readonly #deps: Deps;
   /** The database backup settings. Null if backups are disabled. */
-  readonly #setting: Setting | null;
+  #setting: Setting | null;
   #scheduler: BackupScheduler | null = null;
   #store: Promise<BackupStore> | null = null;
   readonly #stack = new DisposableStack();
@@ -47,12 +47,8 @@ export class BackupManager implements Disposable {
     const { backups } = this.#deps;
     const setting = this.#setting;
     if (setting === null || backups === undefined) return;
-    // Record the backup directory's mount, which may be gone by the first backup. That backup reports failures.
-    if (setting.bucket === undefined)
-      void new BackupDirectory({ path: setting.place, dataDir: setting.dataDir })
-        .requireMounted()
-        .catch(() => {});
-    const store = (): Promise<BackupStore> => this.#storeOf(setting);
+    recordMount(setting);
+    const store = (): Promise<BackupStore> => this.#storeOf(this.#setting ?? setting);
     const list = async () =>
       this.#scheduler?.list() ?? (await store()).list(AbortSignal.timeout(LIST_MS_MAX));
     const source = {
@@ -60,21 +56,29 @@ export class BackupManager implements Disposable {
     };
     const statuses = () => this.#scheduler?.setStatuses ?? new Map<string, never>();
     // Peers can list an S3 bucket themselves, so a host without databases does not list it for them.
-    const listsForPeers = () => setting.bucket === undefined || hasDatabases();
+    const listsForPeers = () => this.#setting?.bucket === undefined || hasDatabases();
     this.#stack.use(backups.serve({ list, source, statuses, listsForPeers }));
   }
 
   /** Starts scheduled backups of `databases`. Returns the scheduler, or null if backups are disabled. */
   async startScheduler(databases: readonly Database[]): Promise<BackupScheduler | null> {
     const { registry, self, clock, log, neighbours } = this.#deps;
-    if (this.#setting === null) return null;
-    const store = await this.#storeOf(this.#setting);
+    const setting = this.#setting;
+    if (setting === null) return null;
+    const store = await this.#storeOf(setting);
+    if (setting !== this.#setting) return this.startScheduler(databases);
     const statusOf = (uuid: string) => neighbours.statusOf(uuid);
     const deps = { registry, self, clock, log, store, statusOf };
-    const scheduler = new BackupScheduler(deps, databases, this.#setting);
+    const scheduler = new BackupScheduler(deps, databases, setting);
     scheduler.start();
     this.#scheduler = scheduler;
     return scheduler;
+  }
+
+  configure(setting: Setting): void {
+    [this.#setting, this.#store] = [setting, null];
+    recordMount(setting);
+    this.#scheduler?.configure(this.#storeOf(setting), setting);
   }
 
   async take({ uuid }: Database, { job, signal }: HostTask): Promise<unknown> {
@@ -109,6 +113,11 @@ export class BackupManager implements Disposable {
         : openBucket(this.#deps, bucket);
     return this.#store;
   }
+}
+
+/** Records the backup directory's mount, which may be gone by the first backup. That backup reports failures. */
+function recordMount({ bucket, place: path, dataDir }: Setting): void {
+  if (bucket === undefined) void new BackupDirectory({ path, dataDir }).requireMounted().catch(() => {});
 }
 
 /** Imports the S3 client lazily, so that only hosts with a bucket load it. */

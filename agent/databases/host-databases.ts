@@ -101,7 +101,7 @@ export class Databases implements AsyncDisposable {
   readonly #provisioned: ProvisionedDatabases;
   readonly #dataDir: string;
   /** Paths that a database must not refer to, except within its own directory. */
-  readonly #forbiddenPaths: readonly string[];
+  readonly #forbiddenPaths: string[];
   readonly #running: Database[] = [];
   /** Publishes this host's installed engines and signals changes to its list of databases. */
   readonly installed: InstalledEngines;
@@ -110,8 +110,7 @@ export class Databases implements AsyncDisposable {
   readonly #stack = new AsyncDisposableStack();
 
   readonly #hasInherited = Promise.withResolvers<void>();
-  readonly #busyTimeoutMs: number;
-  readonly #endWithAgent: boolean;
+  readonly #options: Options;
 
   readonly #neighbours: PeerDatabases;
   readonly #backups: BackupManager;
@@ -120,21 +119,16 @@ export class Databases implements AsyncDisposable {
     deps: Deps,
     entries: DatabaseEntry[],
     provisioned: ProvisionedDatabases,
-    { dataDir, busyTimeoutMs = DEFAULT_BUSY_TIMEOUT_MS, endWithAgent = false, backups }: Options,
+    options: Options,
   ) {
+    const { dataDir, backups } = options;
     this.#deps = deps;
     this.#entries = entries;
     this.#provisioned = provisioned;
     this.installed = this.#stack.use(new InstalledEngines(deps));
     this.#dataDir = dataDir;
-    this.#forbiddenPaths = [
-      ...entries.map(({ setting }) => setting.workDir),
-      backups?.place,
-      backups?.bucket?.keyFile,
-      backups?.encryptionKeyFile,
-    ].filter((path) => path !== undefined);
-    this.#busyTimeoutMs = busyTimeoutMs;
-    this.#endWithAgent = endWithAgent;
+    this.#forbiddenPaths = [...entries.map(({ setting }) => setting.workDir), ...pathsOf(backups)];
+    this.#options = options;
     this.#neighbours = new PeerDatabases(deps);
     const backupDeps = { ...deps, neighbours: this.#neighbours };
     this.#backups = this.#stack.use(new BackupManager(backupDeps, backups ? { ...backups, dataDir } : null));
@@ -209,6 +203,11 @@ export class Databases implements AsyncDisposable {
     await this.#serve();
   }
 
+  configureBackups(backups: DatabaseBackupSetting): void {
+    this.#forbiddenPaths.push(...pathsOf(backups).filter((path) => !this.#forbiddenPaths.includes(path)));
+    this.#backups.configure({ ...backups, dataDir: this.#dataDir });
+  }
+
   /** Invokes the callback once, as soon as this host has a database. */
   onFirstDatabase(callback: () => Promise<void>): Disposable {
     const stack = new DisposableStack();
@@ -241,7 +240,7 @@ export class Databases implements AsyncDisposable {
         failsafeLeases,
         willRestart,
         ...(timings === undefined ? {} : { timings }),
-        busyTimeoutMs: this.#busyTimeoutMs,
+        busyTimeoutMs: () => this.#options.busyTimeoutMs ?? DEFAULT_BUSY_TIMEOUT_MS,
         installedVersion: (kind) => this.installed.versionOf(kind),
         reportOf: (uuid) => neighbours.reportOf(uuid),
         statusOf: (uuid) => neighbours.statusOf(uuid),
@@ -272,7 +271,7 @@ export class Databases implements AsyncDisposable {
     const running = this.#running;
     this.#stack.defer(async () => {
       await Promise.all(running.map((one) => one[Symbol.asyncDispose]()));
-      if (!this.#endWithAgent) return;
+      if (this.#options.endWithAgent !== true) return;
       await Promise.all(this.#entries.map((one) => this.#stopProcesses(one)));
       await this.#stopWatchdog();
     });
@@ -451,4 +450,10 @@ export class Databases implements AsyncDisposable {
       throw new AppError("not_found", { what: `the database ${uuid} on this host` });
     return database;
   }
+}
+
+function pathsOf(backups: DatabaseBackupSetting | undefined): string[] {
+  return [backups?.place, backups?.bucket?.keyFile, backups?.encryptionKeyFile].filter(
+    (path) => path !== undefined,
+  );
 }

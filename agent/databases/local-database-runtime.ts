@@ -49,7 +49,7 @@ interface Deps {
   readonly timings?: Timings;
   /** Whether the stopping agent is about to start again. See `DatabaseLoop`. */
   readonly willRestart: () => Promise<boolean>;
-  readonly busyTimeoutMs: number;
+  readonly busyTimeoutMs: () => number;
   /** Returns a node's report from its host's agent, or null if there is no response. */
   readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
   /** Returns the version of an engine installed on this host, or null if unknown. */

@@ -27,10 +27,8 @@ interface Deps {
  */
 export function deletionHookHandler(
   { registry, clock, log }: Deps,
-  { allowed }: { readonly allowed: readonly Network[] },
+  options: { readonly allowed: readonly Network[] },
 ): TaskHandler {
-  const isAllowed = outboundAddressFilter(allowed);
-
   /** Retries the deletion webhook until it acknowledges the elastic cluster node or the node no longer waits. */
   const notify = async (url: URL, { id, node }: PendingNodeRemoval, { job, signal }: HostTask) => {
     const body = { lifecycle_action_token: id, node_id: node, lifecycle_transition_type: "termination" };
@@ -38,7 +36,10 @@ export function deletionHookHandler(
       if (registry.state.departures.get(id)?.waits !== true) return;
       const call = AbortSignal.any([signal, AbortSignal.timeout(CALL_TIMEOUT_MS)]);
       try {
-        const status = await postJson(url, body, { isAllowed, signal: call });
+        const status = await postJson(url, body, {
+          isAllowed: outboundAddressFilter(options.allowed),
+          signal: call,
+        });
         if (status >= 200 && status < 300) return;
         log.warn({ job, status }, "webhook rejected the notification");
       } catch (error) {

@@ -18,6 +18,8 @@ export interface FileUser {
 
 /** Users from an operator-managed file, in addition to the registry's. Edits take effect immediately. */
 export interface FileUsers {
+  /** False while no file is configured. */
+  readonly isEnabled?: boolean;
   find(credentials: Credentials): Promise<FileUser | null>;
 }
 

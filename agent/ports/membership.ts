@@ -4,6 +4,7 @@ import type { HostFacts } from "#shared/model/host-facts.ts";
 import type { HostInstances } from "#shared/model/instance-reports.ts";
 import type { ServiceReport } from "#shared/model/service-reports.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
+import type { SettingsReport } from "#shared/model/settings.ts";
 
 export type Liveness = "alive" | "suspect" | "dead" | "left" | "unknown";
 
@@ -27,6 +28,7 @@ export interface HostReport {
   readonly closedPorts?: readonly ClosedPort[];
   /** Issues that the host has detected on itself. Absent if its agent is too old to report them. */
   readonly troubles?: readonly HostIssue[];
+  readonly settings?: SettingsReport;
 }
 
 export interface HostView {

@@ -47,6 +47,8 @@ interface Options {
 interface Entry {
   readonly monitor: ServiceMonitor;
   readonly heartbeat: Heartbeat | null;
+  /** The definition of a service that uses the default heartbeat timeout. */
+  readonly setting?: ServiceSetting;
   /** How long a locally registered service may fail before it is removed. Null for other services. */
   readonly forgetAfterMs: number | null;
 }
@@ -54,7 +56,7 @@ interface Entry {
 /** Schedules the health checks of this host's services and publishes status changes. */
 export class Services implements LocalServices, AsyncDisposable {
   readonly #deps: Deps;
-  readonly #options: Options;
+  #options: Options;
   readonly #localState: ServiceLocalState;
   readonly #checks: CheckDeps;
   /** This host's monitored services, in the order in which they are reported. */
@@ -120,7 +122,7 @@ export class Services implements LocalServices, AsyncDisposable {
     // A self-reported status takes effect immediately. Polling only detects missed heartbeats.
     const own = { ...subject, fall: 1, rise: 1, timeoutMs: null, intervalMs: Math.ceil(silentMs / 4) };
     const monitor = new ServiceMonitor(clock, { subject: own, check: () => heartbeat.check(), health });
-    return { monitor, heartbeat, forgetAfterMs };
+    return { monitor, heartbeat, forgetAfterMs, ...(setting.timeoutMs === null && { setting }) };
   }
 
   start(): void {
@@ -130,6 +132,18 @@ export class Services implements LocalServices, AsyncDisposable {
     this.#stack.use(registry.watch(["cluster", "configVersions"], () => this.#publishIfChanged()));
     const hooks = { ...this.#deps, commands: this.#checks.commands, localState: this.#localState };
     this.#stack.use(new ServiceHooks(hooks, this.#options.configured)).start();
+    this.#tick();
+  }
+
+  /** Changes the default heartbeat timeout, which starts again for each service that uses it. */
+  setHeartbeatTimeout(silentMs: number): void {
+    this.#options = { ...this.#options, silentMs };
+    void this.#persist();
+    for (const [name, { monitor, setting, forgetAfterMs }] of this.#entries) {
+      if (setting === undefined) continue;
+      monitor.end();
+      this.#entries.set(name, this.#entryOf(setting, forgetAfterMs));
+    }
     this.#tick();
   }
 

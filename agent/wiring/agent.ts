@@ -1,40 +1,44 @@
-import { join } from "node:path";
-
 import type { Listeners } from "#agent/api/socket-listeners.ts";
-import { Balancers } from "#agent/instances/balancers/host-balancers.ts";
+import type { Balancers } from "#agent/instances/balancers/host-balancers.ts";
 import { BackupScheduler } from "#agent/cluster/backup/scheduler.ts";
-import type { BootstrapDriver } from "#agent/cluster/bootstrap/bootstrap-driver.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
 import type { Config } from "#agent/config/config.ts";
-import { InstanceManager } from "#agent/instances/instance-manager.ts";
-import { addressOfMultiaddr } from "#agent/cluster/bootstrap/preflight/host-addresses.ts";
+import { LiveSettings } from "#agent/config/live-settings.ts";
+import type { LocalSettings } from "#agent/config/raw-settings.ts";
+import type { InstanceManager } from "#agent/instances/instance-manager.ts";
 import { registryCheckHandler } from "#agent/jobs/registry-integrity-task.ts";
 import { startClusterComponents, type ClusterComponents } from "./cluster.ts";
-import { openHost, retiredPeer, type WiringContext, type Host } from "./host.ts";
+import { openHost, type WiringContext, type Host } from "./host.ts";
 import { beginCertificate, buildApi, socketsOf, type ApiComponents } from "./api.ts";
 import { deletionHookHandler } from "#agent/jobs/elastic-deletion-webhook.ts";
 import { HostTasks } from "#agent/jobs/host-task-dispatcher.ts";
 import { lvmTaskHandlers } from "#agent/jobs/lvm-task-handlers.ts";
-import { proxyMetrics } from "#agent/telemetry/metrics/proxy-metrics.ts";
-import { instanceMetrics } from "#agent/telemetry/metrics/instance-metrics.ts";
 import { TimingMetrics } from "#agent/telemetry/metrics/timing-metrics.ts";
 import { resumeAfterRestart, publishHostState } from "./member.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { TaskHandler } from "#agent/ports/jobs.ts";
 import type { RecentLog, Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
-import { ProxyManager } from "#agent/databases/proxy/proxy-manager.ts";
-import { HealthChecks } from "#agent/databases/discovery/load-balancer-health-endpoint.ts";
-import { Sentinel } from "#agent/databases/discovery/sentinel-server.ts";
-import { Services } from "#agent/services/service-manager.ts";
+import type { ProxyManager } from "#agent/databases/proxy/proxy-manager.ts";
+import type { Sentinel } from "#agent/databases/discovery/sentinel-server.ts";
+import type { Services } from "#agent/services/service-manager.ts";
 import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { systemdStatusLine } from "#agent/host/systemd/status-line.ts";
-import { Databases } from "#agent/databases/host-databases.ts";
+import type { Databases } from "#agent/databases/host-databases.ts";
 import { ReplicaSetCreator } from "#agent/databases/tasks/provision-replica-set.ts";
 import { isRestarting } from "#agent/host/systemd/restart-detection.ts";
-import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts";
-import type { MemberId } from "#shared/lib/ids.ts";
+import { isMember } from "#shared/cluster/bootstrap/state-machine.ts";
+import { restartTriggers } from "./restart-triggers.ts";
+import {
+  openBalancers,
+  openDatabases,
+  openInstances,
+  openProxy,
+  openSentinel,
+  openServices,
+  serveHealth,
+} from "./workloads.ts";
 
 // Wake-ups dominate the cost of an idle agent. To keep that cost low:
 // - Non-urgent timers fire together, on whole seconds.
@@ -55,11 +59,11 @@ export interface RunningAgent {
   /** URLs of the agent's REST API. */
   readonly urls: readonly string[];
   /**
-   * Resolves when the agent must restart because the host left its cluster permanently or regained its databases. API
-   * requests are then held until the restart.
+   * Resolves when the agent must restart: for a job, because the host entered or left a cluster, or because it regained
+   * its databases. API requests are then held until the restart.
    */
   readonly restartRequired: Promise<void>;
-  /** Reloads the API certificate, which an operator may replace at runtime. Never rejects. */
+  /** Reloads the API certificate and the settings file. Never rejects. */
   reload(): Promise<void>;
   /** Health check for the watchdog. Returns false if the agent should be restarted. */
   healthy(): boolean;
@@ -77,20 +81,32 @@ interface StartOptions {
   readonly log: Log;
   /** Recent log lines, served to operators on other hosts. */
   readonly logBuffer?: RecentLog;
-  readonly previousListeners?: Listeners | null;
+  readonly configureLog?: (options: Config["log"]) => Promise<void>;
   readonly taskHandlers?: BuildTaskHandlers;
+}
+
+/** What an agent hands to its successor in the same process. */
+interface Handover {
+  readonly listeners: Listeners;
+  /** The job that requested the restart. */
+  readonly job: number | null;
+}
+
+export async function startAgent(local: LocalSettings, options: StartOptions): Promise<RunningAgent> {
+  return compose(await LiveSettings.open({ log: options.log.child({ part: "settings" }) }, local), options);
 }
 
 /**
  * Composition root: builds and starts all components of the agent. They are stopped in reverse order on shutdown or if
  * a later step fails. Rejects with `AppError` or `StoreDamaged` for errors that an operator can fix.
  */
-export async function startAgent(config: Config, options: StartOptions): Promise<RunningAgent> {
-  const { log, logBuffer = null, previousListeners = null, taskHandlers = () => [] } = options;
+async function compose(
+  settings: LiveSettings,
+  options: StartOptions,
+  previous?: Handover,
+): Promise<RunningAgent> {
   await using stack = new AsyncDisposableStack();
-  const part: WiringContext["part"] = (name) => log.child({ part: name });
-  const base = { config, clock: new SystemClock(), stack, part, logBuffer, timings: new TimingMetrics() };
-
+  const base = await openContext(settings, options, stack);
   const host = await openHost(base);
   const certificate = beginCertificate(base, host);
   const cluster = await startClusterComponents(base, host);
@@ -107,7 +123,7 @@ export async function startAgent(config: Config, options: StartOptions): Promise
   // Start the mesh only once the cluster identity is known. Members that connect earlier are rejected and retry.
   await cluster.mesh.start();
   const { self, listeners } = api;
-  await listeners.start(previousListeners);
+  await listeners.start(previous?.listeners ?? null);
   stack.defer(() =>
     isRestartingInProcess ? listeners.handOver(DRAIN_TIMEOUT_MS) : listeners.close(DRAIN_TIMEOUT_MS),
   );
@@ -117,17 +133,22 @@ export async function startAgent(config: Config, options: StartOptions): Promise
   services.start();
   startHostReporting(base, cluster, api, { host, databases, services, instances, sentinel, proxy });
   stack.defer(() => cluster.replica.transferLeadership(LEADER_TRANSFER_TIMEOUT_MS));
+  const restart = restartTriggers(base, cluster, api.bootstrap, previous?.job ?? null);
+  const taskHandlers: BuildTaskHandlers = (deps) => [
+    restart.handler,
+    ...(options.taskHandlers?.(deps) ?? []),
+  ];
   await startWorkloads(base, cluster, { databases, instances, balancers, taskHandlers });
   await stack.use(sentinel).start();
   serveHealth(base, cluster, api, databases);
   stack.use(proxy).start();
+  stack.use(cluster.settingsReconciler).start({ isMember: isMember(api.bootstrap.state) });
 
   const running = stack.move();
-  const restartRequired = Promise.race([untilRetired(api.bootstrap, self.peer), databases.hasInherited]);
   return {
     urls: self.apiUrls,
-    restartRequired: restartRequired.then(() => listeners.hold()),
-    reload: api.reload,
+    restartRequired: Promise.race([restart.required, databases.hasInherited]).then(() => listeners.hold()),
+    reload: () => cluster.settingsReconciler.reload().then(api.reload),
     healthy: () => !running.disposed && cluster.replica.healthy(),
     summary: () =>
       systemdStatusLine(self.apiUrls, cluster.replica.state.cluster?.name ?? null, cluster.replica.status()),
@@ -135,18 +156,41 @@ export async function startAgent(config: Config, options: StartOptions): Promise
     restart: async () => {
       isRestartingInProcess = true;
       await running.disposeAsync();
-      try {
-        return await startAgent(config, { ...options, previousListeners: listeners });
-      } catch (error) {
+      settings.prepareRestart();
+      return compose(settings, options, { listeners, job: restart.job() }).catch(async (error: unknown) => {
         await listeners.close(0);
         throw error;
-      }
+      });
     },
   };
 }
 
+async function openContext(
+  settings: LiveSettings,
+  { log, logBuffer, configureLog }: StartOptions,
+  stack: AsyncDisposableStack,
+): Promise<WiringContext> {
+  const { config } = settings;
+  await configureLog?.(config.log);
+  settings.watch(
+    (current) => current.log,
+    (next) =>
+      void configureLog?.(next).catch((err: unknown) => log.warn({ err }, "failed to change the log format")),
+  );
+  const part: WiringContext["part"] = (name) => log.child({ part: name });
+  return {
+    config,
+    settings,
+    clock: new SystemClock(),
+    stack,
+    part,
+    logBuffer: logBuffer ?? null,
+    timings: new TimingMetrics(),
+  };
+}
+
 function startHostReporting(
-  { config, stack }: WiringContext,
+  { config, settings, stack }: WiringContext,
   cluster: ClusterComponents,
   { self, departure, bootstrap, hostIssues }: ApiComponents,
   {
@@ -169,6 +213,7 @@ function startHostReporting(
     self,
     departure,
     hostIssues,
+    settings,
   };
   const declared = (): readonly DeclaredEngine[] => databases.declared;
   stack.use(
@@ -177,7 +222,7 @@ function startHostReporting(
 }
 
 async function startWorkloads(
-  { config, clock, stack, part }: WiringContext,
+  { settings, clock, stack, part }: WiringContext,
   { replica, mesh, logins, engines }: ClusterComponents,
   {
     databases,
@@ -196,7 +241,10 @@ async function startWorkloads(
   await stack.use(instances).start();
   await stack.use(balancers)?.start();
   const parts = { registry: replica, clock, log: part("jobs") };
-  const deletionHook = deletionHookHandler(parts, { allowed: config.senlin.webhooksTo });
+  const deletionHook = deletionHookHandler(
+    parts,
+    settings.options(({ senlin }) => ({ allowed: senlin.webhooksTo })),
+  );
   const lvm = lvmTaskHandlers({ privileged: await findPrivileged() });
   const databaseCreator = new ReplicaSetCreator({ registry: replica, logins, engines, clock });
   const own = [
@@ -210,119 +258,8 @@ async function startWorkloads(
   stack.use(new HostTasks(parts, { self: mesh.self, handlers: [...own, ...taskHandlers(parts)] })).start();
 }
 
-/** Opens this host's database subsystem without starting or touching any database. */
-function openDatabases(
-  { config, clock, part, timings }: WiringContext,
-  { leaseManager, failsafeLeases, databaseBackups, engines, logins, replica, mesh }: ClusterComponents,
-  willRestart: () => Promise<boolean>,
-): Promise<Databases> {
-  const deps = {
-    registry: replica,
-    leaseManager,
-    self: mesh.self,
-    reports: engines,
-    failsafeLeases,
-    backups: databaseBackups,
-    clock,
-    timings,
-    log: part("engines"),
-    openLogins: logins.open,
-    willRestart,
-  };
-  const { dataDir, engines: settings, database } = config;
-  return Databases.open(deps, { dataDir, engines: settings, ...database });
-}
-
-/** Opens this host's service monitoring without starting any checks. */
-async function openServices(
-  { config, clock, stack, part }: WiringContext,
-  { uuid }: Host,
-  { engines, replica, mesh }: ClusterComponents,
-  { declared }: Databases,
-): Promise<Services> {
-  const deps = { registry: replica, engines, clock, log: part("services"), self: mesh.self };
-  const { dataDir, services: configured, serviceDownMs: silentMs } = config;
-  return stack.use(await Services.open(deps, { dataDir, uuid, configured, engines: declared, silentMs }));
-}
-
-/** Opens this host's load balancers for elastic clusters without starting them. */
-function openBalancers(
-  { config, clock, part }: WiringContext,
-  { replica, membership, mesh }: ClusterComponents,
-): Promise<Balancers | null> {
-  const deps = { registry: replica, membership, clock, log: part("balancers"), self: mesh.self };
-  return Balancers.open(deps, { listen: config.balancer, directory: join(config.dataDir, "balancers") });
-}
-
-/** Opens this host's instance subsystem without starting or touching any instance. */
-async function openInstances(
-  { config, clock, part, timings }: WiringContext,
-  { replica, leaseManager, mesh }: ClusterComponents,
-  balancers: Balancers | null,
-): Promise<InstanceManager> {
-  const deps = { registry: replica, leaseManager, clock, log: part("instances"), transport: mesh, timings };
-  const { dataDir, instances, ganeti } = config;
-  const balancer = balancers === null ? {} : { balancer: balancers.listen };
-  const opened = await InstanceManager.open(deps, {
-    dataDir,
-    ...instances,
-    secretPath: ganeti.domainSecret,
-    ...balancer,
-  });
-  timings.add(instanceMetrics(() => opened.usage));
-  return opened;
-}
-
-/** Creates the Sentinel server, through which Redis clients find the primary. Does not listen yet. */
-function openSentinel(
-  { config, clock, part }: WiringContext,
-  { replica, membership, mesh, engines }: ClusterComponents,
-  { self, onCertificate }: ApiComponents,
-): Sentinel {
-  const seen = { registry: replica, membership, reports: engines, self: mesh.self };
-  const deps = { ...seen, clock, log: part("sentinel") };
-  const reachedAt = () => self.meshAddrs.map(addressOfMultiaddr).find((address) => address !== null) ?? null;
-  const sentinel = new Sentinel({ ...deps, reachedAt }, config.sentinel);
-  onCertificate((tls) => sentinel.secure(tls));
-  return sentinel;
-}
-
-/** Serves database health checks for load balancers as soon as this host has a database. */
-function serveHealth(
-  { config, clock, stack, part }: WiringContext,
-  { replica, membership, mesh, engines }: ClusterComponents,
-  { onCertificate }: ApiComponents,
-  databases: Databases,
-): void {
-  const deps = {
-    registry: replica,
-    membership,
-    reports: engines,
-    clock,
-    log: part("health"),
-    self: mesh.self,
-  };
-  const health = stack.use(new HealthChecks(deps, { listen: config.database.healthListen }));
-  onCertificate((tls) => health.secure(tls));
-  stack.use(databases.onFirstDatabase(() => health.start()));
-}
-
-/** Creates the proxy for replica set ports on this host. Opens no port yet. */
-function openProxy(
-  { config, clock, part, timings }: WiringContext,
-  { replica, membership, mesh, logins }: ClusterComponents,
-): ProxyManager {
-  const { portListen: listen, endWithAgent } = config.database;
-  const directory = join(config.dataDir, "forwarder");
-  const seen = { registry: replica, membership, self: mesh.self };
-  const deps = { ...seen, clock, log: part("forwarder"), openLogins: logins.open };
-  const proxy = new ProxyManager(deps, { directory, listen, endWithAgent });
-  timings.add(proxyMetrics(proxy));
-  return proxy;
-}
-
 function startBackupScheduler(
-  { config, clock, stack, part }: WiringContext,
+  { config, settings, clock, stack, part }: WiringContext,
   { replica, cluster, deps }: ClusterComponents,
   api: ApiComponents,
 ): void {
@@ -339,15 +276,8 @@ function startBackupScheduler(
     config.backup,
   );
   stack.use(scheduler).start();
-}
-
-/** Resolves when bootstrap is `idle` because this peer was permanently removed from its cluster. */
-function untilRetired(bootstrap: BootstrapDriver, self: MemberId): Promise<void> {
-  return new Promise((resolve) => {
-    const check = (state: BootstrapState): void => {
-      if (retiredPeer(state) === self) resolve();
-    };
-    bootstrap.onChange(check);
-    check(bootstrap.state);
-  });
+  settings.watch(
+    ({ backup }) => backup.intervalMs,
+    (ms) => scheduler.setInterval(ms),
+  );
 }

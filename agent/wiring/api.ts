@@ -132,6 +132,10 @@ export async function buildApi(
     certificate: renewer,
     authority,
   });
+  base.settings.watch(
+    ({ openstack }) => openstack,
+    () => app.rebuild("cinder"),
+  );
   let tls = await certificate.first;
   const listeners = new Listeners(
     { app, clock, log: part("api") },
@@ -159,16 +163,15 @@ interface BootstrapComponents {
 
 /** Builds the components for joining and leaving a cluster, and for admitting other hosts. */
 function buildBootstrapComponents(
-  { config, clock, stack, part }: WiringContext,
+  { config, settings, clock, stack, part }: WiringContext,
   host: Host,
   components: ClusterComponents,
   self: AgentInfo,
 ): BootstrapComponents {
   const { inventory } = host;
-  const { scryptN } = config.password;
   const credentials = createCredentials(
     { clock, log: part("credentials") },
-    { scryptN, ganetiUsers: config.ganeti.users },
+    settings.options(({ password, ganeti }) => ({ ...password, ganetiUsers: ganeti.users })),
   );
   const backups = new BackupDirectory(
     { inventory, clock, log: part("backup") },
@@ -189,9 +192,11 @@ function buildBootstrapComponents(
   );
   const onDenied = (source: string): void => refusedJoins.add(source);
   const bootstrap = stack.use(
-    buildBootstrap({ ...deps, onDenied, guesses: credentials.proofThrottle }, components, {
-      clockLimitMs: config.bootstrap.clockLimitMs,
-    }),
+    buildBootstrap(
+      { ...deps, onDenied, guesses: credentials.proofThrottle },
+      components,
+      settings.options((current) => current.bootstrap),
+    ),
   );
   const departure = buildDeparture({ ...components.deps, backups }, components, bootstrap);
   return { credentials, bootstrap, departure, backups };
@@ -211,7 +216,7 @@ interface ServerDeps extends BootstrapComponents {
 }
 
 function buildServer(
-  { config, clock, part, timings }: WiringContext,
+  { settings, clock, part, timings }: WiringContext,
   components: ClusterComponents,
   served: ServerDeps,
 ): RestApi {
@@ -232,10 +237,11 @@ function buildServer(
       passwords,
       tokens,
       loginThrottle,
-      ...(ganetiUsers === undefined ? {} : { ganetiUsers }),
+      ganetiUsers,
       clock,
       log: part("api"),
       services,
+      settings: components.clusterSettings,
       issues: served.issues,
       diagnostics: served.diagnostics,
       agentLogs: served.agentLogs,
@@ -253,13 +259,13 @@ function buildServer(
         { version: SOFTWARE_VERSION },
       ),
     },
-    {
+    settings.options((config) => ({
       bootstrapAllowFrom: config.bootstrap.allowFrom,
       bootstrapSocketOnly: config.bootstrap.socketOnly,
       bootstrapOpenStatus: config.bootstrap.openStatus,
       deletesInUse: config.senlin.deletesInUse,
       identity: config.openstack.identity,
-    },
+    })),
   );
 }
 

@@ -9,10 +9,12 @@ import { LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { RaftCore } from "#shared/cluster/consensus/raft-core.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
+import { SettingsReconciler } from "#agent/config/settings-reconciler.ts";
+import { serveSettings } from "#agent/config/settings-rpc.ts";
 
 /** Builds the mesh, membership and registry. Does not listen or enter a cluster yet. */
 export async function startClusterComponents(
-  { config, clock, stack, part, timings }: WiringContext,
+  { config, settings, clock, stack, part, timings }: WiringContext,
   { key, stores, starts }: Host,
 ) {
   const mesh = new Mesh(
@@ -41,11 +43,30 @@ export async function startClusterComponents(
   stack.defer(() => member.membership.stop());
   stack.defer(() => member.replica.stop());
   stack.use(timings.watchJobs(member.replica));
-  stack.use(member.replica.watchDisk(stores.disk, config.disk));
+  stack.use(
+    member.replica.watchDisk(
+      stores.disk,
+      settings.options(({ disk }) => disk),
+    ),
+  );
   stack.use(keys.exchange).start(member.replica);
   const leaseManager = new LeaseManager({ registry: member.replica, uptimeMs });
   const logins = keys.loginsIn(member.replica);
-  return { ...member, mesh, leaseManager, failsafeLeases, databaseBackups, engines, logins, deps };
+  const { replica: registry } = member;
+  const reconciler = new SettingsReconciler({ self: mesh.self, registry, settings, clock });
+  const clusterSettings = serveSettings({ transport: mesh, registry, reconciler });
+  return {
+    ...member,
+    settingsReconciler: reconciler,
+    clusterSettings,
+    mesh,
+    leaseManager,
+    failsafeLeases,
+    databaseBackups,
+    engines,
+    logins,
+    deps,
+  };
 }
 
 export type ClusterComponents = Awaited<ReturnType<typeof startClusterComponents>>;

@@ -18,12 +18,14 @@ import type { BootstrapState } from "#shared/cluster/bootstrap/state-machine.ts"
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
+import type { LiveSettings } from "#agent/config/live-settings.ts";
 
 // Layout of the data directory, which only the agent's user may read:
 // - store/, store.journal: the registry, its log and the host's identity.
 // - store.canary, store.proof: disk checks.
 // - peer-key.json: the host's key. login-keys/: encryption keys for database logins.
 // - api-certificate.pem, api-cross-certificate.pem, api-key.pem.
+// - cluster-settings.json: a copy of the registry's settings for this host.
 // - hardware.json: processor and hypervisor, read once per boot.
 // - engines/: each database's local state.
 // - balancers/: each HAProxy's output and `admin` socket.
@@ -31,7 +33,9 @@ import type { MemberId } from "#shared/lib/ids.ts";
 
 /** Dependencies shared by all components. Resources on `stack` are disposed in reverse order. */
 export interface WiringContext {
+  /** The configuration at the start. Settings that change at runtime must be taken from `settings`. */
   readonly config: Config;
+  readonly settings: LiveSettings;
   readonly clock: SystemClock;
   readonly stack: AsyncDisposableStack;
   /** Returns the logger for a named component. */

@@ -23,7 +23,7 @@ export interface LocalWorkloads {
 
 /** Builds issue detection and diagnostics for operators. Nothing is checked until this host is running. */
 export function openIssues(
-  { config, clock, stack, part, logBuffer, timings }: WiringContext,
+  { config, settings, clock, stack, part, logBuffer, timings }: WiringContext,
   { inventory }: Host,
   { mesh, replica: registry, membership, split, engines, databaseBackups, logins }: ClusterComponents,
   parts: LocalWorkloads & {
@@ -41,8 +41,8 @@ export function openIssues(
   };
   const known = { self: mesh.self, registry, membership, inventory, clock, certificate };
   const own = { engines, databaseBackups, instances, logins, backups, log: part("issues") };
-  const backsUp = config.database.backups.intervalMs > 0;
-  const hostIssues = stack.use(new HostIssueMonitor({ ...known, ...own }, { backsUp }));
+  const options = settings.options(({ database }) => ({ backsUp: database.backups.intervalMs > 0 }));
+  const hostIssues = stack.use(new HostIssueMonitor({ ...known, ...own }, options));
   hostIssues.start();
   const issues = new IssueList({ ...known, split: () => split.current, refresh: () => hostIssues.refresh() });
   timings.add(issueMetrics(issues));
@@ -58,7 +58,10 @@ export function openIssues(
     const isHere = output !== undefined && here.some((one) => one.uuid === uuid);
     return isHere ? { directory: join(output, uuid), unit: `instance-${uuid}` } : null;
   };
-  const diagnostics = new MeshDiagnostics({ ...known, transport: mesh, programOf }, config);
+  const diagnostics = new MeshDiagnostics(
+    { ...known, transport: mesh, programOf },
+    settings.options((all) => all),
+  );
   diagnostics.start();
   const agentLogs = new MeshAgentLogs({ ...known, transport: mesh, logBuffer });
   agentLogs.start();

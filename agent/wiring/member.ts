@@ -44,6 +44,7 @@ import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts"
 import { sizesOf, type OwnMemberFacts } from "#shared/cluster/bootstrap/member-record-updates.ts";
 import { isMember, isAttemptInProgress } from "#shared/cluster/bootstrap/state-machine.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
+import type { LocalSettingsReport } from "#agent/ports/settings.ts";
 
 /** Dependencies of a cluster member. Interfaces only, so simulations build the same member as the agent. */
 export interface MemberDeps extends Pick<RegistryNodeDeps, "createCore" | "compression"> {
@@ -281,6 +282,7 @@ export function publishHostState(
     readonly instances?: LocalInstances;
     readonly sentinel?: LocalSentinel;
     readonly proxy?: LocalPorts;
+    readonly settings?: LocalSettingsReport;
     readonly hostIssues?: LocalHostIssues;
     /** Database engines installed on this host. `onChange` also fires when its databases change. */
     readonly installed?: {
@@ -293,7 +295,7 @@ export function publishHostState(
   bootstrap: BootstrapDriver,
 ): AsyncDisposable {
   const { clock, part, inventory, self, departure, declared = () => [] } = deps;
-  const { services, instances, sentinel, proxy, installed, hostIssues } = deps;
+  const { services, instances, sentinel, proxy, installed, hostIssues, settings } = deps;
   const { membership, replica } = components;
   const log = part("bootstrap");
   const sockets = deps.socketDirectory === undefined ? {} : { socketDirectory: deps.socketDirectory };
@@ -322,6 +324,7 @@ export function publishHostState(
         : { takenPorts: installed.takenPorts }),
       ...(proxy === undefined || proxy.closed.length === 0 ? {} : { closedPorts: proxy.closed }),
       ...(hostIssues === undefined ? {} : { troubles: hostIssues.current }),
+      ...(settings === undefined ? {} : { settings: settings.report }),
     };
     membership.publish({ peer, name, facts: inventory.current(), apiUrls, meshAddrs, ...optionalFields });
   };
@@ -330,7 +333,7 @@ export function publishHostState(
     updater.check();
   };
   publish();
-  for (const source of [services, instances, sentinel, proxy, hostIssues])
+  for (const source of [services, instances, sentinel, proxy, hostIssues, settings])
     if (source !== undefined) stack.use(source.onChange(publish));
   if (installed !== undefined) stack.use(installed.onChange(publishAndUpdate));
   stack.use(inventory.onChange(publishAndUpdate));

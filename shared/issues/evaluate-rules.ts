@@ -5,9 +5,18 @@ import { clusterIssues } from "./cluster.ts";
 import { databaseIssues } from "./databases.ts";
 import { ISSUE_KINDS, type IssueContext } from "./rule-types.ts";
 import { hostIssues } from "./hosts.ts";
+import { settingsIssues } from "./settings.ts";
 import { workloadIssues } from "./workloads.ts";
 
-const RULES = [clusterIssues, hostIssues, authorityIssues, constraintIssues, databaseIssues, workloadIssues];
+const RULES = [
+  clusterIssues,
+  hostIssues,
+  authorityIssues,
+  constraintIssues,
+  databaseIssues,
+  workloadIssues,
+  settingsIssues,
+];
 const ORDER = Object.keys(ISSUE_KINDS);
 
 /**

@@ -7,6 +7,7 @@ import type { RemedyAction } from "#shared/model/issues.ts";
 import type { ServiceReport } from "#shared/model/service-reports.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import type { SettingsReport } from "#shared/model/settings.ts";
 
 /** All issue kinds and their severities, in display order: causes come before their effects. */
 export const ISSUE_KINDS = {
@@ -37,6 +38,10 @@ export const ISSUE_KINDS = {
   authority_constrained: "warning",
   certificate_self_signed: "warning",
   backup_failed: "warning",
+  settings_rejected: "warning",
+  restart_required: "warning",
+  settings_differ: "warning",
+  images_differ: "warning",
   versions_differ: "warning",
   host_drained: "warning",
   service_disabled: "warning",
@@ -69,6 +74,7 @@ export interface ObservedHost {
     readonly closedPorts?: readonly ClosedPort[];
     /** The issues that the host detected itself. Absent if its agent is too old to report them. */
     readonly troubles?: readonly HostIssue[];
+    readonly settings?: SettingsReport;
   } | null;
   readonly liveness: "alive" | "suspect" | "dead" | "left" | "unknown";
   readonly lastSeenMsAgo: number | null;

@@ -21,6 +21,7 @@ import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { checkRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
+import { retentionLosses } from "#shared/databases/backup-retention-warning.ts";
 import { simulateJob, type PlanningContext } from "./job-planner.ts";
 
 // Forecasts a request's data loss by dry-running the real plan and reducers, so all API dialects agree.
@@ -123,6 +124,8 @@ function simulateCommands(
   const { losses, version, promoted } = after;
   if (version !== null && version !== appliedConfiguration(registry))
     losses.push(...versionLosses(facts, version), ...promoted.flatMap((set) => promotionLosses(facts, set)));
+  for (const command of all)
+    if (command.type === "settings.change") losses.push(...retentionLosses(registry, command.changes));
   return { losses, refusal };
 }
 

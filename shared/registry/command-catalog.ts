@@ -33,6 +33,7 @@ import { tagRules } from "#shared/registry/reducers/tag.ts";
 import { tokenRules } from "#shared/registry/reducers/join-token.ts";
 import { userRules } from "#shared/registry/reducers/user.ts";
 import { zoneRules } from "#shared/registry/reducers/zone.ts";
+import { settingRules } from "#shared/registry/reducers/setting.ts";
 
 /**
  * All commands that change the registry. Each carries its own IDs, verifiers and times, because reducers must be
@@ -70,6 +71,7 @@ export const RULES = {
   ...loginTokenRules,
   ...networkRules,
   ...jobFilterRules,
+  ...settingRules,
   ...levelRules,
 };
 

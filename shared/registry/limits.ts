@@ -162,3 +162,7 @@ export const PRIMARY_LEASE_MS_MAX = 60_000;
 /** How many changes of a replica set's primary the registry remembers, and how long each reason may be. */
 export const ROLE_CHANGES_MAX = 20;
 export const ROLE_CHANGE_REASON_CHARS_MAX = 200;
+
+/** Agent settings over all scopes, and how many of their revisions are retained. */
+export const SETTINGS_MAX = 4096;
+export const SETTINGS_REVISIONS_MAX = 100;

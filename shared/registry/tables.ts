@@ -25,6 +25,7 @@ import { Sharding } from "#shared/registry/records/sharding.ts";
 import { JoinToken } from "#shared/registry/records/join-token.ts";
 import { User } from "#shared/registry/records/user.ts";
 import { Zone } from "#shared/registry/records/zone.ts";
+import { Setting, SETTINGS_SINCE, SettingsRevision } from "#shared/registry/records/setting.ts";
 
 interface Table {
   /** Schema of a registry table's records, in memory and in snapshots. */
@@ -114,6 +115,14 @@ const TABLES = {
     counter: { name: "nextAuditId", field: "id" },
     unique: [],
     since: AUDIT_SINCE,
+  },
+  settings: { record: Setting, key: "id", unique: [], since: SETTINGS_SINCE },
+  settingsRevisions: {
+    record: SettingsRevision,
+    key: "revision",
+    counter: { name: "nextSettingsRevision", field: "revision" },
+    unique: [],
+    since: SETTINGS_SINCE,
   },
 } as const satisfies Record<string, Table>;
 

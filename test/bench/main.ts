@@ -28,6 +28,7 @@ import { benchSenlinApi } from "#test/bench/senlin-api.ts";
 import { benchStartup } from "#test/bench/agent-startup.ts";
 import { benchReplicationLatency } from "#test/bench/replication-latency.ts";
 import { benchReplicationVirtualTime } from "#test/bench/replication-virtual-time.ts";
+import { benchSettings } from "#test/bench/settings-propagation.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
 // Regenerates docs/results/bench.md in about 25 minutes. `npm run bench -- --only commit,many` runs only the named
@@ -83,6 +84,7 @@ const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
       await benchReplicationLatency(report, agents);
       await benchCpuContention(report, agents, Number(values.minutes));
     }),
+  settings: () => withFleet((fleet) => benchSettings(report, fleet)),
   many: () => benchLargeClusters(report, values.sizes.split(",").map(Number)),
   "in-process": async () => {
     await benchReplicationInProcess(report, [20, 50]);

@@ -120,7 +120,7 @@ export class AccessControl {
   readonly #verifier: PasswordVerifier;
   readonly #tokens: LoginTokens;
   readonly #bootstrapAccess: BootstrapAccess;
-  readonly #openStatus: boolean;
+  readonly #options: { readonly bootstrapOpenStatus?: boolean };
   readonly #fileUsers: Readonly<Partial<Record<Dialect, FileUsers>>>;
 
   constructor(
@@ -148,7 +148,7 @@ export class AccessControl {
       { ownNames: () => ownHostNames(deps.queries) },
       { allowFrom: options.bootstrapAllowFrom, socketOnly: options.bootstrapSocketOnly ?? false },
     );
-    this.#openStatus = options.bootstrapOpenStatus ?? false;
+    this.#options = options;
     this.#fileUsers = deps.fileUsers ?? {};
   }
 
@@ -261,7 +261,7 @@ export class AccessControl {
     }
     if (
       gate.allowsOpenStatus === true &&
-      this.#openStatus &&
+      this.#options.bootstrapOpenStatus === true &&
       isLocal(caller) &&
       !("authorization" in request.headers)
     )
@@ -287,7 +287,7 @@ export class AccessControl {
     this.#requireUsers();
     const origin = { source, connection, header };
     const users = dialect === undefined ? undefined : this.#fileUsers[dialect];
-    return users === undefined
+    return users === undefined || users.isEnabled === false
       ? this.#verifier.check(credentials, origin)
       : this.#verifier.checkWithUsersFile(users, credentials, origin);
   }

@@ -20,6 +20,8 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /muster/v1/databases/sets/:set/upgrade", "requested"],
   ["PATCH /muster/v1/databases/sets/:set", "guarded"],
   ["DELETE /muster/v1/databases/sets/:set", "requested"],
+  ["PATCH /muster/v1/settings", "guarded"],
+  ["POST /muster/v1/settings/rollback", "guarded"],
 
   ["POST /v1/bootstrap/recover_cluster", "requested"],
   ["POST /v1/boostrap/recover_cluster", "requested"],

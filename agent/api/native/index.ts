@@ -10,6 +10,7 @@ import type { AgentLogs, Diagnostics, Issues, RecentHistory } from "#agent/ports
 import type { Metrics } from "#agent/ports/metrics.ts";
 import type { LocalServices } from "#agent/ports/services.ts";
 import type { BackupHeader } from "#shared/contract/registry-backup-format.ts";
+import type { ClusterSettings } from "#agent/ports/settings.ts";
 
 import { toNativeError } from "./errors.ts";
 import { auditRoutes } from "./audit.ts";
@@ -36,6 +37,8 @@ import { metricsRoutes } from "./metrics.ts";
 import { revocationRoutes } from "./user-revocation.ts";
 import { serviceRoutes } from "./services.ts";
 import { sessionRoutes } from "./browser-sessions.ts";
+import { restartRoutes } from "./rolling-restart.ts";
+import { settingsRoutes } from "./settings.ts";
 import { statusRoutes } from "./agent-status.ts";
 import { tokenRoutes } from "./join-tokens.ts";
 import { usageRoutes } from "./instance-usage.ts";
@@ -47,6 +50,7 @@ export interface NativeDeps extends ApiDeps {
   readonly incarnation: () => number | null;
   readonly metrics: Metrics;
   readonly services: LocalServices;
+  readonly settings: ClusterSettings;
   readonly issues: Issues;
   readonly diagnostics: Diagnostics;
   /** Access to instance consoles. If absent, the console routes are disabled. */
@@ -77,6 +81,8 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(statusRoutes, options);
   await app.register(hostRoutes, options);
   await app.register(groupRoutes, options);
+  await app.register(settingsRoutes, options);
+  await app.register(restartRoutes, options);
   await app.register(issueRoutes, options);
   await app.register(logRoutes, options);
   await app.register(eventRoutes, options);

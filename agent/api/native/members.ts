@@ -6,7 +6,6 @@ import type { Queries } from "#agent/api/ports.ts";
 import { entityTag } from "#agent/api/http/conditional-requests.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import { Member, MemberList, MemberPatch } from "#shared/contract/native-api.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { MemberRole } from "#shared/cluster/voters/roles.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
@@ -15,7 +14,7 @@ import { versionOf } from "#shared/registry/record-versions.ts";
 
 import { READ_MEMBERS, WRITE, WRITE_CLUSTER, defineRoutes } from "./route-access.ts";
 import { requireGroup } from "./host-groups.ts";
-import { findMember } from "./name-lookup.ts";
+import { requireMember } from "./name-lookup.ts";
 import { currentMemberRoles } from "./member-roles.ts";
 import { hostViewOf } from "./host-and-cluster-views.ts";
 
@@ -63,12 +62,6 @@ export const memberRoutes = defineRoutes("Hosts", (route, { commands, queries },
       return reply.code(204).send();
     });
 });
-
-function requireMember(queries: Queries, name: string): MemberRecord {
-  const member = findMember(queries, name);
-  if (member === undefined) throw new AppError("member_not_found", { peer: name });
-  return member;
-}
 
 export function toMember(
   queries: Queries,

@@ -29,6 +29,12 @@ export function findMember({ registry, membership }: Queries, text: string): Mem
   return renamed.length === 1 ? renamed[0] : undefined;
 }
 
+export function requireMember(queries: Queries, name: string): Member {
+  const member = findMember(queries, name);
+  if (member === undefined) throw new AppError("member_not_found", { peer: name });
+  return member;
+}
+
 /** Returns a record's display name; null if it is unnamed or deleted. */
 export function recordName(
   registry: Queries["registry"],

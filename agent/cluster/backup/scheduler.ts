@@ -43,7 +43,7 @@ interface Schedule extends Pick<ClusterIdentity, "clusterId" | "incarnation"> {
  */
 export class BackupScheduler implements Disposable {
   readonly #deps: Deps;
-  readonly #intervalMs: number;
+  #intervalMs: number;
   #schedule: Schedule | null = null;
   #checkedLeftovers = false;
   #busy = false;
@@ -57,6 +57,12 @@ export class BackupScheduler implements Disposable {
 
   start(): void {
     if (this.#intervalMs > 0) this.#timer = this.#deps.clock.every(POLL_INTERVAL_MS, () => void this.#poll());
+  }
+
+  setInterval(intervalMs: number): void {
+    this.#timer?.[Symbol.dispose]();
+    [this.#intervalMs, this.#schedule] = [intervalMs, null];
+    this.start();
   }
 
   [Symbol.dispose](): void {

@@ -21,6 +21,7 @@ import { HostFacts } from "#shared/model/host-facts.ts";
 import { HostInstances } from "#shared/model/instance-reports.ts";
 import { ServiceReport, SERVICES_PER_HOST_MAX } from "#shared/model/service-reports.ts";
 import { HostIssue } from "#shared/model/host-issues.ts";
+import { SettingsReport } from "#shared/model/settings.ts";
 
 const Peer = Type.String({ minLength: 1, maxLength: 128 });
 const Count = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
@@ -72,6 +73,7 @@ const FactsRecord = Type.Object({
     engines: Type.Optional(Type.Array(Type.String({ maxLength: 64 }), { maxItems: 64 })),
     takenPorts: Type.Optional(Type.Array(Type.Integer(), { maxItems: TAKEN_PORTS_MAX })),
     closedPorts: Type.Optional(Type.Array(ClosedPort, { maxItems: CLOSED_PORTS_MAX })),
+    settings: Type.Optional(SettingsReport),
     troubles: Type.Optional(Type.Array(HostIssue, { maxItems: ISSUES_PER_HOST_MAX })),
   }),
 });

@@ -81,8 +81,8 @@ type BackupStatus = NonNullable<EngineStatus["backup"]>;
 
 /** Backs up the replica sets with a node on this host, one at a time, on schedule or on request. */
 export class BackupScheduler implements AsyncDisposable {
-  readonly #deps: Deps;
-  readonly #options: Options;
+  #deps: Deps;
+  #options: Options;
   readonly #sources: readonly BackupDatabase[];
   readonly #loop: Loop;
   readonly #stop = new AbortController();
@@ -112,6 +112,19 @@ export class BackupScheduler implements AsyncDisposable {
     if (this.#sources.length > 0) this.#loop.start();
   }
 
+  /** Switches to other settings after the backups that are already queued, so that none mixes the two. */
+  configure(opening: Promise<BackupStore>, options: Options): void {
+    const apply = async (): Promise<void> => {
+      [this.#deps, this.#options] = [{ ...this.#deps, store: await opening }, options];
+      [this.#cachedBackups, this.#listedMs] = [[], -Infinity];
+      for (const stale of [this.#failedMs, this.#statuses, this.#peerReports, this.#sinceMs]) stale.clear();
+      this.#loop.wake();
+    };
+    this.#queue = Promise.allSettled([this.#queue, opening])
+      .then(apply)
+      .catch((err: unknown) => this.#deps.log.error({ err }, "failed to open the backup store"));
+  }
+
   /** Stops with a timeout: a hung backup store must not delay the handover of primaries at shutdown. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stop.abort();
@@ -134,7 +147,10 @@ export class BackupScheduler implements AsyncDisposable {
   }
 
   async list(): Promise<readonly DatabaseBackup[]> {
-    this.#cachedBackups = await this.#deps.store.list(this.#stop.signal);
+    const { store } = this.#deps;
+    const backups = await store.list(this.#stop.signal);
+    if (store !== this.#deps.store) return this.list();
+    this.#cachedBackups = backups;
     this.#listedMs = this.#deps.clock.monotonicMs();
     return this.#cachedBackups;
   }

@@ -82,6 +82,10 @@ export class HealthChecks implements AsyncDisposable {
     this.#listener.secure(certificate);
   }
 
+  moveTo(listen: readonly SocketAddress[]): Promise<void> {
+    return this.#listener.moveTo(listen);
+  }
+
   async start(): Promise<void> {
     const { clock, registry } = this.#deps;
     this.#timer = this.#stack.use(clock.every(POLL_INTERVAL_MS, () => this.#tick()));

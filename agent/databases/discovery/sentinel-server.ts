@@ -110,17 +110,8 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
   }
 
   async start(): Promise<void> {
-    const { registry, membership, clock, log } = this.#deps;
-    const { listen, passwordFile } = this.#options;
-    if (listen.length === 0) return;
-    if (passwordFile !== null) {
-      try {
-        this.#passwordDigest = hash("sha256", decodeTextFile(await readFile(passwordFile)).trim(), "buffer");
-      } catch (err) {
-        log.error({ err }, "sentinel disabled: cannot read its password file");
-        return;
-      }
-    }
+    const { registry, membership, clock } = this.#deps;
+    await this.configure(this.#options);
     const invalidate = (): void => {
       this.#hasChanged = true;
       this.#scheduleReconcile();
@@ -129,6 +120,24 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
     this.#stack.use(membership.onChange(invalidate));
     this.#timer = this.#stack.use(clock.every(QUORUM_CHECK_INTERVAL_MS, () => this.#scheduleReconcile()));
     invalidate();
+  }
+
+  /** Applies new options. Clients are disconnected, so that none stays logged in with an old password. */
+  async configure({ listen, passwordFile }: Options): Promise<void> {
+    const apply = async (): Promise<void> => {
+      this.#listener.close();
+      try {
+        const password = passwordFile === null ? null : decodeTextFile(await readFile(passwordFile)).trim();
+        this.#passwordDigest = password === null ? null : hash("sha256", password, "buffer");
+        await this.#listener.moveTo(listen);
+      } catch (err) {
+        this.#deps.log.error({ err }, "sentinel disabled: cannot read its password file");
+        await this.#listener.moveTo([]);
+      }
+      this.#setAddress(null);
+      this.#scheduleReconcile();
+    };
+    await (this.#queue = this.#queue.then(apply));
   }
 
   get address(): string | null {
@@ -189,7 +198,10 @@ export class Sentinel implements LocalSentinel, AsyncDisposable {
     if (bound === undefined) return;
     const isWildcard = bound.address === "0.0.0.0" || /^[0:]+$/.test(bound.address);
     const host = isWildcard ? this.#deps.reachedAt() : bound.address;
-    const address = host === null ? null : `${hostInUrl(host)}:${bound.port}`;
+    this.#setAddress(host === null ? null : `${hostInUrl(host)}:${bound.port}`);
+  }
+
+  #setAddress(address: string | null): void {
     if (address === this.#address) return;
     this.#address = address;
     for (const listener of this.#changeListeners) listener();

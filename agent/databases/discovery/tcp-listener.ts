@@ -33,7 +33,7 @@ interface Options {
 /** TCP ports that can be opened and closed at runtime. Each accepts both TLS and plaintext clients. */
 export class DiscoveryListener {
   readonly #deps: Deps;
-  readonly #options: Options;
+  #options: Options;
   readonly #open = new Map<SocketAddress, Server>();
   readonly #sockets = new Set<Socket>();
   readonly #connectionSlots: FairShareLimiter;
@@ -68,6 +68,15 @@ export class DiscoveryListener {
       if (this.#shouldListen && !this.#open.has(at)) await this.#openOne(at);
   }
 
+  /** Replaces the listen addresses, and closes all connections. */
+  async moveTo(listen: readonly SocketAddress[]): Promise<void> {
+    const wasOpen = this.#shouldListen;
+    this.close();
+    this.#failed.clear();
+    this.#options = { ...this.#options, listen };
+    if (wasOpen) await this.open();
+  }
+
   /** Closes the ports and all connections, so that clients try another host. */
   close(): void {
     this.#shouldListen = false;
@@ -93,7 +102,7 @@ export class DiscoveryListener {
       return;
     }
     server.on("error", (err) => log.error({ err, listen: at }, "discovery listener error"));
-    if (this.#shouldListen) this.#open.set(at, server);
+    if (this.#shouldListen && this.#options.listen.includes(at)) this.#open.set(at, server);
     else server.close();
   }
 

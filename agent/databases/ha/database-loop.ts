@@ -14,7 +14,7 @@ import type { DecryptLogins } from "#shared/registry/queries/database-login-encr
 import { DatabaseActions, type ActionDeps } from "./actions.ts";
 
 interface Deps extends ActionDeps {
-  readonly busyTimeoutMs: number;
+  readonly busyTimeoutMs: () => number;
   readonly openLogins?: DecryptLogins;
   /** Explains why the node belongs to another host; null if it belongs to this host. */
   readonly describeOtherOwner: (uuid: string) => string | null;
@@ -122,7 +122,7 @@ export class DatabaseLoop implements AsyncDisposable {
       nowMs: clock.monotonicMs(),
       engine: setting.engine,
       isManaged: setting.managed,
-      busyTimeoutMs: deps.busyTimeoutMs,
+      busyTimeoutMs: deps.busyTimeoutMs(),
       promotesWithoutConfigure: engine.promotesWithoutConfigure === true,
       registry: registry.state,
       role: this.#role,

@@ -107,6 +107,13 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     this.#lifecycleQueue = this.#begin();
   }
 
+  /** Applies changed options. */
+  refresh(): void {
+    if (this.#config === null) return;
+    this.#setClosedPorts([]);
+    this.#updateRoutes();
+  }
+
   /** Proxied connections outlive the agent unless `endWithAgent` is set. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#stop.abort();

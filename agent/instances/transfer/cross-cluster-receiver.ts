@@ -54,12 +54,12 @@ interface Deps {
 /** Receives instances from other clusters. An instance enters the registry only once it has fully arrived. */
 export class RemoteReceiver implements AsyncDisposable {
   readonly #deps: Deps;
-  readonly #secretPath: string | null;
+  readonly #options: { readonly secretPath: string | null };
   readonly #listeners = new Set<ImportListener>();
 
   constructor(deps: Deps, options: { readonly secretPath: string | null }) {
     this.#deps = deps;
-    this.#secretPath = options.secretPath;
+    this.#options = options;
   }
 
   /** Receives an instance from another cluster, as a task on its future host. The instance is created stopped. */
@@ -76,7 +76,7 @@ export class RemoteReceiver implements AsyncDisposable {
       throw refused("this host's agent restarted during the disk transfer");
     }
 
-    const secret = await DomainSecret.read(this.#secretPath);
+    const secret = await DomainSecret.read(this.#options.secretPath);
     secret.checkHandshake(handshake);
     const caller = secret.verifyCertificate(certificate, clock.now());
     const identity = secret.identityOf(secret.generateKeyName(clock.now()));

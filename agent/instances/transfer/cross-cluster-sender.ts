@@ -51,16 +51,16 @@ interface Peer extends TransferEndpoint, TlsIdentity {
 /** Sends instances to other clusters. A moved instance is stopped permanently before the receiver may create it. */
 export class RemoteSender {
   readonly #deps: Deps;
-  readonly #secretPath: string | null;
+  readonly #options: { readonly secretPath: string | null };
 
   constructor(deps: Deps, options: { readonly secretPath: string | null }) {
     this.#deps = deps;
-    this.#secretPath = options.secretPath;
+    this.#options = options;
   }
 
   /** Prepares to send an instance: returns this cluster's handshake and certificate in Ganeti's format. */
   async prepare(): Promise<object> {
-    const secret = await DomainSecret.read(this.#secretPath);
+    const secret = await DomainSecret.read(this.#options.secretPath);
     const name = secret.generateKeyName(this.#deps.clock.now());
     return {
       handshake: secret.handshake(),
@@ -72,7 +72,7 @@ export class RemoteSender {
   /** Runs the task that sends an instance to another cluster, after the prepare task. */
   async send({ params, signal, appendLog }: HostTask): Promise<null> {
     const { uuid, leaves, ...to } = parseOrBadRequest(SendParams, params);
-    const secret = await DomainSecret.read(this.#secretPath);
+    const secret = await DomainSecret.read(this.#options.secretPath);
     const endpoint = secret.verifyEndpoints(to.disks);
     const ca = secret.verifyCertificate(to.certificate, this.#deps.clock.now());
     const peer = { ...endpoint, ...secret.identityOf(secret.verifyKeyName(to.key)), ca };

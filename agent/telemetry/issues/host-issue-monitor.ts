@@ -46,7 +46,7 @@ interface Deps {
  */
 export class HostIssueMonitor implements LocalHostIssues, Disposable {
   readonly #deps: Deps;
-  readonly #hasAutomaticBackups: boolean;
+  readonly #options: { readonly backsUp: boolean };
   readonly #listeners = new Set<() => void>();
   #timer: IntervalTimer | null = null;
   #lastPollMs = 0;
@@ -65,7 +65,7 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
 
   constructor(deps: Deps, options: { readonly backsUp: boolean }) {
     this.#deps = deps;
-    this.#hasAutomaticBackups = options.backsUp;
+    this.#options = options;
   }
 
   start(): void {
@@ -121,7 +121,7 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
     try {
       const statuses = await engines.of(self);
       const manualBackups =
-        this.#hasAutomaticBackups || statuses.length === 0 ? null : await this.#latestManualBackups();
+        this.#options.backsUp || statuses.length === 0 ? null : await this.#latestManualBackups();
       const [before, now] = [isDue ? this.#seen : this.#persistent, clock.now()];
       const seen = [
         ...detectDatabaseIssues(registry.state, statuses, { manualBackups, now }),

@@ -13,6 +13,7 @@ import { isoTime } from "./timestamp.ts";
 export interface RootLog extends Log {
   fatal(fields: object, text: string): void;
   readonly recent: RecentLog;
+  configure(options: Omit<LogOptions, "host">): Promise<void>;
 }
 
 export interface LogOptions {
@@ -28,15 +29,14 @@ export interface LogOptions {
  * threads are not used: they break when bundled and lose the last lines in a crash.
  */
 export async function createLog(options: LogOptions, destination?: DestinationStream): Promise<RootLog> {
-  const isPretty = options.format === "pretty" || (options.format === "auto" && process.stdout.isTTY);
-  // Load pino-pretty only for human-readable output, to save memory in the service.
   const stdout = destination ?? toStdout();
-  const prettyOutput = isPretty ? await prettyDestination(stdout) : null;
+  let prettyOutput: DestinationStream | null = null;
   const lines = new BatchedLogWriter(stdout);
   if (destination === undefined) process.on("exit", () => lines.flush());
   const forJournal = destination === undefined && printsToJournal(process.env["JOURNAL_STREAM"]);
   const plain: DestinationStream = forJournal ? { write: (line) => lines.write(withPriority(line)) } : lines;
   const logMethod = function (this: Logger, args: Parameters<LogFn>, serialize: LogFn, level: number): void {
+    if (prettyOutput !== null) return serialize.apply(this, args);
     lines.log(this, serialize, args, level);
   };
   const recent = new LogLineBuffer(options.host);
@@ -46,7 +46,6 @@ export async function createLog(options: LogOptions, destination?: DestinationSt
   };
   const logger: Logger = pino(
     {
-      level: options.level,
       base: { pid: process.pid, host: options.host },
       timestamp: () => isoTime(lines.timeMs),
       formatters: {
@@ -54,7 +53,7 @@ export async function createLog(options: LogOptions, destination?: DestinationSt
         log: maskSecrets,
       },
       serializers: { err: stdSerializers.err, error: stdSerializers.err },
-      hooks: prettyOutput === null ? { logMethod } : {},
+      hooks: { logMethod },
     },
     { write },
   );
@@ -64,7 +63,16 @@ export async function createLog(options: LogOptions, destination?: DestinationSt
   logger.child = function (this: Logger, fields: object, ...rest: never[]) {
     return makeChild.call(this, maskSecrets(fields), ...rest);
   } as typeof logger.child;
-  return Object.assign(logger, { recent });
+  const configure: RootLog["configure"] = async ({ level, format }) => {
+    logger.level = level;
+    const isPretty = format === "pretty" || (format === "auto" && process.stdout.isTTY);
+    // Load pino-pretty only for human-readable output, to save memory in the service.
+    const output = isPretty ? (prettyOutput ?? (await prettyDestination(stdout))) : null;
+    lines.flush();
+    prettyOutput = output;
+  };
+  await configure(options);
+  return Object.assign(logger, { recent, configure });
 }
 
 /** Maximum characters buffered while stdout is not writable; further lines are dropped. */

@@ -18,6 +18,7 @@ import { FakePasswords } from "#test/support/fakes/fake-passwords.ts";
 import { basic } from "#test/support/clients/http-client.ts";
 import { commandsOver } from "#test/support/fakes/in-memory-registry.ts";
 import type { Host, RegistryCluster } from "#test/unit/agent/cluster/registry/registry-cluster-fixture.ts";
+import { SETTINGS_STUB } from "#test/support/fakes/settings-stub.ts";
 
 const AUTHORIZATION = basic("admin@example.com:any");
 
@@ -85,6 +86,7 @@ export class AgentServer {
         services: NO_SERVICES,
         issues: { list: () => [] },
         diagnostics: DIAGNOSTICS_STUB,
+        settings: SETTINGS_STUB,
         incarnation: () => 1,
         packBackup: () => Promise.reject(new Error("nobody asks for a backup here")),
         metrics: { contentType: "text/plain", render: async () => "", recordRequest: () => undefined },

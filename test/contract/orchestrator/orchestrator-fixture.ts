@@ -23,6 +23,7 @@ import { DIAGNOSTICS_STUB } from "#test/support/fakes/diagnostics-stub.ts";
 import { NO_SERVICES } from "#test/support/fakes/services-stub.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
+import { SETTINGS_STUB } from "#test/support/fakes/settings-stub.ts";
 
 const ADMIN = basic("admin@example.com:secret");
 /** The orchestrator API does not use metrics. */
@@ -71,6 +72,7 @@ export class OrchestratorFixture {
       services: NO_SERVICES,
       issues: { list: () => [] },
       diagnostics: DIAGNOSTICS_STUB,
+      settings: SETTINGS_STUB,
       incarnation: () => 1,
       packBackup: () => Promise.reject(new Error("nobody asks for a backup here")),
       metrics: NOOP_METRICS,

@@ -18,7 +18,7 @@ const HARMLESS = [
      POST /tokens, DELETE /tokens/:id, POST /login-tokens, DELETE /login-tokens/:id, POST /users/:name/revoke,
      PUT /authority, PATCH /authority, DELETE /jobs/:id, POST /databases, POST /databases/:node/backup,
      PATCH /service-clusters/:id, PUT /local/services/:name, PUT /local/services/:name/heartbeat, DELETE /local/services/:name,
-     POST /session, DELETE /session, PUT /live/:id,
+     POST /session, DELETE /session, PUT /live/:id, POST /restart,
      POST /instances/:instance/console, POST /consoles/:session, DELETE /consoles/:session`,
   ),
   ...prefixRoutes(

@@ -35,7 +35,7 @@ async function start(name: string, log = new RecordingLog()): Promise<RunningAge
   await writeFile(file, JSON.stringify(settings));
   const outcome = readConfig(["--config", file], {});
   if (outcome.type !== "run") throw new Error(JSON.stringify(outcome));
-  return startAgent(outcome.config, { log });
+  return startAgent(outcome.local, { log });
 }
 
 const api = (name: string, path: string, body?: object): Promise<ApiResponse> =>

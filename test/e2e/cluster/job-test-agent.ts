@@ -63,5 +63,5 @@ function linesOf(file: string): string[] {
 }
 
 const log = await createLog({ ...config.log, host: config.name });
-const agent = await startAgent(config, { log, taskHandlers });
+const agent = await startAgent(outcome.local, { log, taskHandlers });
 process.on("SIGTERM", () => void agent.stop().then(() => process.exit(0)));

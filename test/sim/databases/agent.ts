@@ -121,7 +121,7 @@ export class Agent extends AgentProcess {
         localState: await openLocalState(`${AGENT_DIR}/instance.json`, name, this.storage),
         openLogins: inClearText,
         willRestart: async () => this.willRestart,
-        busyTimeoutMs: 30_000,
+        busyTimeoutMs: () => 30_000,
         installedVersion: async () => null,
         reportOf: (uuid) => peers.reportOf(uuid),
         statusOf: (uuid) => peers.statusOf(uuid),

@@ -982,6 +982,8 @@ export class RegistryOracle {
         throw new Error("it is judged in configuration.test.ts");
       case "replicaset.transact":
         throw new Error("it is checked in set-transaction.test.ts");
+      case "settings.change":
+        throw new Error("it is checked in test/contract/native/settings.test.ts");
       case "replicaset.abandon":
         throw new Error("it is checked in create-rollback.test.ts");
       case "job.plan":

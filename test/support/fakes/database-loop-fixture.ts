@@ -57,7 +57,7 @@ export function loopDeps(overrides: Overrides): Deps {
     reportOf: async () => null,
     describeDivergence: async () => null,
     describeOtherOwner: () => null,
-    busyTimeoutMs: 30_000,
+    busyTimeoutMs: () => 30_000,
     hasGrantedFailsafeLease: () => false,
     startWatchdog: () => {},
     willRestart: async () => true,

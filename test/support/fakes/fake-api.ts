@@ -25,6 +25,7 @@ import { commandsOver, LocalRegistry } from "#test/support/fakes/in-memory-regis
 import { DIAGNOSTICS_STUB } from "#test/support/fakes/diagnostics-stub.ts";
 import { NO_SERVICES } from "#test/support/fakes/services-stub.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
+import { SETTINGS_STUB } from "#test/support/fakes/settings-stub.ts";
 
 /** The peer id of the leader in `LocalRegistry`. */
 export const SELF_PEER = "12D3KooWLocal";
@@ -153,9 +154,13 @@ export class FakeApi implements AsyncDisposable {
     options: Partial<RestApiOptions> = {},
     {
       services = NO_SERVICES,
+      settings = SETTINGS_STUB,
       ...deps
     }: Partial<
-      Pick<RestApiDeps, "agentLogs" | "consoles" | "ganetiUsers" | "metricHistory" | "services" | "usages">
+      Pick<
+        RestApiDeps,
+        "agentLogs" | "consoles" | "ganetiUsers" | "metricHistory" | "services" | "settings" | "usages"
+      >
     > = {},
   ) {
     const { registry, bootstrap, inventory, membership, agent, clock, log, passwords } = this;
@@ -171,6 +176,7 @@ export class FakeApi implements AsyncDisposable {
         services,
         issues: new IssueList({ self: SELF_PEER, registry, membership, clock, split: () => this.split }),
         diagnostics: DIAGNOSTICS_STUB,
+        settings,
         incarnation: () => 1,
         packBackup: () => {
           const identity = { clusterId: registry.state.cluster?.id ?? "", incarnation: 1 };

@@ -63,6 +63,8 @@ export class AgentProcess {
   readonly #launcher: readonly string[] | null;
   /** The agent's entry point. A change takes effect at the next start. */
   main: string;
+  /** A settings file that the test maintains, instead of an empty one. */
+  settingsFile: string | null = null;
   #child: ChildProcess | null = null;
   /** Resolves when the process has exited and all its output has been read. */
   #closed: Promise<unknown> = Promise.resolve();
@@ -156,7 +158,7 @@ export class AgentProcess {
     await writeFile(config, "{}");
     if (HARDWARE_CACHE !== undefined && this.main === MAIN && this.#child === null)
       await copyFile(HARDWARE_CACHE, join(this.dir, "hardware.json"));
-    flags[1] = config;
+    flags[1] = this.settingsFile ?? config;
     const [program, ...args] = [...(this.#launcher ?? []), process.execPath, this.main, ...flags] as [string];
     const child = spawn(program, args, {
       env: { ...inherited, ...COMPILE_CACHE_ENV, ...this.env },

@@ -187,7 +187,7 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
         const cluster = requireCluster(id);
         if (!isForced) {
           requireIdleCluster(cluster, identity);
-          if (!deps.deletesInUse) requireNoAttachments(queries.registry, cluster, identity);
+          if (!deps.deletesInUse()) requireNoAttachments(queries.registry, cluster, identity);
           requireUnused(queries.registry, "cluster", id);
         }
         return orderJobSpec(desired, clusterSubject(cluster), { what: "delete", isForced });

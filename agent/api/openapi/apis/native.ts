@@ -45,6 +45,7 @@ In an error response, \`error.code\` is a stable name such as \`member_not_found
   },
   chapters: {
     Agent: "The agent that receives the request.",
+    Settings: "Agent settings for the cluster, host groups and single hosts.",
     Diagnostics: "Issues, suggested fixes, events and logs. These operations work without quorum.",
     Cluster: "The cluster as a whole. It is created and joined through the Redis Enterprise API.",
     Hosts:

@@ -59,11 +59,11 @@ export interface JoinServerOptions {
 /** Server side of the join protocol (the sponsor): admits hosts that hold a password, join token or certificate. */
 export class JoinServer {
   readonly #deps: JoinServerDeps;
-  readonly #clockLimitMs: number;
+  readonly #options: JoinServerOptions;
 
-  constructor(deps: JoinServerDeps, { clockLimitMs = JOIN_CLOCK_OFFSET_MS_MAX }: JoinServerOptions = {}) {
+  constructor(deps: JoinServerDeps, options: JoinServerOptions = {}) {
     this.#deps = deps;
-    this.#clockLimitMs = clockLimitMs;
+    this.#options = options;
   }
 
   /** Resolves when the joining host is admitted or passes a dry run; rejects with the refusal. */
@@ -79,8 +79,9 @@ export class JoinServer {
       ...(signature === undefined ? {} : { server_signature: signature }),
     } satisfies JoinAcceptance);
 
-    if (Math.abs(offset) > this.#clockLimitMs) {
-      throw new AppError("time_not_sync", { offset_ms: offset, limit_ms: this.#clockLimitMs });
+    const { clockLimitMs = JOIN_CLOCK_OFFSET_MS_MAX } = this.#options;
+    if (Math.abs(offset) > clockLimitMs) {
+      throw new AppError("time_not_sync", { offset_ms: offset, limit_ms: clockLimitMs });
     }
     const command = commandOf(hello, token);
     const deadlineMs = clock.monotonicMs() + ADMISSION_TIMEOUT_MS;

@@ -28,7 +28,7 @@ interface Deps {
  */
 export class DiskSpace {
   readonly #deps: Deps;
-  readonly #reserveBytes: number;
+  readonly #options: { readonly reserveBytes: number };
   #free = Number.POSITIVE_INFINITY;
   #needed = 0;
   /** Whether no other voter has enough disk space to take over leadership. */
@@ -38,7 +38,7 @@ export class DiskSpace {
 
   constructor(deps: Deps, options: { readonly reserveBytes: number }) {
     this.#deps = deps;
-    this.#reserveBytes = options.reserveBytes;
+    this.#options = options;
   }
 
   get enough(): boolean {
@@ -65,7 +65,7 @@ export class DiskSpace {
     try {
       const { freeBytes, totalBytes } = await disk.space();
       this.#free = freeBytes;
-      this.#needed = Math.min(this.#reserveBytes, Math.floor(totalBytes * RESERVE_SHARE));
+      this.#needed = Math.min(this.#options.reserveBytes, Math.floor(totalBytes * RESERVE_SHARE));
     } catch (error) {
       log.debug({ path: disk.path, err: error }, "failed to measure free disk space");
     } finally {

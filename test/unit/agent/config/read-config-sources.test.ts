@@ -4,7 +4,8 @@ import { join } from "node:path";
 
 import { afterAll, describe, expect, test } from "vitest";
 
-import { readConfig, type Config } from "#agent/config/read-config-sources.ts";
+import { readConfig } from "#agent/config/read-config-sources.ts";
+import type { Config } from "#agent/config/config.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "muster-config-"));
 afterAll(() => rmSync(dir, { recursive: true }));
@@ -199,7 +200,7 @@ describe("source precedence per key", () => {
   test("`--print-config` output round-trips", () => {
     const argv = ["--data-dir", "/d", "--bigstore-path", "/flash", "--raft-tick-ms=25", "--name", "n"];
     const text = printed(["--config", file({}), ...argv, "--print-config"]);
-    expect(readConfig(["--config", file(text)], {})).toEqual({ type: "run", config: config(argv) });
+    expect(readConfig(["--config", file(text)], {})).toHaveProperty("config", config(argv));
   });
 });
 

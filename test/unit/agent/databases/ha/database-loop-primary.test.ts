@@ -75,7 +75,7 @@ async function startAgent(): Promise<void> {
     hasGrantedFailsafeLease: () => isBound,
     reportOf: async (node) => (node === candidate ? { ...(await report()), takesWrites: false } : null),
     willRestart: async () => isRestarting,
-    busyTimeoutMs: BUSY_TIMEOUT_MS,
+    busyTimeoutMs: () => BUSY_TIMEOUT_MS,
   });
   await clock.advance(0);
 }

@@ -1,0 +1,117 @@
+import PQueue from "p-queue";
+
+import type { ClusterSettings } from "#agent/ports/settings.ts";
+import type { HostSettingsList, SettingsOutcome } from "#shared/contract/settings.ts";
+import { AppError, isKind } from "#shared/errors/app-error.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
+import { assignedSettings, scopesOf, type SettingChange } from "#shared/registry/queries/settings.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import { SETTINGS_SINCE } from "#shared/registry/records/setting.ts";
+import type { ApiDeps, Queries, WriteContext } from "./ports.ts";
+
+const HOSTS_AT_ONCE = 64;
+const BARRIER_MS_MAX = 10_000;
+/** How often a change is validated again because another one was committed first. */
+const RETRIES_MAX = 8;
+
+type Deps = Pick<ApiDeps, "commands" | "queries" | "registry"> & { readonly settings: ClusterSettings };
+type Host = Pick<Member, "peer" | "name">;
+
+export function requireSettingsSupport({ registry }: Queries, needs = "cluster-wide settings"): void {
+  if (registry.level >= SETTINGS_SINCE) return;
+  const members = membersBlockingLevel(registry, SETTINGS_SINCE, registry.at).map(({ name }) => name);
+  throw new AppError("upgrade_required", { needs, members });
+}
+
+/** Validates the changes on every host in their scope, commits them, and waits until those hosts have applied them. */
+export async function changeSettings(
+  deps: Deps,
+  changesOf: () => readonly SettingChange[],
+  { skipsUnreachable, ...context }: WriteContext & { readonly skipsUnreachable: boolean },
+): Promise<SettingsOutcome> {
+  const { registry, commands, queries } = deps;
+  for (let retries = 0; ; retries += 1) {
+    await registry.readBarrier({ timeoutMs: BARRIER_MS_MAX });
+    requireSettingsSupport(queries);
+    const changes = changesOf();
+    const expect = { topic: "settings", id: "", version: registry.state.topicVersions.settings } as const;
+    const { members, unreachable } = await validateOnHosts(deps, changes, skipsUnreachable);
+    try {
+      const { index, result } = await commands.submit(
+        { type: "settings.change", changes: [...changes] },
+        { expect, ...context },
+      );
+      const after = await describeHosts(deps, members, index);
+      const keys = new Set(changes.map(({ key }) => key));
+      const hosts = after.hosts.map((host) => ({
+        ...host,
+        settings: host.settings.filter(({ key }) => keys.has(key)),
+      }));
+      return { ...result.value, hosts, unreachable: [...unreachable, ...after.unreachable] };
+    } catch (error) {
+      const isOvertaken = isKind(error, "precondition_failed") && context.expect === undefined;
+      if (!isOvertaken || context.key !== undefined || retries === RETRIES_MAX) throw error;
+    }
+  }
+}
+
+export async function describeHosts(
+  deps: Deps,
+  hosts: readonly Host[],
+  index = 0,
+): Promise<HostSettingsList> {
+  const { responses, unreachable } = await queryHosts(deps, hosts, ({ peer }) =>
+    deps.settings.describe(peer, index),
+  );
+  return { hosts: responses.map(({ host, response }) => ({ ...response, host: host.name })), unreachable };
+}
+
+/** Returns the members that accept the changes. Throws `change_refused` with each distinct problem and its hosts. */
+async function validateOnHosts(deps: Deps, changes: readonly SettingChange[], skipsUnreachable: boolean) {
+  const { state } = deps.registry;
+  const keysFor = (member: Member): string[] =>
+    scopesOf(state, member).flatMap(({ scope }) =>
+      changes.flatMap((one) => (one.scope === scope ? one.key : [])),
+    );
+  const affected = membersByUid(state).filter((one) => one.status === "active" && keysFor(one).length > 0);
+  const { responses, unreachable } = await queryHosts(deps, affected, (member) =>
+    deps.settings.validate(member.peer, assignedSettings(state, member, changes), keysFor(member)),
+  );
+  const byProblem = Map.groupBy(
+    responses.filter(({ response }) => response.length > 0),
+    ({ response }) => response.join("; "),
+  );
+  const reasons = [...byProblem].map(
+    ([problem, all]) => `on ${formatNameList(all.map(({ host }) => host.name))}, ${problem}`,
+  );
+  if (unreachable.length > 0 && !skipsUnreachable)
+    reasons.push(
+      `${formatNameList(unreachable)} cannot be reached to validate the change; to commit it anyway, repeat with --skip-unreachable (API: skip_unreachable)`,
+    );
+  if (reasons.length > 0)
+    throw new AppError("change_refused", { what: "change the settings", reason: reasons.join("; ") });
+  return { members: responses.map(({ host }) => host), unreachable };
+}
+
+async function queryHosts<H extends Host, T>(
+  { queries }: Deps,
+  hosts: readonly H[],
+  query: (host: H) => Promise<T>,
+) {
+  const all = await new PQueue({ concurrency: HOSTS_AT_ONCE }).addAll(
+    hosts.map((host) => async () => ({
+      host,
+      response: isDown(queries, host) ? null : await query(host).catch(() => null),
+    })),
+  );
+  return {
+    responses: all.flatMap(({ host, response }) => (response === null ? [] : [{ host, response }])),
+    unreachable: all.flatMap(({ host, response }) => (response === null ? host.name : [])),
+  };
+}
+
+export function isDown({ membership }: Queries, { peer }: Host): boolean {
+  return ["dead", "left"].includes(membership.view(peer).liveness);
+}

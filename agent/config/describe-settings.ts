@@ -1,0 +1,55 @@
+import { hash } from "node:crypto";
+
+import type { HostSettings } from "#shared/contract/settings.ts";
+import { SETTINGS_REPORT_CHARS_MAX, type SettingsReport, type SettingValue } from "#shared/model/settings.ts";
+import type { Resolved } from "./raw-settings.ts";
+import { SETTING_KEYS, SETTINGS, type SettingKey } from "./schema.ts";
+import { TRAITS } from "./setting-traits.ts";
+
+export interface SettingsStatus {
+  readonly desired: Resolved;
+  readonly running: Resolved;
+  /** The settings in which the two differ. */
+  readonly pending: readonly SettingKey[];
+  readonly problems: readonly string[];
+}
+
+export function describeSettings({ desired, pending, problems }: SettingsStatus): HostSettings {
+  const { config, effective, raw } = desired;
+  // Only the names of these entries are shown, because their commands and URLs may contain secrets.
+  const entries: Partial<Record<SettingKey, readonly { readonly name: string }[]>> = {
+    engines: config.engines,
+    services: config.services,
+    images: config.instances.systems,
+  };
+  const settings = SETTING_KEYS.map((key) => ({
+    key,
+    value:
+      entries[key]?.map(({ name }) => name).join(",") ?? (effective[key] as SettingValue | undefined) ?? null,
+    origin: raw.get(key)?.source ?? "default",
+    host_only: TRAITS[key].hostOnly !== undefined,
+    needs_restart: pending.includes(key),
+  }));
+  return { settings, problems: [...problems] };
+}
+
+export function settingsReport({ desired, running, pending, problems }: SettingsStatus): SettingsReport {
+  const uniform: SettingsReport["uniform"] = {};
+  for (const [key, { value, source }] of desired.raw) {
+    if (TRAITS[key].isUniform !== true) continue;
+    if (source === "group" || source === "host") uniform[key] = null;
+    // Hosts may keep the same file in different places.
+    else if (value !== SETTINGS[key].fallback) uniform[key] = TRAITS[key].path ? "set" : String(value);
+  }
+  const images = running.config.instances.systems.map(
+    ({ name, kind, command, boot }) =>
+      [name, hash("sha256", JSON.stringify([kind, command, boot?.image?.checksum])).slice(0, 8)] as const,
+  );
+  const problem = problems.join("; ").slice(0, SETTINGS_REPORT_CHARS_MAX).toWellFormed();
+  return {
+    pending: [...pending],
+    ...(problem !== "" && { problem }),
+    uniform,
+    images: Object.fromEntries(images),
+  };
+}

@@ -1,0 +1,154 @@
+import { join } from "node:path";
+
+import { Balancers } from "#agent/instances/balancers/host-balancers.ts";
+import { InstanceManager } from "#agent/instances/instance-manager.ts";
+import { addressOfMultiaddr } from "#agent/cluster/bootstrap/preflight/host-addresses.ts";
+import type { ClusterComponents } from "./cluster.ts";
+import type { WiringContext, Host } from "./host.ts";
+import type { ApiComponents } from "./api.ts";
+import { proxyMetrics } from "#agent/telemetry/metrics/proxy-metrics.ts";
+import { instanceMetrics } from "#agent/telemetry/metrics/instance-metrics.ts";
+import { ProxyManager } from "#agent/databases/proxy/proxy-manager.ts";
+import { HealthChecks } from "#agent/databases/discovery/load-balancer-health-endpoint.ts";
+import { Sentinel } from "#agent/databases/discovery/sentinel-server.ts";
+import { Services } from "#agent/services/service-manager.ts";
+import { Databases } from "#agent/databases/host-databases.ts";
+
+/** Opens this host's database subsystem without starting or touching any database. */
+export async function openDatabases(
+  { settings, clock, part, timings }: WiringContext,
+  { leaseManager, failsafeLeases, databaseBackups, engines, logins, replica, mesh }: ClusterComponents,
+  willRestart: () => Promise<boolean>,
+): Promise<Databases> {
+  const deps = {
+    registry: replica,
+    leaseManager,
+    self: mesh.self,
+    reports: engines,
+    failsafeLeases,
+    backups: databaseBackups,
+    clock,
+    timings,
+    log: part("engines"),
+    openLogins: logins.open,
+    willRestart,
+  };
+  const options = settings.options(({ dataDir, engines, database }) => ({ dataDir, engines, ...database }));
+  const databases = await Databases.open(deps, options);
+  settings.watch(
+    ({ database }) => database.backups,
+    (backups) => databases.configureBackups(backups),
+  );
+  return databases;
+}
+
+/** Opens this host's service monitoring without starting any checks. */
+export async function openServices(
+  { config, settings, clock, stack, part }: WiringContext,
+  { uuid }: Host,
+  { engines, replica, mesh }: ClusterComponents,
+  { declared }: Databases,
+): Promise<Services> {
+  const deps = { registry: replica, engines, clock, log: part("services"), self: mesh.self };
+  const { dataDir, services: configured, serviceDownMs: silentMs } = config;
+  const services = stack.use(
+    await Services.open(deps, { dataDir, uuid, configured, engines: declared, silentMs }),
+  );
+  settings.watch(
+    ({ serviceDownMs }) => serviceDownMs,
+    (ms) => services.setHeartbeatTimeout(ms),
+  );
+  return services;
+}
+
+/** Opens this host's load balancers for elastic clusters without starting them. */
+export function openBalancers(
+  { config, clock, part }: WiringContext,
+  { replica, membership, mesh }: ClusterComponents,
+): Promise<Balancers | null> {
+  const deps = { registry: replica, membership, clock, log: part("balancers"), self: mesh.self };
+  return Balancers.open(deps, { listen: config.balancer, directory: join(config.dataDir, "balancers") });
+}
+
+/** Opens this host's instance subsystem without starting or touching any instance. */
+export async function openInstances(
+  { settings, clock, part, timings }: WiringContext,
+  { replica, leaseManager, mesh }: ClusterComponents,
+  balancers: Balancers | null,
+): Promise<InstanceManager> {
+  const deps = { registry: replica, leaseManager, clock, log: part("instances"), transport: mesh, timings };
+  const balancer = balancers === null ? {} : { balancer: balancers.listen };
+  const options = settings.options(({ dataDir, instances, ganeti }) => ({
+    dataDir,
+    ...instances,
+    secretPath: ganeti.domainSecret,
+    ...balancer,
+  }));
+  const opened = await InstanceManager.open(deps, options);
+  timings.add(instanceMetrics(() => opened.usage));
+  return opened;
+}
+
+/** Creates the Sentinel server, through which Redis clients find the primary. Does not listen yet. */
+export function openSentinel(
+  { config, settings, clock, part }: WiringContext,
+  { replica, membership, mesh, engines }: ClusterComponents,
+  { self, onCertificate }: ApiComponents,
+): Sentinel {
+  const seen = { registry: replica, membership, reports: engines, self: mesh.self };
+  const deps = { ...seen, clock, log: part("sentinel") };
+  const reachedAt = () => self.meshAddrs.map(addressOfMultiaddr).find((address) => address !== null) ?? null;
+  const sentinel = new Sentinel({ ...deps, reachedAt }, config.sentinel);
+  onCertificate((tls) => sentinel.secure(tls));
+  settings.watch(
+    (current) => current.sentinel,
+    (options) => void sentinel.configure(options),
+  );
+  return sentinel;
+}
+
+/** Serves database health checks for load balancers as soon as this host has a database. */
+export function serveHealth(
+  { config, settings, clock, stack, part }: WiringContext,
+  { replica, membership, mesh, engines }: ClusterComponents,
+  { onCertificate }: ApiComponents,
+  databases: Databases,
+): void {
+  const deps = {
+    registry: replica,
+    membership,
+    reports: engines,
+    clock,
+    log: part("health"),
+    self: mesh.self,
+  };
+  const health = stack.use(new HealthChecks(deps, { listen: config.database.healthListen }));
+  settings.watch(
+    ({ database }) => database.healthListen,
+    (listen) => void health.moveTo(listen),
+  );
+  onCertificate((tls) => health.secure(tls));
+  stack.use(databases.onFirstDatabase(() => health.start()));
+}
+
+/** Creates the proxy for replica set ports on this host. Opens no port yet. */
+export function openProxy(
+  { config, settings, clock, part, timings }: WiringContext,
+  { replica, membership, mesh, logins }: ClusterComponents,
+): ProxyManager {
+  const directory = join(config.dataDir, "forwarder");
+  const seen = { registry: replica, membership, self: mesh.self };
+  const deps = { ...seen, clock, log: part("forwarder"), openLogins: logins.open };
+  const options = settings.options(({ database }) => ({
+    ...database,
+    directory,
+    listen: database.portListen,
+  }));
+  const proxy = new ProxyManager(deps, options);
+  settings.watch(
+    ({ database }) => database.portListen,
+    () => proxy.refresh(),
+  );
+  timings.add(proxyMetrics(proxy));
+  return proxy;
+}
