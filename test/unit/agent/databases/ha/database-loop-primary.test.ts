@@ -30,6 +30,7 @@ let isProcessActive: boolean;
 /** Why the database rejects writes, if it does. */
 let refuses: string | null;
 let isBound: boolean;
+let isStuck: boolean;
 /** How long a lease takes to reach the database. */
 let leaseDelayMs: number;
 const BUSY_TIMEOUT_MS = 30_000;
@@ -61,7 +62,11 @@ async function startAgent(): Promise<void> {
         if (leaseDelayMs > 0) await clock.sleep(leaseDelayMs);
         return new FakeEngine(instance).renewLease(lease);
       },
-      report: async () => ({ ...(await report()), ...(refuses !== null && { refuses }) }),
+      report: async () => ({
+        ...(await report()),
+        ...(refuses !== null && { refuses }),
+        ...(isStuck && { stuck: true as const }),
+      }),
     }),
     localState,
     supervisor: {
@@ -97,6 +102,7 @@ beforeEach(async () => {
   isRestarting = false;
   isProcessActive = false;
   isBound = false;
+  isStuck = false;
   leaseDelayMs = 0;
   refuses = null;
   beforeRenew = null;
@@ -189,6 +195,26 @@ test("steps down with the same target position if it cannot catch up", async () 
   await clock.advance(10_000);
   expect(instance.takesWrites).toBe(false);
   expect(primary()).toMatchObject({ node: null, released: true, position: "3" });
+});
+
+test.each([
+  [false, "a"],
+  [true, null],
+])("a long lease extends the time for a promotion, unless the replica is stuck: %s", async (stuck, node) => {
+  [isStuck, leaseDelayMs] = [stuck, 200];
+  await takeOverAt("3");
+  await clock.advance(20_000);
+  expect(primary()?.node).toBe(node);
+});
+
+test("the time to initialize a new replica set does not count toward its promotion", async () => {
+  await localState.change({ follows: null });
+  isBound = true;
+  await grant("a");
+  await clock.advance(15_000);
+  isBound = false;
+  await clock.advance(60_000);
+  expect([primary()?.node, instance.takesWrites]).toEqual(["a", true]);
 });
 
 test("passes on the target position if released before catching up", async () => {
