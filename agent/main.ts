@@ -14,6 +14,8 @@ import { prioritizeOwnSession } from "#agent/host/supervision/scheduling-priorit
 import { Notifier, NOTIFY_VARIABLES, notifySettings, notifyFailure } from "#agent/host/systemd/notify.ts";
 
 const SHUTDOWN_TIMEOUT_MS = 5000;
+/** How long a restart within the process counts as healthy. One skipped keep-alive can trip systemd's watchdog. */
+const RESTART_MS_MAX = 15_000;
 /** Exit code for invalid configuration (sysexits(3)). The systemd unit does not restart on it. */
 const EX_CONFIG = 78;
 /** Signals this close together count as one, since the terminal and npm both deliver a Ctrl-C. */
@@ -72,14 +74,16 @@ async function run(local: LocalSettings): Promise<number> {
     releaseMemoryWhenIdle();
     void prioritizeOwnSession();
     log.info({ urls: agent.urls, data_dir: config.dataDir }, "agent is ready");
+    let restartEndsMs = 0;
     await notifier.ready(
       () => agent.summary(),
-      () => agent.healthy(),
+      () => performance.now() < restartEndsMs || agent.healthy(),
     );
     // Flush the compile cache (NODE_COMPILE_CACHE) now. Node would wait until exit, which a power cut skips.
     setTimeout(flushCompileCache, 0);
     while (await Promise.race([stopRequested.then(() => false), agent.restartRequired.then(() => true)])) {
       log.info({}, "restarting the agent");
+      restartEndsMs = performance.now() + RESTART_MS_MAX;
       agent = await agent.restart();
       log.info({ urls: agent.urls }, "agent is ready");
     }

@@ -93,18 +93,14 @@ interface Handover {
 }
 
 export async function startAgent(local: LocalSettings, options: StartOptions): Promise<RunningAgent> {
-  return compose(await LiveSettings.open({ log: options.log.child({ part: "settings" }) }, local), options);
+  return build(await LiveSettings.open({ log: options.log.child({ part: "settings" }) }, local), options);
 }
 
 /**
  * Composition root: builds and starts all components of the agent. They are stopped in reverse order on shutdown or if
  * a later step fails. Rejects with `AppError` or `StoreDamaged` for errors that an operator can fix.
  */
-async function compose(
-  settings: LiveSettings,
-  options: StartOptions,
-  previous?: Handover,
-): Promise<RunningAgent> {
+async function build(settings: LiveSettings, options: StartOptions, from?: Handover): Promise<RunningAgent> {
   await using stack = new AsyncDisposableStack();
   const base = await openContext(settings, options, stack);
   const host = await openHost(base);
@@ -123,7 +119,7 @@ async function compose(
   // Start the mesh only once the cluster identity is known. Members that connect earlier are rejected and retry.
   await cluster.mesh.start();
   const { self, listeners } = api;
-  await listeners.start(previous?.listeners ?? null);
+  await listeners.start(from?.listeners ?? null);
   stack.defer(() =>
     isRestartingInProcess ? listeners.handOver(DRAIN_TIMEOUT_MS) : listeners.close(DRAIN_TIMEOUT_MS),
   );
@@ -133,12 +129,8 @@ async function compose(
   services.start();
   startHostReporting(base, cluster, api, { host, databases, services, instances, sentinel, proxy });
   stack.defer(() => cluster.replica.transferLeadership(LEADER_TRANSFER_TIMEOUT_MS));
-  const restart = restartTriggers(base, cluster, api.bootstrap, previous?.job ?? null);
-  const taskHandlers: BuildTaskHandlers = (deps) => [
-    restart.handler,
-    ...(options.taskHandlers?.(deps) ?? []),
-  ];
-  await startWorkloads(base, cluster, { databases, instances, balancers, taskHandlers });
+  const restart = restartTriggers(base, cluster, api.bootstrap, from?.job ?? null);
+  await startWorkloads(base, cluster, { ...options, databases, instances, balancers, restart });
   await stack.use(sentinel).start();
   serveHealth(base, cluster, api, databases);
   stack.use(proxy).start();
@@ -157,7 +149,7 @@ async function compose(
       isRestartingInProcess = true;
       await running.disposeAsync();
       settings.prepareRestart();
-      return compose(settings, options, { listeners, job: restart.job() }).catch(async (error: unknown) => {
+      return build(settings, options, { listeners, job: restart.job() }).catch(async (error: unknown) => {
         await listeners.close(0);
         throw error;
       });
@@ -228,12 +220,14 @@ async function startWorkloads(
     databases,
     instances,
     balancers,
-    taskHandlers,
+    restart,
+    taskHandlers = () => [],
   }: {
     readonly databases: Databases;
     readonly instances: InstanceManager;
     readonly balancers: Balancers | null;
-    readonly taskHandlers: BuildTaskHandlers;
+    readonly restart: { readonly handler: TaskHandler };
+    readonly taskHandlers?: BuildTaskHandlers;
   },
 ): Promise<void> {
   stack.use(databases);
@@ -254,6 +248,7 @@ async function startWorkloads(
     ...instances.taskHandlers,
     ...lvm,
     deletionHook,
+    restart.handler,
   ];
   stack.use(new HostTasks(parts, { self: mesh.self, handlers: [...own, ...taskHandlers(parts)] })).start();
 }

@@ -199,6 +199,8 @@ describe("a dry run", () => {
     await submit({ type: "instance.stop", uuid: "i-1" });
     await api.settle();
     const operands: Readonly<Record<string, string>> = {
+      "config set": "log.level=warn",
+      "config unset": "log.level",
       drain: api.name,
       remove: api.name,
       databases: "shop",

@@ -14,6 +14,7 @@ const UUID = "00000000-0000-4000-8000-000000000001";
 const OPERATOR_ROUTES = [
   "GET /muster/v1/audit",
   "GET /muster/v1/doctor",
+  "GET /muster/v1/settings/effective",
   "POST /muster/v1/leader",
   "DELETE /muster/v1/jobs/:id",
   "PATCH /muster/v1/service-clusters/:id",

@@ -101,7 +101,8 @@ describe.skipIf(deb === "")("a database under systemd", () => {
     expect(before).toMatch(/^[1-9]\d* [1-9]\d*$/m);
     await hosts.run(
       "h1",
-      `${reinstallAgentScript(deb)}
+      `muster restart h1
+       ${reinstallAgentScript(deb)}
        ${ONLINE}`,
     );
     expect(await hosts.run("h1", PIDS)).toBe(before);

@@ -73,7 +73,8 @@ describe.skipIf(deb === "")("an instance under systemd", () => {
     expect(before).toMatch(/^[1-9]\d*$/m);
     await hosts.run(
       "h1",
-      `${reinstallAgentScript(deb)}
+      `muster restart h1
+       ${reinstallAgentScript(deb)}
        ( ${until("polite", "running")} )`,
     );
     expect(await hosts.run("h1", PID)).toBe(before);
