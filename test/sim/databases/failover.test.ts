@@ -10,6 +10,7 @@ import { FailoverSimulation } from "./simulation.ts";
 const TRACE_LINES = 40;
 /** Seeds of rare situations. They hold only as long as the simulation draws the same random numbers. */
 const RARE_SEEDS = [
+  20_042, // An agent restarts after it could not save its new term on a full disk.
   97_756, // A restarted Redis fails its promotion on a full disk, and cannot vouch for its position.
 ];
 

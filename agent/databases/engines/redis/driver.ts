@@ -436,7 +436,14 @@ export class RedisEngine implements Engine {
   /** Assigns the next new replication id to a term. */
   async #expectTerm(redis: RedisCommands, next: NonNullable<Epochs["next"]>): Promise<void> {
     await this.#track(redis, await redis.info(), true);
-    await this.#localState.change(({ epochs }) => ({ epochs: { ...epochs, next } }));
+    const { epochs } = await this.#localState.read();
+    try {
+      await this.#localState.change({ epochs: { ...epochs, next } });
+    } catch (error) {
+      // A term that exists only in memory would replace the checkpoint, and be forgotten when the agent restarts.
+      await this.#localState.change({ epochs }).catch(() => {});
+      throw error;
+    }
   }
 
   /** Makes a fenced Redis a primary, with a replication id that no other term has. */
