@@ -349,6 +349,15 @@ test("`databases switchover --force` promotes a stale replica when there is no p
   const addresses = created.nodes.map(({ address }) => address);
   await client.write(addresses[0] ?? "", "a", "x");
   await vi.waitFor(async () => expect(await client.missing(addresses[1] ?? "", ["a"])).toEqual([]), LONG);
+  // A replica that crashes before it has rewritten its append-only file returns empty, and is never promoted.
+  await vi.waitFor(async () => {
+    const { stdout } = await run("redis-cli", [
+      "-u",
+      `redis://${created.user}:${created.password}@${addresses[1]}`,
+      "info",
+    ]);
+    expect(stdout).toMatch(/aof_enabled:1\s+aof_rewrite_in_progress:0\s+aof_rewrite_scheduled:0/);
+  }, LONG);
   // Crash the replica, then the primary. The replica returns first, with stale data.
   const crash = async (host: AgentProcess): Promise<void> => {
     await host.stop("SIGKILL");
