@@ -16,13 +16,14 @@ import { READ_CLUSTER, defineRoutes, OPERATE } from "./route-access.ts";
 
 const READ_JOBS: FastifyContextConfig = { ...READ_CLUSTER, shows: { topics: ["jobs"] } };
 const READ_JOB: FastifyContextConfig = { ...READ_CLUSTER, shows: { record: { topic: "jobs", param: "id" } } };
+const CATCH_UP_MS_MAX = 10_000;
 const Params = Type.Object({ id: Type.String({ pattern: "^[1-9][0-9]{0,15}$" }) });
 
 export const JOB_NOTE =
   "The response contains a job ID. Poll `GET /muster/v1/jobs/{id}` until the job has finished.";
 
 /** Routes that list, show and cancel asynchronous jobs. */
-export const jobRoutes = defineRoutes("Jobs", (route, { jobs, queries }) => {
+export const jobRoutes = defineRoutes("Jobs", (route, { jobs, queries, registry }) => {
   const requireJob = (id: string): JobRecord => {
     const job = jobOf(queries.registry, Number(id));
     if (job === null) throw new AppError("not_found", { what: `job ${id}` });
@@ -38,7 +39,12 @@ export const jobRoutes = defineRoutes("Jobs", (route, { jobs, queries }) => {
     .about(
       "A job has finished when `status` is `success`, `error` or `canceled`. To wait for the next change, pass the job's `index` as the query parameter `index`.",
     )
-    .handle(async ({ params }) => toJob(queries, requireJob(params.id)));
+    .handle(async ({ params }) => {
+      // An agent that has just restarted, perhaps for this job, may not have replayed it yet.
+      if (Number(params.id) >= queries.registry.nextJobId)
+        await registry.readBarrier({ timeoutMs: CATCH_UP_MS_MAX }).catch(() => {});
+      return toJob(queries, requireJob(params.id));
+    });
 
   route("DELETE /jobs/:id", OPERATE, { params: Params, response: { 200: Job } })
     .describe("cancelJob", "Cancel a job")

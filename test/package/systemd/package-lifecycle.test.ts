@@ -58,18 +58,18 @@ describe.skipIf(deb === "")("Debian package", () => {
 
   test("takes a stored backup directory once root allows it, and keeps it through a rolling restart", async () => {
     const set = "muster config set database.backup_path=/srv/share --host h3";
-    const dropIn = "/run/systemd/system/muster.service.d/share.conf";
+    const dropIn = "/run/systemd/system/muster.service.d";
     await hosts.run("h3", "install -d -o muster /srv/share");
     await expect(hosts.run("h1", set)).rejects.toThrow("ReadWritePaths=/srv/share");
     await hosts.run(
       "h3",
-      `printf '[Service]\\nReadWritePaths=-/srv/share\\n' | install -D -m 644 /dev/stdin ${dropIn}
+      `printf '[Service]\\nReadWritePaths=-/srv/share\\n' | install -D -m 644 /dev/stdin ${dropIn}/share.conf
        systemctl daemon-reload; ${mentioned("systemctl restart muster")}`,
     );
     await untilAlive(hosts, 3);
     await hosts.run("h3", `${set}; muster restart --rolling`);
     expect(await hosts.run("h3", "muster config get database.backup_path")).toMatch(/\/srv\/share +host/);
-    await hosts.run("h3", `muster config rollback; rm ${dropIn}; systemctl daemon-reload`);
+    await hosts.run("h3", `muster config rollback; rm -r ${dropIn}; systemctl daemon-reload`);
   });
 
   test("is ready when systemctl returns, and restarts after a kill or hang", async () => {
