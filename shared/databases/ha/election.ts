@@ -53,12 +53,12 @@ function electSuccessor(
   const witnesses = candidatesOf(view, primary);
   const all = witnesses.filter(({ report }) => report.stuck !== true);
   const formerReport = view.reportOf(primary.former ?? "");
-  // An empty replica is never chosen while another may have data, since replication would wipe that.
-  const isEmpty = view.setMembers.every(({ node, engine }) => {
-    const report = view.reportOf(node);
-    return unreported.length === 0 && report !== null && !holdsData(report, engine);
+  const mayHaveData = view.setMembers.filter((member) => {
+    const report = view.reportOf(member.node);
+    return report === null || unreported.includes(member) || holdsData(report, member.engine);
   });
-  if (isEmpty && all.length === 0 && primary.former !== null && formerReport !== null)
+  // An empty replica is never chosen while another may have data, since replication would wipe that.
+  if (mayHaveData.length === 0 && all.length === 0 && primary.former !== null && formerReport !== null)
     return grant(view, primary.former, formerReport.position, "no replica has data");
   const eligible = eligibleAmong(view, primary, all, unreported.length === 0);
   const [highest] = eligible;
@@ -77,6 +77,8 @@ function electSuccessor(
   }
   const hasAll = (one: Candidate): boolean =>
     one.isCaughtUp ||
+    // An outage can interrupt the full syncs of all replicas, which leaves the primary's disk as the only copy.
+    (one.isSource && mayHaveData.every(({ node }) => node === one.node)) ||
     coversAll(
       view,
       primary,

@@ -11,6 +11,8 @@ const TRACE_LINES = 40;
 /** Seeds of rare situations. They hold only as long as the simulation draws the same random numbers. */
 const RARE_SEEDS = [
   20_042, // An agent restarts after it could not save its new term on a full disk.
+  28_486, // An outage leaves both replicas empty, in the middle of their full syncs.
+  34_601, // A former primary returns briefly and replicates a write after the reports.
   97_756, // A restarted Redis fails its promotion on a full disk, and cannot vouch for its position.
 ];
 

@@ -37,6 +37,7 @@ export class Oracle {
   readonly #uncertainMs: number[] = [];
   readonly #aofs = new Set<unknown>([undefined]);
   readonly #startedMs = new Map<EngineProcess | null, number>();
+  readonly #lastStartMs = new Map<Machine | undefined, number>();
   readonly #availableSinceMs = new Map<Machine, number>();
   /** The process of each promotion that failed on unconfirmed writes. */
   readonly #stuck: EngineProcess[] = [];
@@ -66,7 +67,11 @@ export class Oracle {
     const { machines, nowMs } = this.#cluster.world;
     for (const machine of machines)
       if (!this.#isAvailable(machine)) this.#availableSinceMs.set(machine, nowMs);
-    for (const { engine } of machines) if (!this.#startedMs.has(engine)) this.#startedMs.set(engine, nowMs);
+    for (const machine of machines) {
+      if (this.#startedMs.has(machine.engine)) continue;
+      this.#startedMs.set(machine.engine, nowMs);
+      if (machine.engine !== null) this.#lastStartMs.set(machine, nowMs);
+    }
     for (const { disk } of machines) {
       const aof = disk.files.get(`${WORK_DIR}/${AOF_NAME}`);
       if (!this.#aofs.has(aof) || (aof !== undefined && disk.isFull)) this.#uncertainMs.push(nowMs);
@@ -136,7 +141,13 @@ export class Oracle {
     const reported = (elector?.testimonies ?? []).filter(
       ({ askedMs, engine }) => askedMs >= this.#changedMs && engine.life.alive,
     );
-    const witnesses = [...available, ...reported].filter(
+    // A former primary that restarts sends its last writes late, possibly after a replica's final report.
+    const former = machines.find(({ name }) => name === record.former);
+    const hasFormerRestarted = (this.#lastStartMs.get(former) ?? 0) > this.#vacantSinceMs;
+    const isFinal = ({ machine }: { machine: Machine }): boolean =>
+      hasFormerRestarted &&
+      reported.some((one) => one.machine === machine && one.askedMs > nowMs - AVAILABLE_MS);
+    const witnesses = [...available.filter((one) => !isFinal(one)), ...reported].filter(
       ({ machine: { name } }) => name === record.former || record.synced?.includes(name) === true,
     );
     const held = new Set(witnesses.flatMap((witness) => this.#provableWritesOf(witness)));
