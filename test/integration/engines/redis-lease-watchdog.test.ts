@@ -78,6 +78,9 @@ const untilFenced = (one = redis) => vi.waitFor(async () => expect(await one.isF
 const untilBlocked = (count: number) =>
   vi.waitFor(async () => expect(await redis.blockedClients()).toBe(count), LONG);
 const untilPast = (untilMs: number) => vi.waitUntil(() => uptimeMs() > untilMs + ENGINE_FENCE_MS, LONG);
+const savedExpiry = async () => Number(await readFile(join(redis.directory, "guard", "armed"), "utf8"));
+const untilSaved = (untilMs: number) =>
+  vi.waitFor(async () => expect(await savedExpiry()).toBe(untilMs), LONG);
 const untilReplaced = (pid: number) =>
   vi.waitFor(() => expect(redis.watchdogPid !== pid && redis.watchdog.isReady).toBe(true), LONG);
 
@@ -264,16 +267,20 @@ test("writes queued behind a slow command are not acknowledged if the lease expi
   await untilFenced();
 });
 
+test("the watchdog saves the last of several renewals that arrive together", async () => {
+  await promote();
+  const untilMs = Math.floor(uptimeMs()) + 5000;
+  await Promise.all([2, 1, 0].map((ms) => redis.watchdog.send({ term: 1, untilMs: untilMs - ms })));
+  await untilSaved(untilMs);
+});
+
 test.each(["running", "restarted"])(
   "a restarted watchdog continues to enforce the lease of a %s agent",
   async (agent) => {
     await promote();
     const [untilMs, pid] = [Math.floor(uptimeMs()) + 5000, redis.watchdogPid];
     await redis.engine.renewLease({ term: 1, untilMs });
-    await vi.waitUntil(
-      async () => Number(await readFile(join(redis.directory, "guard", "armed"), "utf8")) === untilMs,
-      LONG,
-    );
+    await untilSaved(untilMs);
     await redis.killWatchdog();
     if (agent === "restarted") await redis.reopen();
     await untilReplaced(pid);

@@ -18,7 +18,8 @@ import { WATCHDOG_SOCKET, type WatchdogRequest, type WatchdogResponse } from "./
 // expires. Its argument is the version of the agent that started it. No fence waits for the disk, which may hang.
 
 const enforcers = new Map<string, Promise<LeaseEnforcer>>();
-const saving = new Set<string>();
+/** The newest expiry for each lease file that is being written. */
+const unsaved = new Map<string, number>();
 
 function ignore(): void {}
 
@@ -39,13 +40,16 @@ async function createEnforcer({ leaseFile, target, type }: WatchdogRequest): Pro
   return enforcer;
 }
 
-/** Overwrites the file in place, because the disk may be full. */
+/** Overwrites the file in place, because the disk may be full. Expiries that arrive during a write are coalesced. */
 async function saveExpiry(file: string, untilMs: number): Promise<void> {
-  if (saving.has(file)) return;
-  saving.add(file);
+  const isSaving = unsaved.has(file);
+  unsaved.set(file, untilMs);
+  if (isSaving) return;
   const options = { flag: constants.O_WRONLY | constants.O_CREAT, mode: 0o600 };
   await writeFile(file, `${String(Math.floor(untilMs)).padEnd(20)}\n`, options).catch(ignore);
-  saving.delete(file);
+  const newest = unsaved.get(file) ?? untilMs;
+  unsaved.delete(file);
+  if (newest !== untilMs) void saveExpiry(file, newest);
 }
 
 async function handle(line: string): Promise<WatchdogResponse> {
