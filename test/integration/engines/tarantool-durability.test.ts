@@ -531,6 +531,8 @@ describe("`safe` durability mode", () => {
       const from = await a.process.evalAsAdmin("return box.info.lsn");
       await c.process.evalAsAdmin("box.cfg{replication = sources}");
       await untilReplicated(c, "round", round);
+      // The primary polls for the replica every 2 ms. Its timers fire in order, so one poll precedes the writes.
+      await a.process.evalAsAdmin("require('fiber').sleep(0.005)");
       await a.process.evalAsAdmin("for n = 1, 50 do box.space.kept:replace({'n', n}) end");
       // Expect two WAL records per write: the write and its confirmation.
       expect(await a.process.evalAsAdmin("return box.info.lsn - ...", from)).toBe(100);

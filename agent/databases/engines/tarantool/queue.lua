@@ -162,7 +162,8 @@ local function keep_queue_moving()
         end
         return followers
     end
-    -- Poll for missing replicas: no trigger reports a return, and until it is counted, writes are confirmed twice.
+    -- Poll for missing replicas: no trigger reports a return, and until it is counted, writes are confirmed twice. That
+    -- can still happen if a replica subscribes, catches up and acknowledges a new write between two polls.
     local function needs_polling()
         return is_anyone_missing and not box.info.ro and box.cfg.replication_synchro_quorum > 1
     end
