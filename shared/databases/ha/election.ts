@@ -71,7 +71,10 @@ function electSuccessor(
   if (quorum === null) {
     const mayBeOutdone =
       mayHaveLostTail(highest, primary) && unreported.some((one) => isFailoverCandidate(view, primary, one));
-    return mayBeOutdone && vacantMs < RETURN_MS && !isSwitchoverRequested(view, primary)
+    // A switchover that was requested before the outage is no consent to lose writes.
+    const isForced =
+      view.configuredPrimary !== primary.former && isNamedByOperator(view, primary, view.configuredPrimary);
+    return mayBeOutdone && vacantMs < RETURN_MS && !isForced
       ? null
       : elect(highest, "it has the most data of the available replicas");
   }
@@ -236,14 +239,7 @@ function grant(view: SetView, node: string, position: Position | null, reason: s
 }
 
 /** Without automatic failover, waits for the former primary's position unless an operator names another node. */
-function waitsForFormer(view: SetView, primary: Primary): boolean {
-  const { former } = primary;
-  return former !== null && view.reportOf(former) === null && !isSwitchoverRequested(view, primary);
-}
-
-function isSwitchoverRequested(
-  { version, configuredPrimary }: SetView,
-  { former, next, version: followed }: Primary,
-): boolean {
-  return next !== null || (version > followed && configuredPrimary !== former);
+function waitsForFormer(view: SetView, { former, next, version }: Primary): boolean {
+  const isRequested = next !== null || (view.version > version && view.configuredPrimary !== former);
+  return former !== null && view.reportOf(former) === null && !isRequested;
 }

@@ -660,10 +660,29 @@ describe("election among restarted Tarantools while c is unresponsive", () => {
       return uptimeS === undefined ? null : { ...reportWith(LINK), reloaded: true, uptimeS };
     },
   });
+  /** Only `b` is back, and version 2 of the topology names a primary. */
+  const named = (configuredPrimary: string, master: Partial<Primary>): Case => ({
+    ...after({ b: 1 }),
+    master: { ...FREE, position: '{"1":9}', endedIn: 1, ...master },
+    configuredPrimary,
+    version: 2,
+  });
   test.each<[string, Case, object]>([
     ["waits if c may have writes the primary lost", after({ a: 600 }), query("a", "b", "c")],
     ["waits if c may have writes a replica lost", after({ b: 1 }), query("a", "b", "c")],
     ["times out waiting for c", { ...after({ a: 1 }), vacantMs: RETURN_MS }, grant("a")],
+    [
+      "waits despite a switchover that was requested before",
+      named("b", { endedIn: 2 }),
+      query("a", "b", "c"),
+    ],
+    [
+      "waits despite a switchover that was under way",
+      named("b", { endedIn: 2, version: 2, next: "b" }),
+      query("a", "b", "c"),
+    ],
+    ["waits despite a new topology that still names the primary", named("a", {}), query("a", "b", "c")],
+    ["proceeds if an operator has named a replica since", named("b", {}), grant("b", { version: 2 })],
     ["proceeds if the replica restarted long ago", after({ b: 600 }), grant("b")],
     ["proceeds if every write was synced to disk", { ...after({ a: 1 }), quorum: 2 }, grant("a")],
   ])("%s", (_what, testCase, step) => expect(decide(testCase)).toEqual(step));
