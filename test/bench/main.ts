@@ -4,6 +4,7 @@ import { parseArgs } from "node:util";
 
 import { TestFleet } from "#test/support/fleet/agent-processes.ts";
 import { Bundle } from "#test/support/fleet/agent-bundle.ts";
+import { benchBusyHost } from "#test/bench/busy-host.ts";
 import { benchCpuContention } from "#test/bench/cpu-contention.ts";
 import { benchRedisClientFailover } from "#test/bench/redis-client-failover.ts";
 import { benchCommits } from "#test/bench/commit-latency.ts";
@@ -50,9 +51,13 @@ const runs = Number(values.runs);
 const seconds = Number(values.seconds);
 const report = new Report();
 
-async function withFleet(measure: (fleet: TestFleet) => Promise<void>): Promise<void> {
+async function withFleet(
+  measure: (fleet: TestFleet) => Promise<void>,
+  launcher?: readonly string[],
+): Promise<void> {
   await using bundle = await Bundle.make();
-  await using fleet = await TestFleet.create({ main: bundle.main, env: systemdUnitEnv(bundle.compiled) });
+  const env = systemdUnitEnv(bundle.compiled);
+  await using fleet = await TestFleet.create({ main: bundle.main, env, ...(launcher && { launcher }) });
   await measure(fleet);
 }
 
@@ -77,6 +82,8 @@ const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
   "failover-engines": () => withFleet((fleet) => benchDatabaseFailover(report, fleet, Number(values.rounds))),
   forwarding: () => benchRedisProxy(report, runs, seconds),
   clients: () => withFleet((fleet) => benchRedisClientFailover(report, fleet, Number(values.rounds))),
+  // A session of its own stands in for the CPU weight of the agent's systemd unit.
+  busy: () => withFleet((fleet) => benchBusyHost(report, fleet, Number(values.minutes)), ["setsid"]),
   twenty: () =>
     withFleet(async (fleet) => {
       const agents = await formLargeCluster(fleet, 20);
