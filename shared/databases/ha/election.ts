@@ -71,7 +71,7 @@ function electSuccessor(
   if (quorum === null) {
     const mayBeOutdone =
       mayHaveLostTail(highest, primary) && unreported.some((one) => isFailoverCandidate(view, primary, one));
-    // A switchover that was requested before the outage is no consent to lose writes.
+    // Only a switchover that was requested after the primary was lost ends the wait.
     const isForced =
       view.configuredPrimary !== primary.former && isNamedByOperator(view, primary, view.configuredPrimary);
     return mayBeOutdone && vacantMs < RETURN_MS && !isForced

@@ -24,10 +24,12 @@ export const UNTESTED_COMMANDS: readonly { readonly why: string; readonly comman
     why: "measurements and long trials, which need the machine for themselves: together more than an hour",
     commands: [
       "npm run bench",
+      "npm run bench -- --only busy",
       "npm run bench -- --only commit",
       "npm run results",
       "npm run sim:scale",
       "npm run test:databases",
+      "npm run test:databases -- --seeds 105",
       "npm run test:extended",
       "npm run test:failover",
       "npm run test:mutations",
