@@ -9,6 +9,8 @@ import { AOF_NAME } from "./models/redis-persistence.ts";
 
 /** An election must consider a replica that has been running and reachable for this long. */
 const AVAILABLE_MS = 1500;
+/** Uninterrupted replication delivers a write within this time. */
+const DELIVERY_MS = 100;
 /** After a rewrite of its AOF or a full disk, a restarted Redis cannot determine which writes of this last period it has. */
 const UNCERTAIN_MS = 1000;
 
@@ -37,7 +39,6 @@ export class Oracle {
   readonly #uncertainMs: number[] = [];
   readonly #aofs = new Set<unknown>([undefined]);
   readonly #startedMs = new Map<EngineProcess | null, number>();
-  readonly #lastStartMs = new Map<Machine | undefined, number>();
   readonly #availableSinceMs = new Map<Machine, number>();
   /** The process of each promotion that failed on unconfirmed writes. */
   readonly #stuck: EngineProcess[] = [];
@@ -49,6 +50,7 @@ export class Oracle {
   #record: Primary | undefined;
   #vacantSinceMs = 0;
   #changedMs = 0;
+  #lastAcknowledgedMs = 0;
   /** The data that the next primary must start with, after a restore. */
   #backup: readonly Write[] | null = null;
 
@@ -67,11 +69,7 @@ export class Oracle {
     const { machines, nowMs } = this.#cluster.world;
     for (const machine of machines)
       if (!this.#isAvailable(machine)) this.#availableSinceMs.set(machine, nowMs);
-    for (const machine of machines) {
-      if (this.#startedMs.has(machine.engine)) continue;
-      this.#startedMs.set(machine.engine, nowMs);
-      if (machine.engine !== null) this.#lastStartMs.set(machine, nowMs);
-    }
+    for (const { engine } of machines) if (!this.#startedMs.has(engine)) this.#startedMs.set(engine, nowMs);
     for (const { disk } of machines) {
       const aof = disk.files.get(`${WORK_DIR}/${AOF_NAME}`);
       if (!this.#aofs.has(aof) || (aof !== undefined && disk.isFull)) this.#uncertainMs.push(nowMs);
@@ -91,7 +89,8 @@ export class Oracle {
     if (by !== this.#writer && this.#writer?.data.includes(write) === false)
       this.fail(`late acknowledgement: the next primary lacks ${write.key}`);
     if (by === this.#writer) this.#latest = write;
-    this.acknowledged.set(write, this.#cluster.world.nowMs);
+    this.#lastAcknowledgedMs = this.#cluster.world.nowMs;
+    this.acknowledged.set(write, this.#lastAcknowledgedMs);
   }
 
   checkFinalData(): void {
@@ -138,15 +137,13 @@ export class Oracle {
       const isAvailable = Math.max(this.#availableSinceMs.get(machine) ?? 0, lagsUntilMs) < sinceMs;
       return engine !== null && isAvailable ? [{ machine, engine, data: engine.data }] : [];
     });
+    // Interrupted replication can resume between a report and the grant. No election could know of those writes.
+    const finalFromMs = Math.max(nowMs - AVAILABLE_MS, this.#lastAcknowledgedMs + DELIVERY_MS);
     const reported = (elector?.testimonies ?? []).filter(
-      ({ askedMs, engine }) => askedMs >= this.#changedMs && engine.life.alive,
+      ({ askedMs, engine }) => askedMs >= Math.min(this.#changedMs, finalFromMs) && engine.life.alive,
     );
-    // A former primary that restarts sends its last writes late, possibly after a replica's final report.
-    const former = machines.find(({ name }) => name === record.former);
-    const hasFormerRestarted = (this.#lastStartMs.get(former) ?? 0) > this.#vacantSinceMs;
     const isFinal = ({ machine }: { machine: Machine }): boolean =>
-      hasFormerRestarted &&
-      reported.some((one) => one.machine === machine && one.askedMs > nowMs - AVAILABLE_MS);
+      reported.some((one) => one.machine === machine && one.askedMs >= finalFromMs);
     const witnesses = [...available.filter((one) => !isFinal(one)), ...reported].filter(
       ({ machine: { name } }) => name === record.former || record.synced?.includes(name) === true,
     );
