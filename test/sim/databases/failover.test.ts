@@ -14,6 +14,7 @@ const RARE_SEEDS = [
   28_486, // An outage leaves both replicas empty, in the middle of their full syncs.
   34_601, // A former primary returns briefly and replicates a write after the reports.
   49_225, // A replica resumes replication after a full disk, between its report and the grant.
+  60_324, // An outage follows a full sync, before the replica has recorded its term.
   97_756, // A restarted Redis fails its promotion on a full disk, and cannot vouch for its position.
 ];
 

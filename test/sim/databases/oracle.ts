@@ -5,13 +5,13 @@ import type { Agent } from "./agent.ts";
 import type { Cluster } from "./cluster.ts";
 import type { EngineProcess, Write } from "./models/engine-model.ts";
 import { WORK_DIR, type Machine } from "./models/machine.ts";
-import { AOF_NAME } from "./models/redis-persistence.ts";
+import { AOF_NAME, DUMP_NAME } from "./models/redis-persistence.ts";
 
 /** An election must consider a replica that has been running and reachable for this long. */
 const AVAILABLE_MS = 1500;
 /** Uninterrupted replication delivers a write within this time. */
 const DELIVERY_MS = 100;
-/** After a rewrite of its AOF or a full disk, a restarted Redis cannot determine which writes of this last period it has. */
+/** After a new data file or a full disk, a restarted Redis cannot determine which writes of this last period it has. */
 const UNCERTAIN_MS = 1000;
 
 /** A database's true data at the time of a status request. */
@@ -35,9 +35,9 @@ export class Oracle {
   readonly acknowledged = new Map<Write, number>();
   readonly #cluster: Cluster;
   readonly #isSafe: boolean;
-  /** The times at which the size of some AOF lost its meaning. */
+  /** The times at which the size of some data file lost its meaning. */
   readonly #uncertainMs: number[] = [];
-  readonly #aofs = new Set<unknown>([undefined]);
+  readonly #dataFiles = new Set<unknown>([undefined]);
   readonly #startedMs = new Map<EngineProcess | null, number>();
   readonly #availableSinceMs = new Map<Machine, number>();
   /** The process of each promotion that failed on unconfirmed writes. */
@@ -71,9 +71,10 @@ export class Oracle {
       if (!this.#isAvailable(machine)) this.#availableSinceMs.set(machine, nowMs);
     for (const { engine } of machines) if (!this.#startedMs.has(engine)) this.#startedMs.set(engine, nowMs);
     for (const { disk } of machines) {
-      const aof = disk.files.get(`${WORK_DIR}/${AOF_NAME}`);
-      if (!this.#aofs.has(aof) || (aof !== undefined && disk.isFull)) this.#uncertainMs.push(nowMs);
-      this.#aofs.add(aof);
+      const [aof, dump] = [AOF_NAME, DUMP_NAME].map((name) => disk.files.get(`${WORK_DIR}/${name}`));
+      const file = aof ?? dump;
+      if (!this.#dataFiles.has(file) || (aof !== undefined && disk.isFull)) this.#uncertainMs.push(nowMs);
+      this.#dataFiles.add(file);
     }
     const writers = machines.filter(({ engine }) => engine?.life.frozen === false && engine.isWritable);
     if (writers.length > 1) this.fail(`two writers: ${writers.map(({ name }) => name).join(" and ")}`);
