@@ -6,6 +6,7 @@ import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { confirmsAtPort, PORT_USERS_LEVEL } from "#shared/databases/proxy-user-variants.ts";
 import type { Login, Peer, DesiredEngineState } from "#shared/databases/desired-state.ts";
+import { quorumOf } from "./write-quorum.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -48,6 +49,9 @@ export function assignmentOf(
       const address = applied.nodes.find((other) => other.uuid === node.uuid)?.uri;
       return address === undefined ? [] : [{ uuid: node.uuid, address }];
     });
+  // Without a write quorum, a new primary is behind only in a switchover, where its predecessor has every write. Another
+  // replica may be a recently deposed primary, whose unreplicated writes must not return.
+  const inSync = known?.synced?.filter((node) => node === known.former || quorumOf(applied, set) !== null);
   return {
     version: applied.version,
     replicaset: set.uuid,
@@ -69,7 +73,7 @@ export function assignmentOf(
           ...(known?.node === uuidOfPrimary && {
             epoch: { term: known.term, ...(known.began && { at: known.began.at }) },
           }),
-          ...(known?.node === uuid && known.synced !== undefined && { inSync: known.synced }),
+          ...(known?.node === uuid && inSync !== undefined && { inSync }),
           ...(set.promise === undefined ? {} : { promise: set.promise }),
           ...(state.level >= PORT_USERS_LEVEL && confirmsAtPort(applied, set) && { writesViaPort: true }),
           ...(state.level >= PORT_USERS_LEVEL && set.readPort !== undefined && { hasReadPort: true }),

@@ -15,6 +15,7 @@ const RARE_SEEDS = [
   34_601, // A former primary returns briefly and replicates a write after the reports.
   49_225, // A replica resumes replication after a full disk, between its report and the grant.
   60_324, // An outage follows a full sync, before the replica has recorded its term.
+  67_817, // A lagging replica is promoted while the deposed primary before last still counts as in sync.
   97_756, // A restarted Redis fails its promotion on a full disk, and cannot vouch for its position.
 ];
 
