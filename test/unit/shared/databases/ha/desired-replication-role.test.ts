@@ -119,3 +119,17 @@ test("a second host declaring the primary's UUID neither holds nor releases the 
   log.must({ type: "master.release", ...of, term: term(log), next: "b" });
   expect([on("peer-1"), on("peer-3")]).toEqual(["releases", "none"]);
 });
+
+test.each([
+  ["fast", ["a"]],
+  // A safe election may grant a position that only another replica has.
+  ["safe", ["c", "a"]],
+] as const)("after a switchover in %s mode, the new primary may catch up from %j", (promise, sources) => {
+  const log = withReplicaSet(["a", "b", "c"], { level: 3, set: { promise } });
+  const current = () => ({ replicaset: SET, term: log.state.masters.get(SET)?.term ?? 0 });
+  log.must({ type: "master.grant", ...current(), node: "a", position: null, version: 1 });
+  log.must({ type: "master.synced", ...current(), nodes: ["b", "c"], among: ["b", "c"] });
+  log.must({ type: "master.release", ...current(), next: "b", version: 1 });
+  log.must({ type: "master.released", ...current(), position: '{"1":9}' });
+  expect(assignmentOf(log.state, "b")?.desiredState("b")?.replicaSet?.inSync).toEqual(sources);
+});
