@@ -16,6 +16,7 @@ const RARE_SEEDS = [
   49_225, // A replica resumes replication after a full disk, between its report and the grant.
   60_324, // An outage follows a full sync, before the replica has recorded its term.
   67_817, // A lagging replica is promoted while the deposed primary before last still counts as in sync.
+  71_854, // A disk is briefly full while a restored safe Redis writes its first append-only file.
   97_756, // A restarted Redis fails its promotion on a full disk, and cannot vouch for its position.
 ];
 

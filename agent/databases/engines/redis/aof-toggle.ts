@@ -1,13 +1,15 @@
 import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import { CfgRefused, EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
+import { backoffMs } from "#shared/lib/backoff.ts";
 import type { RedisCommands, TemporaryOverride } from "./typed-command-wrappers.ts";
 import { isAofComplete, pollBackgroundSave, type DumpState } from "./save-to-disk.ts";
 import type { Info } from "./parse-info.ts";
 import { APPEND_ONLY } from "./options.ts";
 import type { RedisContext } from "./driver-context-type.ts";
 
-const RETRY_MS = 300_000;
+/** Retries start early, because a `safe` database confirms no write without the file, and slow down, because each forks. */
+const RETRY_MS = { first: 5000, max: 300_000 };
 /** Space needed for a new append-only file, as a multiple of the data size: it doubles before a rewrite. */
 const SPACE_FACTOR = 2;
 
@@ -23,6 +25,7 @@ export class AppendOnlyFile {
   readonly #locate: Locate;
   #isDesired: boolean | null = null;
   #retryMs = -Infinity;
+  #failures = 0;
   readonly #dump: DumpState = { started: false };
   /** Why the append-only file is not in the desired state. */
   problem: string | null = null;
@@ -43,7 +46,7 @@ export class AppendOnlyFile {
     const isOn = info.get("aof_enabled") === "1";
     const isIncomplete = await isInitialWritePending(database, info);
     if (this.#isDesired === null || (isOn === this.#isDesired && !isIncomplete)) {
-      this.problem = null;
+      [this.problem, this.#failures] = [null, 0];
       return "none";
     }
     if (!isOn) return this.#enable(database, info);
@@ -86,7 +89,8 @@ export class AppendOnlyFile {
 
   #fail(reason: string): Step {
     this.problem = `append-only file: ${reason}`;
-    this.#retryMs = this.#clock.monotonicMs() + RETRY_MS;
+    this.#retryMs = this.#clock.monotonicMs() + backoffMs(this.#failures, RETRY_MS.first, RETRY_MS.max);
+    this.#failures += 1;
     return "none";
   }
 }
