@@ -5,10 +5,14 @@ import { createClient } from "redis";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import type { Report } from "#test/bench/report.ts";
 import { percentile } from "#test/bench/statistics.ts";
-import { untilJobSucceeds, type AgentProcess, type TestFleet } from "#test/support/fleet/agent-processes.ts";
+import {
+  untilJobSucceeds,
+  untilSupportedLevel,
+  type AgentProcess,
+  type TestFleet,
+} from "#test/support/fleet/agent-processes.ts";
 
 const BUSY_PROCESSES = 30;
 const WRITE_INTERVAL_MS = 100;
@@ -19,9 +23,7 @@ const WRITE_MS_MAX = 30_000;
 export async function benchBusyHost(report: Report, fleet: TestFleet, minutes: number): Promise<void> {
   report.chapter(`three agents beside ${BUSY_PROCESSES} stress processes, ${minutes} minutes`);
   const [agent] = (await fleet.startCluster(3)) as [AgentProcess];
-  await agent.until("all rules are known", async () => {
-    return (await agent.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
-  });
+  await untilSupportedLevel(agent);
   const databases = [await createDatabase(agent, "fast"), await createDatabase(agent, "safe")];
   const writes = await besideStress(minutes, (endMs) =>
     Promise.all(databases.map(({ urls: [url = ""] }) => writeUntil(url, endMs))),

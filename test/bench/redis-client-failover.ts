@@ -1,13 +1,13 @@
 import { join } from "node:path";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import type { Report } from "#test/bench/report.ts";
 import { querySentinel, SentinelSet } from "#test/bench/redis-sentinel-cluster.ts";
 import { median } from "#test/bench/statistics.ts";
 import {
   formCluster,
   untilJobSucceeds,
+  untilSupportedLevel,
   type AgentProcess,
   type TestFleet,
 } from "#test/support/fleet/agent-processes.ts";
@@ -75,9 +75,7 @@ async function deployWithMuster(fleet: TestFleet): Promise<Deployment> {
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
   const [agent] = agents as [AgentProcess];
-  await agent.until("all rules are known", async () => {
-    return (await agent.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
-  });
+  await untilSupportedLevel(agent);
   await runJob(agent, "/muster/v1/databases", { name: NAME });
   const access = async () => (await agent.get(`/muster/v1/databases/sets/${NAME}`)).json as DatabaseAccess;
   const { user, password } = await access();

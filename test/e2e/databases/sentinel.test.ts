@@ -7,9 +7,14 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { RedisClient } from "#test/integration/engines/database-clients.ts";
-import { AUTH, formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import {
+  AUTH,
+  formCluster,
+  TestFleet,
+  untilSupportedLevel,
+  type AgentProcess,
+} from "#test/support/fleet/agent-processes.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { sendSentinelCommand, primaryBySentinel } from "#test/support/clients/sentinel-client.ts";
 import {
@@ -73,9 +78,7 @@ async function createSet(): Promise<void> {
   const [agent] = agents as [AgentProcess];
   uuids = await waitForDetection(agent, databases);
   await api("/api/v1/zone", { name: "zone" });
-  await agent.until("all rules are known", async () => {
-    return (await agent.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
-  });
+  await untilSupportedLevel(agent);
   await stageSet(agent, databases, uuids, { name: "shop" });
   await api("/api/v1/version");
   set = Object.keys((await agent.get("/api/v1/replicaset")).json?.data as object)[0] ?? "";

@@ -126,10 +126,9 @@ test.each([
   ["safe", ["c", "a"]],
 ] as const)("after a switchover in %s mode, the new primary may catch up from %j", (promise, sources) => {
   const log = withReplicaSet(["a", "b", "c"], { level: 3, set: { promise } });
-  const current = () => ({ replicaset: SET, term: log.state.masters.get(SET)?.term ?? 0 });
-  log.must({ type: "master.grant", ...current(), node: "a", position: null, version: 1 });
-  log.must({ type: "master.synced", ...current(), nodes: ["b", "c"], among: ["b", "c"] });
-  log.must({ type: "master.release", ...current(), next: "b", version: 1 });
-  log.must({ type: "master.released", ...current(), position: '{"1":9}' });
+  grant(log, "a");
+  log.must({ type: "master.synced", replicaset: SET, term: term(log), nodes: ["b", "c"], among: ["b", "c"] });
+  log.must({ type: "master.release", ...of, term: term(log), next: "b" });
+  log.must({ type: "master.released", replicaset: SET, term: term(log), position: '{"1":9}' });
   expect(assignmentOf(log.state, "b")?.desiredState("b")?.replicaSet?.inSync).toEqual(sources);
 });
