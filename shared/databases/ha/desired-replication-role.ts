@@ -49,9 +49,6 @@ export function assignmentOf(
       const address = applied.nodes.find((other) => other.uuid === node.uuid)?.uri;
       return address === undefined ? [] : [{ uuid: node.uuid, address }];
     });
-  // Without a write quorum, a new primary is behind only in a switchover, where its predecessor has every write. Another
-  // replica may be a recently deposed primary, whose unreplicated writes must not return.
-  const inSync = known?.synced?.filter((node) => node === known.former || quorumOf(applied, set) !== null);
   return {
     version: applied.version,
     replicaset: set.uuid,
@@ -61,6 +58,10 @@ export function assignmentOf(
     desiredState: (uuidOfPrimary, older = null) => {
       const master = peers.find((peer) => peer.uuid === uuidOfPrimary);
       if (master === undefined) return null;
+      // Without a write quorum, a new primary is behind only in a switchover, where its predecessor has every write.
+      // Another replica may be a recently deposed primary, whose unreplicated writes must not return.
+      const hasQuorum = quorumOf(applied, set) !== null;
+      const inSync = known?.synced?.filter((node) => hasQuorum || node === known.former);
       const before = older === null ? undefined : state.configVersions.get(older);
       return {
         ...optionsOf(decryptLogins(before?.nodes.find((node) => node.uuid === uuid) ?? self)),
