@@ -1,5 +1,5 @@
 import { execFile } from "node:child_process";
-import { cp, mkdir, rename, rm, truncate } from "node:fs/promises";
+import { cp, mkdir, readdir, rename, rm, truncate } from "node:fs/promises";
 import { join } from "node:path";
 import { promisify } from "node:util";
 
@@ -314,6 +314,19 @@ describe("divergence detection", () => {
     await c.loseData();
     await follow(c, a);
     await untilReplicated(c, "three", "9");
+  });
+
+  test("rejects a first primary whose data ends before its successor joined", async () => {
+    await a.kill();
+    for (const name of await readdir(a.process.directory))
+      if (name.endsWith(".xlog")) await rm(join(a.process.directory, name));
+    await b.engine.promote({ after: null, timeoutMs: LONG_MS });
+    await a.restart();
+    const desired = { name: "Diverged", message: expect.stringContaining("no longer has") };
+    await vi.waitFor(() => expect(follow(a, b)).rejects.toMatchObject(desired), LONG_MS / 3);
+    await a.loseData();
+    await follow(a, b);
+    await untilReplicated(a, "formed", "yes");
   });
 
   test("does not flag a lagging replica or repeated clean switchovers", async () => {

@@ -192,6 +192,7 @@ function calls.look()
     result.master = kept.master
     result.own_start = kept.own_start
     result.diverged = kept.follows ~= nil and kept.follows.diverged or nil
+    result.predates_master = predates_master() or nil
     result.options = list({unpack(kept.options)})
     result.logins = logins()
     -- Space ids up to 511 are Tarantool's system spaces.

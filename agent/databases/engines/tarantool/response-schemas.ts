@@ -50,6 +50,8 @@ const RunningState = Type.Object({
   is_as_loaded: Type.Optional(Type.Literal(true)),
   /** The database cannot accept writes until another node takes over its synchronous queue. */
   is_stuck: Type.Optional(Type.Literal(true)),
+  /** The data ends before the primary joined the replica set. */
+  predates_master: Type.Optional(Type.Literal(true)),
   /** The exhausted resource that prevents writes. */
   full: Type.Optional(Type.Union([Type.Literal("memory"), Type.Literal("disk")])),
   data_bytes: Type.Number(),

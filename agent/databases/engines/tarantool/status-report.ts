@@ -63,9 +63,11 @@ const CONFLICT =
 const GAP = "Missing .xlog file";
 
 /** Returns why this replica cannot apply its primary's changes and needs a resync; null if no conflict is known. */
-export function conflictOf({ replication }: RunningState): string | null {
+export function conflictOf({ replication, predates_master: predatesPrimary }: RunningState): string | null {
   // Check for a WAL gap whatever the replication status, because some Tarantool versions retry forever.
-  const gap = replication.find(({ upstream }) => upstream?.message?.startsWith(GAP))?.upstream?.message;
+  const gap = predatesPrimary
+    ? "it joined the replica set after them"
+    : replication.find(({ upstream }) => upstream?.message?.startsWith(GAP))?.upstream?.message;
   if (gap !== undefined) return `the primary no longer has the changes that this replica needs: ${gap}`;
   const messages = replication.flatMap(({ upstream }) =>
     upstream?.status === "stopped" ? (upstream.message ?? []) : [],

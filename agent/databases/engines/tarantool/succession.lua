@@ -188,6 +188,13 @@ local function follow_all(uris)
     if #uris == 0 or not pcall(replicate_from, uris) then box.cfg({replication = uris}) end
 end
 
+-- Whether the data ends before the primary joined the set, which is where the primary's WAL starts. Tarantool shows no
+-- error for that gap, because `box.info.replication` lists only known members.
+local function predates_master()
+    local is_following = kept.follows ~= nil and kept.follows.is_settled and kept.master_uuid ~= nil
+    return is_following and box.space._cluster.index.uuid:get(kept.master_uuid) == nil
+end
+
 local function sources()
     local master = kept.follows
     if master ~= nil and (not master.is_settled or master.diverged ~= nil) then return list({master.uri}) end
