@@ -8,7 +8,6 @@ const CONCURRENT_QUERIES_MAX = 32;
 interface HostQuery {
   /** Start time of the latest query for a host's database status. */
   sinceMs: number;
-  isInFlight: boolean;
   /** Start time of the latest finished database status query, whether or not it got a response. */
   endedSinceMs: number;
   response: { readonly sinceMs: number; readonly engines: ReadonlyMap<string, EngineStatus> } | null;
@@ -24,20 +23,20 @@ export class EngineStatusPoller {
     this.#reports = reports;
   }
 
-  /** Queries a host's database status in the background, unless just done or too many queries are in flight. */
+  /**
+   * Queries a host's database status in the background, unless just done or too many queries are in flight. A query
+   * without a response may have been lost in a partition, so it delays the next one only for a while.
+   */
   poll(peer: MemberId, nowMs: number, everyMs = POLL_INTERVAL_MS, onResponse: () => void = () => {}): void {
-    const known = this.#hosts.get(peer);
-    if (known !== undefined && (known.isInFlight || nowMs - known.sinceMs < everyMs)) return;
-    if (this.#inFlight >= CONCURRENT_QUERIES_MAX) return;
-    const query: HostQuery = {
-      sinceMs: nowMs,
-      isInFlight: true,
-      endedSinceMs: known?.endedSinceMs ?? -Infinity,
-      response: known?.response ?? null,
-    };
-    this.#hosts.set(peer, query);
+    const host = this.#hosts.get(peer) ?? { sinceMs: -Infinity, endedSinceMs: -Infinity, response: null };
+    const isInFlight = host.endedSinceMs < host.sinceMs;
+    if (nowMs - host.sinceMs < Math.max(everyMs, isInFlight ? POLL_INTERVAL_MS : 0)) return;
+    // Repeated queries leave room for the first query to other hosts.
+    if (this.#inFlight >= (isInFlight ? CONCURRENT_QUERIES_MAX / 2 : CONCURRENT_QUERIES_MAX)) return;
+    host.sinceMs = nowMs;
+    this.#hosts.set(peer, host);
     this.#inFlight += 1;
-    void this.#query(peer, query, onResponse);
+    void this.#query(peer, host, onResponse);
   }
 
   /** Returns a database's report from a query started at or after `afterMs`, or null if there is none. */
@@ -53,19 +52,17 @@ export class EngineStatusPoller {
   }
 
   /** Queries a host for the status of its databases and caches the response. Never rejects. */
-  async #query(peer: MemberId, query: HostQuery, onResponse: () => void): Promise<void> {
+  async #query(peer: MemberId, host: HostQuery, onResponse: () => void): Promise<void> {
+    const { sinceMs } = host;
     try {
       const engines = await this.#reports.of(peer);
-      query.response = {
-        sinceMs: query.sinceMs,
-        engines: new Map(engines.map((engine) => [engine.uuid, engine])),
-      };
+      if (sinceMs < (host.response?.sinceMs ?? -Infinity)) return;
+      host.response = { sinceMs, engines: new Map(engines.map((engine) => [engine.uuid, engine])) };
       onResponse();
     } catch {
       // An unresponsive host proves nothing about its databases. It is queried again later.
     } finally {
-      query.isInFlight = false;
-      query.endedSinceMs = query.sinceMs;
+      host.endedSinceMs = Math.max(host.endedSinceMs, sinceMs);
       this.#inFlight -= 1;
     }
   }

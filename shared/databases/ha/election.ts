@@ -28,8 +28,10 @@ export function electPrimary(view: SetView): PrimaryStep {
   const unreported = setMembers.filter((member) => lacksReport(view, member));
   const queryAll: PrimaryStep = { type: "ask", nodes: setMembers.map(({ node }) => node) };
   const queryUnreported: PrimaryStep = { type: "ask", nodes: unreported.map(({ node }) => node) };
+  // The lease may have ended long before the release, when no replica was being asked.
+  const askedMs = Math.min(view.vacantMs, view.recordAgeMs);
   const isExpected = (awaited: readonly SetMember[]): boolean =>
-    view.vacantMs < REPORT_MS && awaited.some((member) => isAwaited(view, member));
+    askedMs < REPORT_MS && awaited.some((member) => isAwaited(view, member));
   if (hasActiveFailsafeLease(view)) return queryAll;
   if (master?.begun !== true)
     return isExpected(unreported) ? queryUnreported : electFirstPrimary(view, unreported, queryUnreported);
@@ -213,15 +215,15 @@ function lacksReport({ reportOf }: SetView, { node }: SetMember): boolean {
 }
 
 /**
- * Returns whether to wait for a node's report. The former primary is awaited only if it confirmed its release and its
- * position survives a crash.
+ * Returns whether to wait for a node's report. The former primary is awaited only if it confirmed its release. If a
+ * crash erases its position, it is asked just once, and only if it left no final position.
  */
 function isAwaited(view: SetView, member: SetMember): boolean {
   const { master } = view;
-  const isFormer = member.node === master?.former;
-  return (
-    isUp(view, member) && !(isFormer && !(master.released && ENGINES[member.engine].comparator.survivesCrash))
-  );
+  if (!isUp(view, member)) return false;
+  if (member.node !== master?.former) return true;
+  const mayBeAhead = master.position === null && view.isPending(member.node);
+  return master.released && (ENGINES[member.engine].comparator.survivesCrash || mayBeAhead);
 }
 
 function grant(view: SetView, node: string, position: Position | null, reason: string): PrimaryCommand {

@@ -17,6 +17,8 @@ const RARE_SEEDS = [
   60_324, // An outage follows a full sync, before the replica has recorded its term.
   67_817, // A lagging replica is promoted while the deposed primary before last still counts as in sync.
   71_854, // A disk is briefly full while a restored safe Redis writes its first append-only file.
+  77_136, // A status query is lost in a partition, and the lease ends long before the release.
+  82_068, // A restarted Redis primary has a write that its replica lacks.
   97_756, // A restarted Redis fails its promotion on a full disk, and cannot vouch for its position.
 ];
 

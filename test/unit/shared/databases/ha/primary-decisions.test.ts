@@ -366,6 +366,16 @@ describe("a replica set without a primary", () => {
       { master: FREE, changeCounts: { a: null, b: 9 }, vacantMs: REPORT_MS },
       grant("b"),
     ],
+    [
+      "waits for reports from the release on, even if the lease ended long before",
+      { master: FREE, changeCounts: { b: 9, c: null }, vacantMs: STABLE_MS, recordAgeMs: 0 },
+      query("a", "c"),
+    ],
+    [
+      "asks a former Redis primary that left no position",
+      { master: FREE, engine: "redis", changeCounts: { a: null, b: 9, c: 9 }, isPending: () => true },
+      query("a"),
+    ],
     ["does not wait for dead nodes", { master: FREE, changeCounts: { b: 9 } }, grant("b")],
     ["avoids the primary that just stepped down", { master: FREE }, grant("b")],
     ["avoids the primary that was just deposed", { master: { ...FREE, released: false } }, grant("b")],
