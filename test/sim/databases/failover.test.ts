@@ -10,6 +10,7 @@ import { FailoverSimulation } from "./simulation.ts";
 const TRACE_LINES = 40;
 /** Seeds of rare situations. They hold only as long as the simulation draws the same random numbers. */
 const RARE_SEEDS = [
+  8332, // A replica with a hung agent gets a new term's writes through the former primary, until an outage.
   20_042, // An agent restarts after it could not save its new term on a full disk.
   28_486, // An outage leaves both replicas empty, in the middle of their full syncs.
   34_601, // A former primary returns briefly and replicates a write after the reports.

@@ -11,7 +11,7 @@ import { AOF_NAME, DUMP_NAME } from "./models/redis-persistence.ts";
 const AVAILABLE_MS = 1500;
 /** Uninterrupted replication delivers a write within this time. */
 const DELIVERY_MS = 100;
-/** After a new data file or a full disk, a restarted Redis cannot determine which writes of this last period it has. */
+/** After a new data file, a full disk or a missed term, a restarted Redis cannot determine which writes of this last period it has. */
 const UNCERTAIN_MS = 1000;
 
 /** A database's true data at the time of a status request. */
@@ -37,6 +37,10 @@ export class Oracle {
   readonly #isSafe: boolean;
   /** The times at which the size of some data file lost its meaning. */
   readonly #uncertainMs: number[] = [];
+  /** The last primary that each machine's agent saw accepting writes. */
+  readonly #seenWriters = new Map<Machine, EngineProcess | null>();
+  /** The machines whose agents had missed the term of the last acknowledged write, and so could not record it. */
+  #unaware: readonly Machine[] = [];
   readonly #dataFiles = new Set<unknown>([undefined]);
   readonly #startedMs = new Map<EngineProcess | null, number>();
   readonly #availableSinceMs = new Map<Machine, number>();
@@ -80,6 +84,8 @@ export class Oracle {
     if (writers.length > 1) this.fail(`two writers: ${writers.map(({ name }) => name).join(" and ")}`);
     const [writer] = writers;
     if (writer?.engine && writer.engine !== this.#writer) this.#checkNewWriter(writer.name, writer.engine);
+    for (const [machine, agent] of this.#cluster.agents)
+      if (agent.isActive) this.#seenWriters.set(machine, this.#writer);
     const latest = this.#latest;
     if (latest !== null && this.#writer?.life.alive === true && this.#writer.data.lastIndexOf(latest) === -1)
       this.fail(`discarded writes: the last primary dropped ${latest.key} without a successor`);
@@ -90,6 +96,7 @@ export class Oracle {
     if (by !== this.#writer && this.#writer?.data.includes(write) === false)
       this.fail(`late acknowledgement: the next primary lacks ${write.key}`);
     if (by === this.#writer) this.#latest = write;
+    this.#unaware = this.#cluster.world.machines.filter((one) => this.#seenWriters.get(one) !== by);
     this.#lastAcknowledgedMs = this.#cluster.world.nowMs;
     this.acknowledged.set(write, this.#lastAcknowledgedMs);
   }
@@ -154,13 +161,14 @@ export class Oracle {
     this.#cluster.world.record(`last writes that must be kept: ${ends.join(" ")}`);
   }
 
-  #provableWritesOf({ engine, data }: Pick<Testimony, "engine" | "data">): readonly Write[] {
+  #provableWritesOf({ machine, engine, data }: Omit<Testimony, "askedMs">): readonly Write[] {
     const timeOf = (write: Write): number => this.acknowledged.get(write) ?? 0;
     const lastMs = Math.max(...data.map(timeOf));
     const hasRestarted = (this.#startedMs.get(engine) ?? this.#cluster.world.nowMs) > lastMs;
     const isUncertain =
-      hasRestarted && this.#uncertainMs.some((ms) => Math.abs(ms - lastMs) < 2 * UNCERTAIN_MS);
-    return isUncertain ? data.filter((write) => timeOf(write) < lastMs - UNCERTAIN_MS) : data;
+      this.#unaware.includes(machine) ||
+      this.#uncertainMs.some((ms) => Math.abs(ms - lastMs) < 2 * UNCERTAIN_MS);
+    return hasRestarted && isUncertain ? data.filter((write) => timeOf(write) < lastMs - UNCERTAIN_MS) : data;
   }
 
   #isAvailable(machine: Machine): boolean {
