@@ -3,6 +3,14 @@ import { BACKOFF_MS, POLL_MS, STABLE_MS } from "#shared/databases/ha/timing.ts";
 import { backoffMs } from "#shared/lib/backoff.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
+interface Release {
+  /** The record's mark after the release. */
+  readonly mark: number;
+  /** The Raft term in which this agent submitted the release. */
+  readonly term: number;
+  readonly submittedMs: number;
+}
+
 /**
  * This leader's observations of a replica set's primary or an instance's host, used to bound the lease that it may hold
  * (see `LeaseManager`). Times are monotonic.
@@ -19,8 +27,8 @@ export class FailoverTracker {
   /** Number of consecutive primary elections at short intervals, and the time of the last one. */
   #rapidElections = 0;
   #lastElectionMs = -Infinity;
-  /** This leader's last release of a primary or instance: the record's new mark, Raft term and lease expiry. */
-  #release: { readonly mark: number; readonly term: number; endsMs: number | null } | null = null;
+  /** This leader's last release of a primary or instance, and when the lease expires. */
+  #release: (Release & { endsMs: number | null }) | null = null;
 
   constructor(mark: number, nowMs: number) {
     this.#mark = mark;
@@ -39,9 +47,9 @@ export class FailoverTracker {
     this.provenMs = nowMs;
   }
 
-  /** Records a committed release of a primary or instance that this agent submitted as leader in `term`. */
-  recordRelease(mark: number, term: number): void {
-    this.#release = { mark, term, endsMs: null };
+  /** Records a committed release of a primary or instance that this agent submitted as leader. */
+  recordRelease(release: Release): void {
+    this.#release = { ...release, endsMs: null };
   }
 
   /**
@@ -69,7 +77,8 @@ export class FailoverTracker {
   /**
    * Returns the expiry of the last lease that `host` could have obtained before the release, or null if unknown. The
    * expiry is known only while this agent leads in the term of the release: it has then received every earlier lease
-   * request, except those served before its election.
+   * request, except those served before its election. It is never earlier than the release: a host that got no lease
+   * in its term last asked for one long ago, while its predecessor was still writing.
    */
   #leaseEndsMs(
     { term, lastBarrierMs }: Pick<ControllerView, "term" | "lastBarrierMs">,
@@ -78,7 +87,8 @@ export class FailoverTracker {
   ): number | null {
     const release = this.#release;
     if (release === null || release.mark !== this.#mark) return null;
-    if (release.endsMs === null && release.term === term) release.endsMs = lastBarrierMs(host) + leaseMs;
+    if (release.endsMs === null && release.term === term)
+      release.endsMs = Math.max(lastBarrierMs(host) + leaseMs, release.submittedMs);
     return release.endsMs;
   }
 }

@@ -126,7 +126,8 @@ export class InstanceFailoverController implements Controller {
     this.#placementLock.acquire(this);
     void this.#commit(command, (index) => {
       tracker.retryAtMs = 0;
-      if (command.type === "instance.release") tracker.recordRelease(index, term);
+      if (command.type === "instance.release")
+        tracker.recordRelease({ mark: index, term, submittedMs: nowMs });
     }).finally(() => {
       tracker.isChanging = false;
       this.#changes -= 1;

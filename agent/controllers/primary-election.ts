@@ -177,7 +177,7 @@ export class PrimaryController implements Controller {
     void this.#commit(state, command, options, (index) => {
       tracker.retryAtMs = 0;
       if (command.type === "master.grant") tracker.recordElection(nowMs);
-      else tracker.recordRelease(index, term);
+      else tracker.recordRelease({ mark: index, term, submittedMs: nowMs });
     }).finally(() => {
       tracker.isChanging = false;
       this.#changes -= 1;

@@ -28,10 +28,8 @@ export function electPrimary(view: SetView): PrimaryStep {
   const unreported = setMembers.filter((member) => lacksReport(view, member));
   const queryAll: PrimaryStep = { type: "ask", nodes: setMembers.map(({ node }) => node) };
   const queryUnreported: PrimaryStep = { type: "ask", nodes: unreported.map(({ node }) => node) };
-  // The lease may have ended long before the release, when no replica was being asked.
-  const askedMs = Math.min(view.vacantMs, view.recordAgeMs);
   const isExpected = (awaited: readonly SetMember[]): boolean =>
-    askedMs < REPORT_MS && awaited.some((member) => isAwaited(view, member));
+    view.vacantMs < REPORT_MS && awaited.some((member) => isAwaited(view, member));
   if (hasActiveFailsafeLease(view)) return queryAll;
   if (master?.begun !== true)
     return isExpected(unreported) ? queryUnreported : electFirstPrimary(view, unreported, queryUnreported);

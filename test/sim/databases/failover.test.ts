@@ -16,6 +16,7 @@ const RARE_SEEDS = [
   34_601, // A former primary returns briefly and replicates a write after the reports.
   49_225, // A replica resumes replication after a full disk, between its report and the grant.
   60_324, // An outage follows a full sync, before the replica has recorded its term.
+  65_737, // A switchover's target dies before its first lease, while the leader has reports from before the switch.
   67_817, // A lagging replica is promoted while the deposed primary before last still counts as in sync.
   71_854, // A disk is briefly full while a restored safe Redis writes its first append-only file.
   77_136, // A status query is lost in a partition, and the lease ends long before the release.

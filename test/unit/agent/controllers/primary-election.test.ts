@@ -178,6 +178,36 @@ test("the successor is the replica that is furthest ahead when the lease ends", 
   expect(primary()).toMatchObject({ node: "c", position: '{"1":10}' });
 });
 
+test("ignores reports from before a switchover whose target dies without ever having a lease", async () => {
+  await electFirstPrimary();
+  lastRenewalMs.set("peer-2", nowMs);
+  await run(2 * RELEASE_MS_MAX);
+  log.must({ type: "replicaset.set_master", uuid: SET, node: "b" });
+  log.must({ type: "config.apply" });
+  while (primary()?.node === "a") await run();
+  report = (node) => ({ position: node === "a" ? '{"1":10}' : '{"1":9}' });
+  log.must({ type: "master.released", replicaset: SET, term: primary()?.term ?? 0, position: '{"1":10}' });
+  expect(primary()?.node).toBe("b");
+  alive.delete("peer-2");
+  await run(1500);
+  expect(primary()).toMatchObject({ node: "a", position: '{"1":10}' });
+});
+
+test("waits for the reports of live hosts even if the lease ended long before the release", async () => {
+  await electFirstPrimary();
+  lastRenewalMs.set("peer-1", nowMs);
+  alive = new Set();
+  log.must({ type: "cluster.configure", automatic_failover: false });
+  await run(20_000);
+  report = (node) => (node === "b" ? { position: '{"1":9}' } : null);
+  alive = new Set(["peer-2", "peer-3"]);
+  log.must({ type: "cluster.configure", automatic_failover: true });
+  await run(1000);
+  report = (node) => ({ position: node === "c" ? '{"1":10}' : '{"1":9}' });
+  await run(1000);
+  expect(primary()?.node).toBe("c");
+});
+
 test("keeps a dead host's primary if automatic failover is off", async () => {
   log.must({ type: "cluster.configure", automatic_failover: false });
   await run(2 * RUN_MS);

@@ -53,7 +53,7 @@ function elected(
     },
     vacantMs: 1e9,
     idleMs: 0,
-    recordAgeMs: 1e9,
+    recordAgeMs: 0,
     isLeaseExpired: true,
     isUp: () => true,
     isDown: () => false,

@@ -367,11 +367,6 @@ describe("a replica set without a primary", () => {
       grant("b"),
     ],
     [
-      "waits for reports from the release on, even if the lease ended long before",
-      { master: FREE, changeCounts: { b: 9, c: null }, vacantMs: STABLE_MS, recordAgeMs: 0 },
-      query("a", "c"),
-    ],
-    [
       "asks a former Redis primary that left no position",
       { master: FREE, engine: "redis", changeCounts: { a: null, b: 9, c: 9 }, isPending: () => true },
       query("a"),
