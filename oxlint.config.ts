@@ -65,6 +65,7 @@ export const WALLS: Walls = {
     ],
     [OWN, ...TYPEBOX],
   ),
+  "shared/manifest": ["#shared/**"],
   "shared/errors": [OWN, "#shared/lib/**"],
   "shared/lib": [],
   "shared/lib/lazy-validator.ts": TYPEBOX,
@@ -114,7 +115,7 @@ export const WALLS: Walls = {
   "agent/controllers": PART,
   "agent/host/supervision": [...PART, ...TYPEBOX, "p-queue"],
   ...inOrder("agent/services", ["checks", "commands"], [...PART, ...TYPEBOX, SUPERVISION]),
-  ...inOrder("agent/instances", ["definitions", "drivers"], INSTANCES),
+  ...inOrder("agent/instances", ["definitions", "images", "drivers"], INSTANCES),
   ...inOrder(
     "agent/instances/drivers",
     ["qemu", "container", "guest"],
@@ -177,7 +178,11 @@ export const WALLS: Walls = {
   ],
   "agent/api/ports.ts": PORTS,
   "agent/api/dialects/*": TRANSLATOR,
-  "agent/api/dialects/redis-enterprise": [...TRANSLATOR, "#agent/api/http/client-disconnect.ts"],
+  "agent/api/dialects/redis-enterprise": [
+    ...TRANSLATOR,
+    "#agent/api/http/client-disconnect.ts",
+    "#agent/api/http/user-changes.ts",
+  ],
   "agent/api/dialects/ganeti": [...TRANSLATOR, "#agent/api/http/response-cache.ts"],
   "agent/api/openstack": TRANSLATOR,
   "agent/api/dialects/cinder": [...TRANSLATOR, "#agent/api/openstack/**"],
@@ -211,6 +216,7 @@ export const WALLS: Walls = {
     ...NODE,
     "commander",
     "cli-table3",
+    "yaml",
   ],
 };
 

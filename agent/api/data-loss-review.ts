@@ -5,6 +5,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { forecast, type Forecast, type Intent } from "#shared/planner/data-loss-forecast.ts";
+import type { Loss } from "#shared/model/data-loss-warning.ts";
 
 const BARRIER_MS_MAX = 10_000;
 
@@ -37,6 +38,11 @@ async function review(deps: Deps, intent: Intent, { review: mode, signal }: Writ
   await deps.registry.readBarrier({ timeoutMs: BARRIER_MS_MAX, ...(signal && { signal }) });
   const { losses, refusal } = await forecastWithReports(deps, intent);
   if (mode === "dry_run") throw refusal === null ? new DryRunEnded(losses) : AppError.of(refusal);
+  requireForce(losses);
+}
+
+/** Throws if a loss is a side effect that the caller has to accept. */
+export function requireForce(losses: readonly Loss[]): void {
   const needingForce = losses.filter((loss) => loss.needs_force).map(({ text }) => text);
   if (needingForce.length === 0) return;
   const reason = `${needingForce.join(" ")} To accept this, repeat with --force (API: force=true).`;

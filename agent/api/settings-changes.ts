@@ -1,3 +1,5 @@
+import { isDeepStrictEqual } from "node:util";
+
 import PQueue from "p-queue";
 
 import type { ClusterSettings } from "#agent/ports/settings.ts";
@@ -5,11 +7,13 @@ import type { HostSettingsList, SettingsOutcome } from "#shared/contract/setting
 import { AppError, isKind } from "#shared/errors/app-error.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
 import { assignedSettings, scopesOf, type SettingChange } from "#shared/registry/queries/settings.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { SETTINGS_SINCE } from "#shared/registry/records/setting.ts";
 import type { ApiDeps, Queries, WriteContext } from "./ports.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+import type { AssignedSettings } from "#shared/model/settings.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
 
 const HOSTS_AT_ONCE = 64;
 const BARRIER_MS_MAX = 10_000;
@@ -19,10 +23,14 @@ const RETRIES_MAX = 8;
 type Deps = Pick<ApiDeps, "commands" | "queries" | "registry"> & { readonly settings: ClusterSettings };
 type Host = Pick<Member, "peer" | "name">;
 
+/** The settings that a host would be assigned, and which of them change. */
+interface Proposal {
+  readonly settings: AssignedSettings;
+  readonly keys: readonly string[];
+}
+
 export function requireSettingsSupport({ registry }: Queries, needs = "cluster-wide settings"): void {
-  if (registry.level >= SETTINGS_SINCE) return;
-  const members = membersBlockingLevel(registry, SETTINGS_SINCE, registry.at).map(({ name }) => name);
-  throw new AppError("upgrade_required", { needs, members });
+  requireRulesLevel(registry, SETTINGS_SINCE, needs);
 }
 
 /** Validates the changes on every host in their scope, commits them, and waits until those hosts have applied them. */
@@ -37,7 +45,7 @@ export async function changeSettings(
     requireSettingsSupport(queries);
     const changes = changesOf();
     const expect = { topic: "settings", id: "", version: registry.state.topicVersions.settings } as const;
-    const { members, unreachable } = await validateOnHosts(deps, changes, skipsUnreachable);
+    const { members, unreachable } = await validateChanges(deps, changes, skipsUnreachable);
     try {
       const { index, result } = await commands.submit(
         { type: "settings.change", changes: [...changes] },
@@ -68,16 +76,46 @@ export async function describeHosts(
   return { hosts: responses.map(({ host, response }) => ({ ...response, host: host.name })), unreachable };
 }
 
-/** Returns the members that accept the changes. Throws `change_refused` with each distinct problem and its hosts. */
-async function validateOnHosts(deps: Deps, changes: readonly SettingChange[], skipsUnreachable: boolean) {
+function validateChanges(deps: Deps, changes: readonly SettingChange[], skipsUnreachable: boolean) {
   const { state } = deps.registry;
-  const keysFor = (member: Member): string[] =>
-    scopesOf(state, member).flatMap(({ scope }) =>
+  const proposalFor = (member: Member): Proposal => ({
+    settings: assignedSettings(state, member, changes),
+    keys: scopesOf(state, member).flatMap(({ scope }) =>
       changes.flatMap((one) => (one.scope === scope ? one.key : [])),
+    ),
+  });
+  return validateOnHosts(deps, proposalFor, skipsUnreachable);
+}
+
+/** Validates on each host the settings in which two states of the registry differ for it. */
+export async function validateSettingsIn(
+  deps: Deps,
+  { before, after }: Readonly<Record<"before" | "after", Readonly<RegistryState>>>,
+  skipsUnreachable: boolean,
+): Promise<void> {
+  const proposalFor = (member: Member): Proposal => {
+    const former = assignedSettings(before, before.members.get(member.peer) ?? member);
+    const settings = assignedSettings(after, after.members.get(member.peer) ?? member);
+    const keys = Object.keys({ ...former, ...settings }).filter(
+      (key) => !isDeepStrictEqual(former[key]?.value, settings[key]?.value),
     );
-  const affected = membersByUid(state).filter((one) => one.status === "active" && keysFor(one).length > 0);
-  const { responses, unreachable } = await queryHosts(deps, affected, (member) =>
-    deps.settings.validate(member.peer, assignedSettings(state, member, changes), keysFor(member)),
+    return { settings, keys };
+  };
+  await validateOnHosts(deps, proposalFor, skipsUnreachable);
+}
+
+/** Returns the members that accept their proposals. Throws `change_refused` with each distinct problem and its hosts. */
+async function validateOnHosts(
+  deps: Deps,
+  proposalFor: (member: Member) => Proposal,
+  skipsUnreachable: boolean,
+) {
+  const affected = membersByUid(deps.registry.state)
+    .filter(({ status }) => status === "active")
+    .map((member) => ({ peer: member.peer, name: member.name, ...proposalFor(member) }))
+    .filter(({ keys }) => keys.length > 0);
+  const { responses, unreachable } = await queryHosts(deps, affected, ({ peer, settings, keys }) =>
+    deps.settings.validate(peer, settings, keys),
   );
   const byProblem = Map.groupBy(
     responses.filter(({ response }) => response.length > 0),

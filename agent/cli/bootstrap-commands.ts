@@ -26,6 +26,7 @@ import {
   clientCommand,
 } from "./connection-options.ts";
 import { printLine } from "./terminal-output.ts";
+import { allowImages, withAllowImagesOption, type AllowImages } from "./allow-images.ts";
 
 /** The cluster administrator who authorizes a bootstrap request. `--user` only authenticates the call to the agent. */
 export interface AdminOptions {
@@ -58,26 +59,29 @@ export function bootstrapCommands(program: Command): void {
       await run(options, "create_cluster", credentials, body);
     });
 
-  withAdminOptions(clientCommand(program, "join", "join this host to a cluster"))
+  withAllowImagesOption(withAdminOptions(clientCommand(program, "join", "join this host to a cluster")))
     .argument("[token or host...]", "a join token, or cluster members to contact as HOST or HOST:PORT")
     .option("--token-file <file>", "file with a join token; - reads from stdin")
     .option("--uid <n>", "replace the failed host that has this uid", wholeNumber(1, UID_MAX))
     .option("--rack-id <rack>", "the rack or zone that this host is in")
     .option("--override-rack-id", "allow replacing a host that was in another rack")
-    .action(async (args: readonly string[], options: BootstrapOptions & { tokenFile?: string }) => {
-      const nodes = args.filter((text) => !text.startsWith(JOIN_TOKEN_PREFIX)).flatMap(splitList);
-      const token = await tokenOf(args, options.tokenFile);
-      const login = await credentialsOf(options);
-      if ((token === null) === (login === null)) {
-        throw new CliError(
-          "specify either a join token (run `muster token create` on a member), or --admin and --admin-password-file",
-        );
-      }
-      if (token === null && nodes.length === 0)
-        throw new CliError("specify the address of a cluster member to join through");
-      const auth = token === null ? login : { token };
-      await run(options, "join_cluster", auth, { cluster: { nodes }, node: nodeOf(options) });
-    });
+    .action(
+      async (args: readonly string[], options: BootstrapOptions & AllowImages & { tokenFile?: string }) => {
+        const nodes = args.filter((text) => !text.startsWith(JOIN_TOKEN_PREFIX)).flatMap(splitList);
+        const token = await tokenOf(args, options.tokenFile);
+        const login = await credentialsOf(options);
+        if ((token === null) === (login === null)) {
+          throw new CliError(
+            "specify either a join token (run `muster token create` on a member), or --admin and --admin-password-file",
+          );
+        }
+        if (token === null && nodes.length === 0)
+          throw new CliError("specify the address of a cluster member to join through");
+        if (options.allowImages) await allowImages(await targetOf(options));
+        const auth = token === null ? login : { token };
+        await run(options, "join_cluster", auth, { cluster: { nodes }, node: nodeOf(options) });
+      },
+    );
 
   withAdminOptions(clientCommand(program, "recover", "recover a lost cluster from a copy of its registry"))
     .argument("[host...]", "hosts that may have a newer copy of the registry, as HOST or HOST:PORT")

@@ -17,21 +17,28 @@ import { CliError, type Credentials, type Target } from "./api-client.ts";
 import { print, targetOf, wholeNumber, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { readStatus } from "./agent-status.ts";
 import { createToken } from "./join-tokens.ts";
+import { allowImages, withAllowImagesOption, type AllowImages } from "./allow-images.ts";
 
 /** Limit of `--hosts`: a longer list of printed join commands would not be useful. */
 const HOSTS_MAX = 20;
 
 /** Registers `muster up`, which creates a cluster on this host and prints join commands for other hosts. */
 export function upCommand(program: Command): void {
-  withAdminOptions(clientCommand(program, "up", "create a cluster if needed, and print join commands"))
+  withAllowImagesOption(
+    withAdminOptions(clientCommand(program, "up", "create a cluster if needed, and print join commands")),
+  )
     .argument("[name]", "the cluster's name, such as my.cluster (default: the hostname)")
     .option("--hosts <n>", "planned number of hosts, including this one", wholeNumber(1, HOSTS_MAX), 3)
     .action(
-      async (name: string | undefined, options: ConnectionOptions & AdminOptions & { hosts: number }) => {
+      async (
+        name: string | undefined,
+        options: ConnectionOptions & AdminOptions & AllowImages & { hosts: number },
+      ) => {
         const target = await targetOf(options);
         const given = await credentialsOf(options);
         const admin = given ?? { username: "admin", password: randomBytes(15).toString("base64url") };
         const progress = await readBootstrap(target);
+        if (options.allowImages) await allowImages(target);
         const isNew = progress !== null && progress.bootstrap_status.state !== "completed";
         if (isNew) {
           const body = { cluster: { name: name ?? defaultClusterName() }, node: {} };
@@ -45,7 +52,7 @@ export function upCommand(program: Command): void {
           tokens.push((await createToken(member, { note: "muster up" })).token);
         }
         const generated = isNew && given === null ? admin : null;
-        print(options, { is_new: isNew, admin: generated, tokens }, () => upText(generated, tokens));
+        print(options, { is_new: isNew, admin: generated, tokens }, () => upText(generated, tokens, options));
       },
     );
 }
@@ -61,7 +68,7 @@ async function requireClusterName(target: Target, name: string): Promise<void> {
   throw new CliError(`this host is already in cluster ${cluster.name}; ${hint}`);
 }
 
-function upText(generated: Credentials | null, tokens: readonly string[]): string {
+function upText(generated: Credentials | null, tokens: readonly string[], options: AllowImages): string {
   const lines =
     generated === null
       ? []
@@ -72,7 +79,10 @@ function upText(generated: Credentials | null, tokens: readonly string[]): strin
       "",
     );
   }
-  return [...lines, ...tokens.map((token) => `sudo muster join ${token}`)].join("\n");
+  return [
+    ...lines,
+    ...tokens.map((token) => `sudo muster join ${options.allowImages ? "--allow-images " : ""}${token}`),
+  ].join("\n");
 }
 
 function defaultClusterName(): string {

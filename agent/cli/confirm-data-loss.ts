@@ -9,6 +9,7 @@ import { printError } from "./terminal-output.ts";
 
 /** The commands that can destroy data or interrupt a workload. They get --dry-run and --yes, and call `reviewLosses` before their first write. */
 export const RISKY_COMMANDS: readonly (readonly string[])[] = [
+  ["apply"],
   ["drain"],
   ["remove"],
   ["leave"],

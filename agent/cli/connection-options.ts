@@ -7,6 +7,7 @@ import { CliError, type Target } from "./api-client.ts";
 import { promptPassword } from "./prompt.ts";
 import { printLine } from "./terminal-output.ts";
 import { readText } from "./read-text-file.ts";
+import { parseSizeMib } from "#shared/lib/parse-size.ts";
 
 const DEFAULT_SOCKET = "unix:/run/muster/muster.sock";
 /** Size limit of a password or token file. A larger file is assumed to be the wrong one. */
@@ -195,4 +196,11 @@ export function wholeNumber(low: number, high: number): (text: string) => number
     if (Number.isInteger(value) && value >= low && value <= high) return value;
     throw new InvalidArgumentError(`Expected a whole number from ${low} to ${high}.`);
   };
+}
+
+/** Returns a size in MiB. Throws `CliError` if the text is none. */
+export function requireSize(text: string): number {
+  const mib = parseSizeMib(text);
+  if (mib === null) throw new CliError(`'${text}' is not a valid size; use a value such as 512M or 2G`);
+  return mib;
 }

@@ -1,40 +1,27 @@
-import { setTimeout as sleep } from "node:timers/promises";
-
 import type { Command } from "commander";
 
-import { validOrNull } from "#shared/contract/schema-validation.ts";
-import * as Senlin from "#shared/contract/ganeti-senlin-responses.ts";
-import { parseSizeMib } from "#shared/lib/parse-size.ts";
+import { ScalingGroupDetail, ScalingGroupJob, ScalingGroupList } from "#shared/contract/workloads.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+import { isRecord } from "#shared/lib/json.ts";
 
-import {
-  call,
-  CliError,
-  responseError,
-  parserOf,
-  type ApiResponse,
-  type Method,
-  type Target,
-} from "./api-client.ts";
+import { call, callAndParse, CliError, parserOf, responseError, type Target } from "./api-client.ts";
 import {
   print,
+  requireSize,
   targetOf,
   wholeNumber,
   type ConnectionOptions,
   clientCommand,
   defaultCommand,
 } from "./connection-options.ts";
-import { NoWaitExit } from "./jobs.ts";
-import { withProgress } from "./progress-line.ts";
+import { NoWaitExit, waitForJobSuccess } from "./jobs.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
 import { keyValueTable, table } from "./format-table.ts";
 
-const HEADERS = { "openstack-api-version": "clustering 1.14" };
-const PATH = "/clustering/v1";
-const POLL_INTERVAL_MS = 300;
-const CLUSTER_HELP = "scaling group name or ID";
+const PATH = "/muster/v1/elastic-clusters";
+const GROUP_HELP = "scaling group name or ID";
 const size = wholeNumber(0, 1000);
-const pathOf = (cluster: string): string => `/clusters/${encodeURIComponent(cluster)}`;
+const pathOf = (group: string): string => `${PATH}/${encodeURIComponent(group)}`;
 
 interface CreateOptions {
   readonly image: string;
@@ -45,20 +32,22 @@ interface CreateOptions {
   readonly max?: number;
 }
 
-/** Registers `muster scaling-groups` and its subcommands. Policies and receivers are managed with the OpenStack CLI. */
+/** Registers `muster scaling-groups` and its subcommands. Policies are set by a manifest, receivers by the OpenStack CLI. */
 export function elasticCommands(program: Command): void {
   const elastic = program.command("scaling-groups").description("manage groups of identical instances");
 
   defaultCommand(elastic, "list", "list the scaling groups").action(async (options: ConnectionOptions) => {
-    const { clusters } = await read(await targetOf(options), "/clusters", parserOf(Senlin.ElasticClusters));
-    const rows = clusters.map((one) => [
+    const target = await targetOf(options);
+    if (options.json) return print(options, await readSenlin(target, "clusters", "/clusters"), () => "");
+    const { elastic_clusters: groups } = await callAndParse(target, "GET", PATH, parserOf(ScalingGroupList));
+    const rows = groups.map((one) => [
       one.name,
-      one.status,
-      String(one.nodes.length),
-      String(one.desired_capacity),
-      one.status_reason,
+      one.status.toUpperCase(),
+      String(one.instance_count),
+      String(one.size),
+      one.reason,
     ]);
-    print(options, clusters, () =>
+    print(options, groups, () =>
       rows.length === 0
         ? "no scaling groups; create one with `muster scaling-groups create NAME --image IMAGE`"
         : table(["GROUP", "STATUS", "INSTANCES", "DESIRED", "REASON"], rows),
@@ -66,155 +55,111 @@ export function elasticCommands(program: Command): void {
   });
 
   clientCommand(elastic, "show", "show a scaling group and its instances")
-    .argument("<group>", CLUSTER_HELP)
-    .action(async (cluster: string, options: ConnectionOptions) =>
-      show(await targetOf(options), cluster, options),
+    .argument("<group>", GROUP_HELP)
+    .action(async (group: string, options: ConnectionOptions) =>
+      show(await targetOf(options), group, options),
     );
 
   clientCommand(elastic, "create", "create a scaling group and an instance profile of the same name")
     .argument("<name>")
-    .requiredOption("--image <name>", "image that the instances run, from the hosts' `images` setting")
+    .requiredOption("--image <name>", "image that the instances run; see `muster images`")
     .option("--size <n>", "number of instances", size, 1)
     .option("--memory <size>", "memory per instance, such as 512M")
     .option("--vcpus <n>", "vCPUs per instance", wholeNumber(1, 4096))
     .option("--min <n>", "minimum number of instances", size)
     .option("--max <n>", "maximum number of instances", size)
     .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
+      const { image, size: count, memory, vcpus, min, max } = options;
       const target = await targetOf(options);
-      await show(target, await create(target, name, options), options);
+      const body = { name, image, size: count, memory: memory && requireSize(memory), vcpus, min, max };
+      await show(target, await run(target, "POST", PATH, body), options);
     });
 
   clientCommand(elastic, "resize", "change the number of instances in a scaling group")
-    .argument("<group>", CLUSTER_HELP)
+    .argument("<group>", GROUP_HELP)
     .argument("<size>", "desired number of instances", size)
-    .action((cluster: string, number: number, options: ConnectionOptions) =>
-      runAction(cluster, { resize: { adjustment_type: "EXACT_CAPACITY", number } }, options),
+    .action((group: string, count: number, options: ConnectionOptions) =>
+      runAction(`${pathOf(group)}/resize`, { size: count }, options),
     );
 
   clientCommand(elastic, "recover", "replace failed instances and create missing ones")
-    .argument("<group>", CLUSTER_HELP)
-    .action((cluster: string, options: ConnectionOptions) =>
-      runAction(cluster, { recover: { check_capacity: true } }, options),
+    .argument("<group>", GROUP_HELP)
+    .action((group: string, options: ConnectionOptions) =>
+      runAction(`${pathOf(group)}/recover`, {}, options),
     );
 
   clientCommand(elastic, "delete", "delete a scaling group with all its instances and their disks")
-    .argument("<group>", CLUSTER_HELP)
+    .argument("<group>", GROUP_HELP)
     .option("--force", "confirm the operation without a prompt")
     .action(async (text: string, options: ConnectionOptions & { readonly force?: true }) => {
       const target = await targetOf(options);
-      const { id, name, nodes } = await fetchCluster(target, text);
-      const review = {
-        method: "DELETE",
-        path: `${PATH}${pathOf(id)}`,
-        headers: HEADERS,
-        force: options.force ?? options.yes,
-      } as const;
+      const { id, name, instance_count: count } = await fetchGroup(target, text);
+      const review = { method: "DELETE", path: pathOf(id), force: options.force ?? options.yes } as const;
       if (!(await reviewLosses(target, options, review)))
         throw new CliError(
-          `this would delete scaling group ${name} with its ${nodes.length} instances and their disks; use --force to confirm`,
+          `this would delete scaling group ${name} with its ${count} instances and their disks; use --force to confirm`,
         );
-      await waitForAction(target, await callSenlin(target, "DELETE", pathOf(id)));
+      await run(target, "DELETE", pathOf(id));
       print(options, { deleted: name }, () => `deleted scaling group ${escapeControls(name)}`);
     });
 }
 
-/** Creates a profile and an elastic cluster, and returns the cluster's id. */
-async function create(target: Target, name: string, options: CreateOptions): Promise<string> {
-  const memory = options.memory === undefined ? undefined : parseSizeMib(options.memory);
-  if (memory === null)
-    throw new CliError(`'${options.memory}' is not a valid size; use a value such as 512M or 2G`);
-  // The Senlin API accepts duplicate cluster names, after which neither cluster can be addressed by name.
-  const { clusters } = await read(target, "/clusters", parserOf(Senlin.ElasticClusters));
-  if (clusters.some((one) => one.name === name)) throw new CliError(`scaling group ${name} already exists`);
-  const spec = {
-    type: "muster.instance",
-    version: "1.0",
-    properties: { system: options.image, memory, vcpus: options.vcpus },
-  };
-  const created = await callSenlin(target, "POST", "/profiles", { profile: { name, spec } });
-  const profile = validOrNull(Senlin.CreatedProfile, created.json)?.profile.id ?? "";
-  const cluster = {
-    name,
-    profile_id: profile,
-    desired_capacity: options.size,
-    min_size: options.min,
-    max_size: options.max,
-  };
-  const response = await callSenlin(target, "POST", "/clusters", { cluster }).catch(
-    async (error: unknown) => {
-      await call(target, "DELETE", `${PATH}/profiles/${profile}`);
-      throw error;
-    },
-  );
-  await waitForAction(target, response);
-  return validOrNull(Senlin.ElasticClusterResponse, response.json)?.cluster.id ?? name;
+/** Runs a job on a scaling group, and returns the group's ID. */
+async function run(target: Target, method: "POST" | "DELETE", path: string, body?: object): Promise<string> {
+  const { job, id, action } = await callAndParse(target, method, path, parserOf(ScalingGroupJob), body);
+  if (target.waitsForJobs === false)
+    throw new NoWaitExit(
+      { action, job },
+      "request submitted; run `muster scaling-groups` to check its progress",
+    );
+  await waitForJobSuccess(target, job);
+  return id;
 }
 
-async function runAction(cluster: string, action: object, options: ConnectionOptions): Promise<void> {
+async function runAction(path: string, body: object, options: ConnectionOptions): Promise<void> {
   const target = await targetOf(options);
-  const path = `${pathOf(cluster)}/actions`;
-  await reviewLosses(target, options, {
-    method: "POST",
-    path: `${PATH}${path}`,
-    body: action,
-    headers: HEADERS,
-  });
-  await waitForAction(target, await callSenlin(target, "POST", path, action));
-  await show(target, cluster, options);
+  await reviewLosses(target, options, { method: "POST", path, body });
+  await show(target, await run(target, "POST", path, body), options);
 }
 
 async function show(target: Target, text: string, options: ConnectionOptions): Promise<void> {
-  const cluster = await fetchCluster(target, text);
-  const { nodes } = await read(target, `/nodes?cluster_id=${cluster.id}`, parserOf(Senlin.ElasticNodes));
-  const { name, status, status_reason, desired_capacity, min_size: min, max_size: max } = cluster;
+  const group = await fetchGroup(target, text);
+  const { id, name, status, reason, instances, min, max } = group;
+  if (options.json) {
+    const nodes = await readSenlin(target, "nodes", `/nodes?cluster_id=${id}`);
+    return print(options, { ...(await readSenlin(target, "cluster", `/clusters/${id}`)), nodes }, () => "");
+  }
   const head = keyValueTable([
     ["scaling group", name],
-    ["status", `${status}: ${status_reason}`],
+    ["status", `${status.toUpperCase()}: ${reason}`],
     [
       "instances",
-      `${nodes.length} of ${desired_capacity}; at least ${min}${max < 0 ? "" : `, at most ${max}`}`,
+      `${instances.length} of ${group.size}; at least ${min}${max === null ? "" : `, at most ${max}`}`,
     ],
   ]);
-  const rows = nodes.map((node) => [node.name, node.status, node.physical_id ?? "-", node.status_reason]);
-  print(options, { ...cluster, nodes }, () =>
-    rows.length === 0 ? head : `${head}\n\n${table(["NAME", "STATUS", "INSTANCE", "REASON"], rows)}`,
+  const rows = instances.map((one) => [
+    one.name,
+    one.status.toUpperCase(),
+    ...[one.instance, one.image, one.host, one.address].map((cell) => cell ?? "-"),
+    one.reason,
+  ]);
+  print(options, group, () =>
+    rows.length === 0
+      ? head
+      : `${head}\n\n${table(["NAME", "STATUS", "INSTANCE", "IMAGE", "HOST", "ADDRESS", "REASON"], rows)}`,
   );
 }
 
-async function fetchCluster(target: Target, text: string) {
-  return (await read(target, pathOf(text), parserOf(Senlin.ElasticClusterResponse))).cluster;
+function fetchGroup(target: Target, text: string): Promise<ScalingGroupDetail> {
+  return callAndParse(target, "GET", pathOf(text), parserOf(ScalingGroupDetail));
 }
 
-async function waitForAction(target: Target, { location }: ApiResponse): Promise<void> {
-  const id = location?.split("/").at(-1) ?? "";
-  if (target.waitsForJobs === false)
-    throw new NoWaitExit(
-      { action: id },
-      "request submitted; run `muster scaling-groups` to check its progress",
-    );
-  await withProgress(async (report) => {
-    for (; ; await sleep(POLL_INTERVAL_MS)) {
-      const { action } = await read(target, `/actions/${id}`, parserOf(Senlin.ActionResponse));
-      if (action.status === "SUCCEEDED") return;
-      if (action.status === "FAILED" || action.status === "CANCELLED")
-        throw new CliError(action.status_reason);
-      report(action.status_reason);
-    }
+/** With `--json`, these commands print the Senlin API's objects, on which users' scripts rely. */
+async function readSenlin(target: Target, field: string, below: string): Promise<object> {
+  const path = `/clustering/v1${below}`;
+  const response = await call(target, "GET", path, undefined, {
+    headers: { "openstack-api-version": "clustering 1.14" },
   });
-}
-
-async function read<T>(target: Target, path: string, as: (body: unknown) => T | null): Promise<T> {
-  const found = as((await callSenlin(target, "GET", path)).json);
-  if (found === null)
-    throw new CliError(`${target.url}${PATH}${path} returned a response in an unexpected format`);
-  return found;
-}
-
-async function callSenlin(target: Target, method: Method, path: string, body?: object): Promise<ApiResponse> {
-  const response = await call(target, method, `${PATH}${path}`, body, { headers: HEADERS });
-  if (response.status < 300) return response;
-  const refusal = response.status === 401 ? null : validOrNull(Senlin.SenlinErrorBody, response.json);
-  throw refusal === null
-    ? responseError(target, method, `${PATH}${path}`, response)
-    : new CliError(refusal.error.message);
+  if (response.status === 200 && isRecord(response.json)) return response.json[field] as object;
+  throw responseError(target, "GET", path, response);
 }

@@ -1,16 +1,11 @@
 import { validOrNull } from "#shared/contract/schema-validation.ts";
-import { GanetiInstance, GanetiErrorBody } from "#shared/contract/instances.ts";
+import { GanetiErrorBody } from "#shared/contract/ganeti-responses.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 
-import { call, CliError, responseError, parserOf, type Method, type Target } from "./api-client.ts";
-import type { ConnectionOptions } from "./connection-options.ts";
+import { call, CliError, responseError, type Method, type Target } from "./api-client.ts";
 import { waitForJobSuccess } from "./jobs.ts";
-import { reviewLosses } from "./confirm-data-loss.ts";
 
-// Client for Ganeti's remote API, used by the instance, host, network and tag commands.
-
-export const INSTANCES_PATH = "/2/instances";
-export const INSTANCE_HELP = "instance name, short name or UUID";
+// Client for Ganeti's remote API, used by the host, network and tag commands, and for instances in JSON.
 
 export async function runGanetiJob(
   target: Target,
@@ -24,17 +19,6 @@ export async function runGanetiJob(
   );
 }
 
-export async function runRiskyGanetiJob(
-  target: Target,
-  options: ConnectionOptions,
-  method: Method,
-  path: string,
-  body?: unknown,
-): Promise<Job> {
-  await reviewLosses(target, options, { method, path, body });
-  return runGanetiJob(target, method, path, body);
-}
-
 export async function callGaneti<T>(
   target: Target,
   method: Method,
@@ -43,7 +27,7 @@ export async function callGaneti<T>(
   body?: unknown,
 ): Promise<T> {
   const response = await call(target, method, path, body);
-  if (response.status === 404 && path.startsWith(`${INSTANCES_PATH}/`))
+  if (response.status === 404 && path.startsWith("/2/instances/"))
     throw new CliError("the instance does not exist; run `muster instances` to list instances");
   if (response.status === 404)
     throw new CliError(`${decodeURIComponent(path.split(/[/?]/)[3] ?? path)} does not exist`);
@@ -64,12 +48,4 @@ const ENTITIES = [
 
 function unescapeHtml(text: string): string {
   return ENTITIES.reduce((result, [entity, char]) => result.replaceAll(entity, char), text);
-}
-
-export function fetchInstance(target: Target, instance: string): Promise<GanetiInstance> {
-  return callGaneti(target, "GET", instancePath(instance), parserOf(GanetiInstance));
-}
-
-export function instancePath(instance: string): string {
-  return `${INSTANCES_PATH}/${encodeURIComponent(instance)}`;
 }

@@ -74,6 +74,16 @@ muster token list
 muster token revoke TOKEN_ID
 muster bootstrap
 muster agent
+muster apply -f cluster.yaml --dry-run
+muster apply -f cluster.yaml --prune
+muster export --files images
+muster images list
+muster images add web --file web.tar.gz -- /run/image/bin/web
+muster images remove web --unused
+muster secrets list
+muster secrets set api-key --file key.txt
+muster secrets remove api-key
+
 muster config set database.backup_path=/mnt/backups
 muster config set log.level=debug --host two
 muster config unset log.level --host two

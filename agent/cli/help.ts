@@ -10,8 +10,9 @@ import { examplesOf } from "./help-examples.ts";
 /** The top-level commands by task, in the order of `muster --help` and of the manual page. */
 export const COMMAND_GROUPS: Readonly<Record<string, readonly string[]>> = {
   "Daily work": ["status", "watch", "databases", "instances", "scaling-groups", "logs", "events", "jobs"],
+  Configuration: ["apply", "export", "config", "images", "secrets"],
   Hosts: ["members", "host", "drain", "undrain", "restart", "role", "leader", "remove", "leave", "groups"],
-  Setup: ["up", "create", "join", "token", "bootstrap", "agent", "config", "dev", "completion"],
+  Setup: ["up", "create", "join", "token", "bootstrap", "agent", "dev", "completion"],
   Administration: ["cluster", "users", "audit", "ca", "networks", "services", "tags"],
   "Diagnosis and recovery": ["doctor", "debug", "backup", "recover"],
   "Orchestrator (replica sets assembled by hand)": [

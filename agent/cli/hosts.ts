@@ -1,7 +1,7 @@
 import { Argument, type Command } from "commander";
 
 import { validOrNull } from "#shared/contract/schema-validation.ts";
-import { MovedInstances } from "#shared/contract/ganeti-senlin-responses.ts";
+import { MovedInstances } from "#shared/contract/ganeti-responses.ts";
 import type { HostRow, Overview } from "#shared/contract/issues-and-diagnostics.ts";
 import { Host } from "#shared/contract/native-api.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";

@@ -1,18 +1,16 @@
 import { Argument, Option, type Command } from "commander";
 
-import { DISK_TEMPLATE_NAMES, GanetiInfo } from "#shared/contract/instances.ts";
+import { DISK_TEMPLATE_NAMES } from "#shared/contract/instances.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { CliError, parserOf, type Target } from "./api-client.ts";
+import { CliError, type Target } from "./api-client.ts";
 import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
-import {
-  callGaneti,
-  fetchInstance,
-  runGanetiJob,
-  runRiskyGanetiJob,
-  INSTANCE_HELP,
-  instancePath,
-} from "./ganeti-client.ts";
+import { changeCluster, readCluster } from "./cluster-admin-client.ts";
+import { runGanetiJob } from "./ganeti-client.ts";
+import { fetchInstance, INSTANCE_HELP, runRiskyOperation } from "./instances-client.ts";
+import type { ClusterPatch } from "#shared/contract/native-api.ts";
+
+type DiskTemplates = NonNullable<NonNullable<ClusterPatch["settings"]>["disk_templates"]>;
 
 interface ReplaceOptions {
   readonly to?: string;
@@ -25,8 +23,11 @@ export function diskCommands(instances: Command): void {
     .addArgument(new Argument("<template>").choices(DISK_TEMPLATE_NAMES))
     .action(async (template: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const all = [...new Set([...(await allowedTemplates(target)), template])];
-      const job = await runGanetiJob(target, "PUT", "/2/modify", { ipolicy: { "disk-templates": all } });
+      const all = [...new Set([...(await allowedTemplates(target)), template])] as DiskTemplates;
+      // With `--json`, this command prints a job, which only the Ganeti API makes of the change.
+      const job = options.json
+        ? await runGanetiJob(target, "PUT", "/2/modify", { ipolicy: { "disk-templates": all } })
+        : await changeCluster(target, { disk_templates: all });
       print(
         options,
         job,
@@ -52,14 +53,14 @@ export function diskCommands(instances: Command): void {
     .option("--resync", "resync the replica from scratch on its current host")
     .action(async (instance: string, options: ConnectionOptions & ReplaceOptions) => {
       const target = await targetOf(options);
-      const path = `${instancePath(instance)}/replace-disks`;
-      const job = await runRiskyGanetiJob(target, options, "POST", path, bodyOf(options));
-      const { snodes = [] } = await fetchInstance(target, instance);
+      const mode = options.resync ? "resync" : options.elsewhere ? "move" : undefined;
+      const job = await runRiskyOperation(target, options, instance, "replica", { mode, to: options.to });
+      const { replica } = await fetchInstance(target, instance);
       print(
         options,
         job,
         () =>
-          `the replica of ${escapeControls(instance)} is on ${escapeControls(snodes.join())}, and up to date`,
+          `the replica of ${escapeControls(instance)} is on ${escapeControls(replica?.host ?? "")}, and up to date`,
       );
     });
 }
@@ -72,10 +73,5 @@ export async function requireAllowedTemplate(target: Target, template: string): 
 }
 
 async function allowedTemplates(target: Target): Promise<readonly string[]> {
-  return (await callGaneti(target, "GET", "/2/info", parserOf(GanetiInfo))).enabled_disk_templates;
-}
-
-function bodyOf({ to, elsewhere, resync }: ReplaceOptions): object {
-  if (to !== undefined) return { mode: "replace_new_secondary", remote_node: to };
-  return { mode: elsewhere ? "replace_new_secondary" : resync ? "replace_on_secondary" : "replace_auto" };
+  return (await readCluster(target)).settings.disk_templates ?? [];
 }

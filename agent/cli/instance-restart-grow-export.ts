@@ -5,19 +5,20 @@ import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import {
   withConnection,
   print,
+  requireSize,
   targetOf,
   wholeNumber,
   type ConnectionOptions,
   clientCommand,
 } from "./connection-options.ts";
-import { runGanetiJob, runRiskyGanetiJob, INSTANCE_HELP, instancePath } from "./ganeti-client.ts";
+import { INSTANCE_HELP, instancePath, runRiskyOperation } from "./instances-client.ts";
+import { runJob } from "./jobs.ts";
 
 export function instanceMaintenanceCommands(instances: Command): void {
   withConnection(instances.command("restart").alias("reboot").description("restart an instance"))
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
-      const path = `${instancePath(instance)}/reboot`;
-      const job = await runRiskyGanetiJob(await targetOf(options), options, "POST", path);
+      const job = await runRiskyOperation(await targetOf(options), options, instance, "restart");
       const lines = [`restarted instance ${instance}`, ...job.log.map(({ text }) => text)];
       print(options, job, () => lines.map(escapeControls).join("\n"));
     });
@@ -28,11 +29,8 @@ export function instanceMaintenanceCommands(instances: Command): void {
     .option("--disk <n>", "disk index, starting at 0", wholeNumber(0, 63), 0)
     .action(
       async (instance: string, size: string, options: ConnectionOptions & { readonly disk: number }) => {
-        const path = `${instancePath(instance)}/disk/${options.disk}/grow`;
-        const job = await runGanetiJob(await targetOf(options), "POST", path, {
-          amount: size,
-          absolute: true,
-        });
+        const body = { disk: options.disk, size: requireSize(size) };
+        const job = await runJob(await targetOf(options), "POST", `${instancePath(instance)}/grow`, body);
         print(options, job, () => escapeControls(`resized disk ${options.disk} of ${instance} to ${size}`));
       },
     );
@@ -45,9 +43,9 @@ export function instanceMaintenanceCommands(instances: Command): void {
     .argument("<instance>", INSTANCE_HELP)
     .requiredOption("--to <host>", "host that stores the export in its `exports_path`")
     .action(async (instance: string, options: ConnectionOptions & { readonly to: string }) => {
-      const body = { mode: "local", destination: options.to, shutdown: true };
-      const path = `${instancePath(instance)}/export`;
-      const job = await runRiskyGanetiJob(await targetOf(options), options, "PUT", path, body);
+      const job = await runRiskyOperation(await targetOf(options), options, instance, "export", {
+        to: options.to,
+      });
       print(options, job, () => escapeControls(`exported ${instance} to ${options.to}`));
     });
 }

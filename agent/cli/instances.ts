@@ -1,19 +1,16 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 
-import {
-  DISK_TEMPLATE_NAMES,
-  type GanetiInstance,
-  GanetiInstances,
-  type Usage,
-  type UsageOfInstance,
-} from "#shared/contract/instances.ts";
+import { GanetiInstances } from "#shared/contract/ganeti-responses.ts";
+import { DISK_TEMPLATE_NAMES, type Usage, type UsageOfInstance } from "#shared/contract/instances.ts";
+import { InstanceList, type InstanceDetail, type InstanceSummary } from "#shared/contract/workloads.ts";
 import type { Job } from "#shared/contract/jobs.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
-import { CliError, parserOf, type Target } from "./api-client.ts";
+import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
 import {
   listOption,
   print,
+  requireSize,
   targetOf,
   wholeNumber,
   type ConnectionOptions,
@@ -22,18 +19,18 @@ import {
 } from "./connection-options.ts";
 import { consoleCommand } from "./instance-console.ts";
 import { readPublicKeys, readUserData } from "./cloud-init-files.ts";
+import { callGaneti } from "./ganeti-client.ts";
 import {
-  callGaneti,
   fetchInstance,
-  runGanetiJob,
-  runRiskyGanetiJob,
   INSTANCE_HELP,
-  INSTANCES_PATH,
   instancePath,
-} from "./ganeti-client.ts";
+  INSTANCES_PATH,
+  runRiskyOperation,
+} from "./instances-client.ts";
+import { runJob } from "./jobs.ts";
 import { requireAllowedTemplate, diskCommands } from "./instance-disks.ts";
 import { USAGE_HEAD, usageCells, fetchAllUsage, fetchInstanceUsage, usageRows } from "./instance-usage.ts";
-import { reviewLosses } from "./confirm-data-loss.ts";
+import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
 import { bytes, table, keyValueTable } from "./format-table.ts";
 import { printError } from "./terminal-output.ts";
 
@@ -65,10 +62,19 @@ export function instanceCommands(program: Command): void {
 
   defaultCommand(instances, "list", "list the instances").action(async (options: ConnectionOptions) => {
     const target = await targetOf(options);
-    const all = await callGaneti(target, "GET", `${INSTANCES_PATH}?bulk=1`, parserOf(GanetiInstances));
     const used = await fetchAllUsage(target);
-    const found = all.map((one) => ({ ...one, usage: used.get(one.uuid) ?? null }));
-    print(options, found, () => instancesTable(found));
+    // With `--json`, `list` and `show` print the Ganeti API's objects, on which users' scripts rely.
+    const all = options.json
+      ? await callGaneti(target, "GET", "/2/instances?bulk=1", parserOf(GanetiInstances))
+      : [];
+    const summaries = options.json
+      ? []
+      : (await callAndParse(target, "GET", INSTANCES_PATH, parserOf(InstanceList))).instances;
+    print(
+      options,
+      all.map((one) => ({ ...one, usage: used.get(one.uuid) ?? null })),
+      () => instancesTable(summaries, used),
+    );
   });
 
   clientCommand(instances, "show", "show an instance")
@@ -77,14 +83,15 @@ export function instanceCommands(program: Command): void {
       const target = await targetOf(options);
       const found = await fetchInstance(target, instance);
       const usageReport = found.status === "running" ? await fetchInstanceUsage(target, found.uuid) : null;
-      print(options, { ...found, usage: usageReport?.usage ?? null }, () =>
-        instanceTable(found, usageReport),
-      );
+      const json =
+        options.json &&
+        (await callGaneti(target, "GET", `/2/instances/${found.uuid}`, parserOf(GanetiInstances.items)));
+      print(options, { ...json, usage: usageReport?.usage ?? null }, () => instanceTable(found, usageReport));
     });
 
   clientCommand(instances, "create", "create and start an instance")
     .argument("<name>")
-    .requiredOption("--image <name>", "image to run, from the hosts' `images` setting")
+    .requiredOption("--image <name>", "image to run; see `muster images`")
     .option("--memory <size>", "memory limit, such as 512M")
     .option("--vcpus <n>", "number of vCPUs", wholeNumber(1, 4096))
     .addOption(listOption("--disk <sizes>", "size of each disk, such as 2G"))
@@ -106,7 +113,7 @@ export function instanceCommands(program: Command): void {
       const target = await targetOf(options);
       if (options.diskTemplate !== undefined) await requireAllowedTemplate(target, options.diskTemplate);
       const body = toBody(name, { ...options, param: await readOsParams(options) });
-      const job = await runGanetiJob(target, "POST", INSTANCES_PATH, body);
+      const job = await runJob(target, "POST", INSTANCES_PATH, body);
       const exitNote = await earlyExitNote(target, name);
       print(
         options,
@@ -119,7 +126,7 @@ export function instanceCommands(program: Command): void {
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
-      const job = await runGanetiJob(target, "PUT", `${instancePath(instance)}/startup`);
+      const job = await runJob(target, "POST", `${instancePath(instance)}/start`);
       const exitNote = await earlyExitNote(target, instance);
       print(options, job, () => `started instance ${escapeControls(instance)}${exitNote}`);
     });
@@ -127,8 +134,7 @@ export function instanceCommands(program: Command): void {
   clientCommand(instances, "stop", "stop an instance until you start it again")
     .argument("<instance>", INSTANCE_HELP)
     .action(async (instance: string, options: ConnectionOptions) => {
-      const path = `${instancePath(instance)}/shutdown`;
-      const job = await runRiskyGanetiJob(await targetOf(options), options, "PUT", path);
+      const job = await runRiskyOperation(await targetOf(options), options, instance, "stop");
       print(options, job, () => `stopped instance ${escapeControls(instance)}`);
     });
 
@@ -138,14 +144,14 @@ export function instanceCommands(program: Command): void {
     .action(async (instance: string, options: ConnectionOptions & { readonly force?: true }) => {
       const { force = false } = options;
       const target = await targetOf(options);
-      const { pnode, status } = await fetchInstance(target, instance);
+      const { host, status } = await fetchInstance(target, instance);
       if (isHostDown(status) && !force)
         throw new CliError(
-          `the instance's host ${escapeControls(pnode ?? "")} is unreachable; use --force to delete the instance anyway`,
+          `the instance's host ${escapeControls(host ?? "")} is unreachable; use --force to delete the instance anyway`,
         );
-      const job = await runRiskyGanetiJob(target, options, "DELETE", instancePath(instance), {
-        ignore_failures: force,
-      });
+      const path = forcedIf(force, instancePath(instance));
+      await reviewLosses(target, options, { method: "DELETE", path });
+      const job = await runJob(target, "DELETE", path);
       print(options, job, () => `deleted instance ${escapeControls(instance)}`);
     });
 
@@ -160,34 +166,33 @@ export function instanceCommands(program: Command): void {
       const { to } = options;
       const target = await targetOf(options);
       const path = instancePath(instance);
-      const { status, admin_state: desired } = await fetchInstance(target, instance);
+      const { status, state: desired } = await fetchInstance(target, instance);
       if (status === "running")
         throw new CliError(`instance ${instance} is running, so it has no lost disks to rebuild`);
-      const elsewhere = isHostDown(status) ? { iallocator: "." } : {};
-      const body = to === undefined ? elsewhere : { nodes: [to] };
-      await reviewLosses(target, options, { method: "POST", path: `${path}/recreate-disks`, body });
-      // The shutdown job fails because of the missing disks, but still stops the instance.
-      if (desired === "up") await runGanetiJob(target, "PUT", `${path}/shutdown`).catch(() => undefined);
-      const job = await runGanetiJob(target, "POST", `${path}/recreate-disks`, body);
-      if (desired === "up") await runGanetiJob(target, "PUT", `${path}/startup`);
+      await reviewLosses(target, options, { method: "POST", path: `${path}/rebuild`, body: { to } });
+      // The stop job fails because of the missing disks, but still stops the instance.
+      if (desired === "up") await runJob(target, "POST", `${path}/stop`).catch(() => undefined);
+      const job = await runJob(target, "POST", `${path}/rebuild`, { to });
+      if (desired === "up") await runJob(target, "POST", `${path}/start`);
       const location = await locationText(target, instance);
       print(options, job, () => location);
     });
 
-  for (const [name, action, description] of MOVES) {
+  for (const [name, description] of MOVES) {
     const command = clientCommand(instances, name, description)
       .argument("<instance>", INSTANCE_HELP)
       .option("--to <host>", "destination host (default: the host with the most free capacity)")
       .action(async (instance: string, options: ConnectionOptions & MoveOptions) => {
         const { to, evenIfBehind } = options;
         const target = await targetOf(options);
-        const body = { target_node: to, ignore_consistency: evenIfBehind };
-        const path = `${instancePath(instance)}/${action}`;
-        const job = await runRiskyGanetiJob(target, options, "PUT", path, body);
+        const job = await runRiskyOperation(target, options, instance, name, {
+          to,
+          even_if_behind: evenIfBehind,
+        });
         const location = await locationText(target, instance);
         print(options, job, () => location);
       });
-    if (action === "failover")
+    if (name === "move")
       command.option(
         "--even-if-behind",
         "if the instance's host is unreachable, fail over to an outdated disk replica and lose the missing writes",
@@ -204,8 +209,8 @@ interface MoveOptions {
 }
 
 const MOVES = [
-  ["move", "failover", "stop an instance and move it to another host"],
-  ["migrate", "migrate", "live-migrate a running VM to another host"],
+  ["move", "stop an instance and move it to another host"],
+  ["migrate", "live-migrate a running VM to another host"],
 ] as const;
 
 async function readOsParams({ param, sshKey, userData }: CreateOptions): Promise<Record<string, string>> {
@@ -218,23 +223,22 @@ async function readOsParams({ param, sshKey, userData }: CreateOptions): Promise
 }
 
 function toBody(name: string, details: CreateOptions): object {
-  const { image, memory, vcpus, disk = [], network, bridge, param = {}, stopped } = details;
+  const { image, memory, vcpus, disk = [], network, bridge, param, stopped } = details;
   return {
-    __version__: 1,
-    mode: "create",
     name,
-    os: image,
-    disks: disk.map((size) => ({ size })),
-    nics: [{ ...(network !== undefined && { network, ip: "pool" }), link: bridge }],
-    beparams: { memory, vcpus },
+    image,
+    memory: memory && requireSize(memory),
+    vcpus,
+    disks: disk.map(requireSize),
+    nics: [{ network, link: bridge }],
     disk_template: details.diskTemplate,
-    ...(details.diskFormat === "qcow2" && { file_driver: "qcow2" }),
-    pnode: details.on,
-    snode: details.replicaOn,
-    ...(Object.keys(param).length === 0 ? {} : { osparams: param }),
+    disk_format: details.diskFormat,
+    host: details.on,
+    replica_host: details.replicaOn,
+    params: param,
     hvparams: details.hvparam,
     tags: details.tag,
-    ...(stopped ? { start: false } : {}),
+    state: stopped ? "down" : "up",
   };
 }
 
@@ -245,13 +249,13 @@ function readParam(text: string, before: Readonly<Record<string, string>> = {}):
 }
 
 async function locationText(target: Target, instance: string): Promise<string> {
-  const { pnode } = await fetchInstance(target, instance);
-  return `instance ${escapeControls(instance)} is now on ${escapeControls(pnode ?? "no host")}`;
+  const { host } = await fetchInstance(target, instance);
+  return `instance ${escapeControls(instance)} is now on ${escapeControls(host ?? "no host")}`;
 }
 
 async function earlyExitNote(target: Target, instance: string): Promise<string> {
-  const { status, last_end: end } = await fetchInstance(target, instance);
-  if (status === "running" || end === undefined) return "";
+  const { status, last_exit: end } = await fetchInstance(target, instance);
+  if (status === "running" || end === null) return "";
   return `, but it is no longer running: ${escapeControls([end.reason, ...end.output.slice(-1)].join(": "))}`;
 }
 
@@ -260,7 +264,10 @@ function hostIn({ operations }: Job): string {
   return Array.isArray(result) ? result.join(", ") : "its host";
 }
 
-function instancesTable(instances: readonly (GanetiInstance & { readonly usage: Usage | null })[]): string {
+function instancesTable(
+  instances: readonly InstanceSummary[],
+  used: ReadonlyMap<string, Usage | null>,
+): string {
   if (instances.length === 0)
     return "no instances; create one with `muster instances create NAME --image IMAGE`";
   return table(
@@ -268,50 +275,50 @@ function instancesTable(instances: readonly (GanetiInstance & { readonly usage: 
     instances.map((one) => [
       one.name,
       one.status,
-      one.pnode ?? "-",
-      one.os,
-      bytes(one.beparams.maxmem * MIB),
-      String(one.beparams.vcpus),
-      one["nic.ips"].flatMap((ip) => ip ?? []).join(", ") || "-",
-      ...usageCells(one.usage),
+      one.host ?? "-",
+      one.image,
+      bytes(one.memory_mb * MIB),
+      String(one.vcpus),
+      one.addresses.join(", ") || "-",
+      ...usageCells(used.get(one.uuid) ?? null),
     ]),
   );
 }
 
-function instanceTable(one: GanetiInstance, usageReport: UsageOfInstance | null): string {
-  const params = Object.entries(one.custom_osparams).map(([name, value]) => `${name}=${value}`);
-  const hvparams = Object.entries(one.custom_hvparams ?? {}).map(
-    ([name, value]) => `${name}=${String(value)}`,
-  );
-  const rows = [
+function instanceTable(one: InstanceDetail, usageReport: UsageOfInstance | null): string {
+  const { replica, last_exit: end } = one;
+  const assignments = (values: Readonly<Record<string, unknown>>): string =>
+    Object.entries(values)
+      .map(([name, value]) => `${name}=${typeof value === "string" ? value : JSON.stringify(value)}`)
+      .join(" ");
+  const ifSet = (label: string, text: string | number | null) =>
+    text === null || text === "" ? [] : [[label, String(text)]];
+  return keyValueTable([
     ["instance", one.name],
     ["uuid", one.uuid],
     ["status", one.status],
-    ...(one.trouble === undefined ? [] : [["problem", one.trouble]]),
-    ["host", one.pnode ?? "-"],
-    ...(one.port === undefined ? [] : [["port", String(one.port)]]),
-    ["image", one.os],
-    ["memory", bytes(one.beparams.maxmem * MIB)],
-    ["vcpus", String(one.beparams.vcpus)],
-    ["disks", one["disk.sizes"].map((size) => bytes(size * MIB)).join(", ") || "-"],
+    ...ifSet("problem", one.problem),
+    ["host", one.host ?? "-"],
+    ...ifSet("port", one.port),
+    ["image", one.image],
+    ["memory", bytes(one.memory_mb * MIB)],
+    ["vcpus", String(one.vcpus)],
+    ["disks", one.disks_mb.map((size) => bytes(size * MIB)).join(", ") || "-"],
     ["disk template", one.disk_template],
-    ...(one.replica === undefined
-      ? []
-      : [["replica", `on ${one.snodes?.[0] ?? "a host that has left"}, ${one.replica}`]]),
-    ["NICs", one["nic.macs"].map((mac, i) => `${mac} ${one["nic.ips"][i] ?? ""}`.trim()).join(", ") || "-"],
-    ["parameters", params.join(" ") || "-"],
-    ...(hvparams.length === 0 ? [] : [["hvparams", hvparams.join(" ")]]),
+    ...ifSet(
+      "replica",
+      replica &&
+        `on ${replica.host ?? "a host that has left"}, ${replica.is_current ? "up to date" : "behind"}`,
+    ),
+    ["NICs", one.nics.map(({ mac, ip }) => `${mac} ${ip ?? ""}`.trim()).join(", ") || "-"],
+    ["parameters", assignments(one.params) || "-"],
+    ...ifSet("variables", assignments(one.env)),
+    ...ifSet("hvparams", assignments(one.hvparams)),
     ["tags", one.tags.join(", ") || "-"],
     ...usageRows(usageReport),
-    ...lastExitRows(one),
-  ];
-  return keyValueTable(rows);
-}
-
-function lastExitRows({ last_end: end }: GanetiInstance): readonly (readonly [string, string])[] {
-  if (end === undefined) return [];
-  const at = new Date(end.time * 1000).toISOString();
-  return [["last exit", `${at} ${end.reason}`], ...end.output.map((line) => ["", line] as const)];
+    ...ifSet("last exit", end && `${new Date(end.at_ms).toISOString()} ${end.reason}`),
+    ...(end?.output ?? []).map((line) => ["", line]),
+  ]);
 }
 
 function isHostDown(status: string): boolean {

@@ -1,6 +1,6 @@
 import type { Command } from "commander";
 
-import { GanetiNetworks } from "#shared/contract/ganeti-senlin-responses.ts";
+import { GanetiNetworks } from "#shared/contract/ganeti-responses.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import {

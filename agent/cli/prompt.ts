@@ -16,7 +16,7 @@ export function promptPassword(user: string): Promise<string> {
   return response;
 }
 
-function promptHidden(question: string): Promise<string> {
+export function promptHidden(question: string): Promise<string> {
   const output = new Writable({ write: (_chunk, _encoding, done) => done() });
   // Turn off echo before printing the prompt, so that no typed character is displayed.
   const lines = createInterface({ input: process.stdin, output, terminal: true, historySize: 0 });

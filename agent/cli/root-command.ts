@@ -59,6 +59,9 @@ import { upCommand } from "./cluster-up.ts";
 import { userCommands } from "./users.ts";
 import { weightCommands } from "./zone-weights.ts";
 import { zoneCommands } from "./zones.ts";
+import { manifestCommands } from "./apply-and-export.ts";
+import { imageCommands } from "./images.ts";
+import { secretCommands } from "./secrets.ts";
 
 interface Settings {
   readonly candidatePoolSize?: number;
@@ -204,6 +207,9 @@ export function musterCommand(): Command {
   authorityCommands(program);
   instanceCommands(program);
   instanceMaintenanceCommands(subcommand(program, "instances"));
+  manifestCommands(program);
+  imageCommands(program);
+  secretCommands(program);
   elasticCommands(program);
   networkCommands(program);
   tagCommands(program);
@@ -223,6 +229,7 @@ export function musterCommand(): Command {
   completionCommand(program);
   for (const [group, names] of Object.entries(JOB_COMMANDS))
     for (const name of names) addWaitFlags(subcommand(subcommand(program, group), name));
+  addWaitFlags(subcommand(program, "apply"));
   for (const path of RISKY_COMMANDS)
     path
       .reduce(subcommand, program)

@@ -1,6 +1,6 @@
 import { Option, type Command } from "commander";
 
-import { Tags } from "#shared/contract/ganeti-senlin-responses.ts";
+import { Tags } from "#shared/contract/ganeti-responses.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { withConnection, print, targetOf, type ConnectionOptions } from "./connection-options.ts";

@@ -1,6 +1,6 @@
 import { Option, type Command } from "commander";
 
-import { User, UserList } from "#shared/contract/users.ts";
+import { toRedisEnterpriseUser, User, UserList } from "#shared/contract/users.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { callAndParse, callOrThrow, parserOf } from "./api-client.ts";
@@ -21,7 +21,7 @@ import {
 import { table } from "./format-table.ts";
 import { revokeCommand } from "./revoke-user.ts";
 
-const PATH = "/v1/users";
+const PATH = "/muster/v1/users";
 const asUser = parserOf(User);
 const ROLES = ["admin", "operator", "viewer"] as const;
 
@@ -29,8 +29,8 @@ export function userCommands(program: Command): void {
   const users = program.command("users").description("manage users, their roles and login tokens");
 
   defaultCommand(users, "list", "list the users").action(async (options: ConnectionOptions) => {
-    const found = await callAndParse(await targetOf(options), "GET", PATH, parserOf(UserList));
-    print(options, found, () => usersTable(found));
+    const { users: found } = await callAndParse(await targetOf(options), "GET", PATH, parserOf(UserList));
+    print(options, found.map(toRedisEnterpriseUser), () => usersTable(found));
   });
 
   withNewPasswordOption(clientCommand(users, "create", "create a user"))
@@ -43,15 +43,15 @@ export function userCommands(program: Command): void {
         .choices(ROLES)
         .default("viewer"),
     )
-    .action(async (email: string, options: ConnectionOptions & NewPassword & { readonly role: string }) => {
+    .action(async (name: string, options: ConnectionOptions & NewPassword & { readonly role: string }) => {
       const { password, shown } = await readOrGeneratePassword(options);
-      const body = { email, password, role: options.role };
+      const body = { name, password, role: options.role };
       const created = await callAndParse(await targetOf(options), "POST", PATH, asUser, body);
       print(
         options,
-        { ...created, ...shown },
+        { ...toRedisEnterpriseUser(created), ...shown },
         () =>
-          `created user ${escapeControls(created.email)}${shown.password === undefined ? "" : " with password"}${generatedPasswordNote(shown)}`,
+          `created user ${escapeControls(created.name)}${shown.password === undefined ? "" : " with password"}${generatedPasswordNote(shown)}`,
       );
     });
 
@@ -59,11 +59,13 @@ export function userCommands(program: Command): void {
     .argument("<name>")
     .action(async (name: string, options: ConnectionOptions & NewPassword) => {
       const { password, shown } = await readOrGeneratePassword(options);
-      const changed = await callAndParse(await targetOf(options), "PUT", pathOf(name), asUser, { password });
+      const changed = await callAndParse(await targetOf(options), "PATCH", pathOf(name), asUser, {
+        password,
+      });
       print(
         options,
-        { ...changed, ...shown },
-        () => `${escapeControls(changed.email)} has a new password${generatedPasswordNote(shown)}`,
+        { ...toRedisEnterpriseUser(changed), ...shown },
+        () => `${escapeControls(changed.name)} has a new password${generatedPasswordNote(shown)}`,
       );
     });
 
@@ -71,8 +73,12 @@ export function userCommands(program: Command): void {
     .argument("<name>")
     .argument("<role>", ROLES.join(", "))
     .action(async (name: string, role: string, options: ConnectionOptions) => {
-      const changed = await callAndParse(await targetOf(options), "PUT", pathOf(name), asUser, { role });
-      print(options, changed, () => `${escapeControls(changed.email)} now has the role ${changed.role}`);
+      const changed = await callAndParse(await targetOf(options), "PATCH", pathOf(name), asUser, { role });
+      print(
+        options,
+        toRedisEnterpriseUser(changed),
+        () => `${escapeControls(changed.name)} now has the role ${changed.role}`,
+      );
     });
 
   clientCommand(users, "delete", "delete a user")
@@ -89,7 +95,11 @@ export function userCommands(program: Command): void {
 function usersTable(users: readonly User[]): string {
   return table(
     ["USER", "ROLE", "PASSWORD CHANGED"],
-    users.map(({ email, role, password_issue_date }) => [email, role, password_issue_date]),
+    users.map((user) => [
+      user.name,
+      user.role,
+      user.has_password ? toRedisEnterpriseUser(user).password_issue_date : "no password",
+    ]),
   );
 }
 

@@ -31,7 +31,7 @@ type EncryptCommand = CommandOf<"logins.seal">;
 
 /**
  * Creates the cluster's login encryption key, and rotates it when a removed host may hold it or it is lost. Encrypts
- * logins stored in clear text or under another key.
+ * logins and secrets that are stored in clear text or under another key.
  *
  * A key is activated once every live voter has it on disk and those voters form a quorum. Any member that can commit an
  * encrypted login or recover the cluster therefore has the key or can fetch it.
@@ -116,20 +116,30 @@ export class LoginEncryption implements Controller {
     await this.#submit({ type: "login_key.use", id, instead_of: former?.id ?? null, as_of: asOf });
   }
 
-  async #submit(command: EncryptCommand | CommandOf<"login_key.use">): Promise<void> {
+  async #submit(
+    command: EncryptCommand | CommandOf<"login_key.use"> | CommandOf<"secret.reencrypt">,
+  ): Promise<void> {
     await this.#deps.registry.submit(command, { by: "agent" });
   }
 
-  /** Returns the next logins to encrypt: of staged nodes, then frozen configurations. Null if all use `key`. */
-  #nextEncryptCommand(state: Readonly<RegistryState>, key: LoginKey): EncryptCommand | null {
-    const { nodes, configVersions } = state.topicVersions;
-    const fingerprint = [key.id, nodes, configVersions, this.#deps.keys.held.size].join(" ");
+  /** Returns what to encrypt next: logins of staged nodes, of frozen configurations, then secrets. Null if all use `key`. */
+  #nextEncryptCommand(
+    state: Readonly<RegistryState>,
+    key: LoginKey,
+  ): EncryptCommand | CommandOf<"secret.reencrypt"> | null {
+    const { nodes, configVersions, secrets } = state.topicVersions;
+    const fingerprint = [key.id, nodes, configVersions, secrets, this.#deps.keys.held.size].join(" ");
     if (fingerprint === this.#completedFingerprint) return null;
     const staged = this.#encryptBatch(state.nodes.values(), key, (uuid) => versionOf(state, "nodes", uuid));
     if (staged.length > 0) return { type: "logins.seal", nodes: staged };
     for (const { version, nodes: frozen } of state.configVersions.values()) {
       const found = this.#encryptBatch(frozen, key, null);
       if (found.length > 0) return { type: "logins.seal", version, nodes: found };
+    }
+    for (const [name, secret] of state.secrets) {
+      const ciphertext = this.#deps.keys.reencryptSecret(secret, key.id);
+      if (ciphertext !== null)
+        return { type: "secret.reencrypt", name, ciphertext, as_of: versionOf(state, "secrets", name) };
     }
     this.#completedFingerprint = fingerprint;
     return null;

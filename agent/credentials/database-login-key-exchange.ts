@@ -13,7 +13,8 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { LoginKeyFiles } from "./database-login-key-files.ts";
 import { LoginKey } from "./database-login-cipher.ts";
-import { requiredKeyIds, reencryptLogins } from "./database-node-login-encryption.ts";
+import { requiredKeyIds, reencryptLogins, reencryptSecret } from "./database-node-login-encryption.ts";
+import type { Secret } from "#shared/registry/records/secret.ts";
 
 const refuseKey = peerRefused(
   "the member sent an invalid or unexpected encryption key for database credentials",
@@ -113,6 +114,10 @@ export class LoginKeyExchange implements LoginKeys, AsyncDisposable {
     };
     await Promise.all([...peers].filter((peer) => peer !== transport.self).map(sendKey));
     return { id, holders };
+  }
+
+  reencryptSecret(secret: Secret, id: string): string | null {
+    return reencryptSecret(secret, this.#deps.files.keys, id);
   }
 
   reencrypt(node: RegisteredNode, id: string): ReencryptedLogins {

@@ -21,6 +21,7 @@ import {
   decryptLogin,
   encryptCommandLogins,
   encryptLogin,
+  secretLocation,
 } from "./database-node-login-encryption.ts";
 
 // The leader generates the login key once no host runs 0.1.0, and activates it when every live voter has it on disk.
@@ -100,12 +101,12 @@ export class LoginEncryption implements Logins {
     encrypt: async (secret, what) => {
       const key = await this.#waitForActiveKey(undefined);
       if (key === null) throw unavailable("the cluster has no encryption key yet");
-      return key.encrypt(secret, { node: what, field: "user" });
+      return key.encrypt(secret, secretLocation(what));
     },
     open: (encrypted, what) => {
       const key = this.#deps.files.keys.get(keyIdOf(encrypted));
       if (key === undefined) this.#deps.exchange.requestKey(keyIdOf(encrypted));
-      return key?.decrypt(encrypted, { node: what, field: "user" }) ?? null;
+      return key?.decrypt(encrypted, secretLocation(what)) ?? null;
     },
     isCurrent: (encrypted) => keyIdOf(encrypted) === loginKeyOf(this.#deps.registry.state)?.id,
     onKey: (listener) => this.#deps.files.onAdded(listener),

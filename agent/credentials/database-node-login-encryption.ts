@@ -10,7 +10,8 @@ import {
   type StoredLogin,
 } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { keyIdOf, type LoginKey } from "./database-login-cipher.ts";
+import { keyIdOf, type LoginKey, type LoginLocation } from "./database-login-cipher.ts";
+import { secretContext, type Secret } from "#shared/registry/records/secret.ts";
 
 type Keys = ReadonlyMap<string, LoginKey>;
 
@@ -54,6 +55,16 @@ export function reencryptLogins(node: RegisteredNode, keys: Keys, id: string): R
   return found;
 }
 
+/** Returns a secret's ciphertext under key `id`, or null if it is current or unreadable. */
+export function reencryptSecret({ name, ciphertext }: Secret, keys: Keys, id: string): string | null {
+  if (keyIdOf(ciphertext) === id) return null;
+  const location = secretLocation(secretContext(name));
+  const value = keys.get(keyIdOf(ciphertext))?.decrypt(ciphertext, location) ?? null;
+  return value === null ? null : (keys.get(id)?.encrypt(value, location) ?? null);
+}
+
+export const secretLocation = (what: string): LoginLocation => ({ node: what, field: "user" });
+
 export function encryptCommandLogins<C extends Command>(command: C, key: LoginKey): C {
   if (command.type === "replicaset.transact")
     return { ...command, commands: command.commands.map((inner) => encryptCommandLogins(inner, key)) };
@@ -81,6 +92,7 @@ export function requiredKeyIds(state: Readonly<RegistryState>): Set<string> {
   for (const nodes of [state.nodes.values(), appliedConfiguration(state)?.nodes ?? []]) {
     for (const node of nodes) for (const id of keyIdsOf(node)) needed.add(id);
   }
+  for (const { ciphertext } of state.secrets.values()) needed.add(keyIdOf(ciphertext));
   return needed;
 }
 

@@ -2,7 +2,7 @@ import { createHash } from "node:crypto";
 import { join } from "node:path";
 
 import type { Clock } from "#agent/ports/clock.ts";
-import type { SystemSetting } from "#agent/ports/instances.ts";
+import type { Image, SystemSetting } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
 import { findRuntimes } from "#agent/host/programs/container-runtimes.ts";
@@ -13,7 +13,7 @@ import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts"
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import type { Hypervisor } from "#shared/instances/qemu-config.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { INSTANCE_KINDS, type HostInstances } from "#shared/model/instance-reports.ts";
+import { INSTANCE_KINDS, InstanceKind, type HostInstances } from "#shared/model/instance-reports.ts";
 import { ContainerDriver } from "./drivers/container/driver.ts";
 import { findWorkingRuntime } from "./drivers/container/runtime-probe.ts";
 import { expandOsVariants, type OsVariant } from "./definitions/os-variants.ts";
@@ -27,6 +27,10 @@ import { ImageCache } from "./drivers/guest/image-cache.ts";
 import { TapDevices } from "./drivers/guest/tap-devices.ts";
 import { FENCE_FILE } from "./leases.ts";
 import { QemuDriver } from "./drivers/qemu/driver.ts";
+import { hasRootAllowedImages } from "./images/image-opt-in.ts";
+import type { RegistryImages } from "./images/registry-images.ts";
+import type { Container } from "#agent/ports/privileged.ts";
+import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 
 const KILL_TIMEOUT_MS = 10_000;
 
@@ -36,6 +40,7 @@ interface Deps {
   readonly timings?: Timings;
   readonly onEnd: (uuid: string) => void;
   readonly rulesLevel: () => number;
+  readonly images?: Pick<RegistryImages, "systems" | "fetch">;
 }
 
 interface Options {
@@ -52,6 +57,10 @@ export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, 
   readonly drivers: Drivers & { readonly vm: QemuDriver; readonly process: Runner };
   /** Options for installing from Ganeti OS definitions; see `OsInstaller`. */
   readonly definitions: { readonly variants: ReadonlyMap<string, OsVariant>; readonly isService: boolean };
+  /** The kinds of images from the registry that this host runs. Undefined unless root has allowed them. */
+  readonly registryImages: HostInstances["registryImages"];
+  /** Rereads root's opt-in, and probes again for what was unavailable. Calls must not overlap. */
+  probeRegistryImages(): Promise<void>;
 }
 
 /** Creates the drivers and probes which configured systems this host can run. Touches no instance. */
@@ -60,7 +69,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
   const { self, dataDir } = options;
   const directory = join(dataDir, "instances");
   const isUsed = options.systems.length > 0;
-  const privileged = isUsed ? await findPrivileged() : null;
+  const privileged = await findPrivileged();
   const isService = privileged !== null;
   const { systems, variants } = await expandOsVariants(options.systems, { isService, log });
   // systemd units have their own limits, and cgroups below the agent's service would block its restart.
@@ -71,31 +80,61 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     });
   };
   const ports = new InstancePortAllocator();
-  const unisolated = new ProcessDriver({ log, uptimeMs, end, onEnd }, { directory, systems, groups, ports });
+  let registryImages: HostInstances["registryImages"];
+  let hypervisor: Hypervisor | string = "this host offers no virtual machines";
+  let runtime: Container["runtime"] | Error = new Error("this host offers no containers");
+  const tag = createHash("sha256").update(self).digest("hex").slice(0, 8);
+  // The drivers read these at each use, because root may opt in and images may be added while the agent runs.
+  const driverOptions = {
+    ...options,
+    directory,
+    groups,
+    ports,
+    tag,
+    get systems() {
+      return [...systems, ...((registryImages && deps.images?.systems) ?? [])];
+    },
+    get hypervisor() {
+      return hypervisor;
+    },
+    get runtime() {
+      return runtime;
+    },
+  };
+  const unisolated = new ProcessDriver({ log, uptimeMs, end, onEnd }, driverOptions);
   const runner =
     privileged === null
       ? unisolated
-      : new IsolatedDriver({ privileged, unisolated, ports, onEnd }, { ...options, directory });
+      : new IsolatedDriver({ privileged, unisolated, ports, onEnd }, driverOptions);
 
-  const hypervisor = await hypervisorFor(systems, privileged !== null, log);
-  const images = new ImageCache(deps, { directory: join(dataDir, "images") });
-  await images.retainOnly(systems.flatMap(({ boot }) => boot?.image ?? []));
-  const tag = createHash("sha256").update(self).digest("hex").slice(0, 8);
+  const cache = new ImageCache(deps, { directory: join(dataDir, "images") });
+  await cache.retainOnly(systems.flatMap(({ boot }) => boot?.image ?? []));
+  const images = {
+    find: (image: Image, signal: AbortSignal) =>
+      (image.stored && deps.images?.fetch(image.stored, signal)) ?? cache.find(image, signal),
+    scratchFor: (disk: string) => cache.scratchFor(disk),
+  };
   const taps = new TapDevices({ privileged }, { host: self });
-  const machines = new QemuDriver(
-    { runner, images, taps, ports, rulesLevel },
-    { directory, systems, hypervisor, tag },
-  );
+  const machines = new QemuDriver({ runner, images, taps, ports, rulesLevel }, driverOptions);
+  const containers = new ContainerDriver({ runner, images, taps }, driverOptions);
+
   const probe = { uuid: `probe-${tag}`, local: options.local, memo: join(dataDir, "container-runtime") };
-  const runtime = systems.some(({ kind }) => kind === "container")
-    ? await findRuntimes(privileged !== null)
-        .then((found) => findWorkingRuntime(runner, found, probe))
-        .catch((error: unknown) => {
-          log.warn({ reason: errorMessage(error) }, "containers are unavailable on this host");
-          return error as Error;
-        })
-    : new Error("this host offers no containers");
-  const containers = new ContainerDriver({ runner, images, taps }, { directory, systems, runtime });
+  const findRuntime = (level: "info" | "warn") =>
+    findRuntimes(isService)
+      .then((found) => findWorkingRuntime(runner, found, probe))
+      .catch((error: unknown) => {
+        log[level]({ reason: errorMessage(error) }, "containers are unavailable on this host");
+        return error as Error;
+      });
+  if (systems.some(({ kind }) => INSTANCE_KINDS[kind].isVm))
+    hypervisor = await findHypervisor(isService, log, "warn");
+  if (systems.some(({ kind }) => kind === "container")) runtime = await findRuntime("warn");
+  const offerOf = (kind: InstanceKind): { readonly kind: InstanceKind; readonly emulated?: true } | null => {
+    if (kind === "container" && runtime instanceof Error) return null;
+    if (!INSTANCE_KINDS[kind].isVm) return { kind };
+    if (typeof hypervisor === "string") return null;
+    return { kind, ...(hypervisor.whyEmulated !== null && { emulated: true }) };
+  };
 
   const timed = <D extends Driver>(one: D): D =>
     timedCalls(one, clock, ({ call, ...timing }) => timings?.recordDriverCall(one.kind, call, timing));
@@ -109,36 +148,42 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     },
     definitions: { variants, isService },
     systems: systems.flatMap(({ name, kind }) => {
-      if (kind === "container" && runtime instanceof Error) return [];
-      if (!INSTANCE_KINDS[kind].isVm) return { name, kind };
-      if (typeof hypervisor === "string" || variants.get(name)?.isRunnable === false) return [];
-      return {
-        name,
-        kind,
-        ...(hypervisor.whyEmulated !== null && { emulated: true as const }),
-        ...(variants.has(name) && { verifies: true as const }),
-      };
+      const offer = offerOf(kind);
+      if (offer === null || variants.get(name)?.isRunnable === false) return [];
+      return { name, ...offer, ...(variants.has(name) && { verifies: true as const }) };
     }),
     limits: groups === null && privileged === null ? "rlimit" : "cgroup",
-    [Symbol.dispose]: () => images[Symbol.dispose](),
+    get registryImages() {
+      return registryImages;
+    },
+    async probeRegistryImages() {
+      if (!isService || !hasRootAllowedImages()) {
+        registryImages = undefined;
+        return;
+      }
+      await makeDirectory(options.local, 0o711);
+      if (typeof hypervisor === "string") hypervisor = await findHypervisor(isService, log, "info");
+      if (runtime instanceof Error) runtime = await findRuntime("info");
+      registryImages = InstanceKind.enum.flatMap((kind) => offerOf(kind) ?? []);
+    },
+    [Symbol.dispose]: () => cache[Symbol.dispose](),
   };
 }
 
-/** Returns the hypervisor, or the reason why none is available. */
-async function hypervisorFor(
-  systems: readonly SystemSetting[],
+/** Returns the hypervisor, or the reason why none is available, which is logged at `level`. */
+async function findHypervisor(
   isIsolated: boolean,
   log: Log,
+  level: "info" | "warn",
 ): Promise<Hypervisor | string> {
-  if (!systems.some(({ kind }) => INSTANCE_KINDS[kind].isVm)) return "this host offers no virtual machines";
   try {
     const found = { ...(await findQemu()), whyEmulated: await whyEmulated(isIsolated) };
     if (found.whyEmulated !== null)
-      log.warn({ reason: found.whyEmulated }, "VMs on this host are emulated and will be slow");
+      log[level]({ reason: found.whyEmulated }, "VMs on this host are emulated and will be slow");
     return found;
   } catch (error) {
     const message = errorMessage(error);
-    log.warn({ reason: message }, "VMs are unavailable on this host");
+    log[level]({ reason: message }, "VMs are unavailable on this host");
     return message;
   }
 }

@@ -59,6 +59,10 @@ import { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { LeftoverCleaner } from "./leftover-cleaner.ts";
 import { usageOnHost, type NamedUsage } from "./usage-sampling.ts";
+import type { EnvironmentResolver } from "./environment-resolver.ts";
+import { watchOptIns } from "./images/image-opt-in.ts";
+import type { RegistryImages } from "./images/registry-images.ts";
+import { provisioningOf, type Provisioning } from "./provisioning.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
 const RecreateDisksParams = Type.Object({
@@ -83,6 +87,9 @@ interface Deps {
   readonly log: Log;
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
   readonly timings?: Timings;
+  /** Both are omitted if instances get nothing from the registry's images and secrets. */
+  readonly images?: RegistryImages;
+  readonly environment?: EnvironmentResolver;
 }
 
 interface Options {
@@ -112,7 +119,9 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   readonly usages: Usages;
   readonly #deps: Deps;
   readonly #migrations: Migrations;
+  readonly #hostDrivers: HostDrivers;
   readonly #drivers: HostDrivers["drivers"];
+  readonly #provisioning: Provisioning;
   readonly #osInstaller: OsInstaller;
   readonly #startSlots = new StartSlots();
   readonly #leases: InstanceLeases;
@@ -129,6 +138,8 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   readonly #stack = new AsyncDisposableStack();
   readonly #stopped = new AbortController();
   #measureTimer: IntervalTimer | null = null;
+  #isMonitoringDisks = false;
+  #probing = Promise.resolve();
   #usage: readonly NamedUsage[] = [];
   #diskCapacity: number | null = null;
   #exported: readonly InstanceExport[] = [];
@@ -180,11 +191,21 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.#sender = new RemoteSender({ ...deps, ...disks }, options);
     this.#receiver = this.#stack.use(new RemoteReceiver(receiverDeps, options));
     const supervisor = this.#stack.use(new Supervisor({ clock, log }));
-    this.#drivers = this.#stack.use(hostDrivers).drivers;
+    this.#hostDrivers = this.#stack.use(hostDrivers);
+    this.#drivers = hostDrivers.drivers;
+    this.#provisioning = provisioningOf(deps, hostDrivers);
+    const { provide } = this.#provisioning;
     this.#osInstaller = new OsInstaller({ registry, clock, self }, hostDrivers.definitions);
     const { vm: driver } = hostDrivers.drivers;
     const reconcilerOf = (uuid: string): InstanceReconciler => this.#ensureReconciler(uuid);
-    this.#migrations = new Migrations({ ...deps, uptimeMs, driver, storage: this.#storage, reconcilerOf });
+    this.#migrations = new Migrations({
+      ...deps,
+      uptimeMs,
+      driver,
+      storage: this.#storage,
+      reconcilerOf,
+      provide,
+    });
     const runExclusive = <T>(uuid: string, work: () => Promise<T>): Promise<T> =>
       this.#ensureReconciler(uuid).runExclusive(work);
     new ReplicationSecondary({ ...deps, driver, storage: this.#storage, runExclusive }).serve();
@@ -212,6 +233,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       { ...deps, onEnd, rulesLevel: () => deps.registry.state.level },
       { self, dataDir, systems, local: directory, homeMb },
     );
+    await hostDrivers.probeRegistryImages();
     const name =
       shared === null
         ? null
@@ -235,6 +257,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
   async start(): Promise<void> {
     const { registry, clock } = this.#deps;
     this.#stack.use(this.#leases).start();
+    this.#stack.use(this.#deps.images)?.start();
     this.#measureTimer = this.#stack.use(clock.every(MEASURE_EVERY_MS, () => void this.#measure()));
     this.#stack.use(
       registry.watch(["instances"], (changes) => {
@@ -242,8 +265,16 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         else for (const { id } of changes) this.#wake(id);
       }),
     );
-    if (this.#capabilities.systems.length > 0)
-      this.#stack.use(registry.watch(["cluster"], () => this.#changes.schedule()));
+    this.#stack.use(
+      registry.watch(["cluster"], () => {
+        if (this.#offersImages) this.#changes.schedule();
+      }),
+    );
+    this.#stack.use(
+      watchOptIns(() => {
+        this.#probing = this.#probing.then(() => this.#applyOptIns());
+      }),
+    );
     await this.#cleaner.scan();
     const known = await Promise.all(
       [...Object.values(this.#drivers), this.#storage].map((one) => one.list()),
@@ -261,8 +292,10 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       quoted += 1;
       return quoted <= INSTANCES_WITH_OUTPUT_MAX ? report : { ...report, end: { ...report.end, said: "" } };
     });
+    const registryImages = this.#hostDrivers.registryImages?.filter(({ kind }) => this.#mayOffer(kind));
     return {
       ...this.#capabilities,
+      ...(registryImages && { registryImages }),
       systems: this.#capabilities.systems.filter(({ kind }) => this.#mayOffer(kind)),
       used: Math.round(this.#usage.reduce((sum, { memory = 0 }) => sum + memory, 0) / 2 ** 20),
       ...(this.#diskCapacity === null ? {} : { room: this.#diskCapacity }),
@@ -332,6 +365,22 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     await this.#stack.disposeAsync();
   }
 
+  get #offersImages(): boolean {
+    return this.#capabilities.systems.length > 0 || this.#hostDrivers.registryImages !== undefined;
+  }
+
+  async #applyOptIns(): Promise<void> {
+    try {
+      await this.#hostDrivers.probeRegistryImages();
+      await this.#measure();
+      await this.#watchDisks();
+      this.#changes.schedule();
+      this.#wakeAll();
+    } catch (err) {
+      this.#deps.log.warn({ err }, "failed to apply a change of root's opt-ins");
+    }
+  }
+
   /** Checks that the rules level allows an instance kind. Older agents would drop a report with an unknown kind. */
   #mayOffer(kind: InstanceKind): boolean {
     const { cluster, level } = this.#deps.registry.state;
@@ -354,7 +403,8 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
 
   /** Monitors free space on each file system that instances share with the agent. */
   async #watchDisks(): Promise<void> {
-    if (this.#capabilities.systems.length === 0) return;
+    if (!this.#offersImages || this.#isMonitoringDisks) return;
+    this.#isMonitoringDisks = true;
     const running = (): string[] =>
       [...this.#reconcilers].flatMap(([uuid, { report }]) => (report?.state === "up" ? [uuid] : []));
     const deps = { ...this.#deps, drivers: this.#drivers, storage: this.#storage, running };
@@ -390,6 +440,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
         transfers: this.#transfers,
         drivers: this.#drivers,
         definitions: this.#osInstaller,
+        provisioning: this.#provisioning,
         leases: this.#leases,
         startSlots: this.#startSlots,
         storage: this.#storage,
@@ -431,7 +482,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     await this.#cleaner.clean();
     try {
       const exported = await this.#exports.list();
-      const diskCapacity = this.#capabilities.systems.length > 0 ? await this.#storage.capacityMib() : null;
+      const diskCapacity = this.#offersImages ? await this.#storage.capacityMib() : null;
       const isUpdated = JSON.stringify(exported) !== JSON.stringify(this.#exported);
       this.#exported = exported;
       const hasChanged =

@@ -21,6 +21,7 @@ import type { InstanceStorage } from "#agent/instances/storage/instance-storage.
 import { defineRpc } from "#agent/lib/rpc.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { desiredInstanceOf } from "./desired-instance.ts";
+import type { Provide } from "./drivers/driver-interface.ts";
 
 /** Limit on outgoing migrations per host. More would share the same link and each take longer. */
 const CONCURRENT_MIGRATIONS_MAX = 2;
@@ -50,6 +51,7 @@ type Task = Pick<HostTask, "signal" | "appendLog">;
 type Migrating = Instance & Required<Pick<Instance, "migration">>;
 
 interface Deps {
+  readonly provide?: Provide;
   readonly registry: Pick<Registry, "state" | "submit" | "readBarrier">;
   readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
   readonly clock: Clock;
@@ -210,9 +212,15 @@ export class Migrations {
     const { registry, transport, driver, storage, uptimeMs } = this.#deps;
     await driver.kill(uuid);
     const paths = await storage.prepareForMigration(instance);
+    const provisions = await this.#deps.provide?.(instance, AbortSignal.timeout(PREPARE_TIMEOUT_MS));
     // The VM acquires its lease before it resumes, but the fence only enforces leases of VMs started with a deadline.
     const untilMs = isPinned(instance) ? null : uptimeMs() + PREPARE_TIMEOUT_MS;
-    const launch = { ...desiredInstanceOf(registry.state, transport.self, instance), ...paths, untilMs };
+    const launch = {
+      ...desiredInstanceOf(registry.state, transport.self, instance),
+      ...paths,
+      ...provisions,
+      untilMs,
+    };
     const part = { side: "destination", index, term: instance.term } as const;
     const host = registry.state.members.get(transport.self)?.addr ?? "";
     return driver.receive(launch, machine, { part, key, sharesDisks: !isPinned(instance), host });

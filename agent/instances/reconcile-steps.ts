@@ -47,6 +47,7 @@ import type { Install, InstanceStorage } from "#agent/instances/storage/instance
 import type { DiskTransfers } from "#agent/instances/transfer/disk-transfers.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { desiredInstanceOf } from "./desired-instance.ts";
+import type { Provisioning } from "./provisioning.ts";
 
 const QUORUM_TIMEOUT_MS = 2500;
 
@@ -65,6 +66,8 @@ export interface StepDeps {
   readonly transfers: Pick<DiskTransfers, "fetch">;
   /** Installs operating systems from OS definitions. Omitted if this host has none. */
   readonly definitions?: Pick<OsInstaller, "install">;
+  /** Omitted if instances get nothing from the registry's secrets and images. */
+  readonly provisioning?: Provisioning;
   /** Limits concurrent instance starts. Unlimited if omitted. */
   readonly startSlots?: StartSlots;
 }
@@ -215,11 +218,16 @@ export class ReconcileSteps {
   }
 
   async #start(instance: Instance, driver: Driver, signal: AbortSignal): Promise<ReconcileOutcome> {
-    const { registry, clock, log, leases, storage, self } = this.#deps;
+    const { registry, clock, log, leases, storage, self, provisioning } = this.#deps;
     const timings = new StartTimings(clock);
     await driver.kill(this.#uuid);
     await this.#deps.primary.release();
     const paths = await this.#ensureDisks(instance, signal);
+    this.#installing = new AbortController();
+    const provisions = await provisioning?.provide(
+      instance,
+      AbortSignal.any([signal, this.#installing.signal]),
+    );
     timings.endPhase("disks");
     using _slot = await this.#deps.startSlots?.acquire(signal);
     let untilMs: number | null = null;
@@ -231,6 +239,8 @@ export class ReconcileSteps {
       current?.host !== this.#deps.self ||
       current.wanted !== "up" ||
       current.installed !== instance.installed ||
+      current.system !== instance.system ||
+      !isDeepStrictEqual(current.env, instance.env) ||
       current.migration !== undefined
     )
       return RECONCILE_AGAIN;
@@ -239,7 +249,7 @@ export class ReconcileSteps {
       await claimDisks(storage.directoryOf(current), current, registry.state);
     const run = Math.max(instance.started, instance.restarted);
     const desired = desiredInstanceOf(registry.state, self, current);
-    const up = await driver.start({ ...desired, run, ...paths, untilMs });
+    const up = await driver.start({ ...desired, run, ...paths, ...provisions, untilMs });
     timings.endPhase("program");
     this.startTimings = timings;
     this.startedMs = clock.monotonicMs();
@@ -424,7 +434,8 @@ export class ReconcileSteps {
   }
 
   #toExitReport({ why, code, at = this.#deps.clock.now(), outputTail = "" }: ExitedStatus): InstanceExit {
-    return { why, at, said: trimOutputTail(outputTail), ...(code === undefined ? {} : { code }) };
+    const redacted = this.#deps.provisioning?.redact(this.#instance?.env, outputTail) ?? outputTail;
+    return { why, at, said: trimOutputTail(redacted), ...(code === undefined ? {} : { code }) };
   }
 
   #settle(state: "down" | "ended"): ReconcileOutcome {

@@ -1,6 +1,7 @@
 import type { Usage } from "#shared/contract/instances.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostInstances, InstanceKind } from "#shared/model/instance-reports.ts";
+import type { ImageFile } from "#shared/model/images.ts";
 
 /** Initial content of a guest's first disk: raw or qcow2 for a VM, a file archive for a container. */
 export interface Image {
@@ -8,6 +9,8 @@ export interface Image {
   readonly source: string;
   /** The image's SHA-256 or SHA-512 in hex. Null for a local file, which is used unverified. */
   readonly checksum: string | null;
+  /** Set if the image is from the registry. */
+  readonly stored?: ImageFile;
 }
 
 /** How a VM boots. With neither image nor kernel, it boots whatever is already on its disks. */

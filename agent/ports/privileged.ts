@@ -1,3 +1,7 @@
+/** Where a unit finds its `imageDirectory` and its `secretFiles`. */
+export const IMAGE_MOUNT_POINT = "/run/image";
+export const SECRETS_MOUNT_POINT = "/run/secrets";
+
 /** A directory owned by the agent's user that a workload may write to. */
 export interface SharedDirectory {
   readonly path: string;
@@ -52,6 +56,12 @@ export interface StartUnitRequest {
   /** Writable directories, including `workDir`. All else is read-only, and the agent's files are hidden. */
   readonly folders: readonly SharedDirectory[];
   readonly variables: Readonly<Record<string, string>>;
+  /** Variables of any name. They reach only the program, and nothing that runs as root. */
+  readonly environment?: Readonly<Record<string, string>>;
+  /** Read-only files that are kept in memory: their content in base64, by name. */
+  readonly secretFiles?: Readonly<Record<string, string>>;
+  /** A directory of the agent's that the unit may read. */
+  readonly imageDirectory?: string;
   /** The unit's memory and CPU limits. If omitted, only those from an operator's systemd drop-in apply. */
   readonly limits?: UnitLimits;
   /**

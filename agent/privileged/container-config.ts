@@ -1,6 +1,11 @@
 import { fileURLToPath } from "node:url";
 
-import type { Container, ContainerNic, StartUnitRequest } from "#agent/ports/privileged.ts";
+import {
+  SECRETS_MOUNT_POINT,
+  type Container,
+  type ContainerNic,
+  type StartUnitRequest,
+} from "#agent/ports/privileged.ts";
 import { bridgePortCommands } from "./tap-devices.ts";
 
 // Builds a container's configuration (OCI Runtime Specification 1.0). The root helper generates it, so that no command
@@ -28,7 +33,7 @@ const CLONE_NEWUSER = 0x10_00_00_00;
 
 export const mountPointOf = (index: number): string => (index === 0 ? "/" : `/mnt/disk${index}`);
 
-type Run = Pick<StartUnitRequest, "command" | "variables">;
+type Run = Pick<StartUnitRequest, "command" | "variables" | "environment" | "secretFiles">;
 
 /**
  * Returns the command that root executes to run `inside` in a container.
@@ -37,6 +42,7 @@ type Run = Pick<StartUnitRequest, "command" | "variables">;
  */
 export function containerLaunchCommand(container: Container, inside: Run, owner: number | null): Run {
   const { runtime, untilS, disks, hostname, nameServers } = container;
+  const secrets = Object.entries(inside.secretFiles ?? {});
   return {
     command: ["bash", LAUNCHER, String(untilS ?? "-"), runtime, String(owner ?? "-"), ...disks],
     variables: {
@@ -45,11 +51,12 @@ export function containerLaunchCommand(container: Container, inside: Run, owner:
       MUSTER_IDS: `${CONTAINER_IDS.first} ${CONTAINER_IDS.count}`,
       MUSTER_HOSTS: `127.0.0.1 localhost ${hostname}\n::1 localhost`,
       MUSTER_RESOLVER: nameServers.map((address) => `nameserver ${address}`).join("\n"),
+      ...Object.fromEntries(secrets.map(([name, data]) => [`MUSTER_SECRET_${name}`, data])),
     },
   };
 }
 
-function configOf(container: Container, { command, variables }: Run): object {
+function configOf(container: Container, { command, variables, environment: own }: Run): object {
   const { hostname, cards } = container;
   const hasNics = cards.length > 0;
   const capabilities = (hasNics ? `${CAPABILITIES} ${NETWORK_CAPABILITIES}` : CAPABILITIES)
@@ -57,7 +64,7 @@ function configOf(container: Container, { command, variables }: Run): object {
     .map((one) => `CAP_${one}`);
   const ids = [{ containerID: 0, hostID: CONTAINER_IDS.first, size: CONTAINER_IDS.count }];
   const namespaces = ["user", "pid", "mount", "ipc", "uts", "cgroup", ...(hasNics ? ["network"] : [])];
-  const environment = { ...variables, PATH, HOME: "/root", container: "muster" };
+  const environment = { ...variables, PATH, HOME: "/root", container: "muster", ...own };
   const hooks = cards
     .flatMap(nicSetupCommands)
     .map((args) => ({ path: "/usr/bin/env", args: ["env", ...args] }));
@@ -103,6 +110,7 @@ function mountsOf({ disks, cards }: Container): readonly object[] {
       ? fresh("sysfs", "/sys", "nodev", "noexec", "ro")
       : bound("/sys", "/sys", "noexec", "ro"),
     bound(CONTAINER_INIT, "/dev/init", "ro"),
+    bound("/run/secrets", SECRETS_MOUNT_POINT, "ro"),
     bound("/run/hosts", "/etc/hosts"),
     bound("/run/resolv.conf", "/etc/resolv.conf"),
     ...disks.map((_, index) => bound(`/run/disk${index}`, mountPointOf(index))).slice(1),

@@ -3,7 +3,7 @@
 # Arguments: start deadline (whole seconds since boot, or - for none), runtime, required owner of the disks (- for
 # any), disks.
 # MUSTER_CONTAINER holds config.json; MUSTER_HOSTS and MUSTER_RESOLVER hold the files for /etc. MUSTER_IDS holds the
-# first ID used on the disks and the number of IDs.
+# first ID used on the disks and the number of IDs. Each MUSTER_SECRET_NAME holds a file for /run/secrets, in base64.
 set -uo pipefail
 childOf() { cat /proc/"$1"/task/*/children 2>/dev/null | cut -d ' ' -f 1; }
 
@@ -37,6 +37,11 @@ printf '%s\n' "$MUSTER_HOSTS" >hosts
 printf '%s\n' "$resolver" >resolv.conf
 config=$MUSTER_CONTAINER
 unset MUSTER_CONTAINER
+mkdir secrets
+for name in "${!MUSTER_SECRET_@}"; do
+	printf %s "${!name}" | base64 --decode >"secrets/${name#MUSTER_SECRET_}"
+	unset "$name"
+done
 
 place=0
 for disk; do

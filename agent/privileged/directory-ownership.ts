@@ -43,9 +43,18 @@ export function grantDirectory(directory: SharedDirectory, agent: User, program:
     fchownSync(fd, agent.uid, program.gid);
     fchmodSync(fd, 0o1770);
     transferOwnership(fd, { from: agent, to: program, filter: filterOf(directory, program) });
-    const { dev, ino } = fstatSync(fd, { bigint: true });
-    return { path: directory.path, identity: `${dev}:${ino}` };
+    return identify(directory, fd);
   });
+}
+
+/** Checks that a directory is the agent's, and leaves its ownership as it is. */
+export function checkDirectory(directory: SharedDirectory, agent: User): CheckedDirectory {
+  return withAgentDirectory(directory, agent, (fd) => identify(directory, fd));
+}
+
+function identify({ path }: SharedDirectory, fd: number): CheckedDirectory {
+  const { dev, ino } = fstatSync(fd, { bigint: true });
+  return { path, identity: `${dev}:${ino}` };
 }
 
 /** Returns ownership of a directory's files to the agent after the program has exited. */

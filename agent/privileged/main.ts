@@ -19,9 +19,14 @@ import {
 } from "./allowlists.ts";
 import { CONTAINERS_OPT_IN_FILE } from "./container-config.ts";
 import { requireAllowedDefinition, installationOf } from "./os-definitions.ts";
-import { inaccessibleAncestors, grantDirectory, reclaimDirectory } from "./directory-ownership.ts";
+import {
+  checkDirectory,
+  inaccessibleAncestors,
+  grantDirectory,
+  reclaimDirectory,
+} from "./directory-ownership.ts";
 import { parseHelperRequest } from "./request-validation.ts";
-import { createStage } from "./unit-bind-mount-staging.ts";
+import { createStage, stageSecrets } from "./unit-bind-mount-staging.ts";
 import { tapCommands } from "./tap-devices.ts";
 import {
   fenceArguments,
@@ -47,7 +52,7 @@ import { requireAllowedGroup, volumeCommand } from "./lvm-volumes.ts";
 // enforce instance leases; attach a tap device to a bridge; run an OS definition; manage VM disks as volumes; list,
 // enable and repair LVM storage.
 //
-// No shell parses names or paths, other users' files are never touched, and only known variables are accepted. A VM can
+// No shell parses names or paths, other users' files are never touched, and only known variables reach root. A VM can
 // open /dev/kvm and its own taps and volumes. Volumes are created only in groups that root has allowed, and only those
 // with muster's tag are touched. OS definition scripts write to new root-owned files, which are copied to the disks
 // with the agent's permissions.
@@ -100,13 +105,15 @@ async function handleRequest(request: PrivilegedRequest): Promise<PrivilegedResp
         requireListed("bridge", bridge, BRIDGE_ALLOWLIST);
       await run("systemctl", ["reset-failed", service]).catch(() => undefined);
       const checked = request.folders.map((directory) => grantDirectory(directory, agent, program));
-      const { room: quotaMib } = request;
+      const { room: quotaMib, imageDirectory, secretFiles = {} } = request;
+      if (imageDirectory !== undefined) checked.push(checkDirectory({ path: imageDirectory }, agent));
       // Ignore a failure to clear the quota, since the host may not support quotas.
       if (quotaMib !== undefined)
         await applyQuota(request, program.uid, quotaMib).catch((error: unknown) => {
           if (quotaMib > 0) throw error;
         });
       const stage = await createStage(unitCommandOf(request).variables, checked);
+      if (request.container === undefined) stageSecrets(stage, secretFiles, program.uid);
       const machine = request.isMachine === true && { host: await machineHost() };
       await run(
         "systemd-run",

@@ -13,7 +13,7 @@ release() {
 		mount --make-rslave "$pin" && umount --lazy "$pin"
 		rmdir "$pin"
 	done
-	rm -f "$stage/variables"
+	rm -f "$stage/variables" "$stage"/secret-*
 	rmdir "$stage"
 } 2>/dev/null
 trap release EXIT

@@ -32,6 +32,7 @@ const SIGNALS = ["SIGTERM", "SIGKILL"];
 /** Unit names the agent may use. Others, like `install-…` and `fence-…`, are for the helper's own root units. */
 const UNIT = /^(?:database|instance|balancer|sandbox)-[A-Za-z0-9][A-Za-z0-9._-]{0,99}$/;
 const VARIABLE = /^(?:PATH|LANG|LC_ALL|TZ|HOME|PORT|MUSTER_INSTANCE|(?:INSTANCE|DISK|NIC|OSP)_[A-Z0-9_]*)$/;
+const ANY_VARIABLE = /^[A-Za-z_][A-Za-z0-9_]{0,63}$/;
 /** An absolute path without `.` or `..` segments. */
 const ANY_PATH = /^(?:\/(?!\.\.?(?:\/|$))[^/\0]+)+$/;
 /** A path safe in unit settings, which systemd stores unquoted. A segment may not end in a space. */
@@ -113,10 +114,23 @@ export function parseHelperRequest(text: string): PrivilegedRequest | InstallOsR
       Object.keys(variables as object).every((name) => VARIABLE.test(name)),
       "bad environment variable name",
     );
+    checkProvisions(request);
     if (request["container"] !== undefined)
       checkContainer(request["container"] as UntrustedFields, directories as StartUnitRequest["folders"]);
   }
   return request as unknown as PrivilegedRequest;
+}
+
+function checkProvisions({ environment = {}, secretFiles = {}, imageDirectory }: UntrustedFields): void {
+  for (const values of [environment, secretFiles] as object[])
+    check(
+      isStringArray(Object.values(values)) && Object.keys(values).every((name) => ANY_VARIABLE.test(name)),
+      "bad variable or secret file",
+    );
+  check(
+    imageDirectory === undefined || isSharedDirectory({ path: imageDirectory }, ANY_PATH),
+    "bad image directory",
+  );
 }
 
 /** Checks only the paths of an install request. `installationOf` validates the rest against the OS definition. */

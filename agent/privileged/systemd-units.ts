@@ -3,7 +3,12 @@ import { isIP } from "node:net";
 import { basename, dirname } from "node:path";
 import { fileURLToPath } from "node:url";
 
-import type { StartUnitRequest, UnitLimits } from "#agent/ports/privileged.ts";
+import {
+  IMAGE_MOUNT_POINT,
+  SECRETS_MOUNT_POINT,
+  type StartUnitRequest,
+  type UnitLimits,
+} from "#agent/ports/privileged.ts";
 import { containerLaunchCommand } from "./container-config.ts";
 import type { Installation } from "./os-definitions.ts";
 
@@ -96,6 +101,7 @@ export function limitsOf({ memory, vcpus }: UnitLimits): readonly string[] {
 }
 
 export const variablesFile = (stage: string): string => `${stage}/variables`;
+export const secretFile = (stage: string, name: string): string => `${stage}/secret-${name}`;
 
 /** Formats variables as an `EnvironmentFile`; see systemd.exec(5). */
 export function variablesText(variables: StartUnitRequest["variables"]): string {
@@ -124,9 +130,13 @@ function runArguments(
 const fixedPath = (index: number): string => `/var/lib/muster/${index}`;
 
 export function unitCommandOf(request: StartUnitRequest): Pick<StartUnitRequest, "command" | "variables"> {
-  const { container, unit, folders: directories, command, variables } = request;
+  const { container, unit, folders: directories, command, variables, environment } = request;
   // setpriv looks the program up inside the unit; systemd-run would do that as root, in the helper's directory and PATH.
-  if (container === undefined) return { command: ["setpriv", "--no-new-privs", "--", ...command], variables };
+  if (container === undefined)
+    return {
+      command: ["setpriv", "--no-new-privs", "--", ...command],
+      variables: { ...variables, ...environment },
+    };
   const disks = container.disks.map(
     (disk) => `${fixedPath(directories.findIndex(({ path }) => path === dirname(disk)))}/${basename(disk)}`,
   );
@@ -166,7 +176,7 @@ export function startArguments(request: StartUnitRequest, context: StartContext)
 
 /** A container's launcher runs as root, so paths from the agent must not determine its unit's mount points. */
 function mountsOf(
-  { unit, workDir, folders: directories, container }: StartUnitRequest,
+  { unit, workDir, folders: directories, container, imageDirectory, secretFiles = {} }: StartUnitRequest,
   { stage, closed = [] }: StartContext,
 ): readonly string[] {
   if (container !== undefined || isSandbox(unit))
@@ -177,6 +187,13 @@ function mountsOf(
   return [
     ...closed.map((path) => `TemporaryFileSystem="${path}:ro"`),
     ...directories.map(({ path }, index) => `BindPaths=${stage}/${index}:"${path}"`),
+    // The image directory is staged after the writable ones.
+    ...(imageDirectory === undefined
+      ? []
+      : [`BindReadOnlyPaths=${stage}/${directories.length}:${IMAGE_MOUNT_POINT}`]),
+    ...Object.keys(secretFiles).map(
+      (name) => `BindReadOnlyPaths=${secretFile(stage, name)}:${SECRETS_MOUNT_POINT}/${name}`,
+    ),
     `WorkingDirectory=${workDir}`,
   ];
 }

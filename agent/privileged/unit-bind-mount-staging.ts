@@ -1,8 +1,8 @@
 import { spawn } from "node:child_process";
-import { mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
+import { chownSync, mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
 import { text } from "node:stream/consumers";
 
-import { pinArguments, variablesFile, variablesText } from "./systemd-units.ts";
+import { pinArguments, secretFile, variablesFile, variablesText } from "./systemd-units.ts";
 
 // systemd resolves the paths in a unit's settings after the helper has checked them, and the agent could swap them in
 // between. So each start gets a stage: a new root-owned directory with the unit's variables and bind mounts of the
@@ -30,4 +30,12 @@ export async function createStage(
   if (done === true) throw new Error((await errors).trim() || "the unit's directories cannot be mounted");
   writeFileSync(variablesFile(stage), variablesText(variables), { mode: 0o600, flag: "wx" });
   return stage;
+}
+
+/** Adds files, given in base64, that only a unit's user can read. Its mounts keep them after the stage is removed. */
+export function stageSecrets(stage: string, files: Readonly<Record<string, string>>, user: number): void {
+  for (const [name, data] of Object.entries(files)) {
+    writeFileSync(secretFile(stage, name), data, { encoding: "base64", mode: 0o400, flag: "wx" });
+    chownSync(secretFile(stage, name), user, user);
+  }
 }

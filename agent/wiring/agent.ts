@@ -110,9 +110,10 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const databases = await openDatabases(base, cluster, async () => isRestartingInProcess || isRestarting());
   const services = await openServices(base, host, cluster, databases);
   const balancers = await openBalancers(base, cluster);
-  const instances = await openInstances(base, cluster, balancers);
+  const { instances, imageFiles } = await openInstances(base, cluster, balancers);
   const proxy = openProxy(base, cluster);
-  const api = await buildApi(base, host, cluster, { services, certificate, instances, databases });
+  const served = { services, certificate, instances, imageFiles, databases };
+  const api = await buildApi(base, host, cluster, served);
 
   // Resume the previous agent run's bootstrap and cluster membership before accepting any request.
   await resumeAfterRestart(host, cluster, api.bootstrap);

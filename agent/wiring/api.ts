@@ -30,6 +30,7 @@ import type {
 import type { Services } from "#agent/services/service-manager.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
+import type { ImageFiles } from "#agent/ports/images.ts";
 
 /** The REST API's listeners and the components behind them. */
 export interface ApiComponents {
@@ -89,7 +90,8 @@ export async function buildApi(
   {
     certificate,
     ...parts
-  }: Pick<ServerDeps, "services" | "instances"> & LocalWorkloads & { readonly certificate: OwnCertificate },
+  }: Pick<ServerDeps, "services" | "instances" | "imageFiles"> &
+    LocalWorkloads & { readonly certificate: OwnCertificate },
 ): Promise<ApiComponents> {
   const { config, clock, part } = base;
   const { mesh } = components;
@@ -210,6 +212,7 @@ interface ServerDeps extends BootstrapComponents {
   readonly agentLogs: AgentLogs;
   readonly metricHistory: RecentHistory;
   readonly instances: { readonly consoles: Consoles; readonly usages: Usages };
+  readonly imageFiles: ImageFiles;
   readonly inventory: Host["inventory"];
   readonly certificate: CertificateRenewer;
   readonly authority: ClusterCa;
@@ -248,6 +251,8 @@ function buildServer(
       metricHistory: served.metricHistory,
       consoles: instances.consoles,
       usages: instances.usages,
+      imageFiles: served.imageFiles,
+      secrets: logins.secrets,
       authorities: served.authority,
       incarnation: () => cluster.identity?.incarnation ?? null,
       packBackup: async () => {

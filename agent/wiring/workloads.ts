@@ -13,6 +13,9 @@ import { HealthChecks } from "#agent/databases/discovery/load-balancer-health-en
 import { Sentinel } from "#agent/databases/discovery/sentinel-server.ts";
 import { Services } from "#agent/services/service-manager.ts";
 import { Databases } from "#agent/databases/host-databases.ts";
+import { EnvironmentResolver } from "#agent/instances/environment-resolver.ts";
+import { RegistryImages } from "#agent/instances/images/registry-images.ts";
+import type { ImageFiles } from "#agent/ports/images.ts";
 
 /** Opens this host's database subsystem without starting or touching any database. */
 export async function openDatabases(
@@ -72,11 +75,29 @@ export function openBalancers(
 
 /** Opens this host's instance subsystem without starting or touching any instance. */
 export async function openInstances(
-  { settings, clock, part, timings }: WiringContext,
-  { replica, leaseManager, mesh }: ClusterComponents,
+  { config, settings, clock, part, timings }: WiringContext,
+  { replica, leaseManager, membership, mesh, logins }: ClusterComponents,
   balancers: Balancers | null,
-): Promise<InstanceManager> {
-  const deps = { registry: replica, leaseManager, clock, log: part("instances"), transport: mesh, timings };
+): Promise<{ readonly instances: InstanceManager; readonly imageFiles: ImageFiles }> {
+  const common = { registry: replica, clock, log: part("instances"), transport: mesh };
+  const listen = settings.options(({ database }) => ({ addresses: database.portListen }));
+  const proxyAddress = (): string => {
+    const own = replica.state.members.get(mesh.self)?.addr ?? "";
+    const isServed = listen.addresses.some((one) => [own, "0.0.0.0", "::"].includes(one));
+    return isServed ? own : (listen.addresses[0] ?? own);
+  };
+  const deps = {
+    ...common,
+    leaseManager,
+    timings,
+    images: new RegistryImages({ ...common, membership }, config.dataDir),
+    environment: new EnvironmentResolver({
+      ...common,
+      secrets: logins.secrets,
+      openLogins: logins.open,
+      proxyAddress,
+    }),
+  };
   const balancer = balancers === null ? {} : { balancer: balancers.listen };
   const options = settings.options(({ dataDir, instances, ganeti }) => ({
     dataDir,
@@ -86,7 +107,7 @@ export async function openInstances(
   }));
   const opened = await InstanceManager.open(deps, options);
   timings.add(instanceMetrics(() => opened.usage));
-  return opened;
+  return { instances: opened, imageFiles: deps.images.files };
 }
 
 /** Creates the Sentinel server, through which Redis clients find the primary. Does not listen yet. */

@@ -3,46 +3,7 @@ import { Type, type Static } from "typebox";
 import { DiskTemplate } from "#shared/model/instance-reports.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
-// The parts of Ganeti remote API responses (docs/api/ganeti.md) that the CLI reads.
-
 export const DISK_TEMPLATE_NAMES: readonly string[] = DiskTemplate.enum;
-
-/** An instance as Ganeti's API reports it. Sizes are in MiB. */
-export const GanetiInstance = Type.Object({
-  name: Type.String(),
-  status: Type.String(),
-  /** The instance's desired state: `up`, `down` or `offline`. */
-  admin_state: Type.String(),
-  pnode: Nullable(Type.String()),
-  snodes: Type.Optional(Type.Array(Type.String())),
-  /** Status of the instance's replica. Only in single-instance responses. */
-  replica: Type.Optional(Type.String()),
-  os: Type.String(),
-  disk_template: Type.String(),
-  "disk.sizes": Type.Array(Type.Number()),
-  "nic.ips": Type.Array(Nullable(Type.String())),
-  "nic.macs": Type.Array(Type.String()),
-  beparams: Type.Object({ minmem: Type.Number(), maxmem: Type.Number(), vcpus: Type.Number() }),
-  custom_osparams: Type.Record(Type.String(), Type.String()),
-  uuid: Type.String(),
-  tags: Type.Array(Type.String()),
-  custom_hvparams: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
-  /** The instance's current problem, and the host port it listens on. Only in single-instance responses. */
-  trouble: Type.Optional(Type.String()),
-  port: Type.Optional(Type.Number()),
-  /** The instance's last unexpected exit; `time` is in Unix seconds. Only in single-instance responses. */
-  last_end: Type.Optional(
-    Type.Object({ reason: Type.String(), time: Type.Number(), output: Type.Array(Type.String()) }),
-  ),
-});
-export type GanetiInstance = Readonly<Static<typeof GanetiInstance>>;
-
-export const GanetiInstances = Type.Array(GanetiInstance);
-
-export const GanetiInfo = Type.Object({ enabled_disk_templates: Type.Array(Type.String()) });
-
-/** Ganeti's error body. Some characters in `message` are escaped as HTML entities. */
-export const GanetiErrorBody = Type.Object({ code: Type.Number(), message: Type.String() });
 
 // Resource usage of instances, in the native API (docs/api/native.md).
 

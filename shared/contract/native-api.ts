@@ -3,6 +3,7 @@ import { Type, type Static } from "typebox";
 import { MEMBERS_MAX, TOKEN_NOTE_CHARS_MAX, TOKEN_TTL_MS_MAX } from "#shared/registry/limits.ts";
 import { HostFacts } from "#shared/model/host-facts.ts";
 import { Nullable } from "#shared/model/nullable.ts";
+import { DiskTemplate } from "#shared/model/instance-reports.ts";
 
 // Schemas of muster's native API (/muster/v1), used by agents, the CLI and health probes. Fields are only ever added.
 // Times are epoch milliseconds and sizes are bytes; unknown values are null, never omitted.
@@ -136,21 +137,28 @@ export const Cluster = Type.Object({
     automatic_failover: Type.Optional(Type.Boolean()),
     /** How long a host must be failed before its database replicas are recreated elsewhere. Omitted before 0.3.0. */
     copy_after_ms: Type.Optional(Type.Integer()),
+    /** The disk templates that new instances may use. Omitted before 0.4.0. */
+    disk_templates: Type.Optional(Type.Array(Type.String())),
   }),
 });
 export type Cluster = Static<typeof Cluster>;
 
+export const CLUSTER_SETTINGS = {
+  candidate_pool_size: Type.Integer({ minimum: 1, maximum: MEMBERS_MAX }),
+  failed_after_ms: Type.Integer({ minimum: 1000, maximum: 86_400_000 }),
+  repair_policy: RepairPolicy,
+  automatic_failover: Type.Boolean(),
+  copy_after_ms: Type.Integer({ minimum: 1000, maximum: 30 * 86_400_000 }),
+};
+
 export const ClusterPatch = Type.Object(
   {
     settings: Type.Optional(
-      Type.Object(
-        {
-          candidate_pool_size: Type.Optional(Type.Integer({ minimum: 1, maximum: MEMBERS_MAX })),
-          failed_after_ms: Type.Optional(Type.Integer({ minimum: 1000, maximum: 86_400_000 })),
-          repair_policy: Type.Optional(RepairPolicy),
-          automatic_failover: Type.Optional(Type.Boolean()),
-          copy_after_ms: Type.Optional(Type.Integer({ minimum: 1000, maximum: 30 * 86_400_000 })),
-        },
+      Type.Partial(
+        Type.Object({
+          ...CLUSTER_SETTINGS,
+          disk_templates: Type.Array(DiskTemplate, { minItems: 1, maxItems: 16 }),
+        }),
         { additionalProperties: false },
       ),
     ),

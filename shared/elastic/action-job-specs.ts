@@ -97,6 +97,7 @@ const KINDS = {
     body: Type.Object({
       changes: Type.Object({ name, metadata, config, timeout_s, profile }),
       profileOnly: Type.Boolean(),
+      rolling: Type.Optional(Type.Literal(true)),
     }),
     name: () => "CLUSTER_UPDATE",
     planForCluster: updatePlan,
@@ -287,6 +288,14 @@ export function orderJobSpec(
   const timeout_ms = Math.max(1, subject.timeoutS * 1000);
   const steps = [...before, { do: "plan", order, timeout_ms } as const];
   return actionJobSpec(request, kindOf(order).name(order), subject, steps);
+}
+
+/** Builds the step for an order that names its cluster itself, in a job that may act on several. */
+export function clusterOrderStep(
+  { id, timeoutS }: Pick<ElasticCluster, "id" | "timeoutS">,
+  order: ElasticOrder,
+): StepSpec {
+  return { do: "plan", order: { ...order, cluster: id }, timeout_ms: Math.max(1, timeoutS * 1000) };
 }
 
 const QUEUE_LOCK_PREFIX = "messages/";

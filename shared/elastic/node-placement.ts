@@ -27,6 +27,8 @@ interface Options {
   readonly spot: RegionAndZone;
   /** Nodes whose hosts the new nodes must share, as their profile requires; null for any host. */
   readonly colocateWith: readonly ElasticNode[] | null;
+  /** The only host to consider. */
+  readonly host?: MemberId | undefined;
 }
 
 /** Chooses hosts for `count` new nodes, or returns an error message if the policies cannot be satisfied. */
@@ -34,7 +36,7 @@ export function placeNodes(
   view: ClusterView,
   template: NodeTemplate,
   count: number,
-  { nodes, policies, spot, colocateWith }: Options,
+  { nodes, policies, spot, colocateWith, host }: Options,
 ): readonly PlacedNodes[] | string {
   const { affinity } = policies;
   const plan = splitByRegionAndZone(view, count, { nodes, policies });
@@ -43,7 +45,11 @@ export function placeNodes(
   const all = new Map<string, PlacedNodes>();
   for (const { region, zone, count: groupSize } of plan) {
     const desired = { region: region ?? spot.region, zone: zone ?? affinity?.zone ?? spot.zone };
-    const among = hostConstraints(view, desired, colocateWith);
+    const allowed = hostConstraints(view, desired, colocateWith);
+    const among =
+      host === undefined
+        ? allowed
+        : { ...allowed, among: new Set(allowed.among?.has(host) === false ? [] : [host]) };
     for (const place of allocateHosts(view, template, groupSize, { affinity, among, taken })) {
       const key = canonicalJson({ region, zone, place });
       all.set(key, { region, zone, place, count: (all.get(key)?.count ?? 0) + 1 });

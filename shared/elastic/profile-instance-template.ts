@@ -1,5 +1,9 @@
-import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
-import { INSTANCE_KINDS, type InstanceKind } from "#shared/model/instance-reports.ts";
+import { Value } from "typebox/value";
+
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { resolveImage } from "#shared/instances/image-offers.ts";
+import { Environment } from "#shared/model/instance-environment.ts";
+import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import {
   INSTANCE_PARAM_CHARS_MAX,
   INSTANCE_PARAMS_MAX,
@@ -49,10 +53,10 @@ export function templateOf(
   const [long] = Object.keys(longParamsOf(settings.params));
   if (long !== undefined && view.registry.level < LONG_PARAMS_SINCE)
     return `Parameter '${long}' is limited to ${INSTANCE_PARAM_CHARS_MAX} characters until all hosts have been upgraded.`;
-  const kind = kindOf(view, settings.system);
-  return kind === null
+  const image = resolveImage(view, settings.system);
+  return image === null
     ? `No host offers the image '${settings.system}'.`
-    : buildTemplate({ kind, ...settings });
+    : buildTemplate({ ...settings, ...image });
 }
 
 /** The rules level from which agents read long instance parameters from the profile. */
@@ -88,6 +92,9 @@ export function validateProfile({ name }: Pick<ProfileType, "name">, properties:
     textOf(properties["template_url"]) === ""
   )
     return "Both template and template_url are not specified.";
+  const { env = null } = properties;
+  if (env !== null && !Value.Check(Environment, env))
+    return "Each entry of 'env' must be a variable name with a string, a secret, a secret_file or a database.";
   const settings = PROFILE_PARSERS.get(name)?.(properties);
   return settings === undefined || typeof settings === "string" ? null : validateParams(settings.params);
 }
@@ -112,7 +119,7 @@ export function validateFlavor({ name }: Pick<ProfileType, "name">, properties: 
   return `The flavor '${flavor}' is not known; specify a custom size as VCPUSxMIB, such as 1x512.`;
 }
 
-interface ProfileSettings extends Pick<NodeTemplate, "system" | "vcpus" | "params"> {
+interface ProfileSettings extends Pick<NodeTemplate, "system" | "vcpus" | "params" | "env"> {
   /** Memory and disk sizes are in MiB. */
   readonly memory: number;
   readonly disks: readonly number[];
@@ -132,6 +139,7 @@ const PROFILE_PARSERS = new Map<string, (properties: Values) => ProfileSettings 
       vcpus: Number(properties["vcpus"]),
       disks: (properties["disks"] ?? []) as readonly number[],
       params: stringifyValues(properties["params"] as Values | null),
+      ...(properties["env"] !== null && { env: properties["env"] as Environment }),
     }),
   ],
   [
@@ -176,14 +184,6 @@ function buildTemplate(settings: ProfileSettings & Pick<NodeTemplate, "kind">): 
   return { ...own, params, memory: { min: memory, max: memory }, disks: [...disks], disk_template };
 }
 
-function stringifyValues(values: Values | null): Record<string, string> {
+export function stringifyValues(values: Values | null): Record<string, string> {
   return Object.fromEntries(Object.entries(values ?? {}).map(([name, value]) => [name, textOf(value)]));
-}
-
-function kindOf(view: ClusterView, system: string): InstanceKind | null {
-  for (const peer of view.registry.members.keys()) {
-    const offered = liveReportOf(view, peer)?.instances?.systems.find(({ name }) => name === system);
-    if (offered !== undefined) return offered.kind;
-  }
-  return null;
 }

@@ -86,3 +86,13 @@ export function checkSizeLimits(
   }
   return null;
 }
+
+/** The request for exactly `number` nodes, within the cluster's limits. */
+export function exactSize(number: number) {
+  return {
+    adjustment: { type: "EXACT_CAPACITY", number, minStep: 0 },
+    minSize: null,
+    maxSize: null,
+    strict: true,
+  } as const;
+}

@@ -4,6 +4,7 @@ import { hasUnreplicatedData, isPinned } from "#shared/registry/queries/instance
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import type { InstanceView } from "./status-views.ts";
 
 /** Ganeti's auto-repair tags (harep(1)), which allow or block restarting an instance on another host. */
 const AUTOREPAIR_TAG_PREFIX = "ganeti:watcher:autorepair:";
@@ -67,4 +68,16 @@ export function whyNoFailover(registry: RegistryState, instance: Instance): stri
     if (repairs.some((repair) => ALLOWS_FAILOVER.test(repair))) break;
   }
   return null;
+}
+
+/** Returns what keeps an instance from running as it should, or null. */
+export function problemOf(
+  registry: RegistryState,
+  { instance, status, report }: InstanceView,
+): string | null {
+  const isLost = status === "ERROR_nodedown" && instance.wanted === "up" && instance.host !== null;
+  const waits = isLost ? whyNoFailover(registry, instance) : null;
+  return (
+    (report?.why ?? (waits && `the instance is waiting for its host to return because ${waits}`)) || null
+  );
 }

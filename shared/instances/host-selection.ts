@@ -19,13 +19,14 @@ import type { InstancePolicy } from "#shared/registry/records/instance-policy.ts
 import type { Member } from "#shared/registry/records/member.ts";
 import { utilization, hostCapacityOf, type HostCapacity } from "./host-capacity.ts";
 import { liveReportOf, whyUnschedulable, type ClusterView } from "./cluster-view.ts";
+import { offerFor } from "./image-offers.ts";
 
 /** The instance fields that determine where it can be placed. */
 export type AllocationRequest = Pick<
   Instance,
   "uuid" | "name" | "kind" | "system" | "memory" | "vcpus" | "spindles" | "disks" | "nics" | "wanted"
 > &
-  Pick<Instance, "hvparams"> & { readonly kind: InstanceKind; readonly diskTemplate: DiskTemplate };
+  Pick<Instance, "hvparams" | "env"> & { readonly kind: InstanceKind; readonly diskTemplate: DiskTemplate };
 
 export interface PlacementConstraints {
   /** Restricts placement to these hosts. */
@@ -206,8 +207,8 @@ function evaluateHost(
   const unfit = whyUnschedulable(view, host);
   if (unfit !== null) return unfit;
   const offer = liveReportOf(view, host.peer)?.instances;
-  const offered = offer?.systems.find(({ name, kind }) => name === guest.system && kind === guest.kind);
-  if (offered === undefined) return `does not offer image ${guest.system} (${guest.kind})`;
+  const offered = offerFor(view.registry, offer, guest);
+  if (typeof offered === "string") return offered;
   const kvm = guest.hvparams?.["kvm_flag"];
   if (offered.emulated && kvm === "enabled") return "has no KVM";
   if (DISK_TEMPLATES[guest.diskTemplate].isShared && !sharesDisks(view, guest, offer?.shared ?? null))

@@ -232,6 +232,8 @@ export interface VmEnvironment {
   readonly files: Readonly<Record<"monitor" | "mirror" | "serial" | "vnc" | "seed", string>>;
   /** The kernel for direct boot, or null to boot from the first disk. */
   readonly kernel: { readonly path: string; readonly initrd: string | null; readonly append: string } | null;
+  /** Files that the guest's systemd imports as system credentials. */
+  readonly credentials?: readonly { readonly name: string; readonly path: string }[];
   /** Whether the VM receives its memory from another host. It stays paused until resumed. */
   readonly isMigrationTarget: boolean;
   /** Whether the disks have a replica. The VM then has a second monitor and starts paused. */
@@ -281,6 +283,9 @@ export function qemuArguments(machine: VmHardware, environment: VmEnvironment): 
     ["device", { driver: "virtio-blk-pci", ...pciAddressOf({ slot: SEED_SLOT }), drive: "seed" }],
     ...(kernel === null ? [] : [["kernel", kernel.path] as const, ["append", kernel.append] as const]),
     ...(kernel?.initrd ? [["initrd", kernel.initrd] as const] : []),
+    ...(environment.credentials ?? []).map(
+      ({ name, path }) => ["fw_cfg", `name=opt/io.systemd.credentials/${name},file=${path}`] as const,
+    ),
     ...(environment.isMigrationTarget ? [["incoming", "defer"] as const] : []),
     ...(environment.isMigrationTarget || environment.isMirrored ? [["S"] as const] : []),
   ]);

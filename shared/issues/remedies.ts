@@ -23,7 +23,7 @@ function remedy(command: string, text: ActionText, ...calls: RemedyCall[]): Reme
 
 const cliName = ({ name, uuid }: Named): string => cliNameOrId(name, uuid);
 const setPath = ({ uuid }: Named): string => `${NATIVE}/databases/sets/${encodeURIComponent(uuid)}`;
-const instancePath = ({ uuid }: Named): string => `/2/instances/${encodeURIComponent(uuid)}`;
+const instancePath = ({ uuid }: Named): string => `${NATIVE}/instances/${encodeURIComponent(uuid)}`;
 
 /** Resolves a cluster split by dissolving the side of the agent that receives the request. */
 export function yieldTo(other: string): Remedy {
@@ -118,10 +118,10 @@ export function recreateDisks(instance: Named): Remedy {
       done: `${instance.name} has new disks`,
       warning: `${instance.name} starts with empty disks in place of the missing ones. Their data is permanently lost. If the missing disks can be mounted or restored, do that instead.`,
     },
-    // The shutdown job fails because of the missing disks, but still stops the instance.
-    { method: "PUT", path: `${path}/shutdown`, may_fail: true },
-    { method: "POST", path: `${path}/recreate-disks`, body: {} },
-    { method: "PUT", path: `${path}/startup` },
+    // The stop job fails because of the missing disks, but still stops the instance.
+    { method: "POST", path: `${path}/stop`, may_fail: true },
+    { method: "POST", path: `${path}/rebuild`, body: {} },
+    { method: "POST", path: `${path}/start` },
   );
 }
 
@@ -129,7 +129,7 @@ export function moveToReplica(instance: Named): Remedy {
   return remedy(
     `instances move ${cliName(instance)}`,
     { label: "Move to its replica", done: `${instance.name} was moved` },
-    { method: "PUT", path: `${instancePath(instance)}/failover`, body: {} },
+    { method: "POST", path: `${instancePath(instance)}/move`, body: {} },
   );
 }
 
@@ -137,7 +137,7 @@ export function restart(instance: Named): Remedy {
   return remedy(
     `instances restart ${cliName(instance)}`,
     { label: "Restart", done: `${instance.name} was restarted` },
-    { method: "POST", path: `${instancePath(instance)}/reboot` },
+    { method: "POST", path: `${instancePath(instance)}/restart`, body: {} },
   );
 }
 
@@ -145,7 +145,7 @@ export function catchUp(instance: Named): Remedy {
   return remedy(
     `instances replica ${cliName(instance)}`,
     { label: "Sync disk replica", done: `The disk replica of ${instance.name} is up to date` },
-    { method: "POST", path: `${instancePath(instance)}/replace-disks`, body: { mode: "replace_auto" } },
+    { method: "POST", path: `${instancePath(instance)}/replica`, body: {} },
   );
 }
 
@@ -159,8 +159,8 @@ export function recoverNodes(cluster: Named): Remedy {
     },
     {
       method: "POST",
-      path: `/clustering/v1/clusters/${encodeURIComponent(cluster.uuid)}/actions`,
-      body: { recover: { check_capacity: true } },
+      path: `${NATIVE}/elastic-clusters/${encodeURIComponent(cluster.uuid)}/recover`,
+      body: {},
     },
   );
 }

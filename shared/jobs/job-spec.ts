@@ -28,7 +28,7 @@ interface OpSpec {
 
 /** A job to submit. An operation with only registry commands is complete when the job id is returned. */
 export interface JobSpec extends Partial<
-  Pick<NewJob, "priority" | "depends" | "locks" | "reason" | "dry_run">
+  Pick<NewJob, "priority" | "depends" | "locks" | "reason" | "dry_run" | "stages">
 > {
   readonly ops: readonly OpSpec[];
 }

@@ -1,5 +1,5 @@
 /** A long computation that yields between steps so other work can run. Each step takes well under 1 ms. */
-export type Steps<T> = Generator<undefined, T, undefined>;
+export type Steps<T> = Generator<void, T, undefined>;
 
 export function runToCompletion<T>(steps: Steps<T>): T {
   for (;;) {

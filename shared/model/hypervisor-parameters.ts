@@ -1,4 +1,5 @@
 import { closestMatch } from "#shared/lib/closest-match.ts";
+import { INSTANCE_KINDS, type InstanceKind } from "./instance-reports.ts";
 
 // Hypervisor parameters that a VM's owner may set, under Ganeti's names (gnt-instance(8), `hvparams`). None may name a
 // host file or program: those come only from the host's configuration.
@@ -109,4 +110,17 @@ export function typedParameters(texts: Texts): Record<string, Value> {
       return [name, type === "number" ? Number(text) : type === "boolean" ? text === "true" : text];
     }),
   );
+}
+
+/** Normalizes `hvparams` for storage, or returns a validation error message. */
+export function parseHvparams(
+  kind: InstanceKind,
+  given: Readonly<Record<string, string>>,
+): Record<string, string> | string {
+  const normalized = Object.fromEntries(
+    Object.entries(given).map(([name, text]) => [name, normalizeParameter(name, text)]),
+  );
+  const [first] = Object.keys(normalized);
+  if (!INSTANCE_KINDS[kind].isVm && first !== undefined) return `Unknown parameter '${first}'`;
+  return parameterError(normalized) ?? normalized;
 }

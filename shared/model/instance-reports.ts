@@ -135,6 +135,10 @@ export type InstanceExport = Readonly<Static<typeof InstanceExport>>;
 
 export const HostInstances = Type.Object({
   systems: Type.Array(OfferedSystem, { maxItems: SYSTEMS_PER_HOST_MAX }),
+  /** The kinds of images from the registry that the host runs. Absent unless root has allowed such images. */
+  registryImages: Type.Optional(
+    Type.Array(Type.Pick(OfferedSystem, ["kind", "emulated"]), { maxItems: InstanceKind.enum.length }),
+  ),
   /** Name of the shared disk directory, equal on all hosts that share it. Null if this host shares none. */
   shared: Type.Union([Text, Type.Null()]),
   /** How instance limits are enforced: cgroups, per-process rlimits (memory only), or not at all. */

@@ -23,21 +23,29 @@ import { ruleOf, type CommandOf } from "#shared/registry/command-catalog.ts";
 import type { Expectation } from "#shared/registry/command-envelope.ts";
 import { JOB_CHARS_MAX, JOB_PLANS_MAX } from "#shared/registry/limits.ts";
 import { awaitedStep, liveJobs } from "#shared/registry/queries/jobs.ts";
-import { hasEnded, type Job, type JobOp } from "#shared/registry/records/job.ts";
+import { hasEnded, type Job, type JobOp, type Stage } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { beginTransaction } from "#shared/registry/state-transaction.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
+import { StageOrder, stagePlan } from "#shared/jobs/stages.ts";
+import { isRecord } from "#shared/lib/json.ts";
 
 // An order is a job step that states a goal. When it is due, the leader expands it into concrete steps, because only
 // the leader has an up-to-date view of allocated resources.
 
-type Order = ElasticOrder | InstanceOrder | DatabaseOrder;
+type Order = ElasticOrder | InstanceOrder | DatabaseOrder | StageOrder;
 export type Plans = Omit<CommandOf<"job.plans">, "type">;
 
 export interface PlanningContext {
   readonly clusterView: ClusterView;
   readonly random: Prng;
   readonly at: EpochMs;
+}
+
+/** The job operation that an order belongs to. */
+interface Operation {
+  readonly params: JobOp["params"];
+  readonly stages: readonly Stage[];
 }
 
 interface Plan {
@@ -66,7 +74,8 @@ export function plansFor(planning: PlanningContext): Plans | null {
       const order = due === undefined ? null : dueOrderOf(transaction.state, due);
       if (due === undefined || order === null) break;
       const { id, turn } = due;
-      const { steps, log } = planOf(dryRunContext, currentOpOf(due)?.params ?? {}, order);
+      const { stages = [] } = registry.jobStages.get(String(id)) ?? {};
+      const { steps, log } = planOf(dryRunContext, { params: currentOpOf(due)?.params ?? {}, stages }, order);
       const plan = { id, turn, steps: steps as Plans["plans"][number]["steps"], log: [...log] };
       plans.push(plan);
       chars += JSON.stringify(plan).length;
@@ -123,7 +132,7 @@ export function simulateJob<T>(
         take(step);
         continue;
       }
-      const plan = planOf(dryRunContext, op.params, step.order);
+      const plan = planOf(dryRunContext, { params: op.params, stages: spec.stages ?? [] }, step.order);
       log.push(...plan.log);
       for (const one of plan.steps) take(one);
     }
@@ -146,11 +155,11 @@ function dueOrderOf(registry: Readonly<RegistryState>, job: Job): unknown {
 }
 
 /** Expands one job order into steps. An error becomes a failing step, so other orders are still planned. */
-function planOf(planning: PlanningContext, params: JobOp["params"], rawOrder: unknown): Plan {
+function planOf(planning: PlanningContext, operation: Operation, rawOrder: unknown): Plan {
   const order = parseOrder(rawOrder);
   if (order === null) return failedPlan("the leader does not support this operation");
   try {
-    return planFor(planning, params, order);
+    return planFor(planning, operation, order);
   } catch (error) {
     return failedPlan(error instanceof Error ? error.message : "planning failed unexpectedly");
   }
@@ -161,16 +170,21 @@ function failedPlan(reason: string): Plan {
   return { steps: [{ do: "fail", error: { kind: "change_refused", facts } }], log: [] };
 }
 
-function planFor({ clusterView, random, at }: PlanningContext, params: JobOp["params"], order: Order): Plan {
+function planFor(
+  { clusterView, random, at }: PlanningContext,
+  { params, stages }: Operation,
+  order: Order,
+): Plan {
+  if (order.what === "stage") return stagePlan(stages, order);
   if (isDatabaseOrder(order)) return databaseSteps(clusterView, order);
   if (!isElastic(order)) return instanceSteps(clusterView, order);
-  const { id, cluster } = params;
+  const { id, cluster } = { ...params, ...clusterOf(order) };
   const elasticContext = { clusterView, action: String(id), random };
   return { steps: elasticSteps(elasticContext, order, { cluster: textOrNull(cluster), at }), log: [] };
 }
 
 const KINDS = new Map<unknown, TObject>(
-  Object.entries({ ...ELASTIC_ORDERS, ...INSTANCE_ORDERS, ...DATABASE_ORDERS }),
+  Object.entries({ ...ELASTIC_ORDERS, ...INSTANCE_ORDERS, ...DATABASE_ORDERS, stage: StageOrder }),
 );
 
 /** Parses a job order. Returns null if it is invalid or unknown to this version. */
@@ -200,7 +214,14 @@ function currentOpOf({ ops }: Job): JobOp | undefined {
 }
 
 function elasticClusterIdOf(job: Job): string | null {
-  return textOrNull(currentOpOf(job)?.params["cluster"]);
+  const step = awaitedStep(job);
+  const params = { ...currentOpOf(job)?.params, ...(step?.do === "plan" && clusterOf(step.order)) };
+  return textOrNull(params["cluster"]);
+}
+
+/** The cluster that an elastic order names in place of its operation's: see `clusterOrderStep`. */
+function clusterOf(order: unknown): JobOp["params"] {
+  return isRecord(order) && "cluster" in order ? { cluster: order["cluster"] } : {};
 }
 
 function textOrNull(value: unknown): string | null {

@@ -18,7 +18,8 @@ import { rackOf, sharedSettings, findDuplicateMember } from "#shared/registry/re
 import { recordSet, recordDeleted, type Touched } from "#shared/registry/reducers/result-types.ts";
 import { vacateMemberSlot } from "#shared/registry/reducers/member-replacement.ts";
 import type { RegistryState } from "./state.ts";
-import { COLLECTIONS, collectionsAt, type Collections } from "./tables.ts";
+import { cloneState } from "./state-transaction.ts";
+import { collectionsAt } from "./tables.ts";
 import { updateRecordVersions } from "./record-versions.ts";
 import { deleteJoinTokens } from "#shared/registry/reducers/join-token.ts";
 
@@ -74,24 +75,6 @@ export function recoverState(copy: Readonly<RegistryState>, recovery: Recovery):
   updateRecordVersions(state, touched);
   rehashRecords(state, touched);
   return state;
-}
-
-/** Copies all mutable containers of the registry state. Records are immutable and stay shared. */
-function cloneState(copy: Readonly<RegistryState>): RegistryState {
-  const { fingerprint } = copy;
-  const collections = COLLECTIONS.map(({ name }) => [name, new Map<unknown, unknown>(copy[name])]);
-  return {
-    ...copy,
-    ...(Object.fromEntries(collections) as Collections),
-    tombstones: new Map(copy.tombstones),
-    sessions: new Map(
-      [...copy.sessions].map(([peer, one]) => [peer, { ...one, results: new Map(one.results) }]),
-    ),
-    keys: new Map(copy.keys),
-    versions: new Map(copy.versions),
-    topicVersions: { ...copy.topicVersions },
-    fingerprint: { ...fingerprint, recordHashes: new Map(fingerprint.recordHashes) },
-  };
 }
 
 /** Advances log time as an entry would: never backwards, and a clock jump expires nothing early. */

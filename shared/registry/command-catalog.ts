@@ -34,6 +34,8 @@ import { tokenRules } from "#shared/registry/reducers/join-token.ts";
 import { userRules } from "#shared/registry/reducers/user.ts";
 import { zoneRules } from "#shared/registry/reducers/zone.ts";
 import { settingRules } from "#shared/registry/reducers/setting.ts";
+import { imageRules } from "#shared/registry/reducers/image.ts";
+import { secretRules } from "#shared/registry/reducers/secret.ts";
 
 /**
  * All commands that change the registry. Each carries its own IDs, verifiers and times, because reducers must be
@@ -72,6 +74,8 @@ export const RULES = {
   ...networkRules,
   ...jobFilterRules,
   ...settingRules,
+  ...imageRules,
+  ...secretRules,
   ...levelRules,
 };
 

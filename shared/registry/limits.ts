@@ -166,3 +166,7 @@ export const ROLE_CHANGE_REASON_CHARS_MAX = 200;
 /** Agent settings over all scopes, and how many of their revisions are retained. */
 export const SETTINGS_MAX = 4096;
 export const SETTINGS_REVISIONS_MAX = 100;
+
+export const IMAGE_VERSIONS_MAX = 4096;
+export const SECRETS_MAX = 1024;
+export const ENCRYPTED_SECRET_CHARS_MAX = 64 * 1024;

@@ -18,11 +18,11 @@ const NONE: readonly Command[] = [];
 
 /**
  * Command types that jobs may not contain: those that carry secrets (users, tokens, registered nodes), and those with
- * their own protocols (joins, level raises, settings, changes of primary or of an instance's host).
+ * their own protocols (joins, level raises, changes of primary or of an instance's host).
  */
 const FORBIDDEN_IN_JOBS =
-  /^(?:audit|authority|job|level|user|token|node|login_key|login_token|logins|master|settings)\.|^(?:cluster\.create|member\.add|replicaset\.(?:reserve_uid|transact)|instance\.(?:place|released|arrived|deleted|migrated|stays|behind|caught_up))$/;
+  /^(?:audit|authority|job|level|user|token|node|login_key|login_token|logins|master|secret)\.|^(?:cluster\.create|member\.add|replicaset\.(?:reserve_uid|transact)|instance\.(?:place|released|arrived|deleted|migrated|stays|behind|caught_up))$/;
 
 export function mayBeInJob(type: string): boolean {
-  return !FORBIDDEN_IN_JOBS.test(type);
+  return type === "user.declare" || !FORBIDDEN_IN_JOBS.test(type);
 }

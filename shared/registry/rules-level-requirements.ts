@@ -38,6 +38,13 @@ export function checkRulesLevel(
   return { kind: "upgrade_required", facts: { needs: needed.needs, members } };
 }
 
+/** Throws `upgrade_required` unless the cluster has reached a rules level. `needs` names the feature. */
+export function requireRulesLevel(state: Readonly<RegistryState>, level: number, needs: string): void {
+  if (state.level >= level) return;
+  const members = membersBlockingLevel(state, level, state.at).map(({ name }) => name);
+  throw new AppError("upgrade_required", { needs, members });
+}
+
 /** Throws `upgrade_required` up front, before starting work that ends with an unsupported command. */
 export function requireRulesLevelFor(state: Readonly<RegistryState>, command: Command): void {
   const unsupported = checkRulesLevel(state, command, undefined, state.at);

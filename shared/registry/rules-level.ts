@@ -9,7 +9,8 @@ import { isOlder } from "#shared/lib/compare-versions.ts";
 // names; rejection of writes whose user changed before commit.
 // Level 3: database durability modes, names and restore sources; orders planned by the leader; VMs; job timelines;
 // operators, login tokens, the audit and access provenance; the CA.
-// Level 4: rollbacks that skip managed databases; reinstalls that keep data disks.
+// Level 4: rollbacks that skip managed databases; reinstalls that keep data disks; settings, images and secrets; jobs
+// in stages.
 
 /** The muster version that introduced each rules level from 2 on. 0.1.0 supports only level 1. */
 const INTRODUCED_IN = ["0.2.0", "0.3.0", "0.4.0"] as const;

@@ -1,5 +1,5 @@
 import type { RegistryState } from "./state.ts";
-import { COLLECTIONS } from "./tables.ts";
+import { COLLECTIONS, type Collections } from "./tables.ts";
 
 /** An in-memory transaction: reducers' changes to the state are either committed or rolled back. */
 export interface StateTransaction {
@@ -28,6 +28,24 @@ export function beginTransaction(state: RegistryState): StateTransaction {
     rollback: () => {
       for (const undo of undos.toReversed()) undo();
     },
+  };
+}
+
+/** Copies all mutable containers of the registry state. Records are immutable and stay shared. */
+export function cloneState(copy: Readonly<RegistryState>): RegistryState {
+  const { fingerprint } = copy;
+  const collections = COLLECTIONS.map(({ name }) => [name, new Map<unknown, unknown>(copy[name])]);
+  return {
+    ...copy,
+    ...(Object.fromEntries(collections) as Collections),
+    tombstones: new Map(copy.tombstones),
+    sessions: new Map(
+      [...copy.sessions].map(([peer, one]) => [peer, { ...one, results: new Map(one.results) }]),
+    ),
+    keys: new Map(copy.keys),
+    versions: new Map(copy.versions),
+    topicVersions: { ...copy.topicVersions },
+    fingerprint: { ...fingerprint, recordHashes: new Map(fingerprint.recordHashes) },
   };
 }
 

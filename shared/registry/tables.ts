@@ -8,7 +8,7 @@ import { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { NodeGroup } from "#shared/registry/records/host-group.ts";
 import { Instance } from "#shared/registry/records/instance.ts";
-import { Job } from "#shared/registry/records/job.ts";
+import { Job, JobStages, STAGES_SINCE } from "#shared/registry/records/job.ts";
 import { JobFilter } from "#shared/registry/records/job-filter.ts";
 import { LoginKey } from "#shared/registry/records/database-login-encryption-key.ts";
 import { LoginToken } from "#shared/registry/records/login-token.ts";
@@ -26,6 +26,8 @@ import { JoinToken } from "#shared/registry/records/join-token.ts";
 import { User } from "#shared/registry/records/user.ts";
 import { Zone } from "#shared/registry/records/zone.ts";
 import { Setting, SETTINGS_SINCE, SettingsRevision } from "#shared/registry/records/setting.ts";
+import { IMAGES_SINCE, ImageVersion } from "#shared/registry/records/image.ts";
+import { Secret, SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 
 interface Table {
   /** Schema of a registry table's records, in memory and in snapshots. */
@@ -124,6 +126,9 @@ const TABLES = {
     unique: [],
     since: SETTINGS_SINCE,
   },
+  images: { record: ImageVersion, key: "id", unique: [], since: IMAGES_SINCE },
+  secrets: { record: Secret, key: "name", unique: [], since: SECRETS_SINCE },
+  jobStages: { record: JobStages, key: "job", unique: [], since: STAGES_SINCE },
 } as const satisfies Record<string, Table>;
 
 type Tables = typeof TABLES;

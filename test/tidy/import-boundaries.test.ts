@@ -35,6 +35,8 @@ const FORBIDDEN_IMPORTS: readonly (readonly [file: string, imported: string])[] 
   ["shared/databases/proxy/a.ts", "#shared/cluster/bootstrap/state-machine.ts"],
   ["shared/cluster/bootstrap/a.ts", "#agent/ports/clock.ts"],
   ["shared/issues/a.ts", "#shared/contract/native-api.ts"],
+  ["shared/manifest/a.ts", "typebox"],
+  ["agent/instances/images/a.ts", "#agent/instances/definitions/os-installer.ts"],
   ["shared/contract/a.ts", "node:net"],
   ["web/a.ts", "#shared/registry/state.ts"],
   ["agent/ports/a.ts", "#agent/cluster/store/open-stores.ts"],

@@ -117,13 +117,13 @@ function detailRouteOf({ kind, subject, hosts: [host] }: Issue): readonly string
   return host === undefined ? null : ["hosts", host];
 }
 
-/** Runs an issue's fix and returns the last response. Earlier calls return Ganeti job ids, which are awaited. */
+/** Runs an issue's fix and returns the last response. The jobs of earlier calls are awaited. */
 async function runRemedy({ calls }: NonNullable<Issue["action"]>): Promise<unknown> {
   let response: unknown;
   for (const [at, { method, path: url, body, may_fail }] of calls.entries()) {
     response = await call(method, url, body);
     if (at === calls.length - 1) break;
-    const { status, operations } = await waitForJob(Number(response));
+    const { status, operations } = await waitForJob((response as { job: number }).job);
     if (status !== "success" && may_fail !== true) throw new Error(failureOf(operations));
   }
   return response;

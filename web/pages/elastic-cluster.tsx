@@ -8,69 +8,35 @@ import { TimeSeriesChart } from "#web/components/time-series-chart.tsx";
 import { Field, type FormValues } from "#web/components/form-fields.tsx";
 import { Card, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { Badge } from "#web/components/small-display-components.tsx";
+import type { ScalingGroupDetail, ScalingGroupSummary } from "#shared/contract/workloads.ts";
 
 export const ELASTIC_TOPICS = ["elasticClusters", "elasticNodes", "policies"];
-const API = "/clustering/v1";
-const TONES: Readonly<Record<string, Tone>> = {
-  ACTIVE: "good",
-  WARNING: "warn",
-  ERROR: "bad",
-  CRITICAL: "bad",
-};
-
-interface Named {
-  readonly id: string;
-  readonly name: string;
-  readonly status: string;
-  readonly status_reason: string;
-}
-
-export interface Elastic extends Named {
-  readonly desired_capacity: number;
-  readonly min_size: number;
-  /** Maximum number of nodes in the elastic cluster; -1 means unlimited. */
-  readonly max_size: number;
-  readonly nodes: readonly string[];
-}
-
-interface Binding {
-  readonly id: string;
-  readonly policy_name: string;
-  readonly policy_type: string;
-  readonly enabled: boolean;
-}
+const TONES: Readonly<Record<string, Tone>> = { active: "good", warning: "warn", error: "bad" };
 
 export function ElasticBadge({ status }: { readonly status: string }) {
-  return <Badge tone={TONES[status] ?? "busy"}>{capitalize(status.toLowerCase())}</Badge>;
+  return <Badge tone={TONES[status] ?? "busy"}>{capitalize(status)}</Badge>;
 }
 
-export function limitsOf({ min_size: min, max_size: max }: Elastic): string {
-  return max < 0 ? `min ${min}` : `min ${min}, max ${max}`;
+export function limitsOf({ min, max }: ScalingGroupSummary): string {
+  return max === null ? `min ${min}` : `min ${min}, max ${max}`;
 }
 
 export function ElasticCluster({ id }: { readonly id: string }) {
-  const query = useQuery<{ cluster: Elastic }>(API + path`/clusters/${id}`, ELASTIC_TOPICS);
-  const sizes = useWatched<Sizes>(NATIVE + path`/elastic-clusters/${id}/sizes`);
-  const nodes = useQuery<{ nodes: (Named & { physical_id: string | null })[] }>(
-    API + path`/nodes?cluster_id=${id}`,
-    ELASTIC_TOPICS,
-  );
-  const policies = useQuery<{ cluster_policies: Binding[] }>(
-    API + path`/clusters/${id}/policies`,
-    ELASTIC_TOPICS,
-  );
-  const one = query.value?.cluster;
+  const url = NATIVE + path`/elastic-clusters/${id}`;
+  const query = useQuery<ScalingGroupDetail>(url, ELASTIC_TOPICS);
+  const sizes = useWatched<Sizes>(`${url}/sizes`);
+  const one = query.value;
   const resize = (values: FormValues) => ({
     method: "POST",
-    path: API + path`/clusters/${id}/actions`,
-    body: { resize: { adjustment_type: "EXACT_CAPACITY", number: Number(values("size")), strict: true } },
+    path: `${url}/resize`,
+    body: { size: Number(values("size")) },
   });
   return (
     <Page
       title={one?.name ?? "Scaling group"}
       under={["Instances", "instances"]}
       badge={one && <ElasticBadge status={one.status} />}
-      about={one && `Desired size: ${count(one.desired_capacity, "instance")} (${limitsOf(one)})`}
+      about={one && `Desired size: ${count(one.size, "instance")} (${limitsOf(one)})`}
       actions={
         one && (
           <Action
@@ -79,14 +45,14 @@ export function ElasticCluster({ id }: { readonly id: string }) {
             needs="operator"
             ask={`Resize ${one.name}`}
             {...withLossPreview(resize)}
-            done={`${one.name} is being resized`}
+            done={`${one.name} is resized`}
           >
             <Field
               label="Instances"
               name="size"
               type="number"
-              min={one.min_size}
-              defaultValue={String(one.desired_capacity)}
+              min={one.min}
+              defaultValue={String(one.size)}
               hint="Shrinking the group deletes instances and their disks."
             />
           </Action>
@@ -94,10 +60,10 @@ export function ElasticCluster({ id }: { readonly id: string }) {
       }
     >
       <Loaded read={query}>
-        {({ cluster }) => (
+        {(cluster) => (
           <>
-            {cluster.status !== "ACTIVE" && (
-              <p class={`note ${TONES[cluster.status] ?? "busy"}`}>{cluster.status_reason}</p>
+            {cluster.status !== "active" && (
+              <p class={`note ${TONES[cluster.status] ?? "busy"}`}>{cluster.reason}</p>
             )}
             <section class="card" aria-label="Size over time">
               <Loaded read={sizes}>
@@ -106,7 +72,7 @@ export function ElasticCluster({ id }: { readonly id: string }) {
                     label="Instances"
                     atMs={all.at_ms}
                     values={all.nodes}
-                    top={2 * Math.ceil((cluster.desired_capacity + 1) / 2)}
+                    top={2 * Math.ceil((cluster.size + 1) / 2)}
                     format={String}
                     stepped
                   />
@@ -116,17 +82,17 @@ export function ElasticCluster({ id }: { readonly id: string }) {
             <div class="columns">
               <Card title="Instances">
                 <ul class="list">
-                  {nodes.value?.nodes.map((node) => (
+                  {cluster.instances.map((node) => (
                     <Item
-                      key={node.id}
+                      key={node.instance ?? node.name}
                       title={
-                        node.physical_id === null ? (
+                        node.instance === null ? (
                           node.name
                         ) : (
-                          <a href={linkTo("instances", node.physical_id)}>{node.name}</a>
+                          <a href={linkTo("instances", node.instance)}>{node.name}</a>
                         )
                       }
-                      about={node.status_reason}
+                      about={node.reason}
                     >
                       <ElasticBadge status={node.status} />
                     </Item>
@@ -134,12 +100,12 @@ export function ElasticCluster({ id }: { readonly id: string }) {
                 </ul>
               </Card>
               <Card title="Policies">
-                {policies.value?.cluster_policies.length === 0 && (
+                {cluster.policies.length === 0 && (
                   <p class="muted">No policies. The scaling group keeps the size that you set.</p>
                 )}
                 <ul class="list">
-                  {policies.value?.cluster_policies.map((policy) => (
-                    <Item key={policy.id} title={policy.policy_name} about={policy.policy_type}>
+                  {cluster.policies.map((policy) => (
+                    <Item key={policy.name} title={policy.name} about={policy.type}>
                       <Badge tone={policy.enabled ? "good" : "quiet"}>{policy.enabled ? "On" : "Off"}</Badge>
                     </Item>
                   ))}

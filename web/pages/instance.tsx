@@ -1,4 +1,5 @@
-import type { GanetiInstance, UsageOfInstance } from "#shared/contract/instances.ts";
+import type { UsageOfInstance } from "#shared/contract/instances.ts";
+import type { InstanceDetail } from "#shared/contract/workloads.ts";
 import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { useWatched } from "#web/data/query-hooks.ts";
@@ -11,7 +12,7 @@ import { Badge, HostLink, Stat, RelativeTime } from "#web/components/small-displ
 
 const MIB = 2 ** 20;
 
-/** Badge colour and label for each Ganeti instance status. */
+/** Badge colour and label for each instance status. */
 const STATES: Readonly<Record<string, readonly [Tone, string]>> = {
   running: ["good", "Running"],
   ADMIN_down: ["quiet", "Stopped"],
@@ -30,21 +31,21 @@ export function InstanceBadge({ status }: { readonly status: string }) {
 }
 
 export function Instance({ called }: { readonly called: string }) {
-  const url = path`/2/instances/${called}`;
-  const query = useWatched<GanetiInstance>(url);
+  const url = NATIVE + path`/instances/${called}`;
+  const query = useWatched<InstanceDetail>(url);
   const name = query.value?.name ?? called;
   const usage = useWatched<UsageOfInstance>(NATIVE + path`/instances/${name}/usage`).value?.usage;
   const issues = useSnapshot().issues.filter(
     ({ kind, subject }) => kind.startsWith("instance_") && subject === name,
   );
   const actions =
-    query.value?.admin_state === "up" ? (
+    query.value?.state === "up" ? (
       <>
         <Action
           label="Restart"
           needs="operator"
           ask={`Restart ${name}?`}
-          {...withLossPreview(() => ({ method: "POST", path: `${url}/reboot` }))}
+          {...withLossPreview(() => ({ method: "POST", path: `${url}/restart` }))}
           done={`${name} is restarted`}
         />
         <Action
@@ -52,7 +53,7 @@ export function Instance({ called }: { readonly called: string }) {
           kind="danger"
           needs="operator"
           ask={`Stop ${name}?`}
-          {...withLossPreview(() => ({ method: "PUT", path: `${url}/shutdown` }))}
+          {...withLossPreview(() => ({ method: "POST", path: `${url}/stop` }))}
           done={`${name} is stopped`}
         />
       </>
@@ -61,7 +62,7 @@ export function Instance({ called }: { readonly called: string }) {
         label="Start"
         kind="primary"
         needs="operator"
-        run={() => call("PUT", `${url}/startup`)}
+        run={() => call("POST", `${url}/start`)}
         done={`${name} is started`}
       />
     );
@@ -74,23 +75,35 @@ export function Instance({ called }: { readonly called: string }) {
     >
       <Issues issues={issues} />
       <Loaded read={query}>
-        {({ beparams, pnode, snodes = [], os, port, tags, trouble: problem, last_end, ...more }) => (
+        {({
+          vcpus,
+          memory_mb,
+          disks_mb,
+          host,
+          replica,
+          image,
+          addresses,
+          port,
+          tags,
+          problem,
+          last_exit,
+        }) => (
           <>
             <section class="card stats" aria-label="Resource usage">
               <Stat
                 label="CPU usage"
                 value={usage?.cpus?.toFixed(2) ?? UNKNOWN}
-                about={`of ${count(beparams.vcpus, "vCPU")}`}
+                about={`of ${count(vcpus, "vCPU")}`}
               />
               <Stat
                 label="Memory"
                 value={bytes(usage?.memory_bytes)}
-                about={`of ${bytes(beparams.maxmem * MIB)}`}
+                about={`of ${bytes(memory_mb * MIB)}`}
               />
               <Stat
                 label="Disk"
                 value={bytes(usage?.disk_used_bytes)}
-                about={more["disk.sizes"].map((size) => bytes(size * MIB)).join(" + ") || "no disks"}
+                about={disks_mb.map((size) => bytes(size * MIB)).join(" + ") || "no disks"}
               />
               <Stat
                 label="Network sent"
@@ -105,16 +118,16 @@ export function Instance({ called }: { readonly called: string }) {
             <Card title="Details">
               <DefinitionList
                 of={{
-                  Host: pnode && <HostLink name={pnode} />,
-                  "Disk replica": snodes[0] && <HostLink name={snodes[0]} />,
-                  Image: os,
-                  Addresses: more["nic.ips"].filter(Boolean).join(", "),
+                  Host: host && <HostLink name={host} />,
+                  "Disk replica": replica?.host && <HostLink name={replica.host} />,
+                  Image: image,
+                  Addresses: addresses.join(", "),
                   Port: port,
                   Tags: tags.join(", "),
                   Problem: problem,
-                  "Last exit": last_end && (
+                  "Last exit": last_exit && (
                     <>
-                      {capitalize(last_end.reason)}, <RelativeTime ms={last_end.time * 1000} />
+                      {capitalize(last_exit.reason)}, <RelativeTime ms={last_exit.at_ms} />
                     </>
                   ),
                 }}

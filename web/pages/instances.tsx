@@ -1,17 +1,18 @@
-import type { GanetiInstance } from "#shared/contract/instances.ts";
+import type { InstanceList, ScalingGroupList } from "#shared/contract/workloads.ts";
+import { NATIVE } from "#web/data/api-client.ts";
 import { linkTo } from "#web/data/hash-route.ts";
 import { useQuery, useWatched } from "#web/data/query-hooks.ts";
 import { bytes, count } from "#web/data/formatting.ts";
 import { Card, Empty, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { HostLink, Meter } from "#web/components/small-display-components.tsx";
 
-import { ELASTIC_TOPICS, ElasticBadge, limitsOf, type Elastic } from "./elastic-cluster.tsx";
+import { ELASTIC_TOPICS, ElasticBadge, limitsOf } from "./elastic-cluster.tsx";
 import { InstanceBadge } from "./instance.tsx";
 
 export function Instances() {
-  const query = useWatched<GanetiInstance[]>("/2/instances?bulk=1");
+  const query = useWatched<InstanceList>(`${NATIVE}/instances`);
   const clusters =
-    useQuery<{ clusters: Elastic[] }>("/clustering/v1/clusters", ELASTIC_TOPICS).value?.clusters ?? [];
+    useQuery<ScalingGroupList>(`${NATIVE}/elastic-clusters`, ELASTIC_TOPICS).value?.elastic_clusters ?? [];
   return (
     <Page
       title="Instances"
@@ -30,10 +31,10 @@ export function Instances() {
                   <ElasticBadge status={one.status} />
                 </div>
                 <p class="muted small">
-                  {one.nodes.length} of {count(one.desired_capacity, "instance")} · {limitsOf(one)}
+                  {one.instance_count} of {count(one.size, "instance")} · {limitsOf(one)}
                 </p>
-                {one.max_size > 0 && (
-                  <Meter calm label="Share of maximum size" share={one.nodes.length / one.max_size} />
+                {one.max !== null && one.max > 0 && (
+                  <Meter calm label="Share of maximum size" share={one.instance_count / one.max} />
                 )}
               </a>
             ))}
@@ -41,7 +42,7 @@ export function Instances() {
         </section>
       )}
       <Loaded read={query}>
-        {(all) =>
+        {({ instances: all }) =>
           all.length === 0 ? (
             <Empty icon="instance" title="No instances yet">
               Create an instance with <code>muster instances create</code>, or a scaling group with{" "}
@@ -53,17 +54,17 @@ export function Instances() {
               aside={`${all.filter(({ status }) => status === "running").length} of ${all.length} running`}
             >
               <ul class="list">
-                {all.map(({ name, os, pnode, status, beparams }) => (
+                {all.map(({ name, image, host, status, vcpus, memory_mb }) => (
                   <Item
                     key={name}
                     title={<a href={linkTo("instances", name)}>{name}</a>}
                     about={
                       <>
-                        {os} · {count(beparams.vcpus, "vCPU")}, {bytes(beparams.maxmem * 2 ** 20)}
-                        {pnode && (
+                        {image} · {count(vcpus, "vCPU")}, {bytes(memory_mb * 2 ** 20)}
+                        {host && (
                           <>
                             {" "}
-                            · on <HostLink name={pnode} />
+                            · on <HostLink name={host} />
                           </>
                         )}
                       </>

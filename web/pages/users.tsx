@@ -1,5 +1,5 @@
 import type { LoginTokenList } from "#shared/contract/login-tokens.ts";
-import type { User } from "#shared/contract/users.ts";
+import type { User, UserList } from "#shared/contract/users.ts";
 import { call, NATIVE, path } from "#web/data/api-client.ts";
 import { useSnapshot } from "#web/data/live-state.ts";
 import { useQuery } from "#web/data/query-hooks.ts";
@@ -8,7 +8,7 @@ import { SelectField, Field, type FormValues } from "#web/components/form-fields
 import { Card, Item, Loaded, Page } from "#web/components/page-layout.tsx";
 import { Badge, RelativeTime } from "#web/components/small-display-components.tsx";
 
-const USERS = "/v1/users";
+const USERS = `${NATIVE}/users`;
 const TOKENS = `${NATIVE}/login-tokens`;
 const ROLES = [
   ["admin", "Administrator", "Full access"],
@@ -17,10 +17,10 @@ const ROLES = [
 ] as const;
 
 export function Users() {
-  const query = useQuery<User[]>(USERS, ["users"]);
+  const query = useQuery<UserList>(USERS, ["users"]);
   const tokens = useQuery<LoginTokenList>(TOKENS, ["users", "loginTokens"]).value?.tokens ?? [];
   const add = (values: FormValues) =>
-    call("POST", USERS, { email: values("name"), password: values("password"), role: values("role") });
+    call("POST", USERS, { name: values("name"), password: values("password"), role: values("role") });
   return (
     <Page
       title="Users"
@@ -41,7 +41,7 @@ export function Users() {
       }
     >
       <Loaded read={query}>
-        {(users) =>
+        {({ users }) =>
           ROLES.map(([role, name, may]) => {
             const own = users.filter((user) => user.role === role);
             return (
@@ -102,11 +102,11 @@ function RoleChoice({ chosen }: { readonly chosen: string }) {
   );
 }
 
-function UserItem({ uid, email, role, password_issue_date }: User) {
-  const isSelf = useSnapshot().user.name === email;
+function UserItem({ uid, name, role, has_password, password_changed_at_ms }: User) {
+  const isSelf = useSnapshot().user.name === name;
   const url = `${USERS}/${uid}`;
   const change = (values: FormValues) =>
-    call("PUT", url, {
+    call("PATCH", url, {
       role: values("role"),
       ...(values("password") !== "" && { password: values("password") }),
     });
@@ -114,16 +114,20 @@ function UserItem({ uid, email, role, password_issue_date }: User) {
     <Item
       title={
         <>
-          {email} {isSelf && <Badge tone="quiet">You</Badge>}
+          {name} {isSelf && <Badge tone="quiet">You</Badge>}
         </>
       }
       about={
-        <>
-          Password set <RelativeTime ms={Date.parse(password_issue_date)} />
-        </>
+        has_password ? (
+          <>
+            Password set <RelativeTime ms={password_changed_at_ms} />
+          </>
+        ) : (
+          "No password yet"
+        )
       }
     >
-      <Action label="Edit" needs="admin" ask={`Edit ${email}`} run={change} done={`${email} is updated`}>
+      <Action label="Edit" needs="admin" ask={`Edit ${name}`} run={change} done={`${name} is updated`}>
         <RoleChoice chosen={role} />
         <Field
           label="New password (optional)"
@@ -139,9 +143,9 @@ function UserItem({ uid, email, role, password_issue_date }: User) {
           label="Delete"
           kind="danger"
           needs="admin"
-          ask={`Delete ${email}?`}
+          ask={`Delete ${name}?`}
           run={() => call("DELETE", url)}
-          done={`${email} is deleted`}
+          done={`${name} is deleted`}
         >
           <p>The user's sessions and login tokens are revoked immediately.</p>
         </Action>

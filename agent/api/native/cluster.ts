@@ -8,6 +8,7 @@ import { COPY_AFTER_MS_DEFAULT } from "#shared/registry/records/cluster.ts";
 
 import { READ_SETTINGS, ADMIN_RECOVERY, WRITE, defineRoutes } from "./route-access.ts";
 import { clusterSummary } from "./host-and-cluster-views.ts";
+import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 
 /** Routes for the cluster's identity and settings. */
 export const clusterRoutes = defineRoutes("Cluster", (route, { commands, queries }) => {
@@ -18,9 +19,15 @@ export const clusterRoutes = defineRoutes("Cluster", (route, { commands, queries
   route("PATCH /cluster", WRITE, { body: ClusterPatch, response: { 200: Cluster } })
     .describe("changeCluster", "Change the specified cluster settings")
     .handle(async (request) => {
-      const { settings = {} } = request.body;
+      const { disk_templates: templates, ...settings } = request.body.settings ?? {};
+      const policy = templates && {
+        instance_policy: {
+          ...queries.registry.cluster?.instancePolicy,
+          "disk-templates": [...new Set(templates)],
+        },
+      };
       await commands.submit(
-        { type: "cluster.configure", ...settings },
+        { type: "cluster.configure", ...settings, ...policy },
         writeContext(request, { topic: "cluster", id: "" }),
       );
       return toCluster(queries);
@@ -40,7 +47,8 @@ export const clusterRoutes = defineRoutes("Cluster", (route, { commands, queries
     });
 });
 
-function toCluster({ registry: { cluster } }: Queries): Cluster {
+function toCluster({ registry }: Queries): Cluster {
+  const { cluster } = registry;
   if (cluster === null) throw new AppError("not_in_cluster", {});
   const { settings } = cluster;
   return {
@@ -51,6 +59,7 @@ function toCluster({ registry: { cluster } }: Queries): Cluster {
       repair_policy: settings.repairPolicy,
       automatic_failover: settings.automaticFailover ?? true,
       copy_after_ms: settings.copyAfterMs ?? COPY_AFTER_MS_DEFAULT,
+      disk_templates: policyOf(registry)["disk-templates"],
     },
   };
 }

@@ -30,8 +30,8 @@ import { databaseView } from "./database-view.ts";
 import { backupJobOnBestNode, requireBackup } from "./database-list-and-backups.ts";
 import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
+import { REPLICAS_DEFAULT } from "#shared/databases/plans/provision-replica-set.ts";
 
-const NODE_COUNT_DEFAULT = 3;
 const MIB = 2 ** 20;
 /** Valkey is managed as Redis. Hosts that use it report both engine names. */
 const VALKEY = "valkey";
@@ -83,7 +83,7 @@ export const databaseSetRoutes = defineRoutes("Databases", (route, { jobs, queri
       const alive = membersByUid(registry).filter(({ peer }) => queries.membership.isAlive(peer)).length;
       const defaultCount =
         saved === undefined
-          ? Math.min(NODE_COUNT_DEFAULT, registry.members.size)
+          ? Math.min(REPLICAS_DEFAULT, registry.members.size)
           : Math.min(saved.copies, alive);
       const { copies = Math.max(1, defaultCount), promise = saved?.promise ?? "fast" } = withStoredNames(
         request.body,

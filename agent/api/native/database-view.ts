@@ -10,6 +10,7 @@ import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { advertisedSets } from "#shared/databases/discovery/advertised-sets.ts";
+import { connectionUrlOf } from "#shared/databases/connection-url.ts";
 
 type NodeView = DatabaseAccess["nodes"][number];
 
@@ -144,15 +145,4 @@ function stateOf(of: {
   if (of.takesWrites) return "writes";
   if (of.report === null) return "silent";
   return of.isLinked ? "follows" : "waits";
-}
-
-function connectionUrlOf(
-  engine: EngineKind,
-  address: string,
-  { user, password, isSecure }: Pick<DatabaseAccess, "user" | "password"> & { readonly isSecure: boolean },
-): string {
-  const quoted = [user, password].flatMap((part) => (part === null ? [] : [encodeURIComponent(part)]));
-  const login = user === null ? "" : `${quoted.join(":")}@`;
-  const scheme = isSecure ? "rediss" : "redis";
-  return engine === "redis" ? `${scheme}://${login}${address}` : `${login}${address}`;
 }

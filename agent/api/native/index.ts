@@ -42,6 +42,15 @@ import { settingsRoutes } from "./settings.ts";
 import { statusRoutes } from "./agent-status.ts";
 import { tokenRoutes } from "./join-tokens.ts";
 import { usageRoutes } from "./instance-usage.ts";
+import type { ImageFiles } from "#agent/ports/images.ts";
+import type { Secrets } from "#agent/ports/database-logins.ts";
+import { userRoutes } from "./users.ts";
+import { secretRoutes } from "./secrets.ts";
+import { imageRoutes } from "./images.ts";
+import { manifestRoutes } from "./manifest.ts";
+import { instanceRoutes } from "./instances.ts";
+import { instanceOperationRoutes } from "./instance-operations.ts";
+import { scalingGroupRoutes } from "./scaling-groups.ts";
 
 const PREFIX = "/muster/v1";
 
@@ -51,6 +60,8 @@ export interface NativeDeps extends ApiDeps {
   readonly metrics: Metrics;
   readonly services: LocalServices;
   readonly settings: ClusterSettings;
+  readonly imageFiles: ImageFiles;
+  readonly secrets: Pick<Secrets, "encrypt">;
   readonly issues: Issues;
   readonly diagnostics: Diagnostics;
   /** Access to instance consoles. If absent, the console routes are disabled. */
@@ -69,7 +80,7 @@ export interface NativeDeps extends ApiDeps {
 
 /** muster's own API, for the CLI, probes and other agents: docs/api/native.md. */
 export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }> = async (app, deps) => {
-  trimBodies(app, { fields: ["group", "name", "to"] });
+  trimBodies(app, { fields: ["group", "name", "to"], whole: ["manifest", "env", "params"] });
   registerErrorFormat(app, toNativeError, { paths: [PREFIX] });
   const options = { ...deps, prefix: PREFIX };
   await app.register(healthRoutes, options);
@@ -97,6 +108,13 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(databaseRoutes, options);
   await app.register(metricsRoutes, options);
   await app.register(serviceRoutes, options);
+  await app.register(userRoutes, options);
+  await app.register(secretRoutes, options);
+  await app.register(imageRoutes, options);
+  await app.register(manifestRoutes, options);
+  await app.register(instanceRoutes, options);
+  await app.register(instanceOperationRoutes, options);
+  await app.register(scalingGroupRoutes, options);
   await app.register(consoleRoutes, options);
   await app.register(usageRoutes, options);
   await app.register(metricHistoryRoutes, options);

@@ -1,14 +1,9 @@
-import { Type } from "typebox";
-
 import type { HostUsage } from "#agent/ports/instances.ts";
 import { UsageList, UsageOfInstance } from "#shared/contract/instances.ts";
-import { AppError } from "#shared/errors/app-error.ts";
 import { instanceView, instanceViews, isRunning, type InstanceView } from "#shared/instances/status-views.ts";
-import { resolveInstance } from "#shared/registry/queries/instances.ts";
 
 import { READ_CLUSTER, defineRoutes } from "./route-access.ts";
-
-const Named = Type.Object({ instance: Type.String({ minLength: 1, maxLength: 256 }) });
+import { InstanceParams, requireInstance } from "./instances.ts";
 
 const UNRESPONSIVE = "the instance's host is not responding";
 const REASONS = {
@@ -31,11 +26,13 @@ export const usageRoutes = defineRoutes("Instances", (route, { queries, usages }
       return { instances: views.map((view) => toUsage(view, reported.get(hostToQuery(view) ?? ""))) };
     });
 
-  route("GET /instances/:instance/usage", READ_CLUSTER, { params: Named, response: { 200: UsageOfInstance } })
+  route("GET /instances/:instance/usage", READ_CLUSTER, {
+    params: InstanceParams,
+    response: { 200: UsageOfInstance },
+  })
     .describe("getUsage", "Get the resource usage of an instance; if `usage` is null, `reason` explains why")
     .handle(async ({ params }) => {
-      const instance = resolveInstance(queries.registry, params.instance);
-      if (instance === undefined) throw new AppError("instance_not_found", { instance: params.instance });
+      const instance = requireInstance(queries, params.instance);
       const view = instanceView(queries, instance);
       const host = hostToQuery(view);
       return toUsage(view, host === null ? undefined : await usages.on(host, instance.uuid));

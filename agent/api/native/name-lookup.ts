@@ -35,6 +35,17 @@ export function requireMember(queries: Queries, name: string): Member {
   return member;
 }
 
+/** Finds the host for an instance. As in Ganeti, leading labels suffice if they are unambiguous: `node1` for `node1.example.com`. */
+export function requireInstanceHost(queries: Queries, text: string): Member {
+  const prefix = `${text.toLowerCase()}.`;
+  const [only, other] = [...queries.registry.members.values()].filter(({ name }) =>
+    name.toLowerCase().startsWith(prefix),
+  );
+  return (
+    findMember(queries, text) ?? (other === undefined ? only : undefined) ?? requireMember(queries, text)
+  );
+}
+
 /** Returns a record's display name; null if it is unnamed or deleted. */
 export function recordName(
   registry: Queries["registry"],

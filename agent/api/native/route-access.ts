@@ -30,6 +30,10 @@ export const READ: FastifyContextConfig = {
 };
 
 export const READ_CLUSTER: FastifyContextConfig = { dialect: "native", gate: READS_REGISTRY };
+export const ADMIN_READ: FastifyContextConfig = {
+  ...READ_CLUSTER,
+  gate: { ...READS_REGISTRY, auth: "write" },
+};
 export const WRITE: FastifyContextConfig = { dialect: "native", gate: CHANGES_REGISTRY };
 export const OPERATE: FastifyContextConfig = { ...WRITE, gate: { ...CHANGES_REGISTRY, auth: "operate" } };
 /** Access rule for writes that need a vote or the leader before they are committed. */

@@ -32,8 +32,8 @@ export interface DesiredInstance
 
 /** A program that the VM or container driver passes to a runner. */
 interface Program {
-  /** Builds the program's command line, given the port assigned to the instance. */
-  readonly command: (port: number) => readonly [string, ...string[]];
+  /** Builds the program's command line, given the instance's port and the directory of its secret files. */
+  readonly command: (port: number, secretsDirectory: string) => readonly [string, ...string[]];
   /** The system user to run as; see `SystemSetting`. */
   readonly user: string | null;
   /** Set if the program needs access to the virtualization devices. */
@@ -41,7 +41,20 @@ interface Program {
   readonly container?: Container;
 }
 
-export interface LaunchSpec extends DesiredInstance, InstancePaths {
+/** What an instance gets from the registry's secrets and images at its start. */
+export interface Provisions {
+  readonly environment: Readonly<Record<string, string>>;
+  /** File contents in base64, by the variable that gets the file's path. */
+  readonly secretFiles: Readonly<Record<string, string>>;
+  /** The directory to mount as /run/image. */
+  readonly imageDirectory?: string;
+  /** Set if API users chose code that the instance runs, so it must never run as the agent's or a configured user. */
+  readonly needsIsolation: boolean;
+}
+
+export type Provide = (instance: Instance, signal: AbortSignal) => Promise<Provisions>;
+
+export interface LaunchSpec extends DesiredInstance, InstancePaths, Partial<Provisions> {
   /** The program to launch. Defaults to the one configured for the instance's system. */
   readonly program?: Program;
   /**

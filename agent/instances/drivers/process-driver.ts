@@ -41,10 +41,12 @@ import { writeStopMarker } from "./stop-marker.ts";
 import { findOverMemoryLimit } from "./process-stats.ts";
 import { InstancePortAllocator } from "./port-allocator.ts";
 import { readOutputLog } from "./output-reader.ts";
-import { resolveProgram, instanceEnvironment, requestedPort } from "./program-environment.ts";
+import { resolveProgram, instanceEnvironment, ownVariables, requestedPort } from "./program-environment.ts";
 import { directorySizeBytes } from "./directory-size.ts";
 import { usageOf } from "./resource-usage.ts";
 import { exists } from "./file-exists.ts";
+import { SECRETS_MOUNT_POINT } from "#agent/ports/privileged.ts";
+import { removeSecretFiles, writeSecretFiles } from "./secret-files.ts";
 
 const LAUNCH_FILE = fileURLToPath(new URL("./launch.sh", import.meta.url));
 const OUTPUT_SCRIPT = "keep-output.sh";
@@ -55,6 +57,9 @@ const MEMORY_POLL_MS = 1000;
  * larger allocations.
  */
 const RESERVE_KIB = 4 * 1024 * 1024;
+const NOT_ISOLATED =
+  "images from the registry, and variables without the prefix OSP_, need a systemd unit of their own; " +
+  "an image with a configured user has none, nor has a directory that the agent does not own";
 const EXEC_POLL_MS = 10;
 const EXEC_POLLS_MAX = 200;
 
@@ -140,7 +145,8 @@ export class ProcessDriver implements Runner {
   }
 
   async start(launch: LaunchSpec): Promise<RunningStatus> {
-    const { uuid, memory, vcpus, home, untilMs } = launch;
+    const { uuid, memory, vcpus, home, untilMs, secretFiles = {} } = launch;
+    if (launch.needsIsolation === true) throw new Error(NOT_ISOLATED);
     const { directory, systems, groups } = this.#options;
     const offered = await resolveProgram(launch, systems);
     const user = await userOf(offered.user);
@@ -159,10 +165,17 @@ export class ProcessDriver implements Runner {
     const perProcess = groups === null ? String(memory * 1024 + RESERVE_KIB) : "-";
     const launcher = [LAUNCH_FILE, until, perProcess, join(directory, uuid), String(OUTPUT_BYTES_MAX.hosted)];
     const instanceVariables = instanceEnvironment(launch, { directory: join(directory, uuid), port });
-    const own = { command: offered.command(port), variables: instanceVariables };
     const container = launch.program?.container;
+    const secrets =
+      container === undefined
+        ? await writeSecretFiles(this.#path(uuid, "secrets"), secretFiles, user)
+        : SECRETS_MOUNT_POINT;
+    const own = {
+      command: offered.command(port, secrets),
+      variables: { ...instanceVariables, ...ownVariables(launch, secrets) },
+    };
     const { command, variables } =
-      container === undefined ? own : containerLaunchCommand(container, own, null);
+      container === undefined ? own : containerLaunchCommand(container, { ...own, secretFiles }, null);
     const program = [...(user === null ? [] : asUser(user)), ...command];
     const child = spawn("bash", [...launcher, ...program], {
       cwd: home,
@@ -266,6 +279,7 @@ export class ProcessDriver implements Runner {
     this.#tracked.delete(uuid);
     this.#ports.release(uuid);
     if (tracked !== null) await removeGroups(tracked.started.groups);
+    await removeSecretFiles(this.#path(uuid, "secrets"));
     for (const name of ["muster.pid", "started.json", "asked", "exit", "groups", "greedy", "reason"])
       await rm(this.#path(uuid, name), { force: true });
   }

@@ -3,11 +3,12 @@ import { mountPointOf } from "#agent/privileged/container-config.ts";
 import { childEnvironment } from "#agent/host/programs/child-environment.ts";
 import { hasProgram } from "#agent/host/programs/find-program.ts";
 import type { LaunchSpec } from "./driver-interface.ts";
+import { IMAGE_MOUNT_POINT } from "#agent/ports/privileged.ts";
 
 type ResolvedProgram = Pick<NonNullable<LaunchSpec["program"]>, "command" | "user">;
 
 export async function resolveProgram(
-  { system: desired, program: given }: LaunchSpec,
+  { system: desired, program: given, imageDirectory }: LaunchSpec,
   systems: readonly SystemSetting[],
 ): Promise<ResolvedProgram> {
   if (given !== undefined) return given;
@@ -15,7 +16,11 @@ export async function resolveProgram(
     systems.find(({ name, kind }) => name === desired && kind === "process") ?? {};
   if (command === null) throw new Error(`this host does not offer image ${desired}`);
   const [program, ...args] = command;
-  if (!(await hasProgram(program))) throw new Error(`the executable ${program} was not found on this host`);
+  const path =
+    imageDirectory === undefined
+      ? program
+      : program.replace(`${IMAGE_MOUNT_POINT}/`, () => `${imageDirectory}/`);
+  if (!(await hasProgram(path))) throw new Error(`the executable ${program} was not found on this host`);
   return { command: (port) => [program, ...args.map((arg) => withPort(arg, port))], user };
 }
 
@@ -62,4 +67,13 @@ export function instanceEnvironment(
     NIC_COUNT: String(nics.length),
     MUSTER_INSTANCE: directory,
   });
+}
+
+/** Returns the instance's own variables, with the paths of its secret files. QEMU gets none: they are the guest's. */
+export function ownVariables(
+  { environment, secretFiles = {}, program }: LaunchSpec,
+  secretsDirectory: string,
+): Record<string, string> {
+  const paths = Object.keys(secretFiles).map((name) => [name, `${secretsDirectory}/${name}`] as const);
+  return program?.isMachine ? {} : { ...environment, ...Object.fromEntries(paths) };
 }

@@ -26,10 +26,11 @@ import type {
 } from "./driver-interface.ts";
 import { writeStopMarker } from "./stop-marker.ts";
 import type { InstancePortAllocator } from "./port-allocator.ts";
-import { resolveProgram, instanceEnvironment, requestedPort } from "./program-environment.ts";
+import { resolveProgram, instanceEnvironment, ownVariables, requestedPort } from "./program-environment.ts";
 import { UnitTraffic } from "./systemd-network-usage.ts";
 import { usageOf, type UsageTarget } from "./resource-usage.ts";
 import { exists } from "./file-exists.ts";
+import { SECRETS_MOUNT_POINT } from "#agent/ports/privileged.ts";
 
 const BEGIN_FILE = fileURLToPath(new URL("./begin.sh", import.meta.url));
 const CGROUP_ROOT = "/sys/fs/cgroup";
@@ -105,13 +106,13 @@ export class IsolatedDriver implements Runner {
   }
 
   async start(launch: LaunchSpec): Promise<RunningStatus> {
-    const { uuid, run, memory, vcpus, home, disks, untilMs } = launch;
+    const { uuid, run, memory, vcpus, home, disks, untilMs, secretFiles = {}, imageDirectory } = launch;
     const { privileged, unisolated, ports } = this.#deps;
     const { directory, local, systems, homeMb = 0 } = this.#options;
     const { command, user } = await resolveProgram(launch, systems);
     const own = dirname(home);
-    if (!(await this.#runsIsolated(home, user, launch.program !== undefined)))
-      return unisolated.start(launch);
+    const isGuestOrUntrusted = launch.program !== undefined || launch.needsIsolation === true;
+    if (!(await this.#runsIsolated(home, user, isGuestOrUntrusted))) return unisolated.start(launch);
 
     await this.#drop(uuid);
     await mkdir(join(directory, uuid), { recursive: true, mode: 0o700 });
@@ -125,10 +126,13 @@ export class IsolatedDriver implements Runner {
     const { pid = 0 } = await privileged({
       do: "start",
       unit: unitOf(uuid),
-      command: [...(container ? [] : ["/bin/sh", BEGIN_FILE, until]), ...command(port)],
+      command: [...(container ? [] : ["/bin/sh", BEGIN_FILE, until]), ...command(port, SECRETS_MOUNT_POINT)],
       workDir: home,
       folders: directories,
       variables: instanceEnvironment(launch, { directory: join(directory, uuid), port }),
+      environment: ownVariables(launch, SECRETS_MOUNT_POINT),
+      secretFiles,
+      ...(imageDirectory !== undefined && { imageDirectory }),
       limits: { memory, vcpus },
       ...(isMachine && { isMachine }),
       ...(container && { container }),
@@ -153,13 +157,13 @@ export class IsolatedDriver implements Runner {
 
   /**
    * Returns whether to isolate an instance. On shared storage, plain programs run as the agent's user for
-   * compatibility; VMs and containers do not.
+   * compatibility; VMs, containers and code from the registry do not.
    */
-  async #runsIsolated(home: string, user: string | null, isGuest: boolean): Promise<boolean> {
+  async #runsIsolated(home: string, user: string | null, isGuestOrUntrusted: boolean): Promise<boolean> {
     const own = dirname(home);
     return (
       user === null &&
-      (isGuest || isUnder(own, this.#options.local)) &&
+      (isGuestOrUntrusted || isUnder(own, this.#options.local)) &&
       (await whyNotShareable([{ path: own }])) === null
     );
   }

@@ -25,15 +25,21 @@ interface Download {
 }
 
 /**
- * Starts downloading a URL from this host's settings. The URL is trusted but its redirects are not: they may lead only
- * to allowed outbound addresses or the original server's address. Rejects with a message that completes "URL cannot be
+ * Starts downloading a URL. One from this host's settings is trusted, but its redirects are not: they may lead only to
+ * allowed outbound addresses or the original server's address. Rejects with a message that completes "URL cannot be
  * fetched: …".
  */
-export async function download(source: string, signal: AbortSignal): Promise<Download> {
+export async function download(source: string, signal: AbortSignal, isUntrusted = false): Promise<Download> {
   let url = new URL(source);
-  let response = await get(url, { signal });
-  const first = response.socket.remoteAddress;
   const isAllowed = outboundAddressFilter([]);
+  let response: IncomingMessage;
+  try {
+    response = await get(url, { signal, ...(isUntrusted && { lookup: guardedLookup(url, isAllowed) }) });
+  } catch (error) {
+    if (!(error instanceof BlockedAddressError)) throw error;
+    throw new Error(`${url.host} is a local or reserved address; upload the file instead`, { cause: error });
+  }
+  const first = response.socket.remoteAddress;
   for (let count = 0; REDIRECTS.has(response.statusCode ?? 0); count += 1) {
     response.destroy();
     if (count === REDIRECTS_MAX) throw new Error(`the server redirects more than ${REDIRECTS_MAX} times`);

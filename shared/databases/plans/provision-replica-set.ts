@@ -76,6 +76,7 @@ export type SetSpec = Readonly<Static<typeof SetSpec>>;
  */
 export const SET_PORTS = { first: 10_000, last: 19_999 };
 export const NODE_PORTS = { first: 20_000, last: 29_999 };
+export const REPLICAS_DEFAULT = 3;
 /** Timeout for starting an empty database, and for a new set to accept writes. */
 const START_MS_MAX = 120_000;
 /** Memory needed relative to data size, allowing for copies made while the engine forks or writes. */

@@ -25,6 +25,8 @@ import {
   type Plan,
 } from "./provision-replica-set.ts";
 import { supportsWriteQuorum, majorityOf } from "#shared/databases/ha/write-quorum.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
+import { usersOfDatabases } from "#shared/registry/queries/workload-references.ts";
 
 // Plans changes to an existing database, applied to all of its replicas at once.
 
@@ -93,6 +95,8 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
   const others = [...registry.replicaSets.values()].filter((one) => one !== set);
   if (others.some((one) => one.name === requested.name && requested.name !== undefined))
     return refused(what, `a database named ${requested.name} already exists; choose another name`);
+  const users = (requested.name ?? name) === name ? undefined : usersOfDatabases(registry).get(name);
+  if (users !== undefined) return refused(what, `its name is in the variables of ${formatNameList(users)}`);
   const used = usedPorts(registry);
   if (requested.port !== undefined && requested.port !== set.port && used.has(requested.port))
     return refused(what, `port ${requested.port} is in use; choose another port`);

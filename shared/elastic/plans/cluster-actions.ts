@@ -22,6 +22,7 @@ import { withDraining } from "./load-balancer-drain.ts";
 import {
   STANDALONE_PLACEMENT,
   growCommand,
+  planInPlace,
   planNewInstances,
   assignPlacements,
   planReplacementInstances,
@@ -60,11 +61,23 @@ type Changes = Omit<
   "type" | "id" | "min_size" | "max_size" | "desired_capacity"
 >;
 
+/** Without a batch policy, a rolling update has at most this many batches. */
+const ROLLING_BATCHES = 4;
+/** Long enough to detect a crash loop before the next batch of a rolling update. */
+const ROLLING_PAUSE_S = 5;
+
+interface Update {
+  readonly changes: Changes;
+  readonly profileOnly: boolean;
+  /** Use batches even without a policy, and skip the nodes that already have the profile. */
+  readonly rolling?: true;
+}
+
 /** Plans `CLUSTER_UPDATE`. A new profile recreates the nodes' instances, in batches if a policy requires. */
 export function updatePlan(
   context: PlanContext,
   cluster: ElasticCluster,
-  { changes, profileOnly }: { readonly changes: Changes; readonly profileOnly: boolean },
+  { changes, profileOnly, rolling }: Update,
 ): readonly StepSpec[] {
   const name = "CLUSTER_UPDATE";
   const { registry } = context.clusterView;
@@ -72,16 +85,17 @@ export function updatePlan(
   const begin: ActionStart = { name, status: "updating", reason: "Update in progress" };
   const { profile: desired, ...others } = changes;
   const profile = desired === undefined ? undefined : registry.profiles.get(desired);
-  const nodes = nodesOfCluster(registry, id);
+  const nodes = nodesOfCluster(registry, id).filter((node) => !rolling || node.profile !== desired);
   if (profile === undefined || profileOnly || nodes.length === 0) {
     const set: Command = { type: "elasticcluster.set", id, ...changes };
     return clusterSteps(context, cluster, begin, [[set]]);
   }
-  const { batches } = effectivePolicies(registry, cluster);
+  const maxSize = Math.ceil(nodes.length / ROLLING_BATCHES);
+  const batches =
+    effectivePolicies(registry, cluster).batches ??
+    (rolling ? { minInService: 0, maxSize, pauseS: ROLLING_PAUSE_S } : null);
   const groups = batches === null ? [nodes] : batchesOf(nodes, batches);
-  const [first = [], ...later] = groups.map((group) =>
-    recreateCommands(context, group, { profile, work: "update" }),
-  );
+  const [first = [], ...later] = recreateCommands(context, groups, { profile, work: "update" });
   const all = [[{ type: "elasticcluster.set", id, ...others } as const, ...first], ...later];
   // If updated nodes fail, or are no longer running after the pause, the remaining nodes are not updated.
   const steps = clusterSteps(context, cluster, begin, all, (index) => [
@@ -106,24 +120,40 @@ function stillActive(nodes: readonly ElasticNode[]): StepSpec {
   return { do: "until", conditions, timeout_ms: STILL_ACTIVE_MS_MAX };
 }
 
-/** Recreates these nodes' instances from a profile, in their current region and zone if there is capacity. */
+/**
+ * Returns the commands that recreate the instances of each batch from a profile. An update keeps a node on its host if
+ * there is capacity, which preserves the cluster's spread. The other nodes of all batches are placed together, in their
+ * current region and zone if possible: placed batch by batch, all would get the same host.
+ */
 export function recreateCommands(
   { clusterView, action }: PlanContext,
-  nodes: readonly ElasticNode[],
+  batches: readonly (readonly ElasticNode[])[],
   { profile, work }: { readonly profile: Profile; readonly work: "update" | "recover" },
-): readonly Command[] {
-  const parts = [...Map.groupBy(nodes, ({ region, zone }) => `${region} ${zone}`).values()].flatMap(
-    (group) => {
-      const growth = planReplacementInstances(clusterView, profile, group);
-      const ids = group.map(({ id }) => id);
-      return typeof growth === "string" ? [] : [{ growth, places: assignPlacements(growth, ids) }];
-    },
+): readonly (readonly Command[])[] {
+  const placements = new Map(
+    work === "update" ? batches.flatMap((batch) => planInPlace(clusterView, profile, batch)) : [],
   );
-  const [first] = parts;
-  if (first === undefined) return [];
-  const { template } = first.growth;
-  const places = parts.flatMap((part) => part.places);
-  return [{ type: "elasticnode.recreate", nodes: places, action, work, template, profile: profile.id }];
+  const moving = batches.flat().filter(({ id }) => !placements.has(id));
+  for (const group of Map.groupBy(moving, ({ region, zone }) => `${region} ${zone}`).values()) {
+    const growth = planReplacementInstances(clusterView, profile, group);
+    if (typeof growth !== "string")
+      for (const [id, placement] of assignPlacements(growth, group)) placements.set(id, placement);
+  }
+  return batches.map((batch) => {
+    const placed = batch.flatMap(({ id }) => {
+      const placement = placements.get(id);
+      return placement === undefined ? [] : [{ id, ...placement }];
+    });
+    const [first] = placed;
+    if (first === undefined) return [];
+    const nodes = [...Map.groupBy(placed, ({ place }) => place)].map(([place, same]) => ({
+      ids: same.map(({ id }) => id),
+      place,
+    }));
+    return [
+      { type: "elasticnode.recreate", nodes, action, work, template: first.template, profile: profile.id },
+    ];
+  });
 }
 
 /** Plans `CLUSTER_ADD_NODES`: adds nodes that belong to no cluster. */
@@ -240,7 +270,9 @@ export function recoveryCommands(
   const lost = Map.groupBy(nodes.filter(isLost), ({ profile }) => profile);
   const recreations = [...lost].flatMap(([id, group]) => {
     const profile = profiles.get(id);
-    return profile === undefined ? [] : recreateCommands(context, group, { profile, work: "recover" });
+    return profile === undefined
+      ? []
+      : recreateCommands(context, [group], { profile, work: "recover" }).flat();
   });
   const existing = nodes.filter((node) => !isLost(node)).map(({ id }) => id);
   if (existing.length === 0) return recreations;

@@ -9,6 +9,7 @@ import { colocationNodes } from "#shared/elastic/colocation.ts";
 import { placeNodes, type PlacedNodes } from "#shared/elastic/node-placement.ts";
 import type { RegionAndZone } from "#shared/elastic/regions.ts";
 import { templateOf, zoneOfProfile } from "#shared/elastic/profile-instance-template.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
 
 /** Placeholder instance template for elastic nodes that no host can run. It is never started. */
 const PLACEHOLDER_TEMPLATE: NodeTemplate = {
@@ -32,6 +33,8 @@ interface PlacementContext {
   readonly policies: Pick<EffectivePolicies, "regions" | "zones" | "affinity">;
   /** The nodes' previous region and zone. Omitted for new nodes. */
   readonly spot?: RegionAndZone;
+  /** The only host to consider. */
+  readonly host?: MemberId;
 }
 
 /** Placement context for nodes that are not, or not yet, in a cluster. */
@@ -45,7 +48,7 @@ export function planNewInstances(
   view: ClusterView,
   profile: Profile,
   count: number,
-  { nodes, policies, spot }: PlacementContext,
+  { nodes, policies, spot, host }: PlacementContext,
 ): Growth | string {
   const colocateWith = colocationNodes(view.registry, profile);
   if (typeof colocateWith === "string") return unplaceable(count, colocateWith);
@@ -53,7 +56,9 @@ export function planNewInstances(
   if (typeof template === "string") return unplaceable(count, template);
   const desired = { region: spot?.region ?? null, zone: spot?.zone ?? zoneOfProfile(profile) };
   const found =
-    count === 0 ? [] : placeNodes(view, template, count, { nodes, policies, spot: desired, colocateWith });
+    count === 0
+      ? []
+      : placeNodes(view, template, count, { nodes, policies, spot: desired, colocateWith, host });
   return typeof found === "string" ? found : { template, nodes: found };
 }
 
@@ -92,14 +97,28 @@ export function growCommand(
   return [{ type: "elasticcluster.grow", id, next_index: nextIndex, template, nodes: [...nodes], ...only }];
 }
 
+type Placement = readonly [node: string, { readonly template: NodeTemplate; readonly place: NodePlacement }];
+
 export function assignPlacements(
-  { nodes }: Growth,
-  ids: readonly string[],
-): { ids: string[]; place: NodePlacement }[] {
-  let from = 0;
-  return nodes.map(({ count, place }) => {
-    const some = ids.slice(from, from + count);
-    from += count;
-    return { ids: some, place };
+  { template, nodes: planned }: Growth,
+  nodes: readonly ElasticNode[],
+): readonly Placement[] {
+  const places = planned.flatMap(({ count, place }) => Array.from({ length: count }, () => place));
+  return places.map((place, index) => [nodes[index]?.id ?? "", { template, place }]);
+}
+
+/** Places those of the nodes whose current hosts can take their new instances beside the old ones. */
+export function planInPlace(
+  view: ClusterView,
+  profile: Profile,
+  nodes: readonly ElasticNode[],
+): readonly Placement[] {
+  const byHost = Map.groupBy(nodes, ({ instance }) => view.registry.instances.get(instance)?.host ?? null);
+  return [...byHost].flatMap(([host, group]) => {
+    const growth =
+      host === null ? "" : planNewInstances(view, profile, group.length, { ...STANDALONE_PLACEMENT, host });
+    return typeof growth === "string"
+      ? []
+      : assignPlacements(growth, group).filter(([, { place }]) => place.host !== null);
   });
 }

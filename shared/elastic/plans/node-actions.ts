@@ -16,12 +16,7 @@ import {
   type PlanContext,
 } from "./action-steps.ts";
 import { checkResultCommand, operateCommand, recoveryCommands, recreateCommands } from "./cluster-actions.ts";
-import {
-  STANDALONE_PLACEMENT,
-  growCommand,
-  planNewInstances,
-  assignPlacements,
-} from "./new-node-instances.ts";
+import { STANDALONE_PLACEMENT, growCommand, planNewInstances } from "./new-node-instances.ts";
 import { namedRemovalSteps, policyFailure } from "./resize-actions.ts";
 
 /** The rules level from which the caller may choose the ID of a cluster's new node. */
@@ -35,7 +30,7 @@ type NewNode = Pick<CommandOf<"elasticnode.create">, "id" | "name" | "role" | "m
 export function createNodePlan(context: PlanContext, node: NewNode, profile: Profile): readonly StepSpec[] {
   const growth = planNewInstances(context.clusterView, profile, 1, STANDALONE_PLACEMENT);
   if (typeof growth === "string") return failureSteps(growth);
-  const [placed] = assignPlacements(growth, [node.id]);
+  const [placed] = growth.nodes;
   if (placed === undefined) return failureSteps("No valid host was found.");
   const { place } = placed;
   const { template } = growth;
@@ -122,7 +117,8 @@ export function updateNodePlan(
   profile: Profile | null,
 ): readonly StepSpec[] {
   const set: Command = { type: "elasticnode.set", id: node.id, ...changes };
-  const recreations = profile === null ? [] : recreateCommands(context, [node], { profile, work: "update" });
+  const recreations =
+    profile === null ? [] : recreateCommands(context, [[node]], { profile, work: "update" }).flat();
   return recreations.length === 0 ? [commands(set)] : nodeSteps(node.id, NODE_TIMEOUT_S, set, ...recreations);
 }
 

@@ -107,6 +107,11 @@ const INSTANCE: Fields = {
     updatable: true,
   },
   params: { type: "Map", description: "Short strings passed to the instance.", updatable: true },
+  env: {
+    type: "Map",
+    description: "Environment variables: strings, or references to secrets and databases.",
+    updatable: true,
+  },
 };
 
 /** All profile types, in the order in which the API lists them. */

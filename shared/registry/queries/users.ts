@@ -14,3 +14,7 @@ export function findUserByName(users: ReadonlyMap<string, User>, name: string): 
 export function usersByUid({ users }: Pick<RegistryState, "users">): User[] {
   return [...users.values()].toSorted((a, b) => a.uid - b.uid);
 }
+
+export function hasPassword({ verifier }: User): boolean {
+  return verifier.stored_key !== "";
+}

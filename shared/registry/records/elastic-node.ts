@@ -5,6 +5,7 @@ import { Timestamp, Count, Id } from "./shared-field-schemas.ts";
 import { INSTANCE_FIELDS, GatedInstanceKind } from "./instance.ts";
 import { FreeForm } from "./elastic-profile-and-policy.ts";
 import { Nullable } from "#shared/model/nullable.ts";
+import { Environment } from "#shared/model/instance-environment.ts";
 
 /** Template for the instances of elastic nodes; see `Instance` for the fields. */
 export const NodeTemplate = Type.Object({
@@ -13,6 +14,8 @@ export const NodeTemplate = Type.Object({
   memory: INSTANCE_FIELDS.memory,
   vcpus: INSTANCE_FIELDS.vcpus,
   params: INSTANCE_FIELDS.params,
+  /** Since level 4: no profile has variables before. */
+  env: Type.Optional(Environment),
   /** Sizes of an elastic node's disks, in MiB. */
   disks: Type.Array(Type.Integer({ minimum: 1, maximum: INSTANCE_MIB_MAX }), {
     maxItems: INSTANCE_DISKS_MAX,

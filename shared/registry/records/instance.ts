@@ -13,6 +13,7 @@ import {
 import { Timestamp, Count, Id, Uuid } from "./shared-field-schemas.ts";
 import { longerSince, valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 import { Nullable } from "#shared/model/nullable.ts";
+import { Environment } from "#shared/model/instance-environment.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 
@@ -46,7 +47,7 @@ const LongText = Type.String({ maxLength: INSTANCE_LONG_PARAM_CHARS_MAX });
 
 /** Fields shared by the instance record and its create and update commands. */
 export const INSTANCE_FIELDS = {
-  /** The program or image to run, by its name in the hosts' `systems` setting. */
+  /** The program or image to run, by its name in the hosts' `images` setting, or `NAME+VERSION` from the registry. */
   system: Type.String({ pattern: "^[\\w.+-]{1,64}$" }),
   /** The instance's memory range. Placement and the memory limit use `max`. */
   memory: Type.Object({ min: Mib, max: Mib }),
@@ -98,6 +99,7 @@ export const Instance = Type.Object({
   diskFormat: Type.Optional(DiskFormat),
   /** VM hypervisor parameters, if any were set; see hypervisor-parameters.ts. */
   hvparams: Type.Optional(InstanceTexts),
+  env: Type.Optional(Environment),
   /** Whether the instance is restarted elsewhere when its host fails. */
   autoBalance: Type.Boolean(),
   /** The instance's tags, sorted and unique. */

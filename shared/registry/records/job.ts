@@ -253,6 +253,20 @@ export const Job = Type.Object({
 });
 export type Job = Readonly<Static<typeof Job>>;
 
+export const STAGES_SINCE = 4;
+
+/** A part of a long job. The leader moves its steps into the job when the previous stage has finished. */
+export const Stage = Type.Object({
+  /** The line that the stage adds to the job's log. */
+  text: Type.String({ maxLength: JOB_LOG_CHARS_MAX }),
+  /** Validated when they enter the job. */
+  steps: Type.Array(Type.Unknown()),
+});
+export type Stage = Readonly<Static<typeof Stage>>;
+
+/** The stages of an unfinished job. They are not in the job's record, which every step rewrites. */
+export const JobStages = Type.Object({ job: Id, stages: Type.Array(Stage) });
+
 export function hasEnded({ status }: Pick<Job, "status">): boolean {
   return status === "success" || status === "error" || status === "canceled";
 }

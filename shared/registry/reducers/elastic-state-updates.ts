@@ -16,6 +16,7 @@ import { instanceRules } from "./instance.ts";
 import { recordSet, type Outcome, type Touched } from "./result-types.ts";
 import type { EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 
 /** Node status and messages for each kind of work (Senlin clusters API). */
 export const WORK_LABELS: Readonly<
@@ -61,7 +62,7 @@ export function createNodeInstance(
   entry: EntryContext,
 ): readonly Touched[] {
   if (place.host === null) return putFailed(state, node, place.failure);
-  const { kind, system, memory, vcpus, params, disk_template } = template;
+  const { kind, system, memory, vcpus, params, env, disk_template } = template;
   const outcome = instanceRules["instance.create"].reduce(
     state,
     {
@@ -72,6 +73,7 @@ export function createNodeInstance(
       memory,
       vcpus,
       params,
+      ...(env !== undefined && state.level >= SECRETS_SINCE && { env }),
       spindles: template.disks.length,
       disks: template.disks.map((size, i) => ({
         uuid: deterministicId("disk", node.instance, i),

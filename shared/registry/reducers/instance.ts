@@ -33,12 +33,15 @@ import {
 import { done, refuse, recordSet, recordDeleted, type Refused, type Done } from "./result-types.ts";
 import { newSince, ruleSince, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { Environment } from "#shared/model/instance-environment.ts";
+import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
 const GRACE_S_DEFAULT = 120;
 const { system, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
 const hvparams = () => newSince(3, Type.Optional(InstanceTexts));
+const env = () => newSince(SECRETS_SINCE, Type.Optional(Environment));
 const InstanceTerm = { uuid: Uuid, term: Count };
 
 /** Creates an instance. If `host` is null, the leader chooses one later. */
@@ -49,6 +52,7 @@ const create = ruleSince(
     name: Name,
     kind: GatedInstanceKind,
     hvparams: hvparams(),
+    env: env(),
     ...INSTANCE_FIELDS,
     disk_template: GatedDiskTemplate,
     disk_format: newSince(3, Type.Optional(Type.Literal(DiskFormat.const))),
@@ -128,6 +132,7 @@ const change = ruleSince(
     params: Type.Optional(params),
     metadata: Type.Optional(metadata),
     hvparams: hvparams(),
+    env: env(),
     auto_balance: Type.Optional(Type.Boolean()),
   },
   (state, command, entry) => {
@@ -330,10 +335,12 @@ export const instanceRules = {
   "instance.arrived": arrived,
 };
 
-type Fields = { -readonly [F in keyof typeof INSTANCE_FIELDS | "hvparams"]-?: NonNullable<Instance[F]> };
+type Fields = {
+  -readonly [F in keyof typeof INSTANCE_FIELDS | "hvparams" | "env"]-?: NonNullable<Instance[F]>;
+};
 
 function fieldsOf<C extends Partial<Fields>>(command: C): Pick<C, keyof C & keyof Fields> {
-  const names = [...Object.keys(INSTANCE_FIELDS), "hvparams"] as (keyof Fields)[];
+  const names = [...Object.keys(INSTANCE_FIELDS), "hvparams", "env"] as (keyof Fields)[];
   const given = names.filter((name) => command[name] !== undefined);
   return Object.fromEntries(given.map((name) => [name, command[name]])) as Pick<C, keyof C & keyof Fields>;
 }

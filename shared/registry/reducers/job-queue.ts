@@ -48,7 +48,9 @@ export function putJob({ state, touched }: Pick<JobContext, "state" | "touched">
   const text = canonicalJson(job);
   const record = JSON.parse(text) as Job;
   setJob(state.jobs, { ...record, size: text.length });
-  touched.push(recordSet("jobs", String(job.id)));
+  const id = String(job.id);
+  touched.push(recordSet("jobs", id));
+  if (hasEnded(job) && state.jobStages.delete(id)) touched.push(recordDeleted("jobStages", id));
 }
 
 /** Evicts the oldest finished jobs until one more fits. */

@@ -10,6 +10,7 @@ import {
 } from "#shared/registry/queries/jobs.ts";
 import {
   hasEnded,
+  STAGES_SINCE,
   type HostsStep,
   type Job,
   type JobEnd,
@@ -143,7 +144,9 @@ function runCommands(
   job: Job,
   commands: readonly { readonly type: string }[],
 ): StepOutcome {
-  const { state, entry, ruleOf } = context;
+  const { state, ruleOf } = context;
+  // Records name the job's user, not the agent whose log entry advanced the job.
+  const entry = state.level < STAGES_SINCE ? context.entry : { ...context.entry, by: job.by };
   const user = state.users.get(job.by);
   const isAuthorized =
     user?.uid === job.uid && user.role !== "viewer" && commands.every(({ type }) => maySubmit(user, type));

@@ -42,6 +42,8 @@ import {
   PauseStep,
   PlanStep,
   Reason,
+  Stage,
+  STAGES_SINCE,
   TaskOutcome,
   UntilStep,
 } from "#shared/registry/records/job.ts";
@@ -55,7 +57,15 @@ import {
   type JobContext,
 } from "./job-step-execution.ts";
 import { recordTaskOutcome, endPhase, recordTakeover, recordNodeWaits } from "./job-timeline.ts";
-import { done, refuse, type EmptyResult, type Outcome, type Refused, type Touched } from "./result-types.ts";
+import {
+  done,
+  recordSet,
+  refuse,
+  type EmptyResult,
+  type Outcome,
+  type Refused,
+  type Touched,
+} from "./result-types.ts";
 import { newSince, ruleSince, type EntryContext } from "./define-command.ts";
 import { versionKey, type ResultValue, type RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
@@ -83,6 +93,7 @@ const NewJob = {
   locks: Type.Optional(Type.Array(Lock, { maxItems: JOB_LOCKS_MAX })),
   reason: Type.Optional(Type.Array(Reason, { maxItems: 16 })),
   dry_run: Type.Optional(Type.Boolean()),
+  stages: newSince(STAGES_SINCE, Type.Optional(Type.Array(Stage))),
 };
 
 const NOTHING: EmptyResult = {};
@@ -126,6 +137,10 @@ export function jobRules(ruleOf: JobContext["ruleOf"]) {
     evictFinishedJobs(context);
     state.nextJobId += 1;
     setJob(state.jobs, job);
+    if (command.stages !== undefined) {
+      state.jobStages.set(String(id), { job: String(id), stages: command.stages });
+      context.touched.push(recordSet("jobStages", String(id)));
+    }
     advanceJobs(context);
     if (state.jobs.get(id) === job) putJob(context, job);
     return done(dedupeTouched(context.touched), { id });

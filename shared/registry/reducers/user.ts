@@ -9,9 +9,10 @@ import { UserName } from "#shared/registry/records/shared-field-schemas.ts";
 import { OPERATORS_SINCE, PasswordVerifier, UserRole, type User } from "#shared/registry/records/user.ts";
 import { valuesSince } from "./level-gated-values.ts";
 import { done, refuse, recordSet, recordDeleted, type Touched } from "./result-types.ts";
-import { rule } from "./define-command.ts";
+import { rule, ruleSince } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { deleteJoinTokens } from "./join-token.ts";
+import { Nullable } from "#shared/model/nullable.ts";
 
 const DisplayName = Type.String({ maxLength: USER_NAME_CHARS_MAX });
 
@@ -81,6 +82,32 @@ const deleteUser = rule({ name: UserName }, (state, { name }) => {
   return done([recordDeleted("users", name), ...revokeUnusedJoinTokens(state, name)]);
 });
 
+/** Matches no password, and costs as much to check as a real verifier. */
+const NO_PASSWORD: PasswordVerifier = {
+  kdf: "scrypt",
+  n: 1 << 15,
+  r: 8,
+  p: 1,
+  salt: "AAAAAAAAAAAAAAAAAAAAAA==",
+  stored_key: "",
+  server_key: "",
+};
+
+/** Sets a user's role, or deletes the user if it is null. A new user has no password, so jobs may hold this command. */
+const declareUser = ruleSince(
+  4,
+  { name: UserName, role: Nullable(UserRole) },
+  (state, { name, role }, entry) => {
+    const outcome =
+      role === null
+        ? deleteUser.reduce(state, { name }, entry)
+        : state.users.has(name)
+          ? updateUser.reduce(state, { name, role }, entry)
+          : createUser.reduce(state, { name, role, verifier: NO_PASSWORD }, entry);
+    return outcome.ok ? done(outcome.touched) : outcome;
+  },
+);
+
 /** Deletes the unused join tokens of a user who is no longer an administrator. */
 function revokeUnusedJoinTokens(state: RegistryState, name: string): Touched[] {
   const unused = tokensById(state).filter(({ createdBy, usedBy }) => createdBy === name && usedBy === null);
@@ -97,4 +124,9 @@ function refuseLast(verb: string, name: string) {
   return refuse("change_refused", { what: `${verb} ${name}`, reason: "it is the last administrator" });
 }
 
-export const userRules = { "user.create": createUser, "user.update": updateUser, "user.delete": deleteUser };
+export const userRules = {
+  "user.create": createUser,
+  "user.update": updateUser,
+  "user.delete": deleteUser,
+  "user.declare": declareUser,
+};

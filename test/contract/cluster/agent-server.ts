@@ -19,6 +19,7 @@ import { basic } from "#test/support/clients/http-client.ts";
 import { commandsOver } from "#test/support/fakes/in-memory-registry.ts";
 import type { Host, RegistryCluster } from "#test/unit/agent/cluster/registry/registry-cluster-fixture.ts";
 import { SETTINGS_STUB } from "#test/support/fakes/settings-stub.ts";
+import { IMAGES_AND_SECRETS_STUB } from "#test/support/fakes/images-and-secrets-stub.ts";
 
 const AUTHORIZATION = basic("admin@example.com:any");
 
@@ -87,6 +88,7 @@ export class AgentServer {
         issues: { list: () => [] },
         diagnostics: DIAGNOSTICS_STUB,
         settings: SETTINGS_STUB,
+        ...IMAGES_AND_SECRETS_STUB,
         incarnation: () => 1,
         packBackup: () => Promise.reject(new Error("nobody asks for a backup here")),
         metrics: { contentType: "text/plain", render: async () => "", recordRequest: () => undefined },

@@ -80,12 +80,14 @@ export class GanetiCluster implements AsyncDisposable {
 
   readonly #hosts: HostTasks[] = [];
 
-  private constructor(more: Pick<RestApiDeps, "consoles" | "usages">) {
+  private constructor(more: Partial<Pick<RestApiDeps, "consoles" | "secrets" | "usages">>) {
     const ganetiUsers = new GanetiUsers({ log: this.log }, { path: this.usersFile });
     this.api = new FakeApi({}, { ganetiUsers, ...more });
   }
 
-  static async start(more: Pick<RestApiDeps, "consoles" | "usages"> = {}): Promise<GanetiCluster> {
+  static async start(
+    more: Partial<Pick<RestApiDeps, "consoles" | "secrets" | "usages">> = {},
+  ): Promise<GanetiCluster> {
     const cluster = new GanetiCluster(more);
     const { api } = cluster;
     writeFileSync(cluster.usersFile, USERS);

@@ -86,7 +86,5 @@ test("failed commands report the reason", async () => {
   await expect(instances("create", "no name!", "--image", "dummy+one")).rejects.toThrow(
     "letters, digits, '_'",
   );
-  await expect(instances("start", "web")).rejects.toThrow(
-    "the instance web does not exist (muster jobs show",
-  );
+  await expect(instances("start", "web")).rejects.toThrow("the instance web does not exist");
 });

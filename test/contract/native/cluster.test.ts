@@ -89,6 +89,7 @@ describe("the cluster and its settings", () => {
       repair_policy: "replace",
       automatic_failover: true,
       copy_after_ms: 600_000,
+      disk_templates: ["diskless", "file"],
     };
     expect(one.json().settings).toEqual({ candidate_pool_size: 3, ...rest });
     const changes = { failed_after_ms: 5000, repair_policy: "open" };

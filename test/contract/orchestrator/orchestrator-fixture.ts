@@ -24,6 +24,7 @@ import { NO_SERVICES } from "#test/support/fakes/services-stub.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 import { SETTINGS_STUB } from "#test/support/fakes/settings-stub.ts";
+import { IMAGES_AND_SECRETS_STUB } from "#test/support/fakes/images-and-secrets-stub.ts";
 
 const ADMIN = basic("admin@example.com:secret");
 /** The orchestrator API does not use metrics. */
@@ -73,6 +74,7 @@ export class OrchestratorFixture {
       issues: { list: () => [] },
       diagnostics: DIAGNOSTICS_STUB,
       settings: SETTINGS_STUB,
+      ...IMAGES_AND_SECRETS_STUB,
       incarnation: () => 1,
       packBackup: () => Promise.reject(new Error("nobody asks for a backup here")),
       metrics: NOOP_METRICS,

@@ -14,6 +14,7 @@ import { decodeState, encodeState } from "#shared/registry/snapshot-codec.ts";
 import { ADMIN as LOGIN, FakeApi, VIEWER } from "#test/support/fakes/fake-api.ts";
 import { makeInstanceSpec } from "#test/support/instances/instance-builders.ts";
 import { RegistryLog } from "#test/support/registry-log.ts";
+import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 
 /** The volume API needs the version header to expose clusters; the other APIs ignore it. */
 const ADMIN = { ...LOGIN, "openstack-api-version": "volume 3.7" };
@@ -82,6 +83,7 @@ const STAGED = [
 
 const INSTANCE_CHANGES = ["instance", "member", "group", "network", "cluster"] as const;
 const ACTION_CHANGES = ["job", "elasticCluster", "elasticNode"] as const;
+const GROUP_CHANGES = ["elasticCluster", "elasticNode", "instance", "policy", "member"] as const;
 const CLUSTER_CHANGES = ["elasticCluster", "elasticNode", "profile"] as const;
 
 /** Every route that reads the registry, with the kinds of change that wake its blocking reads. */
@@ -104,6 +106,13 @@ const ROUTES: Readonly<Record<string, { readonly path: string; readonly woken: r
   "/api/v1/version": { path: "/api/v1/version", woken: ["version"] },
   "/api/v1/version/:version": { path: "/api/v1/version/1", woken: ["version"] },
   "/api/v1/version/diff": { path: "/api/v1/version/diff", woken: STAGED },
+  "/muster/v1/instances": { path: "/muster/v1/instances", woken: ["instance", "member"] },
+  "/muster/v1/instances/:instance": { path: "/muster/v1/instances/i-1", woken: ["instance", "member"] },
+  "/muster/v1/elastic-clusters": { path: "/muster/v1/elastic-clusters", woken: GROUP_CHANGES },
+  "/muster/v1/elastic-clusters/:id": { path: "/muster/v1/elastic-clusters/farm-1", woken: GROUP_CHANGES },
+  "/muster/v1/images": { path: "/muster/v1/images", woken: ["instance", "elasticCluster"] },
+  "/muster/v1/secrets": { path: "/muster/v1/secrets", woken: ["instance", "elasticCluster"] },
+  "/muster/v1/users": { path: "/muster/v1/users", woken: ["user"] },
   "/2/filters": { path: "/2/filters", woken: ["filter"] },
   "/2/filters/:filter": { path: `/2/filters/${FILTER}`, woken: ["filter"] },
   "/2/instances": { path: "/2/instances", woken: INSTANCE_CHANGES },
@@ -201,6 +210,9 @@ const ALIASES = /^\/(?:volume\/v3|v3\/:project)\/./;
  * and the backup download.
  */
 const NON_REGISTRY_ROUTES = [
+  "/muster/v1/image-files/:checksum",
+  "/muster/v1/manifest",
+  "/muster/v1/manifest/schema",
   "/",
   "/2",
   "/2/features",
@@ -380,6 +392,12 @@ async function yieldEventLoop(count = 20): Promise<void> {
 
 const index = (): number => api.registry.state.index;
 
+/** Images and secrets are refused below their rules level. */
+async function populateFor(path: string): Promise<void> {
+  await populate();
+  if (/\/(?:images|secrets)$/.test(path)) Object.assign(api.registry.state, { level: SUPPORTED_LEVEL });
+}
+
 describe("the route table", () => {
   test("every registry read route declares its topics", async () => {
     const shown: string[] = [];
@@ -400,7 +418,7 @@ describe("the route table", () => {
   test.each(Object.values(ROUTES))(
     "$path accepts all consistency parameters and sets freshness headers",
     async ({ path }) => {
-      await populate();
+      await populateFor(path);
       for (const query of [
         "consistency=stale",
         "consistency=default",
@@ -432,7 +450,7 @@ describe("the route table", () => {
 
 describe("a blocking read", () => {
   test.each(Object.values(ROUTES))("of $path wakes only on: $woken", async (route) => {
-    await populate();
+    await populateFor(route.path);
     for (const [kind, command] of Object.entries(CHANGES)) {
       const pending = await startRead(`${route.path}?index=${index()}&wait=1s`);
       expect(pending.settled).toBe(false);

@@ -1,3 +1,6 @@
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+
 import type { InjectOptions } from "fastify";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
 
@@ -198,7 +201,10 @@ describe("a dry run", () => {
     });
     await submit({ type: "instance.stop", uuid: "i-1" });
     await api.settle();
+    const manifest = join(muster.directory, "cluster.yaml");
+    await writeFile(manifest, "instances: {}");
     const operands: Readonly<Record<string, string>> = {
+      apply: `-f ${manifest} --prune`,
       "config set": "log.level=warn",
       "config unset": "log.level",
       drain: api.name,

@@ -19,6 +19,9 @@ const HARMLESS = [
      PUT /authority, PATCH /authority, DELETE /jobs/:id, POST /databases, POST /databases/:node/backup,
      PATCH /service-clusters/:id, PUT /local/services/:name, PUT /local/services/:name/heartbeat, DELETE /local/services/:name,
      POST /session, DELETE /session, PUT /live/:id, POST /restart,
+     POST /users, PATCH /users/:name, DELETE /users/:name, POST /manifest/diff, POST /elastic-clusters,
+     POST /images, DELETE /images/:image, PUT /image-files/:checksum, PUT /secrets/:name, DELETE /secrets/:name,
+     POST /instances, POST /instances/:instance/start, POST /instances/:instance/grow,
      POST /instances/:instance/console, POST /consoles/:session, DELETE /consoles/:session`,
   ),
   ...prefixRoutes(

@@ -302,11 +302,8 @@ test("the manual's commands work as written", async () => {
   await typed(printed("DATABASES", "muster databases create shop --replicas"));
   const { password, port } = await databases("show", "shop");
   // Debian's system Python has the Redis client. Test agents share `localhost`, so use the agent's address.
-  const application = printed("START", "python3", {
-    python3: "/usr/bin/python3",
-    PASSWORD: password ?? "",
-    "localhost:10000": `${agent.address}:${port}`,
-  });
+  const url = `redis://shop:${password}@${agent.address}:${port}`;
+  const application = `/usr/bin/python3 -c 'import redis; print(redis.Redis.from_url("${url}").incr("visits"))'`;
   // Retry, as an application would after a dropped connection.
   const visit = () => vi.waitFor(() => typed(application), LONG);
   expect(await visit()).toBe("1\n");

@@ -3,7 +3,6 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, expect, test } from "vitest";
 
-import type { GanetiInstance } from "#shared/contract/instances.ts";
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import {
   ADMIN,
@@ -24,7 +23,8 @@ let fleet: TestFleet;
 let one: AgentProcess;
 
 const runScript = (script: string) => runShellOn(one, script, fleet.root);
-const instance = async (name: string) => (await one.get(`/2/instances/${name}`)).json as GanetiInstance;
+const instance = async (name: string) =>
+  (await one.get(`/2/instances/${name}`)).json as { status: string; pnode: string; port?: number };
 const farm = async () => (await one.get("/clustering/v1/clusters/farm")).json.cluster;
 
 const untilRunning = (name: string) =>

@@ -104,7 +104,7 @@ describe.skipIf(deb === "")("Debian package", () => {
     await untilAlive(hosts, 3);
   });
 
-  // By default, test/package/systemd/database-quick-start.test.ts covers the reboot of a cluster member.
+  // By default, test/package/systemd/getting-started.test.ts covers the reboot of a cluster member.
   test.runIf(IS_EXTENDED)("keeps the cluster intact through a reboot of each host", async () => {
     for (const name of NAMES) {
       await hosts.reboot(name);

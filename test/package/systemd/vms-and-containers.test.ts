@@ -55,10 +55,16 @@ const CREATE = `#!/bin/sh
 seq 100000
 echo "$(id -u) $INSTANCE_NAME \${OSP_WORD-$OS_VARIANT $OSP_FILESYSTEM}" | tee $DISK_0_PATH
 [ "$OSP_WORD" != wait ] || exec sleep 999`;
+/** Prints the variables that an instance got, and whether it can change its files. */
+const REPORTER = `#!/bin/sh
+touch /run/image/new 2>&- || echo x 2>&- >>"\${KEY_FILE:-/}" || state=read-only
+echo got:$API_KEY:$(cat "\${KEY_FILE:-/dev/null}"):$PLAIN:$state
+exec sleep 99999`;
 const QEMU = "ps -o uid= -C qemu-system-x86";
 
 describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", () => {
   let hosts: SystemdHosts;
+  let kernelArgs = "";
   /** Returns a field of `muster instances show`, waiting until the instance's host has reported it. */
   const instanceField = async (name: string, row: string): Promise<string> => {
     const query = `muster instances show ${name} | sed -n 's/^${row}  *//p' | grep .`;
@@ -93,6 +99,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
   beforeAll(async () => {
     const directory = await mkdtemp(join(tmpdir(), "muster-guest-"));
     const { kernel, initrd, kernel_args } = await makeGuest(directory);
+    kernelArgs = kernel_args;
     const images = [
       { name: "small", kernel: "/srv/kernel", initrd: "/srv/initrd", kernel_args },
       { name: "box", image: "/srv/root.tar.gz", command: CONTAINER_COMMAND },
@@ -410,5 +417,59 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
         await hosts.run("h1", "! muster instances show stray || muster instances delete stray");
       }
     });
+  });
+
+  test("images from the registry run only once root allows them, and get their secrets", async () => {
+    const [add, list, create] = commandsOf(printed("IMAGES", "muster images add"), 3);
+    const [setSecret, listSecrets] = commandsOf(printed("IMAGES", "muster secrets set"), 2);
+    const inSrv = (script: string) => hosts.run("h1", `cd /srv; ${script}`);
+    await hosts.run(
+      "h1",
+      `cd /srv; mkdir app; echo '${REPORTER}' >app/app; chmod 700 app/app; tar -czf app.tar.gz -C app .`,
+    );
+    await expect(inSrv(add.replace("app", "box"))).rejects.toThrow("define an image box");
+    await inSrv(`${add}; echo hunter2 >key.txt; ${setSecret}; ${listSecrets}`);
+    expect(await inSrv(list)).toContain("do not run on h1, h2");
+    await expect(inSrv(create)).rejects.toThrow("do not allow images from the registry");
+    await hosts.run("h2", printed("IMAGES", "touch"));
+    await inSrv(
+      `timeout 60 sh -c 'until muster images | grep -q "run on h1;"; do sleep 0.2; done'; ${create}`,
+    );
+
+    const env = { API_KEY: { secret: "api-key" }, KEY_FILE: { secret_file: "api-key" }, PLAIN: 'a "$b"\nc' };
+    const kernel = { kernel: "kernel", initrd: "initrd", kernel_args: kernelArgs };
+    const manifest = {
+      images: {
+        guest: { kind: "vm", ...kernel },
+        jail: { kind: "container", file: "root.tar.gz", command: ["sh", "-c", REPORTER] },
+      },
+      instances: {
+        app1: { image: "app", env },
+        guest: { image: "guest", env },
+        jail: { image: "jail", disks: ["1G"], env },
+      },
+    };
+    await hosts.run("h1", `cd /srv; muster apply -f - <<'END'\n${JSON.stringify(manifest)}\nEND`);
+    for (const name of ["app1", "jail"]) {
+      const log = `muster logs ${name} --lines 5`;
+      const output = await hosts.run(
+        "h1",
+        `timeout 60 sh -c 'until ${log} | grep -q got:hunter2; do sleep 0.2; done'; ${log}`,
+      );
+      expect(output).toContain('got:hunter2:hunter2:a "$b" c:read-only');
+    }
+    const credential = "cat /sys/firmware/qemu_fw_cfg/by_name/opt/io.systemd.credentials/API_KEY/raw";
+    expect(await hosts.run("h1", inGuest(credential, "guest"))).toContain("said:hunter2:");
+    const visible =
+      "ps -eww -o args=; journalctl --no-pager -u muster; grep -rsa hunte[r]2 /run/muster-privileged /var/lib/muster/*.json || true";
+    expect(await hosts.run("h2", visible)).not.toContain("hunter2");
+    const user = await hosts.run("h2", "ps -o uid= -p $(pgrep -f 'sleep 99999$' | head -n 1)");
+    expect(Number(user)).toBeGreaterThan(0x10_00_00);
+
+    await hosts.run("h2", "pkill -f 'sleep 99999$'");
+    expect(await instanceField("app1", "last exit")).toBeTruthy();
+    expect(await hosts.run("h1", "muster instances show app1")).toContain("got:********:********");
+    for (const name of Object.keys(manifest.instances)) await hosts.run("h1", forceDelete(name));
+    expect(await inSrv(printed("IMAGES", "muster images remove"))).toBe("removed nothing\n");
   });
 });

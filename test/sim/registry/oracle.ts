@@ -984,6 +984,14 @@ export class RegistryOracle {
         throw new Error("it is checked in set-transaction.test.ts");
       case "settings.change":
         throw new Error("it is checked in test/contract/native/settings.test.ts");
+      case "image.add":
+      case "image.remove":
+      case "secret.set":
+      case "secret.remove":
+      case "secret.reencrypt":
+        throw new Error("it is checked in test/contract/native/images-and-secrets.test.ts");
+      case "user.declare":
+        throw new Error("it is checked in test/contract/native/manifest.test.ts");
       case "replicaset.abandon":
         throw new Error("it is checked in create-rollback.test.ts");
       case "job.plan":

@@ -26,6 +26,7 @@ import { DIAGNOSTICS_STUB } from "#test/support/fakes/diagnostics-stub.ts";
 import { NO_SERVICES } from "#test/support/fakes/services-stub.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { SETTINGS_STUB } from "#test/support/fakes/settings-stub.ts";
+import { IMAGES_AND_SECRETS_STUB } from "#test/support/fakes/images-and-secrets-stub.ts";
 
 /** The peer id of the leader in `LocalRegistry`. */
 export const SELF_PEER = "12D3KooWLocal";
@@ -159,7 +160,15 @@ export class FakeApi implements AsyncDisposable {
     }: Partial<
       Pick<
         RestApiDeps,
-        "agentLogs" | "consoles" | "ganetiUsers" | "metricHistory" | "services" | "settings" | "usages"
+        | "agentLogs"
+        | "consoles"
+        | "ganetiUsers"
+        | "imageFiles"
+        | "metricHistory"
+        | "secrets"
+        | "services"
+        | "settings"
+        | "usages"
       >
     > = {},
   ) {
@@ -177,6 +186,7 @@ export class FakeApi implements AsyncDisposable {
         issues: new IssueList({ self: SELF_PEER, registry, membership, clock, split: () => this.split }),
         diagnostics: DIAGNOSTICS_STUB,
         settings,
+        ...IMAGES_AND_SECRETS_STUB,
         incarnation: () => 1,
         packBackup: () => {
           const identity = { clusterId: registry.state.cluster?.id ?? "", incarnation: 1 };

@@ -17,6 +17,7 @@ const MODULES = [
   "nls_cp437",
   "nls_ascii",
   "pvpanic-mmio",
+  "qemu_fw_cfg",
 ];
 /** Timeout for an emulated guest to boot or respond. */
 const GUEST_TIMEOUT_MS = 120_000;

@@ -7,7 +7,7 @@ import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instance-reports.t
 import type { Instance } from "#shared/registry/records/instance.ts";
 
 import { badRequest } from "./errors.ts";
-import { parseHvparams } from "./hypervisors.ts";
+import { parseHvparams } from "#shared/model/hypervisor-parameters.ts";
 import {
   parseBeparams,
   parseDiskSize,
@@ -18,6 +18,7 @@ import {
 } from "./instance-spec-parser.ts";
 import { withoutNulls, type OpcodeParams } from "./opcode-param-validation.ts";
 import { type OrFailure, wrongInput, wrongState } from "./failing-job-steps.ts";
+import { pinImage } from "#shared/instances/image-offers.ts";
 
 type Changes = Parameters<typeof changeInstance>[2];
 
@@ -55,7 +56,7 @@ export function parseInstanceChanges(
     ...nics.changes,
     ...disks.changes,
     ...(hasHvparams && { hvparams }),
-    ...(system === undefined ? {} : { system }),
+    ...(system === undefined ? {} : { system: pinImage(queries, system).system }),
     ...(Object.keys(own).length === 0 ? {} : { params: mergedParams(instance, own) }),
   };
   const summary = [

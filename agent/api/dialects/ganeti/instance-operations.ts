@@ -39,6 +39,7 @@ import { wrongInput, wrongState } from "./failing-job-steps.ts";
 import { defineRoutes } from "./register-route.ts";
 import { submit, type OpcodeWork } from "./submit-job.ts";
 import { parametersOf, returnsJob } from "./operation-docs.ts";
+import { pinImage } from "#shared/instances/image-offers.ts";
 
 /** Operations on existing instances. Errors of a well-formed request are reported in its job. */
 export const instanceOperationRoutes = defineRoutes("Instances", (route, { queries, jobs }) => {
@@ -234,7 +235,7 @@ export const instanceOperationRoutes = defineRoutes("Instances", (route, { queri
         request,
         part("OP_INSTANCE_SHUTDOWN", params, (one) => stopInstance(queries, one)),
         part("OP_INSTANCE_REINSTALL", summary, (one) => {
-          const system = os === undefined ? {} : { system: os };
+          const system = os === undefined ? {} : { system: pinImage(queries, os).system };
           return reinstallInstance(queries, one, { ...system, params: mergedParams(one, osparams) });
         }),
         ...(start ? [part("OP_INSTANCE_STARTUP", params, (one) => startInstance(queries, one))] : []),

@@ -14,13 +14,15 @@ import {
 } from "#shared/model/instance-reports.ts";
 import { validateDiskOptions } from "#shared/registry/queries/instance-disks.ts";
 import { policyOf } from "#shared/registry/queries/instance-policy.ts";
-import type { Instance } from "#shared/registry/records/instance.ts";
 
 import { badRequest } from "./errors.ts";
-import { parseHvparams, HYPERVISORS, availableHypervisors, availableSystems } from "./hypervisors.ts";
+import { HYPERVISORS, availableHypervisors } from "./hypervisors.ts";
 import { requireName, findGroup, findNetwork, findNode } from "./name-lookup.ts";
 import { withoutNulls, type OpcodeParams } from "./opcode-param-validation.ts";
 import { type OrFailure, unknownNode, wrongInput, wrongState } from "./failing-job-steps.ts";
+import { pinImage } from "#shared/instances/image-offers.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { parseHvparams } from "#shared/model/hypervisor-parameters.ts";
 
 type ClusterQueries = Pick<Queries, "registry" | "membership">;
 
@@ -32,8 +34,8 @@ export function parseInstanceSpec(
   const name = requireName("instance", params["instance_name"]);
   const refused = checkSupported(params) ?? checkAvailable(queries, params);
   if (refused !== null) return { fails: refused };
-  const system = params["os_type"] as string;
-  const kind = kindOf(queries, params["hypervisor"], system);
+  const { system, kind: imageKind } = pinImage(queries, params["os_type"] as string);
+  const kind = InstanceKind.enum.find((one) => HYPERVISORS[one] === params["hypervisor"]) ?? imageKind;
   const hvparams = parseHvparams(kind, parseStringMap("hvparams", params["hvparams"]));
   if (typeof hvparams === "string") return { fails: wrongInput(hvparams) };
   const disks = parseDisks(params["disks"] as readonly OpcodeParams[]);
@@ -106,11 +108,6 @@ function checkAvailable(queries: ClusterQueries, params: OpcodeParams): StepSpec
 
 function templateIn(params: OpcodeParams): DiskTemplate | undefined {
   return DiskTemplate.enum.find((one) => one === params["disk_template"]);
-}
-
-function kindOf(queries: ClusterQueries, hypervisor: unknown, system: string): Instance["kind"] {
-  const named = InstanceKind.enum.find((kind) => HYPERVISORS[kind] === hypervisor);
-  return named ?? availableSystems(queries).get(system) ?? "process";
 }
 
 /** Parses the target node or group. Any allocator name is accepted, as there is only one allocator. */

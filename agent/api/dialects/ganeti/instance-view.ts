@@ -14,7 +14,7 @@ import {
 } from "#agent/api/openapi/operation.ts";
 import type { Queries } from "#agent/api/ports.ts";
 import { resolveNic } from "#shared/instances/nics.ts";
-import { whyNoFailover } from "#shared/instances/failover.ts";
+import { problemOf } from "#shared/instances/failover.ts";
 import {
   instanceView,
   isRunning,
@@ -72,13 +72,8 @@ export const InstanceResponse = object(
 /** Formats an instance with fields that Ganeti lacks: last unexpected exit, problem, port and replica state. */
 export function toInstanceDetail(queries: ClusterQueries, instance: Instance, showsSecrets: boolean) {
   const view = instanceView(queries, instance);
-  const isLost = view.status === "ERROR_nodedown" && instance.wanted === "up" && instance.host !== null;
-  const waits = isLost ? whyNoFailover(queries.registry, instance) : null;
-  const {
-    end,
-    why = waits === null ? "" : `the instance is waiting for its host to return because ${waits}`,
-    port,
-  } = view.report ?? {};
+  const problem = problemOf(queries.registry, view);
+  const { end, port } = view.report ?? {};
   const lastExit = end && {
     reason: end.why,
     exit_code: end.code ?? null,
@@ -88,7 +83,7 @@ export function toInstanceDetail(queries: ClusterQueries, instance: Instance, sh
   return {
     ...toInstance(queries, view, showsSecrets),
     ...(lastExit && { last_end: lastExit }),
-    ...(why !== "" && { trouble: why }),
+    ...(problem !== null && { trouble: problem }),
     ...(port !== undefined && { port }),
     ...(instance.replica && { replica: instance.replica.state === "behind" ? "behind" : "up to date" }),
   };

@@ -16,7 +16,7 @@ import { queryFlag } from "./url-query-params.ts";
 import { consoleOf } from "./ssh-console-info.ts";
 import { badRequest } from "./errors.ts";
 import { READ_PRIVILEGED, READ, READ_INSTANCES, WRITE, OPERATE } from "./route-access.ts";
-import { availableSystems } from "./hypervisors.ts";
+import { availableImages } from "#shared/instances/image-offers.ts";
 import { resolveImportSource, waitForExportReport } from "./import-source-lookup.ts";
 import { InstanceJsonCache } from "./instance-json-cache.ts";
 import { toInstanceDetail, toInstanceInfo, InstanceResponse } from "./instance-view.ts";
@@ -59,7 +59,7 @@ export const instanceRoutes = defineRoutes("Instances", (route, { queries, jobs,
     .handle((request) => toInstanceDetail(queries, existing(request), canSeeSecrets(request)));
   route("GET /2/os", READ)
     .describe("listSystems", "List the images that hosts offer", returns(Texts))
-    .handle(() => [...availableSystems(queries).keys()].sort());
+    .handle(() => [...availableImages(queries).keys()].sort());
 
   registerTagRoutes(route, jobs, "Instance", {
     read: READ_INSTANCES,

@@ -103,7 +103,7 @@ function toCommand(cluster: ClusterInfo, body: Static<typeof ClusterBody>): Comm
   };
 }
 
-export function passwordMinLengthOf({ passwordMinLength = 1 }: ClusterInfo): number {
+function passwordMinLengthOf({ passwordMinLength = 1 }: ClusterInfo): number {
   return passwordMinLength;
 }
 

@@ -3,27 +3,22 @@ import { Type, type Static } from "typebox";
 import { OPERATORS_SINCE, type User } from "#shared/registry/records/user.ts";
 
 import { NotAcceptable } from "./errors.ts";
+import { ROLE_UIDS } from "#shared/contract/users.ts";
 
 type Role = User["role"];
 
 export const RoleView = Type.Object({ uid: Type.Integer(), name: Type.String(), management: Type.String() });
 
-/** Redis Enterprise has no operator role, so this uid is Muster's own. */
-const OPERATOR_UID = 100;
-
 /** The roles that users can hold. Other accepted roles map to one of these. */
 const CANONICAL_ROLES: readonly Static<typeof RoleView>[] = [
   { uid: 1, name: "Admin", management: "admin" },
   { uid: 3, name: "Cluster Viewer", management: "cluster_viewer" },
-  { uid: OPERATOR_UID, name: "Operator", management: "operator" },
+  { uid: ROLE_UIDS.operator, name: "Operator", management: "operator" },
 ];
 
 export function rolesAt(level: number): Static<typeof RoleView>[] {
-  return CANONICAL_ROLES.filter(({ uid }) => uid !== OPERATOR_UID || level >= OPERATORS_SINCE);
+  return CANONICAL_ROLES.filter(({ uid }) => uid !== ROLE_UIDS.operator || level >= OPERATORS_SINCE);
 }
-
-/** Uids of the closest Redis Enterprise roles: Admin and Cluster Viewer. */
-export const ROLE_UIDS: Readonly<Record<Role, number>> = { admin: 1, operator: OPERATOR_UID, viewer: 3 };
 
 /** Accepted role names: Muster's, plus Redis Enterprise's read-only roles. */
 const ROLES: Readonly<Record<string, Role>> = {
@@ -37,7 +32,7 @@ const UIDS: Readonly<Record<number, Role>> = {
   1: "admin",
   3: "viewer",
   5: "viewer",
-  [OPERATOR_UID]: "operator",
+  [ROLE_UIDS.operator]: "operator",
 };
 
 /** Resolves a role by name or uid; null if neither is set. Throws `NotAcceptable` without an exact equivalent. */

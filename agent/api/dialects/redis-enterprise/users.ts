@@ -1,21 +1,17 @@
-import type { FastifyRequest } from "fastify";
 import { Type, type Static } from "typebox";
 
 import type { OperationDetails } from "#agent/api/openapi/operation.ts";
-import type { Queries, Target, WriteContext } from "#agent/api/ports.ts";
-import { writeContext } from "#agent/api/http/caller-context.ts";
-import { passwordRule, userNameRule } from "#shared/cluster/bootstrap/validate-credential-format.ts";
+import { changeUser, createUser, deleteUser, requireUser, toUserView } from "#agent/api/http/user-changes.ts";
+import { toRedisEnterpriseUser } from "#shared/contract/users.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { USER_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
-import { isoSeconds } from "#shared/lib/time.ts";
-import { findUserByName, usersByUid } from "#shared/registry/queries/users.ts";
+import { usersByUid } from "#shared/registry/queries/users.ts";
 import type { User } from "#shared/registry/records/user.ts";
 
-import { clusterOf, passwordMinLengthOf } from "./cluster.ts";
 import { NotAcceptable } from "./errors.ts";
 import { READ, READ_USERS, WRITE, defineRoutes } from "./route-access.ts";
-import { ROLE_UIDS, roleOf, rolesAt, RoleView } from "./user-roles.ts";
+import { roleOf, rolesAt, RoleView } from "./user-roles.ts";
 
 /** A user, without the password or its hash. */
 export const UserView = Type.Object({
@@ -52,13 +48,12 @@ const UserBody = Type.Object({ email: Login, password: Password, ...Fields });
 /** A password change request. The old password is not required. `username` defaults to the caller. */
 const NewPassword = Type.Object({ username: Type.Optional(Login), new_password: Password });
 
-/** If-Match applies to the whole user list, since URLs use uids and records are keyed by name. */
-const USERS: Target = { topic: "users", id: "" };
-
 const EMPTY_RESPONSE: OperationDetails = { responses: { 200: {} } };
 
 /** User routes. Any user may read; only administrators may write. */
-export const userRoutes = defineRoutes("Users", (route, { commands, queries }, app) => {
+export const userRoutes = defineRoutes("Users", (route, deps, app) => {
+  const { queries } = deps;
+
   route("GET /v1/users", READ_USERS, { response: { 200: Type.Array(UserView) } })
     .describe("listUsers", "List users")
     .handle(async () => usersByUid(queries.registry).map(toUser));
@@ -66,41 +61,27 @@ export const userRoutes = defineRoutes("Users", (route, { commands, queries }, a
   const one = { params: UserPath, response: { 200: UserView } };
   route("GET /v1/users/:uid", READ_USERS, one)
     .describe("getUser", "Get a user by uid or login name")
-    .handle(async ({ params }) => toUser(userOf(queries, params.uid)));
+    .handle(async ({ params }) => toUser(requireUser(queries, params.uid)));
 
   route("POST /v1/users", WRITE, { body: UserBody, response: { 200: UserView } })
     .describe("createUser", "Create a user whose `role` is `admin`, `operator` or, by default, `viewer`")
     .handle(async (request) => {
-      const { email, password } = request.body;
-      check("email", userNameRule(email));
-      const changes = toChanges(request.body);
-      const context = contextOf(request, password);
-      const same = findUserByName(queries.registry.users, email);
-      if (same !== null) throw new AppError("user_exists", { name: same.name });
-      const verifier = await commands.verifierOf(checkedPassword(password, queries), context);
-      const command = { type: "user.create", name: email, role: "viewer", ...changes, verifier } as const;
-      const { result } = await commands.submit(command, context);
-      return toUser(userOf(queries, String(result.value.uid)));
+      const { email: name, password } = request.body;
+      return toUser(
+        await createUser(deps, request, { name, nameField: "email", password, ...toChanges(request.body) }),
+      );
     });
 
   route("PUT /v1/users/:uid", WRITE, { ...one, body: UserChanges })
     .describe("changeUser", "Change the specified fields of a user")
     .handle(async (request) => {
       const { email, password } = request.body;
-      const { uid } = request.params;
-      const { name } = userOf(queries, uid);
-      if (email !== undefined && email !== name) {
-        const rule = `cannot be changed from ${name}; create a new user and delete this one`;
+      const user = requireUser(queries, request.params.uid);
+      if (email !== undefined && email !== user.name) {
+        const rule = `cannot be changed from ${user.name}; create a new user and delete this one`;
         throw new NotAcceptable("email_fixed", { field: "email", rule });
       }
-      const changes = toChanges(request.body);
-      const context = contextOf(request, password);
-      const fresh =
-        password === undefined
-          ? {}
-          : { verifier: await commands.verifierOf(checkedPassword(password, queries), context) };
-      await commands.submit({ type: "user.update", name, ...changes, ...fresh }, context);
-      return toUser(userOf(queries, uid));
+      return toUser(await changeUser(deps, request, user, { password, ...toChanges(request.body) }));
     });
 
   /** In Redis Enterprise this replaces a user's password list; a Muster user has exactly one password. */
@@ -108,10 +89,9 @@ export const userRoutes = defineRoutes("Users", (route, { commands, queries }, a
     .describe("changePassword", "Change the password of `username` (default: your own)", EMPTY_RESPONSE)
     .handle(async (request, reply) => {
       const { username, new_password: password } = request.body;
-      const context = contextOf(request, password);
-      const { name } = userOf(queries, username ?? context.by.name);
-      const verifier = await commands.verifierOf(checkedPassword(password, queries), context);
-      await commands.submit({ type: "user.update", name, verifier }, context);
+      await changeUser(deps, request, requireUser(queries, username ?? request.principal?.name ?? ""), {
+        password,
+      });
       return reply.send();
     });
   app.post("/v1/users/password", { config: WRITE }, async () => {
@@ -137,20 +117,10 @@ export const userRoutes = defineRoutes("Users", (route, { commands, queries }, a
   route("DELETE /v1/users/:uid", WRITE, { params: UserPath })
     .describe("deleteUser", "Delete a user", EMPTY_RESPONSE)
     .handle(async (request, reply) => {
-      const { name } = userOf(queries, request.params.uid);
-      await commands.submit({ type: "user.delete", name }, writeContext(request, USERS));
+      await deleteUser(deps, request, requireUser(queries, request.params.uid));
       return reply.send();
     });
 });
-
-/** Finds a user by uid or by email, which events use as the id. Throws `user_not_found`. */
-function userOf({ registry }: Queries, uid: string): User {
-  const found =
-    [...registry.users.values()].find((user) => String(user.uid) === uid) ??
-    findUserByName(registry.users, uid);
-  if (found === null) throw new AppError("user_not_found", { name: uid });
-  return found;
-}
 
 function toChanges({ name, role, role_uids, email_alerts, auth_method }: Static<typeof UserChanges>) {
   if (auth_method !== undefined && auth_method !== "" && auth_method !== "regular") {
@@ -165,36 +135,4 @@ function toChanges({ name, role, role_uids, email_alerts, auth_method }: Static<
   };
 }
 
-/**
- * Rejects an idempotency key on requests with a password: each hash has a new salt, so a retry would not match. Retries
- * are safe anyway: a user is not created twice, and updates are idempotent.
- */
-function contextOf(request: FastifyRequest, password: string | undefined): WriteContext {
-  const context = writeContext(request, USERS);
-  if (context.key === undefined || password === undefined) return context;
-  const rule = "cannot be used when setting a password; repeat the request without this header";
-  throw new AppError("bad_request", { field: "Idempotency-Key", rule });
-}
-
-function checkedPassword(password: string, queries: Queries): string {
-  check("password", passwordRule(password, passwordMinLengthOf(clusterOf(queries))));
-  return password;
-}
-
-function check(field: string, rule: string | null): void {
-  if (rule !== null) throw new AppError("bad_request", { field, rule });
-}
-
-function toUser(user: User): Static<typeof UserView> {
-  return {
-    uid: user.uid,
-    email: user.name,
-    name: user.displayName,
-    role: user.role,
-    role_uids: [ROLE_UIDS[user.role]],
-    auth_method: "regular",
-    status: "active",
-    email_alerts: user.emailAlerts,
-    password_issue_date: isoSeconds(user.passwordAt),
-  };
-}
+const toUser = (user: User): Static<typeof UserView> => toRedisEnterpriseUser(toUserView(user));

@@ -38,6 +38,8 @@ import {
 } from "./body-validation.ts";
 import { toPolicy, toProfile, PolicyView, ProfileView } from "./response-views.ts";
 import { exchanges, queryOf, returnsList, returnsOne } from "./operation-docs.ts";
+import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
 const SPEC_LISTING: Listing<Policy> = {
   id: ({ id }) => id,
@@ -259,6 +261,7 @@ function parseProfile(
     const error = specError ?? (errorPrefix === null ? validateFlavor(known, resolved) : null);
     if (error !== null) throw new SpecValidationError(error);
     const properties = spec["properties"] as Values;
+    if ("env" in properties) requireRulesLevel(registry, SECRETS_SINCE, "the property env");
     // Instances have no password, so `admin_pass` is not stored.
     const safe =
       isMap(properties) && "admin_pass" in properties ? { ...properties, admin_pass: MASK } : properties;

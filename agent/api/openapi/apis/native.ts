@@ -10,14 +10,17 @@ import * as loginTokens from "#shared/contract/login-tokens.ts";
 import * as native from "#shared/contract/native-api.ts";
 import * as revocation from "#shared/contract/user-revocation.ts";
 import * as services from "#shared/contract/services.ts";
+import { Image, Secret } from "#shared/contract/images-and-secrets.ts";
+import { User } from "#shared/contract/users.ts";
+import * as workloads from "#shared/contract/workloads.ts";
 
-const { NativeError, ...contract } = native;
+const { NativeError, CLUSTER_SETTINGS: _fields, ...contract } = native;
 
 export const NATIVE: ApiDescription = {
   title: "muster's native API",
-  about: `muster's own API: hosts, databases, services, jobs and backups. Instances are created through the Ganeti API, users through the Redis Enterprise API.
+  about: `muster's own API: hosts, settings, databases, images, secrets, instances, scaling groups, users, services, jobs and backups.
 
-Fields that end in \`_ms\` are in milliseconds, and timestamps count from the Unix epoch. Sizes are in bytes. Unknown values are null. In a request body, null is treated as omitted unless the field defines a meaning for it.
+Fields that end in \`_ms\` are in milliseconds, and timestamps count from the Unix epoch. Sizes are in bytes, or in MiB if the field ends in \`_mb\`. Unknown values are null. In a request body, null is treated as omitted unless the field defines a meaning for it.
 
 In an error response, \`error.code\` is a stable name such as \`member_not_found\` or \`quorum_lost\`, \`error.facts\` contains the details, and \`error.message\` is human-readable.`,
   base: "/muster/v1",
@@ -34,6 +37,10 @@ In an error response, \`error.code\` is a stable name such as \`member_not_found
     ...loginTokens,
     ...revocation,
     ...services,
+    Image,
+    Secret,
+    ...workloads,
+    User,
   },
   pathParams: {
     name: "Name, peer ID, UUID or uid of a host.",
@@ -56,6 +63,9 @@ In an error response, \`error.code\` is a stable name such as \`member_not_found
     Services: "Programs that hosts monitor, and their service groups.",
     Dashboard: "Additional operations that the dashboard uses. They work without quorum.",
     Instances:
-      "Resource usage and consoles of instances, available through any agent. Console data is base64-encoded.",
+      "Programs, containers and VMs, with their resource usage and consoles. Console data is base64-encoded.",
+    "Scaling groups": "Groups of identical instances. The Senlin API calls them clusters.",
+    "Images and secrets": "What instances run, and the passwords and keys that they get.",
+    Manifest: "The whole cluster as one document, for `muster apply` and `muster export`.",
   },
 };

@@ -30,14 +30,17 @@ export class ImageCache implements Disposable {
   readonly #clock: Clock;
   readonly #space: SpaceUnder;
   readonly #directory: string;
+  /** Whether API users choose the URLs. */
+  readonly #isUntrusted: boolean;
   readonly #shutdown = new AbortController();
   /** Image downloads in progress, keyed by checksum. */
   readonly #downloads = new Map<string, Promise<string>>();
 
   constructor(
     deps: { readonly clock: Clock; readonly space?: SpaceUnder },
-    options: { readonly directory: string },
+    options: { readonly directory: string; readonly isUntrusted?: boolean },
   ) {
+    this.#isUntrusted = options.isUntrusted ?? false;
     this.#clock = deps.clock;
     this.#space = deps.space ?? readDiskSpace;
     this.#directory = options.directory;
@@ -109,7 +112,7 @@ export class ImageCache implements Disposable {
     const signal = AbortSignal.any([stop.signal, this.#shutdown.signal]);
     try {
       await using file = await open(path, "w", 0o600);
-      const { body, bytes } = await download(url, signal);
+      const { body, bytes } = await download(url, signal, this.#isUntrusted);
       let [written, progressAt, checkAt] = [0, 0, 0];
       for await (const chunk of body as AsyncIterable<Uint8Array>) {
         if (written >= checkAt) {
@@ -140,8 +143,7 @@ export class ImageCache implements Disposable {
    * limited to half of the usable space.
    */
   async #requireSpace(written: number, declared: number | null): Promise<void> {
-    const { freeBytes, totalBytes } = await this.#space(this.#directory);
-    const usable = written + freeBytes - Math.min(totalBytes * IMPORT_RESERVE_RATIO, IMPORT_RESERVE_BYTES);
+    const usable = written + usableBytes(await this.#space(this.#directory));
     const limit = declared === null ? usable / 2 : usable;
     if ((declared ?? written) <= limit) return;
     const mib = Math.max(0, Math.floor(limit / MIB));
@@ -149,6 +151,11 @@ export class ImageCache implements Disposable {
       `the image exceeds the ${mib} MiB available in ${this.#directory}; free up space there, or specify a local file`,
     );
   }
+}
+
+/** The free space that images may take: all but the host's reserve. */
+export function usableBytes({ freeBytes, totalBytes }: DiskSpace): number {
+  return freeBytes - Math.min(totalBytes * IMPORT_RESERVE_RATIO, IMPORT_RESERVE_BYTES);
 }
 
 /** Strips the query string from an image's URL, since it may contain a password. */

@@ -34,6 +34,9 @@ import { runningStatusOf, type VmState, type VmStore } from "./vm-store.ts";
 const MACHINE_FILE = fileURLToPath(new URL("./machine.sh", import.meta.url));
 const START_TIMEOUT_MS = 30_000;
 const START_POLL_MS = 20;
+/** QEMU's firmware configuration has 32 slots, most of them in use, for names of 55 characters with their prefix. */
+const CREDENTIALS_MAX = 12;
+const CREDENTIAL_NAME_CHARS_MAX = 28;
 
 interface Deps {
   readonly runner: Runner;
@@ -105,7 +108,8 @@ export class VmLauncher {
     const guestPort = Number(params["guest_port"]);
     const forwards = Number.isInteger(guestPort) && guestPort > 0 && guestPort <= 65_535;
     const forwarded = forwards ? machine.cards.find(({ link }) => link === "") : undefined;
-    const command = (port: number): readonly [string, ...string[]] => [
+    const secretFiles = credentialsOf(launch);
+    const command = (port: number, secretsDirectory: string): readonly [string, ...string[]] => [
       "bash",
       MACHINE_FILE,
       QEMU,
@@ -117,6 +121,10 @@ export class VmLauncher {
         form: launch.form,
         connectionOf: (nic) => this.connectionOf(nic, nic === forwarded ? [port, guestPort] : null),
         kernel: boot.kernel && { ...boot.kernel, append },
+        credentials: Object.keys(secretFiles).map((one) => ({
+          name: one,
+          path: join(secretsDirectory, one),
+        })),
         isMigrationTarget: vmState.migration !== undefined,
         isMirrored: isMirrored === true,
         exitsOnPanic: this.hypervisor.exitsOnPanic,
@@ -126,7 +134,7 @@ export class VmLauncher {
     // The guest's parameters are not passed to the QEMU process.
     const { port } = params;
     const own = { ...processLimitsOf(machine), params: port === undefined ? {} : { port } };
-    const up = await this.#deps.runner.start({ ...launch, ...own, program });
+    const up = await this.#deps.runner.start({ ...launch, ...own, secretFiles, program });
     await this.#waitForMonitor(uuid);
     return runningStatusOf(up, vmState);
   }
@@ -157,6 +165,20 @@ export class VmLauncher {
       await sleep(START_POLL_MS);
     }
   }
+}
+
+/** A guest gets each of its variables as a systemd credential, which QEMU reads from a secret file. */
+function credentialsOf({ environment = {}, secretFiles }: LaunchSpec): Readonly<Record<string, string>> {
+  const encoded = Object.entries(environment).map(
+    ([name, text]) => [name, Buffer.from(text).toString("base64")] as const,
+  );
+  const all = { ...Object.fromEntries(encoded), ...secretFiles };
+  const names = Object.keys(all);
+  if (names.length <= CREDENTIALS_MAX && names.every(({ length }) => length <= CREDENTIAL_NAME_CHARS_MAX))
+    return all;
+  throw new Error(
+    `a VM has at most ${CREDENTIALS_MAX} variables, with names of at most ${CREDENTIAL_NAME_CHARS_MAX} characters`,
+  );
 }
 
 export function sizesOf(disks: Devices["disks"]): Devices["disks"] {

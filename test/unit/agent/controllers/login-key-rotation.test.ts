@@ -1,6 +1,10 @@
 import { beforeEach, expect, test } from "vitest";
 
-import { reencryptLogins } from "#agent/credentials/database-node-login-encryption.ts";
+import {
+  reencryptLogins,
+  reencryptSecret,
+  secretLocation,
+} from "#agent/credentials/database-node-login-encryption.ts";
 import { LoginKey } from "#agent/credentials/database-login-cipher.ts";
 import { LoginEncryption } from "#agent/controllers/login-key-rotation.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
@@ -9,6 +13,7 @@ import { LOGIN_FIELDS } from "#shared/registry/records/database-node.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import { secretContext, SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 
 const VOTERS = ["peer-1", "peer-2", "peer-3"];
 
@@ -44,6 +49,7 @@ beforeEach(async () => {
         return { id: key.id, holders: new Set([...peers].filter((peer) => acceptingPeers.has(peer))) };
       },
       reencrypt: (node, id) => reencryptLogins(node, keys, id),
+      reencryptSecret: (secret, id) => reencryptSecret(secret, keys, id),
     },
     log: new RecordingLog(),
   });
@@ -141,4 +147,17 @@ test("replaces a key distributed before a removal but activated after it", async
   await submit({ type: "login_key.use", id: late.id, instead_of: activeKeyId(), as_of: asOf });
   await runUntilStable();
   expect(activeKeyId()).not.toBe(late.id);
+});
+
+test("re-encrypts secrets under the new key after a host is removed", async () => {
+  await runUntilStable();
+  const location = secretLocation(secretContext("api-key"));
+  const ciphertext = keys.get(activeKeyId() ?? "")?.encrypt("value", location) ?? "";
+  registry.replace({ ...registry.state, level: SECRETS_SINCE });
+  await submit({ type: "secret.set", name: "api-key", ciphertext });
+  await submit({ type: "member.remove", peer: "peer-3" });
+  await runUntilStable();
+  const rotated = registry.state.secrets.get("api-key")?.ciphertext ?? "";
+  expect(rotated).not.toBe(ciphertext);
+  expect(keys.get(activeKeyId() ?? "")?.decrypt(rotated, location)).toBe("value");
 });

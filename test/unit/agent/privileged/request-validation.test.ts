@@ -252,3 +252,25 @@ test("keeps the agent's command and variables out of the root container launcher
     env: expect.arrayContaining(["BASH_ENV=/srv/cache/mine"]),
   });
 });
+
+test.each([
+  { environment: { "A=B\nC": "x" } },
+  { environment: { A: 1 } },
+  { secretFiles: { "../shadow": "" } },
+  { secretFiles: { "a:/etc": "" } },
+  { imageDirectory: "/srv/../etc" },
+])("refuses variables, secret files and image directories that could escape: %j", (change) => {
+  expect(() => parseHelperRequest(JSON.stringify({ ...START, ...change }))).toThrow(
+    "invalid root helper request",
+  );
+});
+
+test("a container's own variables never reach its launcher, which runs as root", () => {
+  const { variables } = unitCommandOf({
+    ...START,
+    environment: { BASH_ENV: "/tmp/mine" },
+    container: CONTAINER,
+  });
+  expect(variables).not.toHaveProperty("BASH_ENV");
+  expect(variables["MUSTER_CONTAINER"]).toContain("BASH_ENV=/tmp/mine");
+});

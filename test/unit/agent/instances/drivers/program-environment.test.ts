@@ -9,5 +9,5 @@ test("substitutes the port in a command and leaves other arguments unchanged", a
   const command = ["/bin/echo", "$PORT", "--listen=:${PORT}", ...literal] as const;
   const system = { name: "web", kind: "process", user: null, command } as SystemSetting;
   const offered = await resolveProgram({ system: "web" } as LaunchSpec, [system]);
-  expect(offered.command(15_000)).toEqual(["/bin/echo", "15000", "--listen=:15000", ...literal]);
+  expect(offered.command(15_000, "")).toEqual(["/bin/echo", "15000", "--listen=:15000", ...literal]);
 });

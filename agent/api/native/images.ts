@@ -1,0 +1,157 @@
+import type { FastifyContextConfig } from "fastify";
+import { Type } from "typebox";
+
+import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
+import type { Queries } from "#agent/api/ports.ts";
+import type { ImageFiles } from "#agent/ports/images.ts";
+import {
+  Image,
+  ImageList,
+  NewImage,
+  RemovedImages,
+  StoredChunk,
+} from "#shared/contract/images-and-secrets.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { liveReportOf } from "#shared/instances/cluster-view.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
+import { imageAddition, maskedDefinition } from "#shared/manifest/sections/images.ts";
+import { filesOf, ImageChunk, imageId, Sha256, type ImageDefinition } from "#shared/model/images.ts";
+import { allImageVersions } from "#shared/registry/queries/images.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import { usersOfImages } from "#shared/registry/queries/workload-references.ts";
+import { IMAGES_SINCE } from "#shared/registry/records/image.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+
+import { ADMIN_READ, defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
+
+const READ_IMAGES: FastifyContextConfig = {
+  ...READ_CLUSTER,
+  shows: { topics: ["images", "instances", "elasticClusters"], hasLiveData: true },
+};
+const FileParams = Type.Object({ checksum: Sha256 });
+const FILE_PATH = { pathParams: { checksum: "The file's SHA-256, in hex." } };
+const Offset = Type.Object({
+  offset: Type.Optional(Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER })),
+});
+const Unused = Type.Object({
+  unused: Type.Optional(Type.Boolean({ description: "Keep the newest version and those in use." })),
+});
+
+/** Routes for the images in the registry, and for their files. */
+export const imageRoutes = defineRoutes("Images and secrets", (route, { commands, queries, imageFiles }) => {
+  const requireSupport = (): void =>
+    requireRulesLevel(queries.registry, IMAGES_SINCE, "images in the registry");
+
+  route("GET /images", READ_IMAGES, { response: { 200: ImageList } })
+    .describe("listImages", "List the images in the registry and in the hosts' settings")
+    .handle(async (request) => {
+      requireSupport();
+      return { images: listImages(queries, canSeeSecrets(request)), ...describeHosts(queries) };
+    });
+
+  route("POST /images", WRITE, { body: NewImage, response: { 200: Image } })
+    .describe("addImage", "Add a version of an image, unless the newest is the same")
+    .about("Upload each file first, and name it by its `checksum`; or give its `url` and `checksum`.")
+    .handle(async (request) => {
+      requireSupport();
+      const { name, ...spec } = request.body;
+      const command = imageAddition(queries, ["image"], name, spec);
+      await requireFiles(imageFiles, [command.definition]);
+      await commands.submit(command, writeContext(request, { topic: "images", id: "" }));
+      const id = imageId(name, command.version);
+      const added = listImages(queries, true).find((one) => one.id === id);
+      if (added === undefined) throw new AppError("not_found", { what: `the image ${id}` });
+      return added;
+    });
+
+  route("DELETE /images/:image", WRITE, { querystring: Unused, response: { 200: RemovedImages } })
+    .describe("removeImage", "Remove all versions of an image, or one")
+    .with({ pathParams: { image: "`NAME` or `NAME+VERSION`." } })
+    .handle(async (request) => {
+      requireSupport();
+      const { image } = request.params;
+      const versions = listImages(queries, false).filter(({ id, name }) => [id, name].includes(image));
+      if (versions.length === 0) throw new AppError("not_found", { what: `the image ${image}` });
+      const chosen = request.query.unused
+        ? versions.slice(0, -1).filter(({ used_by }) => used_by.length === 0)
+        : versions;
+      const ids = chosen.map(({ id }) => id);
+      await commands.submit(
+        { type: "image.remove", ids },
+        writeContext(request, { topic: "images", id: "" }),
+      );
+      return { removed: ids };
+    });
+
+  route("PUT /image-files/:checksum", WRITE, {
+    params: FileParams,
+    body: ImageChunk,
+    response: { 200: StoredChunk },
+  })
+    .describe("uploadImageFile", "Upload the next chunk of a file", FILE_PATH)
+    .about(
+      "Send the chunks in order, through any agent. A file that no image names is deleted after an hour.",
+    )
+    .handle(async ({ params, body }) => {
+      requireSupport();
+      return { complete: await imageFiles.write(params.checksum, body) };
+    });
+
+  route("GET /image-files/:checksum", ADMIN_READ, {
+    params: FileParams,
+    querystring: Offset,
+    response: { 200: ImageChunk },
+  })
+    .describe("downloadImageFile", "Download a chunk of a file", FILE_PATH)
+    .handle(async ({ params, query }) => imageFiles.read(params.checksum, query.offset ?? 0));
+});
+
+/** Returns the checksums of the uploaded files that these images need and no live host has. */
+export async function missingFiles(
+  imageFiles: ImageFiles,
+  definitions: readonly ImageDefinition[],
+): Promise<string[]> {
+  const missing = [];
+  for (const checksum of new Set(
+    definitions.flatMap(filesOf).flatMap((file) => (file.url ? [] : file.checksum)),
+  ))
+    if (!(await imageFiles.exists(checksum))) missing.push(checksum);
+  return missing;
+}
+
+export async function requireFiles(
+  imageFiles: ImageFiles,
+  definitions: readonly ImageDefinition[],
+): Promise<void> {
+  const [checksum] = await missingFiles(imageFiles, definitions);
+  const file = definitions.flatMap(filesOf).find((one) => one.checksum === checksum);
+  if (file === undefined) return;
+  const reason = `no host has its file ${file.name} (${file.checksum}); upload it, or give its path`;
+  throw new AppError("change_refused", { what: "add the image", reason });
+}
+
+function listImages({ registry }: Queries, showsSecrets: boolean): Image[] {
+  const users = usersOfImages(registry);
+  return allImageVersions(registry).map(({ definition, createdAt, ...image }) => ({
+    ...image,
+    ...(showsSecrets ? definition : maskedDefinition(definition)),
+    created_at_ms: createdAt,
+    used_by: [...(users.get(image.id) ?? [])],
+  }));
+}
+
+function describeHosts(queries: Queries): Omit<ImageList, "images"> {
+  const reports = membersByUid(queries.registry).flatMap(({ peer, name: host }) => {
+    const report = liveReportOf(queries, peer)?.instances;
+    return report === undefined ? [] : [{ host, report }];
+  });
+  const offers = reports.flatMap(({ host, report }) =>
+    report.systems.map(({ name, kind }) => ({ name, kind, host })),
+  );
+  return {
+    host_images: [...Map.groupBy(offers, ({ name }) => name)]
+      .toSorted(([a], [b]) => byText(a, b))
+      .map(([name, all]) => ({ name, kind: all[0]?.kind ?? "", hosts: all.map(({ host }) => host) })),
+    refusing_hosts: reports.flatMap(({ host, report }) => (report.registryImages === undefined ? host : [])),
+  };
+}

@@ -1,0 +1,153 @@
+import { randomUUID } from "node:crypto";
+
+import type { FastifyContextConfig } from "fastify";
+import { Type } from "typebox";
+import { Value } from "typebox/value";
+
+import { canSeeSecrets, writeContext } from "#agent/api/http/caller-context.ts";
+import type { Queries } from "#agent/api/ports.ts";
+import { StartedJob } from "#shared/contract/databases.ts";
+import { ForceQuery } from "#shared/contract/dry-run.ts";
+import { AppliedManifest, INSTANCE_NAME_RULE, InstanceName } from "#shared/contract/manifest.ts";
+import { InstanceSpec } from "#shared/contract/manifest-fields.ts";
+import {
+  InstanceDetail,
+  InstanceList,
+  NewInstance,
+  type InstanceSummary,
+} from "#shared/contract/workloads.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { problemOf } from "#shared/instances/failover.ts";
+import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
+import {
+  instanceView,
+  instanceViews,
+  visibleParamsOf,
+  type InstanceView,
+} from "#shared/instances/status-views.ts";
+import { creationOrder, defineInstance, describeInstance } from "#shared/manifest/instance-spec.ts";
+import { requireReferences } from "#shared/manifest/workload-references.ts";
+import { maskedEnvironment } from "#shared/model/instance-environment.ts";
+import { resolveInstance } from "#shared/registry/queries/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+
+import { JOB_NOTE } from "./jobs.ts";
+import { applyManifest } from "./manifest-applier.ts";
+import { requireInstanceHost } from "./name-lookup.ts";
+import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
+
+const READ_INSTANCES: FastifyContextConfig = {
+  ...READ_CLUSTER,
+  shows: { topics: ["instances", "members"], hasLiveData: true },
+};
+export const InstanceParams = Type.Object({ instance: Type.String({ minLength: 1, maxLength: 256 }) });
+
+/** Routes that list, create and redefine instances. Other operations are in instance-operations.ts. */
+export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
+  const { queries, jobs } = deps;
+
+  route("GET /instances", READ_INSTANCES, { response: { 200: InstanceList } })
+    .describe("listInstances", "List instances")
+    .handle(async () => ({ instances: instanceViews(queries).map(toSummary) }));
+
+  route("GET /instances/:instance", READ_INSTANCES, {
+    params: InstanceParams,
+    response: { 200: InstanceDetail },
+  })
+    .describe("getInstance", "Get an instance")
+    .handle(async (request) =>
+      toDetail(queries, requireInstance(queries, request.params.instance), canSeeSecrets(request)),
+    );
+
+  route("POST /instances", WRITE, { body: NewInstance, response: { 202: StartedJob } })
+    .describe("createInstance", "Create an instance, with the fields of a manifest")
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const { name, ...spec } = request.body;
+      if (!Value.Check(InstanceName, name))
+        throw new AppError("bad_request", { field: "name", rule: `must be ${INSTANCE_NAME_RULE}` });
+      for (const field of ["host", "replica_host"] as const)
+        spec[field] &&= requireInstanceHost(queries, spec[field]).name;
+      if (Object.keys(spec.env ?? {}).length > 0)
+        requireRulesLevel(queries.registry, SECRETS_SINCE, "variables");
+      requireReferences(queries, [], spec.env);
+      const context = { view: queries, path: [], newUuid: () => randomUUID() };
+      const { steps, locks } = planOnLeader(
+        creationOrder(context, defineInstance(context, name, spec), spec),
+      );
+      const params = { instance_name: name, os_type: spec.image };
+      const job = await jobs.submit(
+        { ops: [{ name: "OP_INSTANCE_CREATE", params, steps }], locks },
+        writeContext(request),
+      );
+      reply.code(202);
+      return { job };
+    });
+
+  const change = {
+    params: InstanceParams,
+    querystring: ForceQuery,
+    body: InstanceSpec,
+    response: { 200: AppliedManifest },
+  };
+  route("PATCH /instances/:instance", WRITE, change)
+    .describe("changeInstance", "Replace the given fields of an instance, as a manifest would")
+    .about(`The instance restarts if it would not see the change otherwise. ${JOB_NOTE}`)
+    .handle((request) => {
+      const instance = requireInstance(queries, request.params.instance);
+      const spec = { ...describeInstance(queries, instance), ...request.body };
+      return applyManifest(deps, request, { manifest: { instances: { [instance.name]: spec } } });
+    });
+});
+
+export function requireInstance({ registry }: Queries, text: string): Instance {
+  const instance = resolveInstance(registry, text);
+  if (instance === undefined) throw new AppError("instance_not_found", { instance: text });
+  return instance;
+}
+
+function toSummary({ instance, host, status, report }: InstanceView): InstanceSummary {
+  const { name, uuid, system: image, kind, memory, vcpus, nics, wanted: state } = instance;
+  const addresses = nics.flatMap(({ ip }) => ip ?? []);
+  return {
+    name,
+    uuid,
+    status,
+    state,
+    host: host?.name ?? null,
+    image,
+    kind,
+    memory_mb: memory.max,
+    vcpus,
+    addresses,
+    port: report?.port ?? null,
+  };
+}
+
+function toDetail(queries: Queries, instance: Instance, showsSecrets: boolean): InstanceDetail {
+  const view = instanceView(queries, instance);
+  const { disks, nics, replica, env = {}, hvparams = {}, tags } = instance;
+  const { end } = view.report ?? {};
+  return {
+    ...toSummary(view),
+    problem: problemOf(queries.registry, view),
+    disks_mb: disks.map(({ size }) => size),
+    disk_template: instance.diskTemplate,
+    replica: replica
+      ? {
+          host: queries.registry.members.get(replica.host)?.name ?? null,
+          is_current: replica.state !== "behind",
+        }
+      : null,
+    nics: nics.map(({ mac, ip }) => ({ mac, ip })),
+    env: showsSecrets ? env : maskedEnvironment(env),
+    params: visibleParamsOf(instance, showsSecrets),
+    hvparams,
+    tags,
+    last_exit: end
+      ? { reason: end.why, at_ms: end.at, output: end.said === "" ? [] : end.said.split("\n") }
+      : null,
+  };
+}

@@ -1,0 +1,123 @@
+import { randomInt, randomUUID } from "node:crypto";
+
+import type { FastifyRequest } from "fastify";
+
+import { requireForce } from "#agent/api/data-loss-review.ts";
+import { writeContext } from "#agent/api/http/caller-context.ts";
+import { DryRunEnded } from "#agent/api/http/dry-run.ts";
+import type { Jobs, WriteContext } from "#agent/api/ports.ts";
+import { validateSettingsIn } from "#agent/api/settings-changes.ts";
+import { checkDocument } from "#shared/contract/check-document.ts";
+import { Manifest, type AppliedManifest, type ManifestDiff } from "#shared/contract/manifest.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { AppError, isKind } from "#shared/errors/app-error.ts";
+import { Prng } from "#shared/lib/prng.ts";
+import { runTimeSliced } from "#shared/lib/time-slicing.ts";
+import { invalid, type Draft } from "#shared/manifest/draft.ts";
+import { APPLY_OPERATION, applyJobSpec, planManifest } from "#shared/manifest/manifest.ts";
+import { hasEnded, STAGES_SINCE } from "#shared/registry/records/job.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+
+import { missingFiles, requireFiles } from "./images.ts";
+import type { NativeDeps } from "./index.ts";
+
+const BARRIER_MS_MAX = 10_000;
+/** How often a submission is repeated because another job took its ID. */
+const RETRIES_MAX = 50;
+
+type Deps = NativeDeps & { readonly jobs: Jobs };
+
+interface Input {
+  readonly manifest: unknown;
+  readonly prune?: boolean;
+  readonly skip_unreachable?: boolean;
+}
+
+export function requireManifestSupport({ queries }: Deps): void {
+  requireRulesLevel(queries.registry, STAGES_SINCE, "manifests");
+}
+
+export async function diffManifest(deps: Deps, request: FastifyRequest, input: Input): Promise<ManifestDiff> {
+  const draft = await plan(deps, writeContext(request), input);
+  return toDiff(draft, await missingFiles(deps.imageFiles, newImagesOf(draft)));
+}
+
+export async function applyManifest(
+  deps: Deps,
+  request: FastifyRequest,
+  input: Input,
+): Promise<AppliedManifest> {
+  const { review, ...context } = writeContext(request);
+  const draft = await plan(deps, context, input);
+  const diff = toDiff(draft, []);
+  await requireFiles(deps.imageFiles, newImagesOf(draft));
+  if (review === "dry_run") throw new DryRunEnded(diff.losses);
+  if (review === "guard") requireForce(diff.losses);
+  return { ...diff, job: diff.changes.length === 0 ? null : await submit(deps, draft, context) };
+}
+
+async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Draft> {
+  const { registry, queries, clock, settings } = deps;
+  await registry.readBarrier({ timeoutMs: BARRIER_MS_MAX });
+  requireManifestSupport(deps);
+  const checked = checkDocument(Manifest, input.manifest);
+  if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
+  const peers = checked.value.databases
+    ? [...nodeLocationsOf(registry.state).values()].map(({ peer }) => peer)
+    : [];
+  const statuses = [...((await queries.engines?.of(new Set(peers)))?.values() ?? [])].flat();
+  const clusterView = { registry: registry.state, membership: queries.membership };
+  requireNoOtherApply(deps, Infinity);
+  const steps = planManifest(
+    { clusterView, at: clock.now(), random: new Prng(randomInt(2 ** 32)) },
+    checked.value,
+    {
+      by: by.name,
+      prunes: input.prune ?? false,
+      newUuid: () => randomUUID(),
+      parseSetting: (name, value) => settings.parse(name, value),
+      statusOf: (node) => statuses.find(({ uuid }) => uuid === node),
+    },
+  );
+  const draft = await runTimeSliced(steps, clock);
+  await validateSettingsIn(
+    deps,
+    { before: draft.before.registry, after: draft.state },
+    input.skip_unreachable ?? false,
+  );
+  return draft;
+}
+
+/** A plan assumes that no other manifest is applied before it, so the job must get exactly the next ID. */
+async function submit(deps: Deps, draft: Draft, context: WriteContext): Promise<number> {
+  for (let retries = 0; ; retries += 1) {
+    requireNoOtherApply(deps, draft.before.registry.nextJobId);
+    const expect = { topic: "jobs", id: String(deps.registry.state.nextJobId), version: 0 } as const;
+    try {
+      return await deps.jobs.submit(applyJobSpec(draft), { ...context, expect });
+    } catch (error) {
+      if (!isKind(error, "precondition_failed") || context.key !== undefined || retries === RETRIES_MAX)
+        throw error;
+    }
+  }
+}
+
+/** Throws if a manifest is being applied, or was in a job from `sinceId` on. */
+function requireNoOtherApply({ registry }: Deps, sinceId: number): void {
+  const other = registry.state.jobs
+    .values()
+    .find((job) => job.ops[0]?.name === APPLY_OPERATION && (job.id >= sinceId || !hasEnded(job)));
+  if (other === undefined) return;
+  const reason = `job ${other.id} is applying another; try again after \`muster jobs wait ${other.id}\``;
+  throw new AppError("change_refused", { what: "apply the manifest", reason });
+}
+
+function newImagesOf({ before, state }: Draft) {
+  return [...state.images.values()].flatMap(({ id, definition }) =>
+    before.registry.images.has(id) ? [] : definition,
+  );
+}
+
+function toDiff({ changes, losses, notes }: Draft, missing: string[]): ManifestDiff {
+  return { changes, losses: [...losses.values()], notes, missing_files: missing };
+}

@@ -1,0 +1,51 @@
+import { Type } from "typebox";
+
+import { ForceQuery } from "#shared/contract/dry-run.ts";
+import {
+  AppliedManifest,
+  ExportedManifest,
+  MANIFEST_SCHEMA,
+  ManifestDiff,
+  ManifestRequest,
+} from "#shared/contract/manifest.ts";
+import { exportManifest } from "#shared/manifest/manifest.ts";
+
+import { JOB_NOTE } from "./jobs.ts";
+import { applyManifest, diffManifest, requireManifestSupport } from "./manifest-applier.ts";
+import { ADMIN_READ, defineRoutes, READ, WRITE } from "./route-access.ts";
+
+const BARRIER_MS_MAX = 10_000;
+const ExportQuery = Type.Object({
+  with_secrets: Type.Optional(Type.Boolean({ description: "Do not mask values that look like passwords." })),
+});
+
+/** Routes that describe the whole cluster in one document, and change it to match one. */
+export const manifestRoutes = defineRoutes("Manifest", (route, deps, app) => {
+  route("GET /manifest", ADMIN_READ, { querystring: ExportQuery, response: { 200: ExportedManifest } })
+    .describe("exportManifest", "Describe the cluster as a manifest")
+    .handle(async (request) => {
+      await deps.registry.readBarrier({ timeoutMs: BARRIER_MS_MAX });
+      requireManifestSupport(deps);
+      const { with_secrets: showsSecrets = false } = request.query;
+      if (showsSecrets) app.accessAudit.secretRead(request);
+      return exportManifest(deps.queries, showsSecrets);
+    });
+
+  route("GET /manifest/schema", READ, { response: { 200: Type.Unknown() } })
+    .describe("getManifestSchema", "Get the JSON Schema of a manifest")
+    .handle(async () => MANIFEST_SCHEMA);
+
+  route("POST /manifest/diff", WRITE, { body: ManifestRequest, response: { 200: ManifestDiff } })
+    .describe("diffManifest", "List what applying a manifest would change and lose")
+    .about("In a `bad_request`, `field` is a JSON Pointer into the manifest, without the leading slash.")
+    .handle((request) => diffManifest(deps, request, request.body));
+
+  route("POST /manifest/apply", WRITE, {
+    querystring: ForceQuery,
+    body: ManifestRequest,
+    response: { 200: AppliedManifest },
+  })
+    .describe("applyManifest", "Change the cluster to match a manifest, in one job")
+    .about(JOB_NOTE)
+    .handle((request) => applyManifest(deps, request, request.body));
+});

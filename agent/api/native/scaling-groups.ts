@@ -1,0 +1,209 @@
+import { randomUUID } from "node:crypto";
+
+import type { FastifyContextConfig, FastifyReply, FastifyRequest } from "fastify";
+
+import { writeContext } from "#agent/api/http/caller-context.ts";
+import type { Queries } from "#agent/api/ports.ts";
+import { ForceQuery } from "#shared/contract/dry-run.ts";
+import { AppliedManifest } from "#shared/contract/manifest.ts";
+import { ScalingGroupSpec } from "#shared/contract/manifest-fields.ts";
+import {
+  NewScalingGroup,
+  ResizeRequest,
+  ScalingGroupDetail,
+  ScalingGroupJob,
+  ScalingGroupList,
+  type ScalingGroupSummary,
+} from "#shared/contract/workloads.ts";
+import { clusterSubject, orderJobSpec, type ElasticOrder } from "#shared/elastic/action-job-specs.ts";
+import { profilesColocatedWith } from "#shared/elastic/colocation.ts";
+import { computeResize, exactSize } from "#shared/elastic/resize-calculation.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
+import { hostInUrl } from "#shared/lib/host-in-url.ts";
+import {
+  defineScalingGroup,
+  describeScalingGroup,
+  groupCreation,
+  namedBindings,
+} from "#shared/manifest/scaling-group-spec.ts";
+import { stepsOf } from "#shared/manifest/section.ts";
+import { requireReferences } from "#shared/manifest/workload-references.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
+import { liveJobs } from "#shared/registry/queries/jobs.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+
+import { JOB_NOTE } from "./jobs.ts";
+import { applyManifest } from "./manifest-applier.ts";
+import { defineRoutes, OPERATE, READ_CLUSTER, WRITE } from "./route-access.ts";
+
+const READ_GROUPS: FastifyContextConfig = {
+  ...READ_CLUSTER,
+  shows: { topics: ["elasticClusters", "elasticNodes", "instances", "policies", "members"] },
+};
+const GROUP_PATH = { pathParams: { id: "Name, ID or start of the ID of a scaling group." } };
+
+/** Routes for scaling groups. Each change is a job that the Senlin API shows as an action. */
+export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) => {
+  const { queries, jobs } = deps;
+  const submit = async (
+    request: FastifyRequest,
+    reply: Pick<FastifyReply, "code">,
+    group: Pick<ElasticCluster, "id" | "name" | "timeoutS">,
+    order: ElasticOrder,
+    before: readonly StepSpec[] = [],
+  ) => {
+    const action = randomUUID();
+    const spec = orderJobSpec(
+      { action, cause: "RPC Request", inputs: {} },
+      clusterSubject(group),
+      order,
+      before,
+    );
+    const job = await jobs.submit(spec, writeContext(request));
+    reply.code(202);
+    return { job, id: group.id, action };
+  };
+  const started = { response: { 202: ScalingGroupJob } };
+
+  route("GET /elastic-clusters", READ_GROUPS, { response: { 200: ScalingGroupList } })
+    .describe("listScalingGroups", "List scaling groups")
+    .handle(async () => {
+      const { elasticClusters, elasticNodes } = queries.registry;
+      const nodes = Map.groupBy(elasticNodes.values(), ({ cluster }) => cluster);
+      const groups = [...elasticClusters.values()].toSorted((a, b) => byText(a.name, b.name));
+      return { elastic_clusters: groups.map((one) => toSummary(one, nodes.get(one.id)?.length ?? 0)) };
+    });
+
+  route("GET /elastic-clusters/:id", READ_GROUPS, { response: { 200: ScalingGroupDetail } })
+    .describe("getScalingGroup", "Get a scaling group with its instances", GROUP_PATH)
+    .handle(async ({ params }) => toDetail(queries, requireGroup(queries, params.id)));
+
+  route("POST /elastic-clusters", WRITE, { ...started, body: NewScalingGroup })
+    .describe("createScalingGroup", "Create a scaling group, with the fields of a manifest")
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const { name, ...spec } = request.body;
+      if (queries.registry.elasticClusters.values().some((one) => one.name === name))
+        throw new AppError("elastic_refused", { reason: `scaling group ${name} already exists` });
+      const group = defineScalingGroup(queries, [], spec, null);
+      if (Object.keys(group.env ?? {}).length > 0)
+        requireRulesLevel(queries.registry, SECRETS_SINCE, "variables");
+      requireReferences(queries, [], group.env);
+      const id = randomUUID();
+      const creation = stepsOf(groupCreation({ id, name, by: writeContext(request).by.name }, group));
+      return submit(request, reply, { id, name, timeoutS: group.timeout_s }, { what: "fill" }, creation);
+    });
+
+  route("PATCH /elastic-clusters/:id", WRITE, {
+    querystring: ForceQuery,
+    body: ScalingGroupSpec,
+    response: { 200: AppliedManifest },
+  })
+    .describe(
+      "changeScalingGroup",
+      "Replace the given fields of a scaling group, as a manifest would",
+      GROUP_PATH,
+    )
+    .about(`A change of the instances' image, size or variables replaces them in batches. ${JOB_NOTE}`)
+    .handle((request) => {
+      const group = requireGroup(queries, request.params.id);
+      const { size: _size, ...current } = describeScalingGroup(queries, group);
+      return applyManifest(deps, request, {
+        manifest: { scaling_groups: { [group.name]: { ...current, ...request.body } } },
+      });
+    });
+
+  route("POST /elastic-clusters/:id/resize", OPERATE, { ...started, body: ResizeRequest })
+    .describe("resizeScalingGroup", "Change the number of instances", GROUP_PATH)
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const group = requireGroup(queries, request.params.id);
+      const resize = exactSize(request.body.size);
+      const sizes = computeResize(group, group.desired, resize);
+      if (typeof sizes === "string") throw new AppError("elastic_refused", { reason: sizes });
+      return submit(request, reply, group, { what: "resize", wish: resize });
+    });
+
+  route("POST /elastic-clusters/:id/recover", OPERATE, started)
+    .describe("recoverScalingGroup", "Replace failed instances and create missing ones", GROUP_PATH)
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const order = { what: "recover", operation: "RECREATE", check: false, capacity: true } as const;
+      return submit(request, reply, requireGroup(queries, request.params.id), order);
+    });
+
+  route("DELETE /elastic-clusters/:id", WRITE, started)
+    .describe("deleteScalingGroup", "Delete a scaling group with its instances and their disks", GROUP_PATH)
+    .about(`Its other jobs are canceled. ${JOB_NOTE}`)
+    .handle(async (request, reply) => {
+      const group = requireGroup(queries, request.params.id);
+      const profiles = profilesColocatedWith(queries.registry, "cluster", group.id);
+      if (profiles.length > 0)
+        throw new AppError("elastic_in_use", {
+          what: `the scaling group ${group.name}`,
+          by: `the profiles ${profiles.join(", ")}`,
+        });
+      const submitted = await submit(request, reply, group, { what: "delete", isForced: false });
+      const { key: _key, ...context } = writeContext(request);
+      for (const { id, ops } of liveJobs(queries.registry))
+        if (ops[0]?.params["cluster"] === group.id && id !== submitted.job) await jobs.cancel(id, context);
+      return submitted;
+    });
+});
+
+function requireGroup({ registry: { elasticClusters } }: Queries, text: string): ElasticCluster {
+  const all = [...elasticClusters.values()];
+  const named = all.filter(({ id, name }) => id === text || name === text);
+  const [found, other] = named.length > 0 ? named : all.filter(({ id }) => id.startsWith(text.toLowerCase()));
+  if (found === undefined) throw new AppError("not_found", { what: `the scaling group ${text}` });
+  if (other === undefined) return found;
+  throw new AppError("bad_request", {
+    field: "id",
+    rule: `${text} matches several scaling groups; use a whole ID`,
+  });
+}
+
+function toSummary(
+  { id, name, status, reason, desired, minSize, maxSize }: ElasticCluster,
+  count: number,
+): ScalingGroupSummary {
+  return {
+    id,
+    name,
+    status,
+    reason,
+    size: desired,
+    min: minSize,
+    max: maxSize < 0 ? null : maxSize,
+    instance_count: count,
+  };
+}
+
+function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
+  const { registry } = queries;
+  const instances = nodesOfCluster(registry, group.id).map(({ name, status, reason, port, ...node }) => {
+    const instance = registry.instances.get(node.instance);
+    const host = instance && registry.members.get(assignedHostOf(instance) ?? "");
+    const address = host === undefined || port === null ? null : `${hostInUrl(host.addr)}:${port}`;
+    return {
+      name,
+      status,
+      reason,
+      instance: instance?.uuid ?? null,
+      host: host?.name ?? null,
+      image: instance?.system ?? null,
+      address,
+    };
+  });
+  const policies = [...namedBindings(queries, group)].map(([name, { policy, enabled }]) => ({
+    name,
+    type: policy.type,
+    enabled,
+  }));
+  return { ...toSummary(group, instances.length), instances, policies };
+}

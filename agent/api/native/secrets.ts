@@ -1,0 +1,77 @@
+import type { FastifyContextConfig } from "fastify";
+import { Type } from "typebox";
+
+import { writeContext } from "#agent/api/http/caller-context.ts";
+import { Secret, SecretList, SecretValue } from "#shared/contract/images-and-secrets.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
+import { SECRET_BYTES_MAX, SecretName } from "#shared/model/instance-environment.ts";
+import { usersOfSecrets } from "#shared/registry/queries/workload-references.ts";
+import { secretContext, SECRETS_SINCE } from "#shared/registry/records/secret.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+
+import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
+
+const READ_SECRETS: FastifyContextConfig = {
+  ...READ_CLUSTER,
+  shows: { topics: ["secrets", "instances", "elasticClusters"] },
+};
+const Params = Type.Object({ name: SecretName });
+const SECRET_PATH = { pathParams: { name: "Name of a secret." } };
+
+/** Routes for secrets. No route returns a value: only an instance gets one. */
+export const secretRoutes = defineRoutes("Images and secrets", (route, { commands, queries, secrets }) => {
+  const requireSupport = (): void => requireRulesLevel(queries.registry, SECRETS_SINCE, "secrets");
+  const list = (): Secret[] => {
+    const users = usersOfSecrets(queries.registry);
+    return [...queries.registry.secrets.values()]
+      .toSorted((a, b) => byText(a.name, b.name))
+      .map(({ name, by, changedAt }) => ({
+        name,
+        by,
+        changed_at_ms: changedAt,
+        used_by: [...(users.get(name) ?? [])],
+      }));
+  };
+
+  route("GET /secrets", READ_SECRETS, { response: { 200: SecretList } })
+    .describe("listSecrets", "List secrets, without their values")
+    .handle(async () => {
+      requireSupport();
+      return { secrets: list() };
+    });
+
+  route("PUT /secrets/:name", WRITE, { params: Params, body: SecretValue, response: { 200: Secret } })
+    .describe("setSecret", "Create or replace a secret", SECRET_PATH)
+    .about("A running instance keeps the former value until it restarts.")
+    .handle(async (request) => {
+      requireSupport();
+      const { name } = request.params;
+      const { secret, encoding = "utf8" } = request.body;
+      const value = Buffer.from(secret, encoding);
+      if (encoding === "base64" && value.toString("base64") !== secret)
+        throw new AppError("bad_request", { field: "secret", rule: "is not in base64" });
+      if (value.length > SECRET_BYTES_MAX)
+        throw new AppError("too_large", { what: "the secret", limit_bytes: SECRET_BYTES_MAX });
+      const ciphertext = await secrets.encrypt(value.toString("base64"), secretContext(name));
+      await commands.submit(
+        { type: "secret.set", name, ciphertext },
+        writeContext(request, { topic: "secrets", id: "" }),
+      );
+      const stored = list().find((one) => one.name === name);
+      if (stored === undefined) throw new AppError("not_found", { what: `the secret ${name}` });
+      return stored;
+    });
+
+  route("DELETE /secrets/:name", WRITE, { params: Params, response: { 204: Type.Null() } })
+    .describe("removeSecret", "Remove a secret that nothing uses", SECRET_PATH)
+    .handle(async (request, reply) => {
+      requireSupport();
+      await commands.submit(
+        { type: "secret.remove", name: request.params.name },
+        writeContext(request, { topic: "secrets", id: "" }),
+      );
+      reply.code(204);
+      return null;
+    });
+});

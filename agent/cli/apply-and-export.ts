@@ -1,0 +1,170 @@
+import { mkdir } from "node:fs/promises";
+import { dirname, join } from "node:path";
+
+import type { Command } from "commander";
+
+import { parsePath } from "#shared/contract/check-document.ts";
+import { IMAGE_FILE_FIELDS } from "#shared/contract/images-and-secrets.ts";
+import {
+  AppliedManifest,
+  ExportedManifest,
+  ManifestDiff,
+  type Manifest,
+  type ManifestChange,
+} from "#shared/contract/manifest.ts";
+import { NativeError } from "#shared/contract/native-api.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+
+import { call, callAndParse, CliError, parserOf, responseError, type Target } from "./api-client.ts";
+import { DryRunExit, forcedIf } from "./confirm-data-loss.ts";
+import { clientCommand, print, targetOf, type ConnectionOptions } from "./connection-options.ts";
+import { downloadImageFile, LocalImageFiles } from "./image-files.ts";
+import { waitForJobSuccess } from "./jobs.ts";
+import type { ManifestFile } from "./manifest-file.ts";
+import { isInteractive, promptYesNo } from "./prompt.ts";
+import { printError, printLine } from "./terminal-output.ts";
+
+const PATH = "/muster/v1/manifest";
+/** Planning thousands of objects yields to the agent's other work. */
+const PLAN_TIMEOUT_MS = 300_000;
+const VALUE_CHARS_MAX = 100;
+const SIGNS = { create: "+", change: "~", delete: "-" } as const;
+
+interface ApplyOptions extends ConnectionOptions {
+  readonly file: string;
+  readonly prune?: true;
+  readonly force?: true;
+  readonly skipUnreachable?: true;
+}
+
+interface ExportOptions extends ConnectionOptions {
+  readonly withSecrets?: true;
+  readonly files?: string;
+}
+
+export function manifestCommands(program: Command): void {
+  clientCommand(program, "apply", "change the cluster to match a file")
+    .requiredOption("-f, --file <file>", "manifest in YAML or JSON; - reads from stdin")
+    .option("--prune", "delete what the file's sections do not list")
+    .option("--force", "accept the loss of data as a side effect of a change")
+    .option("--skip-unreachable", "change settings even if some hosts cannot be reached to validate them")
+    .action(apply);
+
+  clientCommand(program, "export", "print the cluster as a file for `muster apply`")
+    .option("--with-secrets", "do not mask values that look like passwords")
+    .option("--files <dir>", "also download the images' files to this directory")
+    .action(exportCluster);
+}
+
+async function apply(options: ApplyOptions): Promise<void> {
+  // The YAML library is loaded only by the commands that need it.
+  const { readManifest } = await import("./manifest-file.ts");
+  const source = await readManifest(options.file);
+  const files = new LocalImageFiles(dirname(options.file));
+  const body = {
+    manifest: await withChecksums(source, files),
+    prune: options.prune,
+    skip_unreachable: options.skipUnreachable,
+  };
+  const target = await targetOf(options);
+  const send = async <T>(path: string, parse: (json: unknown) => T | null): Promise<T> => {
+    const response = await call(target, "POST", path, body, { timeoutMs: PLAN_TIMEOUT_MS });
+    const parsed = response.status === 200 ? parse(response.json) : null;
+    if (parsed !== null) return parsed;
+    const { field, rule } = validOrNull(NativeError, response.json)?.error.facts ?? {};
+    if (typeof field !== "string" || typeof rule !== "string")
+      throw responseError(target, "POST", path, response);
+    throw new CliError(source.locate({ path: parsePath(field), rule }));
+  };
+
+  const diff = await send(`${PATH}/diff`, parserOf(ManifestDiff));
+  const isPreview = options.dryRun === true && diff.changes.length > 0;
+  // The message of a dry run lists the losses itself.
+  const text = formatDiff(isPreview ? { ...diff, losses: [] } : diff);
+  if (!options.json && text !== "") printLine(`${text}\n`);
+  if (isPreview) throw new DryRunExit(diff);
+  const needsForce = !options.force && diff.losses.some((loss) => loss.needs_force);
+  if (diff.changes.length === 0) return print(options, { ...diff, job: null }, () => "nothing to change");
+  const asks =
+    !options.force &&
+    !options.yes &&
+    !options.json &&
+    isInteractive() &&
+    diff.losses.some(({ of }) => of !== "uptime");
+  if (asks && !(await promptYesNo("Continue?"))) throw new CliError("canceled; nothing was changed");
+  if (needsForce && !asks)
+    throw new CliError("these changes would lose data; to accept that, repeat with --force");
+  await files.upload(target, diff.missing_files);
+  const applied = await send(
+    forcedIf(asks || options.force === true, `${PATH}/apply`),
+    parserOf(AppliedManifest),
+  );
+  if (applied.job !== null) await waitForJobSuccess(target, applied.job);
+  const { length } = applied.changes;
+  print(options, applied, () => `applied ${length} ${length === 1 ? "change" : "changes"}`);
+}
+
+async function withChecksums({ manifest, locate }: ManifestFile, files: LocalImageFiles): Promise<Manifest> {
+  const described = structuredClone(manifest);
+  for (const [name, image] of Object.entries(described.images ?? {}))
+    for (const field of IMAGE_FILE_FIELDS)
+      image[field] &&= await files.describe(image[field]).catch((error: unknown) => {
+        throw new CliError(locate({ path: ["images", name, field], rule: errorMessage(error) }));
+      });
+  return described;
+}
+
+function formatDiff({ changes, losses, notes }: ManifestDiff): string {
+  const paragraphs = [changes.flatMap(formatChange), losses.map(({ text }) => text), notes];
+  return paragraphs.flatMap((lines) => lines.map(escapeControls).join("\n") || []).join("\n\n");
+}
+
+function formatChange({ action, kind, name, fields }: ManifestChange): readonly string[] {
+  const show = (value: unknown): string => {
+    const text =
+      value === null ? "(none)" : typeof value === "string" && value !== "" ? value : JSON.stringify(value);
+    return text.length > VALUE_CHARS_MAX ? `${text.slice(0, VALUE_CHARS_MAX)}…` : text;
+  };
+  return [
+    `${SIGNS[action]} ${kind} ${name}`.trimEnd(),
+    ...fields.map(
+      ({ field, from, to }) => `    ${field}: ${from === null ? "" : `${show(from)} -> `}${show(to)}`,
+    ),
+  ];
+}
+
+async function exportCluster(options: ExportOptions): Promise<void> {
+  const target = await targetOf(options);
+  const path = options.withSecrets ? `${PATH}?with_secrets=true` : PATH;
+  const { manifest, notes } = await callAndParse(target, "GET", path, parserOf(ExportedManifest));
+  const stored = Object.values((manifest as Manifest).images ?? {})
+    .flatMap((image) => IMAGE_FILE_FIELDS.map((field) => image[field]))
+    .flatMap((file) => (typeof file === "object" && file.url === undefined ? [file] : []));
+  if (options.files !== undefined) await downloadFiles(target, stored, options.files);
+  else if (stored.length > 0) notes.push("Image files are omitted; --files downloads them.");
+  const { stringify } = await import("yaml");
+  const text = options.json
+    ? JSON.stringify(manifest, null, 2)
+    : stringify(manifest, { lineWidth: 0, merge: true }).slice(0, -1);
+  // A file must hold the values exactly. Only a terminal needs its control characters escaped.
+  if (process.stdout.isTTY) printLine(text);
+  else process.stdout.write(`${text}\n`);
+  for (const note of notes) printError(`note: ${note}`);
+}
+
+/** Downloads image files, and adds their paths to their descriptions. */
+async function downloadFiles(
+  target: Target,
+  files: readonly { checksum?: string; path?: string }[],
+  directory: string,
+): Promise<void> {
+  await mkdir(directory, { recursive: true });
+  for (const [checksum = "", same] of Map.groupBy(files, (file) => file.checksum)) {
+    if (!/^[\da-f]{64}$/.test(checksum)) throw new CliError(`${target.url} returned an invalid checksum`);
+    const path = join(directory, checksum);
+    await downloadImageFile(target, checksum, path);
+    for (const file of same) file.path = path;
+  }
+}

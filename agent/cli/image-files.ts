@@ -1,0 +1,111 @@
+import { createHash } from "node:crypto";
+import { createReadStream } from "node:fs";
+import { open, rename, stat } from "node:fs/promises";
+import { basename, resolve } from "node:path";
+
+import { IMAGE_CHUNK_BYTES, ImageChunk, StoredChunk } from "#shared/contract/images-and-secrets.ts";
+import type { FileSource } from "#shared/contract/manifest-fields.ts";
+import { validOrNull } from "#shared/contract/schema-validation.ts";
+
+import { call, callAndParse, CliError, parserOf, responseError, type Target } from "./api-client.ts";
+import { withProgress } from "./progress-line.ts";
+import { unreadable } from "./read-text-file.ts";
+
+const PATH = "/muster/v1/image-files";
+/** The hosts sync a whole file after its last chunk. */
+const CHUNK_TIMEOUT_MS = 150_000;
+
+/** Turns the local files that images name into checksums, and uploads them on request. */
+export class LocalImageFiles {
+  readonly #directory: string;
+  readonly #paths = new Map<string, string>();
+
+  /** @param directory What relative paths start from. */
+  constructor(directory: string) {
+    this.#directory = directory;
+  }
+
+  get checksums(): readonly string[] {
+    return [...this.#paths.keys()];
+  }
+
+  /** Returns a file's description for the API. Rejects with `CliError`. */
+  async describe(source: FileSource): Promise<FileSource> {
+    const given =
+      typeof source !== "string" ? source : /^https?:\/\//.test(source) ? { url: source } : { path: source };
+    if (given.path === undefined) return given;
+    if ("url" in given) throw new CliError("specify either path or url");
+    const path = resolve(this.#directory, given.path);
+    const checksum = await checksumOf(path);
+    if ("checksum" in given && !given.checksum.toLowerCase().endsWith(checksum))
+      throw new CliError(`${path} has another checksum: ${checksum}`);
+    this.#paths.set(checksum, path);
+    return { name: "name" in given ? given.name : basename(path), checksum };
+  }
+
+  /** Uploads those of the files that are local. */
+  async upload(target: Target, checksums: readonly string[]): Promise<void> {
+    for (const [checksum, path] of this.#paths)
+      if (checksums.includes(checksum))
+        await withProgress((report) => upload(target, path, checksum, report));
+  }
+}
+
+async function checksumOf(path: string): Promise<string> {
+  try {
+    const found = await stat(path);
+    if (found.isDirectory())
+      throw new CliError(`${path} is a directory; pack it with \`tar -czf NAME.tar.gz -C ${path} .\``);
+    if (!found.isFile()) throw new CliError(`${path} is not a regular file; save its content to one first`);
+    if (found.size === 0) throw new CliError(`${path} is empty`);
+    const hash = createHash("sha256");
+    for await (const chunk of createReadStream(path) as AsyncIterable<Buffer>) hash.update(chunk);
+    return hash.digest("hex");
+  } catch (error) {
+    throw error instanceof CliError ? error : unreadable(path, error);
+  }
+}
+
+async function upload(
+  target: Target,
+  path: string,
+  checksum: string,
+  report: (status: string) => void,
+): Promise<void> {
+  const { size } = await stat(path);
+  const url = `${PATH}/${checksum}`;
+  let offset = 0;
+  for await (const bytes of createReadStream(path, {
+    highWaterMark: IMAGE_CHUNK_BYTES,
+  }) as AsyncIterable<Buffer>) {
+    report(`uploading ${basename(path)}: ${Math.floor((100 * offset) / size)} %`);
+    const chunk = { size, offset, data: bytes.toString("base64") };
+    const response = await call(target, "PUT", url, chunk, { timeoutMs: CHUNK_TIMEOUT_MS });
+    const stored = response.status === 200 ? validOrNull(StoredChunk, response.json) : null;
+    if (stored === null) throw responseError(target, "PUT", url, response);
+    if (stored.complete) return;
+    offset += bytes.length;
+  }
+  throw new CliError(`${path} changed during the upload`);
+}
+
+export async function downloadImageFile(target: Target, checksum: string, path: string): Promise<void> {
+  const hash = createHash("sha256");
+  await using file = await open(`${path}.partial`, "w", 0o600);
+  for (let offset = 0; ;) {
+    const { data } = await callAndParse(
+      target,
+      "GET",
+      `${PATH}/${checksum}?offset=${offset}`,
+      parserOf(ImageChunk),
+    );
+    const bytes = Buffer.from(data, "base64");
+    if (bytes.length === 0) break;
+    await file.writeFile(bytes);
+    hash.update(bytes);
+    offset += bytes.length;
+  }
+  if (hash.digest("hex") !== checksum) throw new CliError(`the cluster's copy of ${path} is damaged`);
+  await file.sync();
+  await rename(`${path}.partial`, path);
+}

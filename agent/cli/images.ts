@@ -1,0 +1,104 @@
+import { Option, type Command } from "commander";
+
+import { Image, IMAGE_FILE_FIELDS, ImageList, RemovedImages } from "#shared/contract/images-and-secrets.ts";
+import { ImageSpec, type FileSource } from "#shared/contract/manifest-fields.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
+
+import { ALLOW_IMAGES_HINT } from "./allow-images.ts";
+import { callAndParse, parserOf } from "./api-client.ts";
+import {
+  clientCommand,
+  defaultCommand,
+  print,
+  targetOf,
+  type ConnectionOptions,
+} from "./connection-options.ts";
+import { formatTime, table } from "./format-table.ts";
+import { LocalImageFiles } from "./image-files.ts";
+
+const PATH = "/muster/v1/images";
+
+interface AddOptions extends ConnectionOptions, Partial<Record<(typeof IMAGE_FILE_FIELDS)[number], string>> {
+  readonly kind?: string;
+  readonly checksum?: string;
+  readonly kernelArgs?: string;
+}
+
+export function imageCommands(program: Command): void {
+  const images = program.command("images").description("manage the programs and systems that instances run");
+
+  defaultCommand(images, "list", "list the images").action(async (options: ConnectionOptions) => {
+    const found = await callAndParse(await targetOf(options), "GET", PATH, parserOf(ImageList));
+    print(options, found, () => imagesTable(found));
+  });
+
+  clientCommand(images, "add", "add an image, or a new version of one")
+    .argument("<name>")
+    .argument("[command...]", "program and arguments, after --; a program's files are in /run/image")
+    .addOption(
+      new Option("--kind <kind>", "what the image holds (default: process)").choices(
+        ImageSpec.properties.kind.enum,
+      ),
+    )
+    .option(
+      "--file <file or URL>",
+      "a program or tar archive, a container's root file system, or a VM's disk",
+    )
+    .option("--checksum <hex>", "SHA-256 or SHA-512 of the file at the URL")
+    .option("--kernel <file>", "kernel that a VM boots directly")
+    .option("--initrd <file>", "initial RAM disk for the kernel")
+    .option("--kernel-args <text>", "arguments for the kernel")
+    .action(async (name: string, command: readonly string[], options: AddOptions) => {
+      const files = new LocalImageFiles(".");
+      const sources: Record<string, FileSource> = {};
+      for (const field of IMAGE_FILE_FIELDS) {
+        const given = options[field];
+        if (given !== undefined)
+          sources[field] = await files.describe(
+            sourceOf(given, field === "file" ? options.checksum : undefined),
+          );
+      }
+      const target = await targetOf(options);
+      await files.upload(target, files.checksums);
+      const body = {
+        name,
+        kind: options.kind,
+        ...(command.length > 0 && { command }),
+        ...sources,
+        kernel_args: options.kernelArgs,
+      };
+      const added = await callAndParse(target, "POST", PATH, parserOf(Image), body);
+      print(options, added, () => `image ${escapeControls(name)} is at version ${added.version}`);
+    });
+
+  clientCommand(images, "remove", "remove an image that nothing runs")
+    .argument("<image>", "NAME for all versions, or NAME+VERSION")
+    .option("--unused", "remove only the older versions that nothing runs")
+    .action(async (image: string, options: ConnectionOptions & { readonly unused?: true }) => {
+      const path = `${PATH}/${encodeURIComponent(image)}${options.unused ? "?unused=true" : ""}`;
+      const result = await callAndParse(await targetOf(options), "DELETE", path, parserOf(RemovedImages));
+      print(options, result, () => `removed ${escapeControls(result.removed.join(", ")) || "nothing"}`);
+    });
+}
+
+function sourceOf(given: string, checksum: string | undefined): FileSource {
+  if (checksum === undefined) return given;
+  return /^https?:\/\//.test(given) ? { url: given, checksum } : { path: given, checksum };
+}
+
+function imagesTable({ images, host_images: own, refusing_hosts: refusing }: ImageList): string {
+  if (images.length + own.length === 0) return "no images; add one with `muster images add NAME --file FILE`";
+  const rows = [
+    ...images.map((one) => [
+      one.id,
+      one.kind,
+      one.file?.name ?? "-",
+      formatTime(one.created_at_ms),
+      formatNameList(one.used_by) || "-",
+    ]),
+    ...own.map(({ name, kind, hosts }) => [name, kind, `settings of ${formatNameList(hosts)}`, "-", ""]),
+  ];
+  const note = `Images from the registry do not run on ${escapeControls(formatNameList(refusing))}; ${ALLOW_IMAGES_HINT}.`;
+  return `${table(["IMAGE", "KIND", "SOURCE", "ADDED", "USED BY"], rows)}${images.length > 0 && refusing.length > 0 ? `\n\n${note}` : ""}`;
+}

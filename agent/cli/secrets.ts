@@ -1,0 +1,82 @@
+import type { Command } from "commander";
+
+import { Secret, SECRET_BYTES_MAX, SecretList } from "#shared/contract/images-and-secrets.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
+
+import { callAndParse, callOrThrow, CliError, parserOf } from "./api-client.ts";
+import {
+  clientCommand,
+  defaultCommand,
+  print,
+  targetOf,
+  type ConnectionOptions,
+} from "./connection-options.ts";
+import { formatTime, table } from "./format-table.ts";
+import { promptHidden } from "./prompt.ts";
+import { readBytes, readText } from "./read-text-file.ts";
+import { printError } from "./terminal-output.ts";
+
+const PATH = "/muster/v1/secrets";
+const pathOf = (name: string): string => `${PATH}/${encodeURIComponent(name)}`;
+
+interface SetOptions extends ConnectionOptions {
+  readonly file?: string;
+  readonly binary?: true;
+}
+
+export function secretCommands(program: Command): void {
+  const secrets = program.command("secrets").description("manage the passwords and keys that instances get");
+
+  defaultCommand(secrets, "list", "list the secrets, without their values").action(
+    async (options: ConnectionOptions) => {
+      const found = await callAndParse(await targetOf(options), "GET", PATH, parserOf(SecretList));
+      const rows = found.secrets.map((one) => [
+        one.name,
+        formatTime(one.changed_at_ms),
+        one.by,
+        formatNameList(one.used_by) || "-",
+      ]);
+      print(options, found, () =>
+        rows.length === 0
+          ? "no secrets; add one with `muster secrets set NAME`"
+          : table(["SECRET", "CHANGED", "BY", "USED BY"], rows),
+      );
+    },
+  );
+
+  // The value is never an argument, which other users could see in the process list.
+  clientCommand(secrets, "set", "create or replace a secret, from a prompt, stdin or a file")
+    .argument("<name>")
+    .option("--file <file>", "file with the value")
+    .option("--binary", "keep the bytes as they are (default: text, without the line end of a single line)")
+    .action(async (name: string, options: SetOptions) => {
+      const value = await readValue(name, options);
+      if (value.length === 0) throw new CliError("the value is empty");
+      const body = { secret: value.toString("base64"), encoding: "base64" };
+      const stored = await callAndParse(await targetOf(options), "PUT", pathOf(name), parserOf(Secret), body);
+      const note =
+        stored.used_by.length === 0
+          ? ""
+          : `; the instances of ${formatNameList(stored.used_by)} get it at their next start`;
+      print(options, stored, () => escapeControls(`set secret ${name}${note}`));
+    });
+
+  clientCommand(secrets, "remove", "remove a secret that nothing uses")
+    .argument("<name>")
+    .action(async (name: string, options: ConnectionOptions) => {
+      await callOrThrow(await targetOf(options), "DELETE", pathOf(name));
+      print(options, { removed: name }, () => `removed secret ${escapeControls(name)}`);
+    });
+}
+
+async function readValue(name: string, { file = "-", binary }: SetOptions): Promise<Buffer> {
+  if (file === "-" && process.stdin.isTTY)
+    return Buffer.from(await promptHidden(`value of ${escapeControls(name)}: `));
+  if (binary) return readBytes(file, SECRET_BYTES_MAX);
+  // UTF-16 takes twice the space. The agent limits the decoded value.
+  const text = await readText(file, 2 * SECRET_BYTES_MAX, "; for a binary value, use --binary");
+  const [, line] = /^([^\n]*)(?:\n\s*)?$/.exec(text) ?? [];
+  if (line !== line?.trim()) printError("warning: the value begins or ends with a space, which is kept");
+  return Buffer.from(line ?? text);
+}

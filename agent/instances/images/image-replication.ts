@@ -1,0 +1,155 @@
+import { createHash, randomInt } from "node:crypto";
+
+import { Type } from "typebox";
+
+import { defineRpc } from "#agent/lib/rpc.ts";
+import { raceAbort } from "#agent/lib/timeouts.ts";
+import type { FileChunk, ImageFiles } from "#agent/ports/images.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { ImageChunk, Sha256 } from "#shared/model/images.ts";
+import { Nullable } from "#shared/model/nullable.ts";
+import type { ImageStore } from "./image-store.ts";
+
+/** How many hosts keep each file, whether or not they run its image. */
+const HOLDERS = 3;
+/** An upload is acknowledged once this many hosts have the file on disk. */
+const ACKNOWLEDGED_COPIES = 2;
+/** Includes the fsync of a whole file after its last chunk. */
+const WRITE_TIMEOUT_MS = 120_000;
+const READ_TIMEOUT_MS = 15_000;
+
+const WRITE = defineRpc("images.write", "bulk", {
+  request: Type.Object({ checksum: Sha256, chunk: ImageChunk }),
+  response: Type.Boolean(),
+});
+const READ = defineRpc("images.read", "bulk", {
+  request: Type.Object({ checksum: Sha256, offset: Type.Integer({ minimum: 0 }) }),
+  response: Nullable(ImageChunk),
+});
+
+interface Deps {
+  readonly registry: Pick<Registry, "state">;
+  readonly membership: { isAlive(peer: MemberId): boolean };
+  readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
+  readonly store: ImageStore;
+}
+
+/** Moves image files between hosts. Rendezvous hashing picks a file's holders, so no record lists them. */
+export class MeshImageFiles implements ImageFiles, Disposable {
+  readonly #deps: Deps;
+  readonly #fetches = new Map<string, Promise<void>>();
+  readonly #shutdown = new AbortController();
+
+  constructor(deps: Deps) {
+    this.#deps = deps;
+    const { transport, store } = deps;
+    WRITE.handle(transport, ({ checksum, chunk }) => store.write(checksum, chunk));
+    READ.handle(transport, ({ checksum, offset }) => store.read(checksum, offset));
+  }
+
+  isHolder(checksum: string): boolean {
+    return this.#rankedHosts(checksum).slice(0, HOLDERS).includes(this.#deps.transport.self);
+  }
+
+  async write(checksum: string, chunk: FileChunk): Promise<boolean> {
+    const { registry, transport, store } = this.#deps;
+    const holders = this.#rankedHosts(checksum).slice(0, HOLDERS);
+    const results = await Promise.allSettled(
+      holders.map(async (peer) =>
+        peer === transport.self
+          ? store.write(checksum, chunk)
+          : WRITE.call(transport, peer, { checksum, chunk }, { timeoutMs: WRITE_TIMEOUT_MS }),
+      ),
+    );
+    const needed = Math.min(ACKNOWLEDGED_COPIES, registry.state.members.size);
+    const stored = results.flatMap((one) => (one.status === "fulfilled" ? [one.value] : []));
+    if (stored.length >= needed) return stored.filter(Boolean).length >= needed;
+    const failures = results.flatMap((one, index) => {
+      const name = registry.state.members.get(holders[index] ?? "")?.name;
+      return one.status === "rejected" ? [`${name}: ${errorMessage(one.reason)}`] : [];
+    });
+    const reason = failures.join("; ") || "too few hosts are up";
+    throw new AppError("change_refused", { what: `store the file on ${needed} hosts`, reason });
+  }
+
+  async read(checksum: string, offset: number): Promise<FileChunk> {
+    const chunk = await this.#readAnywhere(checksum, offset);
+    if (chunk === null) throw new AppError("not_found", { what: `the image file ${checksum}` });
+    return chunk;
+  }
+
+  async exists(checksum: string): Promise<boolean> {
+    return (await this.#readAnywhere(checksum, Number.MAX_SAFE_INTEGER)) !== null;
+  }
+
+  /** Copies a file to this host if it lacks it, and returns its path. Aborting ends only this caller's wait. */
+  async fetch(checksum: string, signal: AbortSignal): Promise<string> {
+    const { store } = this.#deps;
+    if (!(await store.has(checksum))) {
+      const pending =
+        this.#fetches.get(checksum) ?? this.#copy(checksum).finally(() => this.#fetches.delete(checksum));
+      this.#fetches.set(checksum, pending);
+      await raceAbort(pending, signal);
+    }
+    return store.pathOf(checksum);
+  }
+
+  [Symbol.dispose](): void {
+    this.#shutdown.abort(new Error("the agent is shutting down"));
+  }
+
+  async #copy(checksum: string): Promise<void> {
+    let reason = "no host that is up has it; add the image again, with the same file";
+    for (const peer of this.#sources(checksum)) {
+      try {
+        for (let offset = 0; ;) {
+          const chunk = await this.#readFrom(peer, checksum, offset);
+          if (chunk === null) break;
+          if (await this.#deps.store.write(checksum, { ...chunk, offset })) return;
+          if (chunk.data === "") break;
+          offset += Buffer.byteLength(chunk.data, "base64");
+        }
+      } catch (error) {
+        this.#shutdown.signal.throwIfAborted();
+        reason = errorMessage(error);
+      }
+    }
+    throw new Error(`the image file ${checksum.slice(0, 12)} cannot be fetched: ${reason}`);
+  }
+
+  async #readAnywhere(checksum: string, offset: number): Promise<FileChunk | null> {
+    for (const peer of new Set([this.#deps.transport.self, ...this.#sources(checksum)])) {
+      const chunk = await this.#readFrom(peer, checksum, offset).catch(() => null);
+      if (chunk !== null) return chunk;
+    }
+    return null;
+  }
+
+  #readFrom(peer: MemberId, checksum: string, offset: number): Promise<FileChunk | null> {
+    const { transport, store } = this.#deps;
+    const options = { timeoutMs: READ_TIMEOUT_MS, signal: this.#shutdown.signal };
+    return peer === transport.self
+      ? store.read(checksum, offset)
+      : READ.call(transport, peer, { checksum, offset }, options);
+  }
+
+  /** Starts at a random holder, which spreads the load of a release. Other hosts may have the file too. */
+  #sources(checksum: string): readonly MemberId[] {
+    const ranked = this.#rankedHosts(checksum);
+    return [...new Set([...ranked.slice(randomInt(HOLDERS), HOLDERS), ...ranked])];
+  }
+
+  #rankedHosts(checksum: string): readonly MemberId[] {
+    const { registry, membership, transport } = this.#deps;
+    return [...registry.state.members.keys()]
+      .filter((peer) => peer === transport.self || membership.isAlive(peer))
+      .map((peer) => ({ peer, rank: createHash("sha256").update(`${checksum} ${peer}`).digest("hex") }))
+      .toSorted((a, b) => byText(a.rank, b.rank))
+      .map(({ peer }) => peer);
+  }
+}

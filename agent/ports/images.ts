@@ -1,0 +1,11 @@
+/** Part of an image file, whose whole size is `size`. `data` is in base64. */
+export type FileChunk = { readonly size: number; readonly offset: number; readonly data: string };
+
+/** The files of the registry's images, on whichever hosts hold them. All methods reject with an AppError. */
+export interface ImageFiles {
+  /** Stores a chunk on the file's holders. Resolves with true once the whole file is on the disks of two. */
+  write(checksum: string, chunk: FileChunk): Promise<boolean>;
+  read(checksum: string, offset: number): Promise<FileChunk>;
+  /** Returns whether a live host has the file. */
+  exists(checksum: string): Promise<boolean>;
+}

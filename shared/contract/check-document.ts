@@ -1,0 +1,143 @@
+import type { Static, TSchema } from "typebox";
+import { Value } from "typebox/value";
+
+import { closestMatch } from "#shared/lib/closest-match.ts";
+import { isRecord, tryParseJson } from "#shared/lib/json.ts";
+
+// Checks a document that a person wrote. Unlike a plain validator, it reports every problem once, at its place.
+
+export type DocumentPath = readonly string[];
+
+export interface DocumentProblem {
+  readonly path: DocumentPath;
+  readonly rule: string;
+  /** Set if the problem is in the key at the path, not in its value. */
+  readonly isKey?: true;
+}
+
+interface Schema {
+  readonly type?: string;
+  readonly description?: string;
+  readonly enum?: readonly unknown[];
+  readonly anyOf?: readonly Schema[];
+  readonly items?: Schema;
+  readonly required?: readonly string[];
+  readonly properties?: Readonly<Record<string, Schema>>;
+  readonly patternProperties?: Readonly<Record<string, Schema>>;
+  readonly propertyNames?: { readonly description: string };
+}
+
+interface Context {
+  readonly problems: DocumentProblem[];
+  readonly textAt: (path: DocumentPath) => string | undefined;
+}
+
+const TYPE_NAMES: Readonly<Record<string, string>> = {
+  object: "a map",
+  array: "a list",
+  string: "text",
+  integer: "a whole number",
+  number: "a number",
+  boolean: "true or false",
+};
+
+/**
+ * Returns the document as the schema expects it, or its problems. An empty field counts as omitted, an empty entry of a
+ * map as `{}`, and a scalar is converted to the one type that fits.
+ *
+ * @param textAt Returns a scalar as it was written, so that `1.10` does not become `1.1`.
+ */
+export function checkDocument<T extends TSchema>(
+  schema: T,
+  document: unknown,
+  textAt: Context["textAt"] = () => undefined,
+): { readonly value: Static<T> } | { readonly problems: readonly DocumentProblem[] } {
+  const problems: DocumentProblem[] = [];
+  const value = check({ problems, textAt }, schema, document, []);
+  return problems.length > 0 ? { problems } : { value: value as Static<T> };
+}
+
+/** Formats a path as a JSON Pointer (RFC 6901) without the leading slash. */
+export const formatPath = (path: DocumentPath): string =>
+  path.map((part) => part.replaceAll("~", "~0").replaceAll("/", "~1")).join("/");
+export const parsePath = (text: string): DocumentPath =>
+  text.split("/").map((part) => part.replaceAll("~1", "/").replaceAll("~0", "~"));
+
+function check(context: Context, schema: Schema, given: unknown, path: DocumentPath): unknown {
+  const before = context.problems.length;
+  const value = normalize(context, schema, given, path);
+  if (context.problems.length === before && !Value.Check(schema, value))
+    context.problems.push({ path, rule: `${ruleFor(schema, value)}${hintFor(value)}` });
+  return value;
+}
+
+function normalize(context: Context, schema: Schema, value: unknown, path: DocumentPath): unknown {
+  const { items, anyOf = [] } = schema;
+  if (Array.isArray(value) && items !== undefined)
+    return value.map((item, index) => check(context, items, orEmpty(items, item), [...path, String(index)]));
+  if (isRecord(value)) {
+    const [only, ...others] = [schema, ...anyOf].filter(({ type }) => type === "object");
+    return only === undefined || others.length > 0 ? value : checkEntries(context, only, value, path);
+  }
+  if (typeof value === "object" || Value.Check(schema, value)) return value;
+  return readingsOf(context, schema, value, path).find((one) => Value.Check(schema, one)) ?? value;
+}
+
+/** What a scalar of the wrong form may have been meant as. */
+function readingsOf(
+  { textAt }: Context,
+  schema: Schema,
+  value: unknown,
+  path: DocumentPath,
+): readonly unknown[] {
+  if (typeof value !== "string") return [textAt(path) ?? JSON.stringify(value)];
+  if (schema.enum !== undefined) return [value.trim().toLowerCase()];
+  return ["integer", "number", "boolean"].includes(schema.type ?? "") ? [tryParseJson(value)] : [];
+}
+
+function checkEntries(
+  context: Context,
+  schema: Schema,
+  map: Readonly<Record<string, unknown>>,
+  path: DocumentPath,
+) {
+  const { properties = {}, patternProperties = {}, required = [] } = schema;
+  const [[pattern, entry] = []] = Object.entries(patternProperties);
+  const entries = Object.entries(map).flatMap(([key, value]) => {
+    const at = [...path, key];
+    const field = Object.hasOwn(properties, key) ? properties[key] : undefined;
+    if (field !== undefined) return value === null ? [] : [[key, check(context, field, value, at)] as const];
+    if (entry !== undefined && new RegExp(pattern ?? "", "u").test(key))
+      return [[key, check(context, entry, orEmpty(entry, value), at)] as const];
+    context.problems.push({ path: at, rule: keyRuleFor(schema, key), isKey: true });
+    return [];
+  });
+  const missing = required.filter((name) => !entries.some(([key]) => key === name));
+  if (missing.length > 0) context.problems.push({ path, rule: `needs ${missing.join(" and ")}` });
+  return Object.fromEntries(entries);
+}
+
+const orEmpty = ({ type }: Schema, value: unknown): unknown =>
+  value === null && type === "object" ? {} : value;
+
+function keyRuleFor({ properties, propertyNames }: Schema, key: string): string {
+  if (properties === undefined) return `the name must be ${propertyNames?.description ?? "shorter"}`;
+  const known = Object.keys(properties).filter((name) => !name.startsWith("$"));
+  const similar = closestMatch(key.toLowerCase().replaceAll("-", "_"), known);
+  return `is not a known field; ${similar ? `did you mean ${similar}?` : `use ${known.join(", ")}`}`;
+}
+
+const hintFor = (value: unknown): string =>
+  typeof value === "string" && value.includes("\u00A0")
+    ? "; it has a no-break space, which YAML reads as text"
+    : "";
+
+function ruleFor(schema: Schema, value: unknown): string {
+  const { description = "", type = "" } = schema;
+  if (schema.enum !== undefined) return `must be one of ${schema.enum.join(", ")}`;
+  if (/^[a-z]/.test(description)) return `must be ${description}`;
+  const [error] = Value.Errors(schema, value);
+  return error?.keyword === "type"
+    ? `must be ${TYPE_NAMES[type] ?? type}`
+    : (error?.message ?? "is not valid");
+}

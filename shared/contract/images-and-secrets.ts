@@ -1,0 +1,67 @@
+import { Type, type Static } from "typebox";
+
+import { ImageDefinition, ImageName } from "#shared/model/images.ts";
+import { SECRET_BYTES_MAX } from "#shared/model/instance-environment.ts";
+import { ImageSpec } from "./manifest-fields.ts";
+
+export {
+  IMAGE_CHUNK_BYTES,
+  IMAGE_FILE_FIELDS,
+  ImageChunk,
+  IMAGES_OPT_IN_FILE,
+} from "#shared/model/images.ts";
+export { SECRET_BYTES_MAX };
+
+const Names = Type.Array(Type.String());
+
+export const Image = Type.Object({
+  /** `NAME+VERSION`. */
+  id: Type.String(),
+  name: Type.String(),
+  version: Type.Integer(),
+  ...ImageDefinition.properties,
+  by: Type.String(),
+  created_at_ms: Type.Integer(),
+  /** The instances and scaling groups that run this version. */
+  used_by: Names,
+});
+export type Image = Static<typeof Image>;
+
+export const ImageList = Type.Object({
+  images: Type.Array(Image),
+  /** The images that hosts define in their own settings. */
+  host_images: Type.Array(Type.Object({ name: Type.String(), kind: Type.String(), hosts: Names })),
+  /** The hosts that are up and run no images from the registry, because root has not allowed them. */
+  refusing_hosts: Names,
+});
+export type ImageList = Static<typeof ImageList>;
+
+export const NewImage = Type.Object(
+  { name: ImageName, ...ImageSpec.properties },
+  { additionalProperties: false },
+);
+export const RemovedImages = Type.Object({ removed: Names });
+export const StoredChunk = Type.Object({
+  complete: Type.Boolean({ description: "Whether the cluster has the whole file. If so, send no more." }),
+});
+
+export const Secret = Type.Object({
+  name: Type.String(),
+  by: Type.String(),
+  changed_at_ms: Type.Integer(),
+  /** The instances and scaling groups that get the secret at their next start. */
+  used_by: Names,
+});
+export type Secret = Static<typeof Secret>;
+export const SecretList = Type.Object({ secrets: Type.Array(Secret) });
+
+export const SecretValue = Type.Object(
+  {
+    secret: Type.String({
+      minLength: 1,
+      description: `The value, of at most ${SECRET_BYTES_MAX / 1024} KiB. It can never be read back.`,
+    }),
+    encoding: Type.Optional(Type.Enum(["utf8", "base64"], { description: "Default: utf8." })),
+  },
+  { additionalProperties: false },
+);

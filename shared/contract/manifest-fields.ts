@@ -1,0 +1,161 @@
+import { Type, type Static, type TProperties, type TSchema, type TString } from "typebox";
+
+import { ImageCommand, ImageFile, ImageUrl, KernelArgs } from "#shared/model/images.ts";
+import {
+  ENVIRONMENT_VARIABLES_MAX,
+  VARIABLE_REFERENCES,
+  VariableName,
+  VariableText,
+} from "#shared/model/instance-environment.ts";
+import { DiskTemplate, InstanceKind } from "#shared/model/instance-reports.ts";
+import * as limits from "#shared/registry/limits.ts";
+import { INSTANCE_FIELDS, InstanceNic, InstanceTexts } from "#shared/registry/records/instance.ts";
+import { Tags } from "#shared/registry/records/shared-field-schemas.ts";
+
+// The descriptions of images, instances and scaling groups. A manifest and the native API share them.
+
+/** Adds a description. For a union or a pattern, it completes "must be …" in error messages. */
+export const about = <T extends TSchema>(schema: T, description: string): T => ({ ...schema, description });
+/** An object whose fields are all optional, and which has no others. */
+export const fields = <T extends TProperties>(properties: T) =>
+  Type.Partial(Type.Object(properties), { additionalProperties: false });
+/** A map from names to objects. `names` completes "must be …" in the error for an invalid name. */
+export const byName = <T extends TSchema>(key: TString, value: T, names: string) =>
+  Type.Record(key, value, { additionalProperties: false, propertyNames: { description: names } });
+
+export const Size = Type.Union(
+  [
+    Type.Integer({ minimum: 1, maximum: limits.INSTANCE_MIB_MAX }),
+    Type.String({ pattern: "^ *[0-9]{1,12}(?:\\.[0-9]{1,6})? *(?:[MGTmgt](?:[Ii]?[Bb])?)? *$" }),
+  ],
+  { description: "a size such as 512M or 2G, or a number of MiB" },
+);
+export const Name = Type.String({ minLength: 1, maxLength: 253 });
+const Text = Type.String({ minLength: 1, maxLength: limits.INSTANCE_TEXT_CHARS_MAX });
+const FreeForm = Type.Record(Type.String(), Type.Unknown());
+const ImageReference = about(INSTANCE_FIELDS.system, "the name of an image, or NAME+VERSION");
+
+const FileSource = Type.Union(
+  [
+    Type.String({ minLength: 1, maxLength: 4096 }),
+    fields({
+      path: about(Type.String({ minLength: 1 }), "a local file, relative to the manifest"),
+      url: about(ImageUrl, "an http or https URL without a login, from which hosts download the file"),
+      checksum: Type.String({
+        pattern: "^(?:[Ss][Hh][Aa](?:256|512):)?(?:[0-9A-Fa-f]{64}){1,2}$",
+        description: "a SHA-256 in hex or, with a URL, a SHA-512",
+      }),
+      name: about(ImageFile.properties.name, "a file name without a directory"),
+    }),
+  ],
+  { description: "the path of a local file, or a map with path, url or checksum" },
+);
+export type FileSource = Static<typeof FileSource>;
+
+export const ImageSpec = fields({
+  kind: about(InstanceKind, "What the image holds. Default: process."),
+  command: about(ImageCommand, "The program and its arguments. A program's files are in /run/image."),
+  file: FileSource,
+  kernel: FileSource,
+  initrd: FileSource,
+  kernel_args: about(KernelArgs, "printable ASCII text"),
+});
+export type ImageSpec = Static<typeof ImageSpec>;
+
+const Variables = Type.Record(
+  VariableName,
+  Type.Union([VariableText, ...VARIABLE_REFERENCES], {
+    description: "text, or a map with one of secret, secret_file and database",
+  }),
+  {
+    additionalProperties: false,
+    maxProperties: ENVIRONMENT_VARIABLES_MAX,
+    propertyNames: {
+      description:
+        "a variable name other than PORT, and without the prefixes MUSTER_, INSTANCE_, DISK_ and NIC_",
+    },
+  },
+);
+
+const Nic = fields({
+  network: about(Name, "The network that the NIC is in."),
+  ip: about(Text, "Default: a free address of the network."),
+  mac: about(InstanceNic.properties.mac, "a MAC address in lower case, such as aa:00:00:12:34:56"),
+  link: about(Text, "The host's bridge, if it is not the network's."),
+  mode: Text,
+  vlan: Text,
+  name: Text,
+});
+export type NicSpec = Static<typeof Nic>;
+
+const Disk = Type.Union(
+  [...Size.anyOf, Type.Object({ size: Size, name: Text }, { additionalProperties: false })],
+  {
+    description: "a size such as 10G, or a map with size and name",
+  },
+);
+
+const INSTANCE_SPEC = {
+  image: ImageReference,
+  memory: Size,
+  min_memory: Size,
+  vcpus: INSTANCE_FIELDS.vcpus,
+  spindles: INSTANCE_FIELDS.spindles,
+  disks: Type.Array(Disk, { maxItems: limits.INSTANCE_DISKS_MAX }),
+  disk_template: about(DiskTemplate, "Default: file, or diskless without disks. Cannot be changed."),
+  disk_format: Type.Enum(["raw", "qcow2"], { description: "Cannot be changed." }),
+  nics: Type.Array(Nic, { maxItems: limits.INSTANCE_NICS_MAX, description: "Default: one NIC." }),
+  env: Variables,
+  params: Type.Record(
+    Type.String({ pattern: `^.{1,${limits.INSTANCE_TEXT_CHARS_MAX}}$` }),
+    Type.String({ maxLength: limits.INSTANCE_LONG_PARAM_CHARS_MAX }),
+    {
+      additionalProperties: false,
+      maxProperties: limits.INSTANCE_PARAMS_MAX,
+      description: "Parameters of the image. A program gets them as OSP_NAME.",
+    },
+  ),
+  hvparams: about(InstanceTexts, "Hypervisor parameters of a VM."),
+  tags: Tags,
+  auto_balance: Type.Boolean({
+    description: "Whether it restarts elsewhere if its host fails. Default: true.",
+  }),
+  state: Type.Enum(["up", "down", "offline"], {
+    description: "Default: up for a new instance, else unchanged.",
+  }),
+  host: about(Name, "Where a new instance is placed."),
+  group: about(Name, "The host group in which a new instance is placed."),
+  replica_host: about(Name, "Where a new instance's disk replica is placed."),
+};
+export const InstanceSpec = fields(INSTANCE_SPEC);
+export type InstanceSpec = Static<typeof InstanceSpec>;
+
+const SenlinSpec = { type: Name, version: Name, properties: FreeForm };
+const GroupSize = Type.Integer({ minimum: 0, maximum: limits.ELASTIC_CLUSTER_NODES_MAX });
+export const ElasticName = Type.String({ pattern: `^.{1,${limits.ELASTIC_NAME_CHARS_MAX}}$` });
+
+export const SCALING_GROUP_SPEC = {
+  image: ImageReference,
+  memory: Size,
+  vcpus: INSTANCE_FIELDS.vcpus,
+  disks: Type.Array(Size, { maxItems: limits.INSTANCE_DISKS_MAX }),
+  env: Variables,
+  params: Type.Record(Type.String(), Type.String()),
+  profile: Type.Object(SenlinSpec, {
+    additionalProperties: false,
+    description: "A Senlin profile, in place of image, memory, vcpus, disks, env and params.",
+  }),
+  size: about(GroupSize, "The number of instances. Default: 1 for a new group, else unchanged."),
+  min: GroupSize,
+  max: about(GroupSize, "Default: no limit."),
+  timeout_s: Type.Integer({ minimum: 0, maximum: limits.ELASTIC_TIMEOUT_S_MAX }),
+  metadata: FreeForm,
+  config: FreeForm,
+  policies: byName(
+    ElasticName,
+    Type.Object({ ...SenlinSpec, enabled: Type.Optional(Type.Boolean()) }, { additionalProperties: false }),
+    "the name of a Senlin policy",
+  ),
+};
+export const ScalingGroupSpec = fields(SCALING_GROUP_SPEC);
+export type ScalingGroupSpec = Static<typeof ScalingGroupSpec>;

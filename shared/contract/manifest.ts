@@ -1,0 +1,167 @@
+import { Type, type Static } from "typebox";
+
+import { Loss } from "#shared/model/data-loss-warning.ts";
+import { IMAGE_NAME } from "#shared/model/images.ts";
+import { Nullable } from "#shared/model/nullable.ts";
+import * as limits from "#shared/registry/limits.ts";
+import { AllocPolicy } from "#shared/registry/records/host-group.ts";
+import { HostParameters, InstancePolicy } from "#shared/registry/records/instance-policy.ts";
+import { LinkMode } from "#shared/registry/records/network.ts";
+import { Address, Tags } from "#shared/registry/records/shared-field-schemas.ts";
+import { UserRole } from "#shared/registry/records/user.ts";
+import {
+  about,
+  byName,
+  ElasticName,
+  fields,
+  ImageSpec,
+  InstanceSpec,
+  ScalingGroupSpec,
+  Size,
+} from "./manifest-fields.ts";
+import { CLUSTER_SETTINGS } from "./native-api.ts";
+
+// The file of `muster apply` and `muster export`: docs/APPLY.md.
+
+const named = (pattern: string) => Type.String({ pattern });
+const WORD = "letters, digits, '_', '-' and '.'";
+const PlainName = named(`^[\\w.-]{1,${limits.GROUP_NAME_CHARS_MAX}}$`);
+export const InstanceName = named(`^[\\w-][\\w.-]{0,${limits.INSTANCE_NAME_CHARS_MAX - 1}}$`);
+export const INSTANCE_NAME_RULE = `at most ${limits.INSTANCE_NAME_CHARS_MAX} ${WORD}`;
+const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
+
+const Settings = Type.Record(Type.String(), Type.Unknown(), {
+  description: "Agent settings, by the names that `muster config set` takes, or nested as in muster.json.",
+});
+const Placement = {
+  instance_policy: about(fields(InstancePolicy.properties), "Limits on instances, as Ganeti's ipolicy."),
+  host_parameters: about(fields(HostParameters.properties), "Input to placement, as Ganeti's ndparams."),
+  tags: Tags,
+};
+
+const ClusterSpec = fields({
+  ...CLUSTER_SETTINGS,
+  password_min_length: Type.Integer({ minimum: 1, maximum: limits.PASSWORD_MIN_LENGTH_MAX }),
+  ...Placement,
+});
+const GroupSpec = fields({ alloc_policy: AllocPolicy, ...Placement, settings: Settings });
+const HostSpec = fields({
+  group: PlainName,
+  host_parameters: Placement.host_parameters,
+  tags: Tags,
+  settings: Settings,
+});
+
+const NetworkSpec = fields({
+  subnet: about(Address, "An IPv4 subnet, such as 192.0.2.0/24. Required; cannot be changed."),
+  gateway: Address,
+  subnet6: Address,
+  gateway6: Address,
+  mac_prefix: Address,
+  reserved: Type.Array(Address, { maxItems: limits.NETWORK_ADDRESSES_MAX }),
+  tags: Tags,
+  groups: byName(
+    PlainName,
+    Type.Object(
+      {
+        link: Type.String({ minLength: 1, maxLength: 64, description: "The bridge on the group's hosts." }),
+        mode: Type.Optional(LinkMode),
+        vlan: Type.Optional(Type.String({ maxLength: 64 })),
+      },
+      { additionalProperties: false },
+    ),
+    "the name of a host group",
+  ),
+});
+
+const DatabaseSpec = fields({
+  engine: Type.Enum(["redis", "tarantool"], { description: "Default: redis. Cannot be changed." }),
+  replicas: Type.Integer({
+    minimum: 1,
+    maximum: limits.REPLICA_SET_NODES_MAX,
+    description: "Including the primary. Default: 3 for a new database, else unchanged.",
+  }),
+  durability: Type.Enum(["fast", "safe"], {
+    description: "Default: fast for a new database, else unchanged.",
+  }),
+  memory: Size,
+  port: about(
+    Port,
+    "The port on every host that proxies to the primary. Default: a free one, else unchanged.",
+  ),
+  read_port: about(Port, "A port on every host that proxies to a replica."),
+  options: Type.Record(Type.String({ pattern: "^.{1,256}$" }), Type.Unknown(), {
+    description: "Options of the engine.",
+  }),
+});
+
+const UserSpec = fields({
+  role: about(UserRole, "Default: viewer. A new user has no password until one is set."),
+});
+
+export const Manifest = fields({
+  $schema: Type.String(),
+  cluster: ClusterSpec,
+  settings: Settings,
+  groups: byName(PlainName, GroupSpec, WORD),
+  hosts: byName(named("^.{1,253}$"), HostSpec, "the name of a host"),
+  networks: byName(PlainName, NetworkSpec, WORD),
+  images: byName(
+    named(`^${IMAGE_NAME}(?:\\+[1-9][0-9]{0,8})?$`),
+    ImageSpec,
+    `NAME or NAME+VERSION, of ${WORD}`,
+  ),
+  databases: byName(named(limits.SET_NAME), DatabaseSpec, `at most 63 ${WORD}`),
+  instances: byName(InstanceName, InstanceSpec, INSTANCE_NAME_RULE),
+  scaling_groups: byName(ElasticName, ScalingGroupSpec, "one line of text"),
+  users: byName(named(`^.{1,${limits.USER_NAME_CHARS_MAX}}$`), UserSpec, "a user name"),
+});
+export type Manifest = Static<typeof Manifest>;
+
+/** The published JSON Schema, for editors. */
+export const MANIFEST_SCHEMA = {
+  $schema: "http://json-schema.org/draft-07/schema#",
+  title: "A muster cluster",
+  description: "The file of `muster apply` and `muster export`.",
+  ...Manifest,
+};
+
+export const ManifestRequest = Type.Object(
+  {
+    manifest: Type.Unknown({ description: "See `GET /muster/v1/manifest/schema`." }),
+    prune: Type.Optional(Type.Boolean({ description: "Delete what the manifest's sections do not list." })),
+    skip_unreachable: Type.Optional(
+      Type.Boolean({ description: "Do not wait for hosts to validate settings." }),
+    ),
+  },
+  { additionalProperties: false },
+);
+
+const ManifestChange = Type.Object({
+  action: Type.Enum(["create", "change", "delete"]),
+  /** Such as `instance` or `scaling group`. */
+  kind: Type.String(),
+  name: Type.String(),
+  /** Secrets are masked. Null means that the field is not set. */
+  fields: Type.Array(Type.Object({ field: Type.String(), from: Type.Unknown(), to: Type.Unknown() })),
+});
+export type ManifestChange = Static<typeof ManifestChange>;
+
+export const ManifestDiff = Type.Object({
+  changes: Type.Array(ManifestChange),
+  losses: Type.Array(Loss),
+  notes: Type.Array(Type.String()),
+  /** The checksums of the image files that must be uploaded before the manifest is applied. */
+  missing_files: Type.Array(Type.String()),
+});
+export type ManifestDiff = Static<typeof ManifestDiff>;
+
+/** `job` is null if there is nothing to change. */
+export const AppliedManifest = Type.Object({ ...ManifestDiff.properties, job: Nullable(Type.Integer()) });
+export type AppliedManifest = Static<typeof AppliedManifest>;
+
+export const ExportedManifest = Type.Object({
+  manifest: Type.Record(Type.String(), Type.Unknown()),
+  /** What the cluster has and the manifest does not describe. */
+  notes: Type.Array(Type.String()),
+});

@@ -1,0 +1,132 @@
+import { Type, type Static } from "typebox";
+
+import { Nullable } from "#shared/model/nullable.ts";
+import { INSTANCE_GRACE_S_MAX } from "#shared/registry/limits.ts";
+import {
+  ElasticName,
+  fields,
+  InstanceSpec,
+  Name,
+  SCALING_GROUP_SPEC,
+  ScalingGroupSpec,
+  Size,
+} from "./manifest-fields.ts";
+
+// Instances and scaling groups in the native API (docs/api/native.md).
+
+const Text = Type.String();
+const Texts = Type.Record(Type.String(), Text);
+const closed = { additionalProperties: false };
+
+export const InstanceSummary = Type.Object({
+  name: Text,
+  uuid: Text,
+  /** `running`, or a state with the prefix `ADMIN_`, `USER_` or `ERROR_`. */
+  status: Text,
+  /** The desired state: `up`, `down` or `offline`. */
+  state: Text,
+  host: Nullable(Text),
+  image: Text,
+  kind: Text,
+  memory_mb: Type.Integer(),
+  vcpus: Type.Integer(),
+  addresses: Type.Array(Text),
+  /** The port on the host where the instance accepts connections. */
+  port: Nullable(Type.Integer()),
+});
+export type InstanceSummary = Static<typeof InstanceSummary>;
+export const InstanceList = Type.Object({ instances: Type.Array(InstanceSummary) });
+export type InstanceList = Static<typeof InstanceList>;
+
+export const InstanceDetail = Type.Object({
+  ...InstanceSummary.properties,
+  problem: Nullable(Text),
+  disks_mb: Type.Array(Type.Integer()),
+  disk_template: Text,
+  /** The second host of mirrored disks. `host` is null if it has left the cluster. */
+  replica: Nullable(Type.Object({ host: Nullable(Text), is_current: Type.Boolean() })),
+  nics: Type.Array(Type.Object({ mac: Text, ip: Nullable(Text) })),
+  /** Only administrators see values that look like passwords. A secret appears by name. */
+  env: Type.Record(Type.String(), Type.Unknown()),
+  params: Texts,
+  hvparams: Texts,
+  tags: Type.Array(Text),
+  /** The last unexpected exit, with the end of the output. */
+  last_exit: Nullable(Type.Object({ reason: Text, at_ms: Type.Number(), output: Type.Array(Text) })),
+});
+export type InstanceDetail = Static<typeof InstanceDetail>;
+
+export const NewInstance = Type.Object({ name: Text, ...InstanceSpec.properties }, closed);
+
+const optionalBody = <T extends Parameters<typeof fields>[0]>(properties: T) =>
+  Type.Union([fields(properties), Type.Null()]);
+const To = Type.String({ ...Name, description: "A host. Default: the one with the most free capacity." });
+
+export const StopRequest = optionalBody({
+  grace_s: Type.Integer({
+    minimum: 0,
+    maximum: INSTANCE_GRACE_S_MAX,
+    description: "When it is killed. Default: 120.",
+  }),
+});
+export const MoveRequest = optionalBody({
+  to: To,
+  even_if_behind: Type.Boolean({
+    description: "If its host is down, accept losing what the disk replica lacks.",
+  }),
+});
+export const DestinationRequest = optionalBody({ to: To });
+export const ExportRequest = Type.Object({ to: Name }, closed);
+export const GrowRequest = Type.Object(
+  { size: Size, disk: Type.Optional(Type.Integer({ minimum: 0 })) },
+  closed,
+);
+export const ReplicaRequest = optionalBody({
+  mode: Type.Enum(["catch_up", "resync", "move"], {
+    description: "Default: `move` with `to`, else `catch_up`.",
+  }),
+  to: To,
+});
+
+export const ScalingGroupSummary = Type.Object({
+  id: Text,
+  name: Text,
+  /** `active`, `warning`, `error`, or what is being done, such as `resizing`. */
+  status: Text,
+  reason: Text,
+  /** The desired number of instances. */
+  size: Type.Integer(),
+  min: Type.Integer(),
+  max: Nullable(Type.Integer()),
+  instance_count: Type.Integer(),
+});
+export type ScalingGroupSummary = Static<typeof ScalingGroupSummary>;
+export const ScalingGroupList = Type.Object({ elastic_clusters: Type.Array(ScalingGroupSummary) });
+export type ScalingGroupList = Static<typeof ScalingGroupList>;
+
+export const ScalingGroupDetail = Type.Object({
+  ...ScalingGroupSummary.properties,
+  instances: Type.Array(
+    Type.Object({
+      name: Text,
+      status: Text,
+      reason: Text,
+      /** The UUID of the instance; null if it could not be created. */
+      instance: Nullable(Text),
+      host: Nullable(Text),
+      image: Nullable(Text),
+      /** `HOST:PORT` where the instance accepts connections. */
+      address: Nullable(Text),
+    }),
+  ),
+  policies: Type.Array(Type.Object({ name: Text, type: Text, enabled: Type.Boolean() })),
+});
+export type ScalingGroupDetail = Static<typeof ScalingGroupDetail>;
+
+export const NewScalingGroup = Type.Object(
+  { name: ElasticName, ...Type.Omit(ScalingGroupSpec, ["policies"]).properties },
+  closed,
+);
+export const ResizeRequest = Type.Object({ size: SCALING_GROUP_SPEC.size }, closed);
+/** `id` is the scaling group's, and `action` names the job in the Senlin API. */
+export const ScalingGroupJob = Type.Object({ job: Type.Integer(), id: Text, action: Text });

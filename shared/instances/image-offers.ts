@@ -1,0 +1,63 @@
+import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
+import { hasUnprefixedVariables } from "#shared/model/instance-environment.ts";
+import type { HostInstances, InstanceKind } from "#shared/model/instance-reports.ts";
+import { findImageVersion } from "#shared/registry/queries/images.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { liveReportOf, type ClusterView } from "./cluster-view.ts";
+
+// An image comes from a host's settings or from the registry. As with every setting, the host's own wins.
+
+/** Maps each image that a new instance can name exactly to its kind. */
+export function availableImages(view: ClusterView): ReadonlyMap<string, InstanceKind> {
+  const stored = [...view.registry.images.values()].map(
+    ({ id, definition }) => [id, definition.kind] as const,
+  );
+  const offered = [...view.registry.members.keys()].flatMap(
+    (peer) => liveReportOf(view, peer)?.instances?.systems ?? [],
+  );
+  return new Map([...stored, ...offered.map(({ name, kind }) => [name, kind] as const)]);
+}
+
+/** Returns the hosts whose settings define an image, by their last reports: a name must not change its meaning while they are down. */
+export function hostsDefining({ registry, membership }: ClusterView, image: string) {
+  return membersByUid(registry).flatMap(({ peer, name }) => {
+    const offered = membership.view(peer).report?.instances?.systems.find((one) => one.name === image);
+    return offered === undefined ? [] : [{ name, kind: offered.kind }];
+  });
+}
+
+/** Resolves an image name for an instance's record: an image from the registry is pinned to its newest version. */
+export function resolveImage(view: ClusterView, text: string): Pick<Instance, "system" | "kind"> | null {
+  const [host] = hostsDefining(view, text);
+  if (host !== undefined) return { system: text, kind: host.kind };
+  const stored = findImageVersion(view.registry, text);
+  return stored === undefined ? null : { system: stored.id, kind: stored.definition.kind };
+}
+
+/** Like `resolveImage`, but an unknown image counts as a program, so that placement reports it for each host. */
+export function pinImage(view: ClusterView, text: string): Pick<Instance, "system" | "kind"> {
+  return resolveImage(view, text) ?? { system: text, kind: "process" };
+}
+
+/** Returns how a host would run an instance's image, or why it would not, as a phrase to follow the host's name. */
+export function offerFor(
+  { images }: Pick<RegistryState, "images">,
+  host: HostInstances | undefined,
+  { system, kind, env }: Pick<Instance, "system" | "kind" | "env">,
+): { readonly emulated?: true } | string {
+  const own = host?.systems.find((one) => one.name === system && one.kind === kind);
+  if (own === undefined && images.get(system)?.definition.kind !== kind)
+    return `does not offer image ${system} (${kind})`;
+  if (kind === "fake" || (own !== undefined && !hasUnprefixedVariables(env))) return own ?? {};
+  if (host?.registryImages === undefined) {
+    const what = own === undefined ? "images from the registry" : "variables without the prefix OSP_";
+    return `does not allow ${what} (needs the systemd service, and \`touch ${IMAGES_OPT_IN_FILE}\` as root)`;
+  }
+  return (
+    own ??
+    host.registryImages.find((one) => one.kind === kind) ??
+    `cannot run images of the kind ${kind} (the agent's log has the reason)`
+  );
+}

@@ -1,0 +1,130 @@
+import { formatPath, type DocumentPath } from "#shared/contract/check-document.ts";
+import type { ManifestChange } from "#shared/contract/manifest.ts";
+import type { DatabaseFacts } from "#shared/databases/data-loss-warnings.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { Refusal } from "#shared/errors/kinds.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
+import type { Loss } from "#shared/model/data-loss-warning.ts";
+import { forecast } from "#shared/planner/data-loss-forecast.ts";
+import { simulateJob, type PlanningContext } from "#shared/planner/job-planner.ts";
+import { ruleOf, type Command } from "#shared/registry/command-catalog.ts";
+import type { SettingChange } from "#shared/registry/queries/settings.ts";
+import type { Stage } from "#shared/registry/records/job.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { cloneState } from "#shared/registry/state-transaction.ts";
+
+export interface ApplyOptions {
+  /** The user who applies the manifest. */
+  readonly by: string;
+  readonly prunes: boolean;
+  readonly newUuid: () => string;
+  /** Returns a setting's name and value as the registry stores them. Throws `bad_request`. */
+  readonly parseSetting: (name: string, value: unknown) => Pick<SettingChange, "key" | "value">;
+  readonly statusOf: DatabaseFacts["statusOf"];
+}
+
+/** One change and the job steps that make it. */
+export interface PlannedChange extends ManifestChange {
+  /** Where the manifest asks for the change. */
+  readonly path: DocumentPath;
+  readonly steps: readonly StepSpec[];
+  /** Further steps, which cannot be tried because they need what hosts do in the earlier ones. */
+  readonly untriedSteps?: readonly StepSpec[];
+  readonly locks?: JobSpec["locks"];
+  /** Set if the change can destroy disks that the manifest still lists. */
+  readonly needsForce?: boolean;
+}
+
+export function invalid(path: DocumentPath, rule: string): AppError {
+  return new AppError("bad_request", { field: formatPath(path) || "body", rule });
+}
+
+/** A copy of the registry on which each change is tried, so that later ones are planned on top of it. */
+export class Draft {
+  readonly options: ApplyOptions;
+  /** The cluster before any change. */
+  readonly before: ClusterView;
+  readonly view: ClusterView;
+  readonly state: RegistryState;
+  /** The ID under which the job acts on scaling groups. */
+  readonly action: string;
+  readonly changes: ManifestChange[] = [];
+  readonly stages: Stage[] = [];
+  readonly losses = new Map<string, Loss>();
+  readonly locks = new Set<string>();
+  readonly notes: string[] = [];
+  /** Names of the databases to create. Only hosts can do that, so the draft's registry lacks them. */
+  readonly newDatabases = new Set<string>();
+  readonly #planning: PlanningContext;
+
+  constructor(planning: PlanningContext, options: ApplyOptions) {
+    const { clusterView } = planning;
+    this.options = options;
+    this.before = { ...clusterView, registry: cloneState(clusterView.registry) };
+    this.state = cloneState(clusterView.registry);
+    this.view = { ...clusterView, registry: this.state };
+    this.action = options.newUuid();
+    this.#planning = { ...planning, clusterView: this.view };
+  }
+
+  /** Adds a change as a stage of the job. Throws `bad_request` if the cluster would refuse it. */
+  add({ path, steps, untriedSteps = [], locks = [], needsForce = false, ...change }: PlannedChange): void {
+    for (const step of steps) {
+      const job = { ops: [{ name: "APPLY", params: { id: this.action }, steps: [step] }] };
+      for (const loss of forecast(this.#planning, { job }, this.options.statusOf).losses)
+        this.losses.set(loss.text, needsForce && loss.of === "data" ? { ...loss, needs_force: true } : loss);
+      const planned = step.do === "plan" ? simulateJob(this.#planning, job, (_, expanded) => expanded) : job;
+      const refusal = this.#run(planned.ops.flatMap((op) => op.steps));
+      if (refusal !== null) throw invalid(path, this.#explain(refusal));
+    }
+    this.changes.push(change);
+    this.stages.push({
+      text: `${change.action} ${change.kind} ${change.name}`.trim(),
+      steps: [...steps, ...untriedSteps],
+    });
+    for (const { object } of locks) this.locks.add(object);
+  }
+
+  /** Adds housekeeping to the last change. */
+  extendLastStage(all: readonly Command[]): void {
+    const last = this.stages.at(-1);
+    const step = { do: "commands", commands: all } as const;
+    if (all.length > 0 && this.#run([step]) === null) last?.steps.push(step);
+  }
+
+  /** A scaling group's action only reports that it failed. Its nodes have the reason. */
+  #explain(refusal: Refusal): string {
+    const failed = this.state.elasticNodes
+      .values()
+      .find(({ action, status }) => action === this.action && status === "error");
+    return failed?.reason ?? AppError.of(refusal).message;
+  }
+
+  #run(steps: readonly StepSpec[]): Refusal | null {
+    const { state } = this;
+    for (const step of steps) {
+      if (step.do === "fail") return step.error;
+      if (step.do === "until") this.#finishWork();
+      if (step.do !== "commands" || step.only !== undefined) continue;
+      for (const command of step.commands) {
+        state.index += 1;
+        const entry = { index: state.index, at: this.#planning.at, by: this.options.by };
+        const outcome = ruleOf(command.type)?.reduce(state, command, entry);
+        if (outcome?.ok === false) return outcome.refusal;
+      }
+    }
+    return null;
+  }
+
+  /** Stands in for the hosts and the leader, which a waiting job relies on. */
+  #finishWork(): void {
+    const { instances, elasticNodes } = this.state;
+    for (const [uuid, { deleting }] of instances) if (deleting) instances.delete(uuid);
+    for (const [id, node] of elasticNodes) {
+      if (node.work === null || node.action !== this.action) continue;
+      if (node.work === "delete") elasticNodes.delete(id);
+      else elasticNodes.set(id, { ...node, work: null });
+    }
+  }
+}

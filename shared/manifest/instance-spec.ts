@@ -1,0 +1,202 @@
+import type { DocumentPath } from "#shared/contract/check-document.ts";
+import type { InstanceSpec, NicSpec } from "#shared/contract/manifest-fields.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { pinImage } from "#shared/instances/image-offers.ts";
+import type { InstanceOrder, PlacementRequest } from "#shared/instances/leader-placement-steps.ts";
+import { POOL, type NicRequest } from "#shared/instances/nics.ts";
+import type { NewInstance } from "#shared/instances/operation-plans.ts";
+import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
+import { parseHvparams } from "#shared/model/hypervisor-parameters.ts";
+import { maskedEnvironment } from "#shared/model/instance-environment.ts";
+import { DISK_TEMPLATES, INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
+import { validateDiskOptions, withRoundedDiskSizes } from "#shared/registry/queries/instance-disks.ts";
+import { policyOf } from "#shared/registry/queries/instance-policy.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { sortedTags } from "#shared/registry/records/shared-field-schemas.ts";
+import { invalid } from "./draft.ts";
+import { compact, formatSize, mibOf, unmask } from "./section.ts";
+import { findGroup, findHost } from "./sections/cluster-and-hosts.ts";
+import { findNetwork } from "./sections/networks.ts";
+
+// Converts between an instance's record and its description, for manifests and for the native API.
+
+/** An instance as a manifest defines it. A new NIC has no MAC address yet. */
+export type DefinedInstance = Pick<
+  Instance,
+  | "uuid"
+  | "name"
+  | "kind"
+  | "system"
+  | "memory"
+  | "vcpus"
+  | "spindles"
+  | "disks"
+  | "diskTemplate"
+  | "diskFormat"
+  | "params"
+  | "hvparams"
+  | "env"
+  | "tags"
+  | "autoBalance"
+  | "wanted"
+> & { readonly nics: readonly NicRequest[] };
+
+export function describeInstance({ registry }: ClusterView, instance: DefinedInstance) {
+  const { system, memory, vcpus, spindles, disks, nics, params, hvparams = {}, env = {}, tags } = instance;
+  return {
+    image: system,
+    memory: formatSize(memory.max),
+    min_memory: memory.min === memory.max ? null : formatSize(memory.min),
+    vcpus,
+    spindles,
+    disks: disks.map(({ name, size }) =>
+      name === null ? formatSize(size) : { size: formatSize(size), name },
+    ),
+    disk_template: instance.diskTemplate,
+    disk_format: instance.diskFormat ?? null,
+    nics: nics.map(({ uuid: _uuid, network, ...nic }) =>
+      compact({ network: registry.networks.get(network ?? "")?.name ?? network, ...nic }),
+    ),
+    env,
+    params,
+    hvparams,
+    tags,
+    auto_balance: instance.autoBalance,
+    state: instance.wanted,
+  };
+}
+export type InstanceDescription = ReturnType<typeof describeInstance>;
+
+/** The values that a description may leave out. */
+export function instanceDefaults({ registry }: ClusterView, { disks }: Pick<InstanceDescription, "disks">) {
+  const { std } = policyOf(registry);
+  const disk_template = disks.length > 0 ? "file" : "diskless";
+  return {
+    vcpus: std["cpu-count"],
+    spindles: std["spindle-use"],
+    disk_template,
+    nics: [{}],
+    auto_balance: true,
+    state: "up",
+  };
+}
+
+export function maskedInstance<T extends Pick<InstanceDescription, "env" | "params">>(one: T): T {
+  return { ...one, env: maskedEnvironment(one.env), params: withoutSecrets(one.params) };
+}
+
+interface Context {
+  readonly view: ClusterView;
+  readonly path: DocumentPath;
+  readonly newUuid: () => string;
+}
+
+/** Fills in a description's defaults. Disks and NICs are matched with those of `existing` by position. */
+export function defineInstance(
+  context: Context,
+  name: string,
+  spec: InstanceSpec,
+  existing?: Instance,
+): DefinedInstance {
+  const { view, path, newUuid } = context;
+  if (spec.image === undefined) throw invalid(path, "needs an image");
+  const isSameImage = spec.image === existing?.system;
+  const { system, kind } = isSameImage ? existing : pinImage(view, spec.image);
+  const { std } = policyOf(view.registry);
+  const max = mibOf(spec.memory ?? std["memory-size"]);
+  const disks = (spec.disks ?? []).map((disk, index) => ({
+    uuid: existing?.disks[index]?.uuid ?? newUuid(),
+    name: typeof disk === "object" ? disk.name : null,
+    size: mibOf(typeof disk === "object" ? disk.size : disk),
+  }));
+  const diskTemplate =
+    spec.disk_template ?? existing?.diskTemplate ?? (disks.length > 0 ? "file" : "diskless");
+  const format = (spec.disk_format ?? existing?.diskFormat) === "qcow2" && ({ diskFormat: "qcow2" } as const);
+  const diskRule =
+    DISK_TEMPLATES[diskTemplate].isMirrored && !INSTANCE_KINDS[kind].isVm
+      ? `${diskTemplate} is supported only for virtual machines`
+      : validateDiskOptions({ kind, diskTemplate, ...format });
+  if (diskRule !== null) throw invalid([...path, "disk_template"], diskRule);
+  const hvparams = parseHvparams(kind, spec.hvparams ?? {});
+  if (typeof hvparams === "string") throw invalid([...path, "hvparams"], hvparams);
+  const stored = { env: existing?.env ?? {}, params: existing?.params ?? {} };
+  const { env, params } = unmask(
+    path,
+    { env: spec.env ?? {}, params: spec.params ?? {} },
+    stored,
+    maskedInstance(stored),
+  );
+  return withRoundedDiskSizes({
+    uuid: existing?.uuid ?? newUuid(),
+    name,
+    kind,
+    system,
+    memory: { min: mibOf(spec.min_memory ?? max), max },
+    vcpus: spec.vcpus ?? std["cpu-count"],
+    spindles: spec.spindles ?? std["spindle-use"],
+    disks,
+    diskTemplate,
+    ...format,
+    nics: (spec.nics ?? [{}]).map((nic, index) => defineNic(context, index, nic, existing?.nics[index])),
+    params,
+    ...compact({ hvparams, env }),
+    tags: sortedTags(spec.tags ?? []),
+    autoBalance: spec.auto_balance ?? true,
+    wanted: spec.state ?? existing?.wanted ?? "up",
+  });
+}
+
+/** A NIC keeps its MAC address, and within its network its IP address. */
+function defineNic(
+  { view, path, newUuid }: Context,
+  index: number,
+  spec: NicSpec,
+  existing?: NicRequest,
+): NicRequest {
+  const { name = null, mode = null, link = null, vlan = null } = spec;
+  const network =
+    spec.network === undefined
+      ? null
+      : (findNetwork(view.registry, spec.network) ?? view.registry.networks.get(spec.network))?.uuid;
+  if (network === undefined)
+    throw invalid([...path, "nics", String(index), "network"], `the network ${spec.network} does not exist`);
+  const pooled = existing?.network === network ? existing.ip : POOL;
+  const ip = spec.ip !== undefined && spec.ip !== POOL ? spec.ip : network === null ? null : pooled;
+  return {
+    uuid: existing?.uuid ?? newUuid(),
+    name,
+    mac: spec.mac ?? existing?.mac ?? null,
+    ip,
+    mode,
+    link,
+    vlan,
+    network,
+  };
+}
+
+/** Returns the order with which the leader places and creates an instance. */
+export function creationOrder(
+  { view, path }: Context,
+  instance: DefinedInstance,
+  spec: InstanceSpec,
+): InstanceOrder {
+  const { diskTemplate, diskFormat, autoBalance, ...same } = instance;
+  const created: NewInstance = {
+    ...same,
+    metadata: {},
+    disk_template: diskTemplate,
+    ...(diskFormat && { disk_format: diskFormat }),
+    auto_balance: autoBalance,
+  };
+  const idOf = (field: "host" | "replica_host" | "group"): string | undefined => {
+    const name = spec[field];
+    if (name === undefined) return undefined;
+    const id = field === "group" ? findGroup(view.registry, name)?.uuid : findHost(view.registry, name)?.peer;
+    if (id === undefined)
+      throw invalid([...path, field], `the ${field === "group" ? field : "host"} ${name} does not exist`);
+    return id;
+  };
+  const secondary = DISK_TEMPLATES[diskTemplate].isMirrored ? idOf("replica_host") : undefined;
+  const where: PlacementRequest = compact({ host: idOf("host"), group: idOf("group"), secondary });
+  return { what: "create_instance", wish: created, where, tells: "name" };
+}

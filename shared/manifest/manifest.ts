@@ -1,0 +1,90 @@
+import type { Manifest } from "#shared/contract/manifest.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import type { JobSpec } from "#shared/jobs/job-spec.ts";
+import { stageStep } from "#shared/jobs/stages.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
+import { MASK } from "#shared/lib/mask-secrets.ts";
+import type { Steps } from "#shared/lib/time-slicing.ts";
+import type { PlanningContext } from "#shared/planner/job-planner.ts";
+import { Draft, type ApplyOptions } from "./draft.ts";
+import { compact, type Section, type Values } from "./section.ts";
+import {
+  clusterSection,
+  groupsSection,
+  hostsSection,
+  settingsSection,
+} from "./sections/cluster-and-hosts.ts";
+import { databasesSection } from "./sections/databases.ts";
+import { imagesSection } from "./sections/images.ts";
+import { instancesSection } from "./sections/instances.ts";
+import { networksSection } from "./sections/networks.ts";
+import { scalingGroupsSection } from "./sections/scaling-groups.ts";
+import { usersSection } from "./sections/users.ts";
+
+// Turns a manifest into one job, whose stages hold the same commands and orders that the APIs submit one by one.
+
+export const APPLY_OPERATION = "APPLY";
+/** Each existing object that changes needs a lock, and a job's record must hold them all. */
+const LOCKS_MAX = 512;
+
+/** Each section may refer to the earlier ones. Deletions come last, in reverse, so a failed job has deleted little. */
+const SECTIONS: readonly Section[] = [
+  clusterSection,
+  groupsSection,
+  hostsSection,
+  settingsSection,
+  networksSection,
+  imagesSection,
+  databasesSection,
+  instancesSection,
+  scalingGroupsSection,
+  usersSection,
+];
+
+/** Tries a manifest on a copy of the registry. Throws `bad_request` with the path of what the cluster would refuse. */
+export function* planManifest(
+  planning: PlanningContext,
+  manifest: Manifest,
+  options: ApplyOptions,
+): Steps<Draft> {
+  const draft = new Draft(planning, options);
+  for (const section of SECTIONS) yield* section.apply(draft, manifest);
+  for (const section of SECTIONS.toReversed())
+    if (options.prunes && manifest[section.key] !== undefined) yield* section.prune?.(draft, manifest) ?? [];
+  if (draft.locks.size <= LOCKS_MAX) return draft;
+  const reason = `it changes more than ${LOCKS_MAX} existing objects; apply it in parts`;
+  throw new AppError("change_refused", { what: "apply the manifest", reason });
+}
+
+export function applyJobSpec({ action, stages, locks }: Draft): JobSpec {
+  return {
+    ops: [
+      {
+        name: APPLY_OPERATION,
+        params: { id: action, changes: stages.length },
+        steps: [stageStep(0), { do: "answer", result: null }],
+      },
+    ],
+    stages,
+    locks: [...locks].map((object) => ({ object })),
+  };
+}
+
+/** Describes a cluster. `notes` name what an empty cluster needs besides the manifest. */
+export function exportManifest(
+  view: ClusterView,
+  showsSecrets: boolean,
+): { readonly manifest: Values; readonly notes: string[] } {
+  const notes: string[] = [];
+  const manifest = compact(
+    Object.fromEntries(SECTIONS.map((one) => [one.key, one.export({ view, showsSecrets, notes })])),
+  );
+  const secrets = [...view.registry.secrets.keys()].toSorted(byText);
+  if (secrets.length > 0)
+    notes.push(`Secrets are omitted; on another cluster, first set ${formatNameList(secrets)}.`);
+  if (JSON.stringify(manifest).includes(MASK))
+    notes.push("Values that look like passwords are masked; --with-secrets includes them.");
+  return { manifest, notes };
+}

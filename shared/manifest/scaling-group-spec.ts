@@ -1,0 +1,256 @@
+import type { DocumentPath } from "#shared/contract/check-document.ts";
+import type { ScalingGroupSpec } from "#shared/contract/manifest-fields.ts";
+import {
+  stringifyValues,
+  templateOf,
+  validateFlavor,
+  validateProfile,
+} from "#shared/elastic/profile-instance-template.ts";
+import {
+  policyType,
+  profileType,
+  propertiesOf,
+  specTypeNameOf,
+  validatePolicy,
+} from "#shared/elastic/profile-policy-validation.ts";
+import { checkSizeLimits } from "#shared/elastic/resize-calculation.ts";
+import { SpecValidationError } from "#shared/elastic/spec-property-resolver.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { pinImage } from "#shared/instances/image-offers.ts";
+import { canonicalJson } from "#shared/lib/canonical-json.ts";
+import { isSecret, withoutSecrets } from "#shared/lib/mask-secrets.ts";
+import { maskedEnvironment, type Environment } from "#shared/model/instance-environment.ts";
+import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
+import { deterministicId } from "#shared/registry/queries/elastic-clusters.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
+import { invalid } from "./draft.ts";
+import { compact, formatSize, mibOf, sortedMap, unmask, type Values } from "./section.ts";
+
+// Converts between an elastic cluster with its profile and policies, and its description as a scaling group.
+
+const INSTANCE_PROFILE = { type: "muster.instance", version: "1.0" };
+const TEMPLATE_FIELDS = ["image", "memory", "vcpus", "disks", "env", "params"] as const;
+export const SCALING_GROUP_DEFAULTS = { vcpus: 1, min: 0, timeout_s: 3600 };
+
+interface TypedSpec {
+  readonly type: string;
+  readonly version: string;
+  readonly properties: Values;
+}
+
+export type ScalingGroup = {
+  readonly image?: string;
+  readonly memory?: string;
+  readonly vcpus?: number;
+  readonly disks?: readonly string[];
+  readonly env?: Environment;
+  readonly params?: Values;
+  readonly profile?: TypedSpec;
+  readonly size: number;
+  readonly min: number;
+  readonly max: number | null;
+  readonly timeout_s: number;
+  readonly metadata: Values;
+  readonly config: Values;
+  readonly policies: Readonly<Record<string, TypedSpec & { readonly enabled?: false }>>;
+};
+
+function typedSpecOf({ type, spec }: Pick<Profile, "type" | "spec">): TypedSpec {
+  const at = type.lastIndexOf("-");
+  return {
+    type: type.slice(0, at),
+    version: type.slice(at + 1),
+    properties: (spec["properties"] ?? {}) as Values,
+  };
+}
+
+export function profileSpecOf(group: ScalingGroup | ScalingGroupSpec): TypedSpec {
+  const { image: system, memory, vcpus, disks, env, params } = group;
+  const properties = compact({
+    system,
+    memory: memory && mibOf(memory),
+    vcpus,
+    disks: disks?.map(mibOf),
+    env,
+    params,
+  });
+  return group.profile ?? { ...INSTANCE_PROFILE, properties };
+}
+
+function describeProfile(view: ClusterView, profile: TypedSpec): Partial<ScalingGroup> {
+  const known = profileType(specTypeNameOf({ ...profile }));
+  // Instances have no password, so the Senlin API stores only a mask in its place.
+  const { admin_pass: _ignored, ...properties } = profile.properties;
+  if (known?.name !== INSTANCE_PROFILE.type) return { profile: { ...profile, properties } };
+  const { system, memory, vcpus, disks, env, params } = propertiesOf(known, { ...profile });
+  return {
+    image: pinImage(view, String(system)).system,
+    memory: formatSize(Number(memory)),
+    vcpus: Number(vcpus),
+    disks: ((disks ?? []) as readonly number[]).map(formatSize),
+    env: (env ?? {}) as Environment,
+    params: stringifyValues(params as Values | null),
+  };
+}
+
+/** The policies attached to a cluster, by name. A repeated name is extended with the policy's ID. */
+export function namedBindings({ registry }: ClusterView, { policies }: ElasticCluster) {
+  const bound = policies.flatMap(({ policy: id, enabled }) => {
+    const policy = registry.policies.get(id);
+    return policy === undefined ? [] : [{ policy, enabled }];
+  });
+  return new Map(
+    bound.map((one) => {
+      const { id, name } = one.policy;
+      const isRepeated = bound.some((other) => other !== one && other.policy.name === name);
+      return [isRepeated ? `${name.slice(0, 200)} ${id}` : name, one];
+    }),
+  );
+}
+
+export function describeScalingGroup(view: ClusterView, cluster: ElasticCluster): ScalingGroup {
+  const profile = view.registry.profiles.get(cluster.profile);
+  const policies = [...namedBindings(view, cluster)].map(
+    ([name, { policy, enabled }]) =>
+      [name, { ...typedSpecOf(policy), ...(!enabled && { enabled }) }] as const,
+  );
+  return {
+    ...(profile && describeProfile(view, typedSpecOf(profile))),
+    size: cluster.desired,
+    min: cluster.minSize,
+    max: cluster.maxSize < 0 ? null : cluster.maxSize,
+    timeout_s: cluster.timeoutS,
+    metadata: cluster.metadata,
+    config: cluster.config,
+    policies: sortedMap(policies),
+  };
+}
+
+/** A webhook's URL is usually its only credential. */
+export function maskedScalingGroup({ env, policies, ...rest }: ScalingGroup): ScalingGroup {
+  const { params, profile } = rest;
+  return {
+    ...rest,
+    ...withoutSecrets(compact({ params, profile })),
+    ...(env && { env: maskedEnvironment(env) }),
+    policies: withoutSecrets(
+      policies,
+      (name) => name === "url" || (isSecret(name) && !Object.hasOwn(policies, name)),
+    ) as never,
+  };
+}
+
+/** Fills in a description's defaults and validates it. */
+export function defineScalingGroup(
+  view: ClusterView,
+  path: DocumentPath,
+  given: ScalingGroupSpec,
+  before: ScalingGroup | null,
+): ScalingGroup {
+  const spec = unmask(path, given, before, before && maskedScalingGroup(before));
+  const { image, profile, min = 0, max = null, metadata = {}, config = {} } = spec;
+  const extra = profile && TEMPLATE_FIELDS.find((field) => spec[field] !== undefined);
+  if (extra !== undefined) throw invalid([...path, extra], "cannot be combined with profile");
+  if (profile === undefined && image === undefined) throw invalid(path, "needs an image");
+  const size = spec.size ?? Math.min(Math.max(before?.size ?? 1, min), max ?? Infinity);
+  const sizes = { desired: size, minSize: min, maxSize: max ?? -1 };
+  const sizeRule = checkSizeLimits(sizes, { ...sizes, strict: true });
+  if (sizeRule !== null) throw invalid([...path, "size"], sizeRule);
+  const policies = Object.entries(spec.policies ?? {}).map(([name, { enabled = true, ...policy }]) => {
+    const typed = validated([...path, "policies", name], policy, policyType, validatePolicy);
+    return [name, { ...typed, ...(!enabled && { enabled }) }] as const;
+  });
+  const typed = validated(
+    path,
+    profileSpecOf(spec),
+    profileType,
+    (known, values) => validateProfile(known, values) ?? validateFlavor(known, values),
+  );
+  const timeout_s = spec.timeout_s ?? SCALING_GROUP_DEFAULTS.timeout_s;
+  return {
+    ...describeProfile(view, typed),
+    size,
+    min,
+    max,
+    timeout_s,
+    metadata,
+    config,
+    policies: sortedMap(policies),
+  };
+}
+
+function validated<T extends Parameters<typeof propertiesOf>[0]>(
+  path: DocumentPath,
+  spec: TypedSpec,
+  typeOf: (name: string) => T | undefined,
+  validate: (known: T, properties: Values) => string | null,
+): TypedSpec {
+  const type = specTypeNameOf({ ...spec });
+  const known = typeOf(type);
+  if (known === undefined) throw invalid(path, `the type ${type} is not known`);
+  try {
+    const rule = validate(known, propertiesOf(known, { ...spec }));
+    if (rule !== null) throw new SpecValidationError(rule);
+    return spec;
+  } catch (error) {
+    throw error instanceof SpecValidationError ? invalid(path, error.message) : error;
+  }
+}
+
+interface Owner {
+  readonly id: string;
+  readonly name: string;
+  readonly by: string;
+}
+
+/** A profile's or policy's ID follows from its cluster and content. That also proves that the cluster owns it. */
+export function ownedId(cluster: string, { name, spec }: Pick<Profile, "name" | "spec">): string {
+  return deterministicId("spec", canonicalJson([cluster, name, spec]), 0);
+}
+
+export function profileCreation({ id, name, by }: Owner, group: ScalingGroup): CommandOf<"profile.create"> {
+  const spec = { ...profileSpecOf(group) };
+  return {
+    type: "profile.create",
+    id: ownedId(id, { name, spec }),
+    name,
+    kind: specTypeNameOf(spec),
+    spec,
+    metadata: {},
+    by,
+  };
+}
+
+export function policyCreation(
+  { id, by }: Owner,
+  name: string,
+  { type, version, properties }: TypedSpec,
+): CommandOf<"policy.create"> {
+  const spec = { type, version, properties };
+  return {
+    type: "policy.create",
+    id: ownedId(id, { name, spec }),
+    name,
+    kind: specTypeNameOf(spec),
+    spec,
+    by,
+  };
+}
+
+/** Returns the commands that create an empty cluster with its profile. */
+export function groupCreation(owner: Owner, group: ScalingGroup): readonly Command[] {
+  const { size, min, max, timeout_s, metadata, config } = group;
+  const profile = profileCreation(owner, group);
+  const sizes = { min_size: min, max_size: max ?? -1, desired_capacity: size };
+  return [
+    profile,
+    { type: "elasticcluster.create", ...owner, profile: profile.id, ...sizes, timeout_s, metadata, config },
+  ];
+}
+
+/** Returns the template of a group's instances, or why it has none. */
+export function instanceTemplateOf(view: ClusterView, group: ScalingGroup) {
+  const spec = { ...profileSpecOf(group) };
+  return templateOf(view, { type: specTypeNameOf(spec), spec });
+}

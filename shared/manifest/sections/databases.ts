@@ -1,0 +1,209 @@
+import type { Manifest } from "#shared/contract/manifest.ts";
+import { parseMemorySize } from "#shared/databases/backup-policy.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { backupJobSpec, lockOf } from "#shared/databases/plans/backup-restore-reinitialize.ts";
+import { orderStep } from "#shared/databases/plans/plan-dispatch.ts";
+import { REPLICAS_DEFAULT } from "#shared/databases/plans/provision-replica-set.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
+import { withoutSecrets } from "#shared/lib/mask-secrets.ts";
+import { invalid, type Draft } from "#shared/manifest/draft.ts";
+import {
+  compact,
+  diff,
+  formatSize,
+  isSame,
+  mibOf,
+  requireUnchanged,
+  sortedMap,
+  unmask,
+  type Section,
+  type Values,
+} from "#shared/manifest/section.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
+import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
+import { usersOfDatabases } from "#shared/registry/queries/workload-references.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+type State = Readonly<RegistryState>;
+type DatabaseSpec = NonNullable<Manifest["databases"]>[string];
+
+const MIB = 2 ** 20;
+
+function describe(state: State, set: ReplicaSet) {
+  const locations = nodeLocationsOf(state);
+  const [engine = "redis"] = set.nodes.flatMap(({ uuid }) => locations.get(uuid)?.engine ?? []);
+  const { [ENGINES[engine].memory.option]: limit, ...options } =
+    state.nodes.get(set.nodes[0]?.uuid ?? "")?.cfg ?? {};
+  const bytes = parseMemorySize(limit);
+  return {
+    engine,
+    replicas: set.copies ?? set.nodes.length,
+    durability: set.promise ?? ("fast" as const),
+    memory: bytes ? formatSize(Math.ceil(bytes / MIB)) : null,
+    port: set.port ?? null,
+    read_port: set.readPort ?? null,
+    options: options as Values,
+  };
+}
+type Database = ReturnType<typeof describe>;
+
+const masked = (one: Database): Database => ({ ...one, options: withoutSecrets(one.options) });
+const locksOf = (uuid: string, name: string) => [lockOf(uuid), lockOf(name.toLowerCase())];
+const bytesOf = (memory: string | null): number | null => (memory === null ? null : mibOf(memory) * MIB);
+
+function managedSets({ replicaSets }: State) {
+  return [...replicaSets.values()].flatMap((set) =>
+    isManaged(set) && set.name !== undefined ? [{ set, name: set.name }] : [],
+  );
+}
+
+function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: Database | null): Database {
+  const path = ["databases", name];
+  const engine = spec.engine ?? before?.engine ?? "redis";
+  const options = unmask(
+    [...path, "options"],
+    spec.options ?? {},
+    before?.options,
+    before && masked(before).options,
+  );
+  const { option } = ENGINES[engine].memory;
+  if (Object.hasOwn(options, option))
+    throw invalid([...path, "options", option], "is set by the field memory");
+  return {
+    engine,
+    replicas: spec.replicas ?? before?.replicas ?? Math.min(REPLICAS_DEFAULT, state.members.size),
+    durability: spec.durability ?? before?.durability ?? "fast",
+    memory: spec.memory === undefined ? null : formatSize(mibOf(spec.memory)),
+    port: spec.port ?? before?.port ?? null,
+    read_port: spec.read_port ?? null,
+    options: Object.fromEntries(Object.entries(options).filter(([, value]) => value !== null)),
+  };
+}
+
+function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
+  const { newUuid } = draft.options;
+  const desired = desiredOf(draft, name, spec, null);
+  const { engine, replicas, durability: promise, memory, port, read_port, options } = desired;
+  const replicaset = newUuid();
+  const copies = Array.from({ length: replicas }, newUuid);
+  const later = compact({ read_port, options });
+  draft.newDatabases.add(name);
+  draft.add({
+    action: "create",
+    kind: "database",
+    name,
+    fields: diff(null, desired, masked),
+    path: ["databases", name],
+    steps: [
+      orderStep({
+        what: "create_database",
+        set: { replicaset, name, engine, promise, memory: bytesOf(memory), port, copies },
+      }),
+    ],
+    // The running engines validate the options.
+    untriedSteps:
+      Object.keys(later).length === 0 ? [] : [orderStep({ what: "change_database", replicaset, ...later })],
+    locks: locksOf(replicaset, name),
+  });
+}
+
+function planChange(draft: Draft, set: ReplicaSet, name: string, spec: DatabaseSpec): void {
+  const path = ["databases", name];
+  const { uuid: replicaset } = set;
+  if (!isManaged(set))
+    throw invalid(path, "this replica set was assembled by hand, so a manifest cannot describe it");
+  const before = describe(draft.state, set);
+  const desired = desiredOf(draft, name, spec, before);
+  requireUnchanged([...path, "engine"], before.engine, desired.engine);
+  const fields = diff(before, desired, masked);
+  if (fields.length === 0) return;
+  const differs = (field: keyof Database): boolean => !isSame(before[field], desired[field]);
+  const options = Object.keys({ ...before.options, ...desired.options })
+    .filter((option) => !isSame(before.options[option], desired.options[option]))
+    .map((option) => [option, desired.options[option] ?? null] as const);
+  const change = {
+    ...(differs("durability") && { promise: desired.durability }),
+    ...(differs("memory") && { memory: bytesOf(desired.memory) }),
+    ...(differs("port") && desired.port !== null && { port: desired.port }),
+    ...(differs("read_port") && { read_port: desired.read_port }),
+    ...(differs("options") && { options: Object.fromEntries(options) }),
+  };
+  const { replicas: count } = desired;
+  const uuids = Array.from({ length: count }, draft.options.newUuid);
+  const steps = [
+    ...(Object.keys(change).length === 0
+      ? []
+      : [orderStep({ what: "change_database", replicaset, ...change })]),
+    ...(differs("replicas") ? [orderStep({ what: "scale_database", replicaset, count, uuids })] : []),
+  ];
+  draft.add({
+    action: "change",
+    kind: "database",
+    name,
+    fields,
+    path,
+    steps,
+    locks: locksOf(replicaset, name),
+  });
+}
+
+function requireDistinctPorts(databases: Readonly<Record<string, DatabaseSpec>>): void {
+  const owners = new Map<number, string>();
+  for (const [name, spec] of Object.entries(databases))
+    for (const field of ["port", "read_port"] as const) {
+      const port = spec[field];
+      if (port === undefined) continue;
+      if (owners.has(port))
+        throw invalid(["databases", name, field], `${owners.get(port)} has this port too`);
+      owners.set(port, name);
+    }
+}
+
+export const databasesSection: Section = {
+  key: "databases",
+  export({ view: { registry }, showsSecrets, notes }) {
+    const managed = managedSets(registry);
+    if (managed.length < registry.replicaSets.size)
+      notes.push("Replica sets that were assembled by hand are omitted.");
+    return sortedMap(
+      managed.map(({ set, name }) => {
+        const database = describe(registry, set);
+        return [name, compact(showsSecrets ? database : masked(database))];
+      }),
+    );
+  },
+  *apply(draft, { databases = {} }) {
+    requireDistinctPorts(databases);
+    // Databases with fixed ports come first, so that no other is given one of those.
+    const all = Object.entries(databases).toSorted(
+      ([, a], [, b]) => Number("port" in b) - Number("port" in a),
+    );
+    for (const [name, spec] of all) {
+      const set = draft.state.replicaSets.values().find((one) => one.name === name);
+      yield set === undefined ? planCreation(draft, name, spec) : planChange(draft, set, name, spec);
+    }
+  },
+  *prune(draft, { databases = {} }) {
+    const { state } = draft;
+    for (const { set, name } of managedSets(state)) {
+      if (Object.hasOwn(databases, name)) continue;
+      const users = usersOfDatabases(state).get(name);
+      if (users !== undefined)
+        throw invalid(["databases"], `cannot delete ${name}: it is used by ${formatNameList(users)}`);
+      const node = state.masters.get(set.uuid)?.node ?? set.master;
+      const backup = backupJobSpec(nodeLocationsOf(state).get(node)?.peer ?? "", node).ops.flatMap(
+        (op) => op.steps,
+      );
+      yield draft.add({
+        action: "delete",
+        kind: "database",
+        name,
+        fields: [],
+        path: ["databases"],
+        steps: [...backup, orderStep({ what: "delete_database", replicaset: set.uuid })],
+        locks: locksOf(set.uuid, name),
+      });
+    }
+  },
+};

@@ -1,0 +1,146 @@
+import type { DocumentPath } from "#shared/contract/check-document.ts";
+import type { FileSource, ImageSpec } from "#shared/contract/manifest-fields.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { hostsDefining } from "#shared/instances/image-offers.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
+import { MASK, maskedText } from "#shared/lib/mask-secrets.ts";
+import { invalid } from "#shared/manifest/draft.ts";
+import { compact, diff, isSame, stepsOf, unmask, type Section } from "#shared/manifest/section.ts";
+import {
+  IMAGE_FILE_FIELDS,
+  IMAGE_MOUNT_POINT,
+  imageId,
+  isArchive,
+  type ImageDefinition,
+  type ImageFile,
+} from "#shared/model/images.ts";
+import type { CommandOf } from "#shared/registry/command-catalog.ts";
+import { allImageVersions, findImageVersion, versionsOfImage } from "#shared/registry/queries/images.ts";
+
+/** Hides the query of a URL, which may be a signature, and passwords in the command. */
+export function maskedDefinition(definition: ImageDefinition): ImageDefinition {
+  const files = IMAGE_FILE_FIELDS.flatMap((field) => {
+    const file = definition[field];
+    return file?.url === undefined
+      ? []
+      : [[field, { ...file, url: file.url.replace(/\?.*/s, `?${MASK}`) }] as const];
+  });
+  const { command } = definition;
+  return {
+    ...definition,
+    ...Object.fromEntries(files),
+    ...(command && { command: command.map(maskedText) }),
+  };
+}
+
+function parseFile(path: DocumentPath, source: FileSource): ImageFile {
+  const { url, checksum, ...rest } = typeof source === "string" ? { path: source } : source;
+  if (rest.path !== undefined)
+    throw invalid(path, "only the muster command can read a path; upload the file and give its checksum");
+  if (checksum === undefined)
+    throw invalid(path, url === undefined ? "needs path or url" : "needs the checksum of the file");
+  const hex = checksum.toLowerCase().replace(/^.*:/, "");
+  if (url === undefined && hex.length > 64)
+    throw invalid([...path, "checksum"], "must be a SHA-256 unless there is a URL");
+  const name =
+    rest.name ?? /\/([\w+-][\w.+-]{0,199})$/.exec(url?.replace(/[?#].*/s, "") ?? "")?.[1] ?? "file";
+  return { name, checksum: hex, ...(url !== undefined && { url }) };
+}
+
+function parseDefinition(path: DocumentPath, spec: ImageSpec): ImageDefinition {
+  const { kind = "process", kernel_args } = spec;
+  const [file, kernel, initrd] = IMAGE_FILE_FIELDS.map(
+    (field) => (spec[field] && parseFile([...path, field], spec[field])) || undefined,
+  );
+  const isProgram = kind === "process" && file !== undefined && !isArchive(file);
+  const { command = isProgram ? [`${IMAGE_MOUNT_POINT}/${file.name}`] : undefined } = spec;
+  if ((kind === "process" || kind === "container") && command === undefined)
+    throw invalid(path, "needs a command");
+  if (kind === "container" && file === undefined)
+    throw invalid(path, "needs a file: an archive of the root file system");
+  if (kind === "vm" && command !== undefined) throw invalid([...path, "command"], "a VM has no command");
+  if (kind === "vm" && (file ?? kernel) === undefined) throw invalid(path, "needs a file or a kernel");
+  if (kind !== "vm" && kernel !== undefined) throw invalid([...path, "kernel"], "only a VM has a kernel");
+  if (kernel === undefined && (initrd ?? kernel_args) !== undefined)
+    throw invalid(path, "initrd and kernel_args need a kernel");
+  return { kind, ...compact({ command, file, kernel, initrd, kernel_args }) };
+}
+
+/** Returns the command that adds an image. It names an existing version if that has the same definition. */
+export function imageAddition(
+  view: ClusterView,
+  path: DocumentPath,
+  text: string,
+  spec: ImageSpec,
+): CommandOf<"image.add"> {
+  const [name = text, explicit] = text.split("+");
+  const existing = findImageVersion(view.registry, text);
+  const stored = existing?.definition;
+  const definition = unmask(path, parseDefinition(path, spec), stored, stored && maskedDefinition(stored));
+  const hosts = versionsOfImage(view.registry, name).length === 0 ? hostsDefining(view, name) : [];
+  if (hosts.length > 0) {
+    const names = formatNameList(hosts.map((one) => one.name));
+    throw invalid(
+      path,
+      `the settings of ${names} define an image ${name}, which would win; choose another name`,
+    );
+  }
+  const version =
+    explicit === undefined
+      ? (existing?.version ?? 0) + Number(!isSame(stored, definition))
+      : Number(explicit);
+  return { type: "image.add", name, version, definition };
+}
+
+/** `NAME` stands for an image's newest version, and `NAME+N` for one that never changes. */
+export const imagesSection: Section = {
+  key: "images",
+  export({ view: { registry }, showsSecrets }) {
+    const entries = allImageVersions(registry).map(({ id, name, version, definition }) => {
+      const isOnly = version === 1 && versionsOfImage(registry, name).length === 1;
+      return [
+        isOnly ? name : id,
+        compact(showsSecrets ? definition : maskedDefinition(definition), { kind: "process" }),
+      ];
+    });
+    return Object.fromEntries(entries) as Record<string, unknown>;
+  },
+  *apply(draft, { images = {} }) {
+    const numberedFirst = Object.entries(images).toSorted(
+      ([a], [b]) => Number(b.includes("+")) - Number(a.includes("+")),
+    );
+    for (const [text, spec] of numberedFirst) {
+      const path = ["images", text];
+      const command = imageAddition(draft.view, path, text, spec);
+      const name = imageId(command.name, command.version);
+      if (isSame(draft.state.images.get(name)?.definition, command.definition)) continue;
+      const fields = diff(
+        findImageVersion(draft.state, command.name)?.definition ?? null,
+        command.definition,
+        maskedDefinition,
+      );
+      yield draft.add({
+        action: "create",
+        kind: "image",
+        name,
+        fields,
+        path,
+        steps: stepsOf([command]),
+      });
+    }
+  },
+  *prune(draft, { images = {} }) {
+    for (const { id, name } of allImageVersions(draft.state)) {
+      if (Object.hasOwn(images, id) || Object.hasOwn(images, name)) continue;
+      const steps = stepsOf([{ type: "image.remove", ids: [id] }]);
+      yield draft.add({
+        action: "delete",
+        kind: "image",
+        name: id,
+        fields: [],
+        path: ["images"],
+        steps,
+      });
+    }
+  },
+};

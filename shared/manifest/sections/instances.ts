@@ -1,0 +1,174 @@
+import type { InstanceSpec } from "#shared/contract/manifest-fields.ts";
+import { resolveImage } from "#shared/instances/image-offers.ts";
+import { planOnLeader } from "#shared/instances/leader-placement-steps.ts";
+import { withAddresses } from "#shared/instances/nics.ts";
+import {
+  changeInstance,
+  deleteInstance,
+  reinstallInstance,
+  restartInstance,
+  startInstance,
+  stopInstance,
+} from "#shared/instances/operation-plans.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import { invalid, type Draft } from "#shared/manifest/draft.ts";
+import {
+  creationOrder,
+  defineInstance,
+  describeInstance,
+  instanceDefaults,
+  maskedInstance,
+  type DefinedInstance,
+} from "#shared/manifest/instance-spec.ts";
+import {
+  compact,
+  diff,
+  isSame,
+  requireUnchanged,
+  sortedMap,
+  stepsOf,
+  tagCommands,
+  type Section,
+} from "#shared/manifest/section.ts";
+import { requireReferences, shortImageName } from "#shared/manifest/workload-references.ts";
+import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
+import { instanceNamed, instancesByName } from "#shared/registry/queries/instances.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+const isStandalone = ({ metadata }: Instance): boolean => metadata["elastic_node"] === undefined;
+const standaloneInstances = (state: Readonly<RegistryState>): readonly Instance[] =>
+  instancesByName(state).filter((one) => isStandalone(one) && !one.deleting);
+
+function planInstance(draft: Draft, name: string, spec: InstanceSpec): void {
+  const { view, options } = draft;
+  const path = ["instances", name];
+  const existing = instanceNamed(draft.state, name);
+  if (existing !== undefined && !isStandalone(existing))
+    throw invalid(path, "a scaling group has an instance of this name");
+  if (existing !== undefined && !draft.before.registry.instances.has(existing.uuid))
+    throw invalid(path, `differs from ${existing.name} only in letter case`);
+  const { image } = spec;
+  if (image !== undefined && image !== existing?.system && resolveImage(view, image) === null)
+    throw invalid([...path, "image"], `the image ${image} does not exist; see \`muster images\``);
+  const context = { view, path, newUuid: options.newUuid };
+  const defined = defineInstance(context, name, spec, existing);
+  const keptDisks = options.prunes ? [] : (existing?.disks.slice(defined.disks.length) ?? []);
+  if (keptDisks.length > 0)
+    draft.notes.push(`Instance ${name} keeps the disks that are not listed; --prune deletes them.`);
+  const desired = { ...defined, disks: [...defined.disks, ...keptDisks] };
+  const after = describeInstance(view, desired);
+  const fields =
+    existing === undefined
+      ? diff(null, compact(after, instanceDefaults(view, after)), () => maskedInstance(after))
+      : diff(describeInstance(view, existing), after, maskedInstance);
+  if (fields.length === 0) return;
+  requireReferences(view, path, desired.env, draft.newDatabases);
+  const change = { kind: "instance", name, fields, path };
+  if (existing === undefined) {
+    draft.add({
+      ...change,
+      action: "create",
+      steps: planOnLeader(creationOrder(context, desired, spec)).steps,
+    });
+    return;
+  }
+  if (existing.kind !== desired.kind)
+    throw invalid([...path, "image"], `must be of the kind ${existing.kind}, like the instance`);
+  requireUnchanged([...path, "disk_template"], existing.diskTemplate, desired.diskTemplate);
+  requireUnchanged([...path, "disk_format"], existing.diskFormat ?? "raw", desired.diskFormat ?? "raw");
+  const locks = [{ object: `instances/${existing.uuid}` }];
+  const steps = changeSteps(draft, existing, desired);
+  draft.add({ ...change, action: "change", steps, locks, needsForce: needsReinstall(existing, desired) });
+}
+
+/** A guest runs from its first disk, so only a reinstall gives it another image. */
+const needsReinstall = (before: Instance, { system }: DefinedInstance): boolean =>
+  INSTANCE_KINDS[before.kind].isGuest && before.system !== system;
+
+/** Changes an instance, and restarts it if it would not see the change otherwise. */
+function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance): readonly StepSpec[] {
+  const { isVm } = INSTANCE_KINDS[before.kind];
+  const differs = (...names: readonly (keyof DefinedInstance)[]): boolean =>
+    names.some((name) => !isSame(compact({ value: before[name] }), compact({ value: desired[name] })));
+  const nics = withAddresses(view.registry, desired.nics);
+  if (typeof nics === "string") throw invalid(["instances", desired.name, "nics"], nics);
+  const {
+    system,
+    memory,
+    vcpus,
+    spindles,
+    disks,
+    params,
+    hvparams = {},
+    env = {},
+    autoBalance,
+    wanted: state,
+  } = desired;
+  const reinstalls = needsReinstall(before, desired);
+  const changes = {
+    ...(!reinstalls && { system }),
+    ...(differs("nics") && { nics }),
+    ...(differs("hvparams") && { hvparams }),
+    ...(differs("env") && { env }),
+    memory,
+    vcpus,
+    spindles,
+    disks,
+    params,
+    auto_balance: autoBalance,
+  };
+  const mustStop = reinstalls || (!isVm && disks.length < before.disks.length);
+  const stops = before.wanted === "up" && (state !== "up" || mustStop);
+  const isUp = before.wanted === "up" && !stops;
+  const needsRestart =
+    differs("system", "params", "env", "hvparams") ||
+    (isVm ? differs("memory", "vcpus") : differs("disks", "nics"));
+  const plans = [
+    (stops || (before.wanted === "offline" && state !== "offline")) && stopInstance(view, before),
+    changeInstance(view, before, changes),
+    reinstalls && reinstallInstance(view, before, { system, params }),
+    isUp && needsRestart && restartInstance(view, before),
+    !isUp && state === "up" && startInstance(view, before),
+    before.wanted !== "offline" && state === "offline" && stopInstance(view, before, { offline: true }),
+  ];
+  const tags = tagCommands({ of: "instance", id: before.uuid }, before.tags, desired.tags);
+  return [...stepsOf(tags), ...plans.flatMap((plan) => (plan === false ? [] : plan.steps))];
+}
+
+export const instancesSection: Section = {
+  key: "instances",
+  export: ({ view, showsSecrets }) =>
+    sortedMap(
+      standaloneInstances(view.registry).map((instance) => {
+        const described = {
+          ...describeInstance(view, instance),
+          image: shortImageName(view, instance.system),
+        };
+        return [
+          instance.name,
+          compact(showsSecrets ? described : maskedInstance(described), instanceDefaults(view, described)),
+        ];
+      }),
+    ),
+  *apply(draft, { instances = {} }) {
+    for (const [name, spec] of Object.entries(instances)) yield planInstance(draft, name, spec);
+  },
+  *prune(draft, { instances = {} }) {
+    const listed = new Set(Object.keys(instances).map((name) => name.toLowerCase()));
+    for (const instance of standaloneInstances(draft.state)) {
+      const { name } = instance;
+      if (listed.has(name.toLowerCase())) continue;
+      const { steps, locks } = deleteInstance(draft.view, instance);
+      yield draft.add({
+        action: "delete",
+        kind: "instance",
+        name,
+        fields: [],
+        path: ["instances"],
+        steps,
+        locks,
+      });
+    }
+  },
+};

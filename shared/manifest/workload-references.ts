@@ -1,0 +1,30 @@
+import type { DocumentPath } from "#shared/contract/check-document.ts";
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import { databasesIn, secretsIn, type Environment } from "#shared/model/instance-environment.ts";
+import { findImageVersion } from "#shared/registry/queries/images.ts";
+import { invalid } from "./draft.ts";
+
+/** Throws unless every secret and database that the variables name exists, or is about to be created. */
+export function requireReferences(
+  { registry }: ClusterView,
+  path: DocumentPath,
+  env: Environment = {},
+  newDatabases: ReadonlySet<string> = new Set(),
+): void {
+  for (const [variable, value] of Object.entries(env)) {
+    const at = [...path, "env", variable];
+    const [secret] = secretsIn({ value });
+    const [database] = databasesIn({ value });
+    if (secret !== undefined && !registry.secrets.has(secret))
+      throw invalid(at, `the secret ${secret} does not exist; run \`muster secrets set ${secret}\``);
+    if (database === undefined || newDatabases.has(database)) continue;
+    if (!registry.replicaSets.values().some(({ name, port }) => name === database && port !== undefined))
+      throw invalid(at, `the database ${database} does not exist`);
+  }
+}
+
+/** Drops the version of an image if it is the newest, so that an exported workload follows later releases. */
+export function shortImageName({ registry }: ClusterView, image: string): string {
+  const name = registry.images.get(image)?.name;
+  return name !== undefined && findImageVersion(registry, name)?.id === image ? name : image;
+}

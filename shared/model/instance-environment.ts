@@ -1,0 +1,62 @@
+import { Type, type Static } from "typebox";
+
+import { MASK, isSecret, maskedText } from "#shared/lib/mask-secrets.ts";
+
+export const SECRET_BYTES_MAX = 32 * 1024;
+/** Limit on the resolved values of one instance together. They must fit into one request to the root helper. */
+export const ENVIRONMENT_BYTES_MAX = 96 * 1024;
+export const ENVIRONMENT_VARIABLES_MAX = 64;
+
+export const SecretName = Type.String({ pattern: "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$" });
+/** Excludes the variables that muster sets itself. */
+export const VariableName = Type.String({
+  pattern: "^(?!(?:MUSTER|INSTANCE|DISK|NIC)_|PORT$)[A-Za-z_][A-Za-z0-9_]{0,63}$",
+});
+export const VariableText = Type.String({ maxLength: 4096, pattern: "^[^\\u0000]*$" });
+
+const closed = { additionalProperties: false };
+export const VARIABLE_REFERENCES = [
+  Type.Object({ secret: SecretName }, { ...closed, description: "The value of a secret." }),
+  Type.Object({ secret_file: SecretName }, { ...closed, description: "The path of a file with a secret." }),
+  Type.Object(
+    { database: Type.String({ minLength: 1, maxLength: 63 }) },
+    { ...closed, description: "The URL of a database, with its password." },
+  ),
+] as const;
+
+/** An instance's environment variables. Its host resolves the references at each start, so no record holds a secret. */
+export const Environment = Type.Record(VariableName, Type.Union([VariableText, ...VARIABLE_REFERENCES]), {
+  ...closed,
+  maxProperties: ENVIRONMENT_VARIABLES_MAX,
+});
+export type Environment = Static<typeof Environment>;
+
+export function secretsIn(environment: Environment = {}): readonly string[] {
+  return Object.values(environment).flatMap((value) => {
+    if (typeof value === "string" || "database" in value) return [];
+    return "secret" in value ? value.secret : value.secret_file;
+  });
+}
+
+export function databasesIn(environment: Environment = {}): readonly string[] {
+  return Object.values(environment).flatMap((value) =>
+    typeof value !== "string" && "database" in value ? value.database : [],
+  );
+}
+
+/**
+ * Whether a variable lacks the prefix of instance parameters. Such a variable can make a program load code, as
+ * `LD_PRELOAD` does, so it needs the same permission and isolation as an image from the registry.
+ */
+export function hasUnprefixedVariables(environment: Environment = {}): boolean {
+  return Object.keys(environment).some((name) => !name.startsWith("OSP_"));
+}
+
+/** Masks the literal values that look like secrets. References reveal nothing. */
+export function maskedEnvironment<E extends Readonly<Record<string, unknown>>>(environment: E): E {
+  const masked = Object.entries(environment).map(([name, value]) => {
+    if (typeof value !== "string") return [name, value];
+    return [name, isSecret(name) ? MASK : maskedText(value)];
+  });
+  return Object.fromEntries(masked) as E;
+}

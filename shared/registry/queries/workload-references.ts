@@ -1,0 +1,39 @@
+import { byText } from "#shared/lib/canonical-json.ts";
+import { isRecord } from "#shared/lib/json.ts";
+import { databasesIn, secretsIn, type Environment } from "#shared/model/instance-environment.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+// Which instances and scaling groups need an image, a secret or a database. Reducers use these functions: they are
+// rules of level 4.
+
+type State = Pick<RegistryState, "instances" | "elasticClusters" | "elasticNodes" | "profiles">;
+type References = (workload: { readonly image: string; readonly env: Environment }) => readonly string[];
+
+/** Maps `NAME+VERSION`, or the name of an image from a host's settings, to the workloads that run it. */
+export const usersOfImages = (state: State) => usersBy(state, ({ image }) => [image]);
+export const usersOfSecrets = (state: State) => usersBy(state, ({ env }) => secretsIn(env));
+export const usersOfDatabases = (state: State) => usersBy(state, ({ env }) => databasesIn(env));
+
+/** The instances of a scaling group count under the group's name. */
+function usersBy(state: State, referencesOf: References): ReadonlyMap<string, readonly string[]> {
+  const instances = [...state.instances.values()]
+    .filter(({ deleting }) => deleting === undefined)
+    .map(({ name, system, env = {}, metadata }) => {
+      const node = state.elasticNodes.get(metadata["elastic_node"] ?? "");
+      return { name: state.elasticClusters.get(node?.cluster ?? "")?.name ?? name, image: system, env };
+    });
+  const groups = [...state.elasticClusters.values()].map(({ name, profile }) => {
+    const properties = state.profiles.get(profile)?.spec["properties"];
+    const { system, image = system, env } = isRecord(properties) ? properties : {};
+    return { name, image: String(image), env: isRecord(env) ? (env as Environment) : {} };
+  });
+  const pairs = [...instances, ...groups].flatMap((one) =>
+    referencesOf(one).map((reference) => ({ reference, name: one.name })),
+  );
+  return new Map(
+    [...Map.groupBy(pairs, ({ reference }) => reference)].map(([reference, users]) => [
+      reference,
+      [...new Set(users.map(({ name }) => name))].toSorted(byText),
+    ]),
+  );
+}

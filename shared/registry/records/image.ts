@@ -1,0 +1,18 @@
+import { Type, type Static } from "typebox";
+
+import { ImageDefinition } from "#shared/model/images.ts";
+import { Count, Id, Timestamp } from "./shared-field-schemas.ts";
+
+export const IMAGES_SINCE = 4;
+
+/** One immutable version of an image. An instance names the version, so it runs the same release on every host. */
+export const ImageVersion = Type.Object({
+  /** `NAME+VERSION`. */
+  id: Id,
+  name: Id,
+  version: Count,
+  definition: ImageDefinition,
+  by: Id,
+  createdAt: Timestamp,
+});
+export type ImageVersion = Readonly<Static<typeof ImageVersion>>;

@@ -1,0 +1,273 @@
+import { writeFile } from "node:fs/promises";
+import { join } from "node:path";
+
+import { afterEach, beforeEach, describe, expect, test } from "vitest";
+
+import { manifestCommands } from "#agent/cli/apply-and-export.ts";
+import { MASK } from "#shared/lib/mask-secrets.ts";
+import { instanceNamed } from "#shared/registry/queries/instances.ts";
+import { CliRunner } from "#test/support/clients/cli-runner.ts";
+import { ADMIN, basic, FakeApi } from "#test/support/fakes/fake-api.ts";
+import { ManifestCluster } from "#test/support/instances/manifest-cluster.ts";
+
+// Databases and scaling groups need real agents: see test/e2e/manual/docs-manifest-commands.test.ts.
+
+const WEB = {
+  image: "web",
+  memory: "256M",
+  disks: ["1G"],
+  nics: [{ network: "lan" }],
+  params: { db_password: "hunter2" },
+};
+const MANIFEST = {
+  cluster: { failed_after_ms: 5000, instance_policy: { "vcpu-ratio": 8 }, tags: ["b", "a"] },
+  settings: { log: { level: "debug" }, "database.backup_keep_days": 30 },
+  groups: { edge: { alloc_policy: "last_resort", settings: { "log.level": "warn" } } },
+  hosts: { "node3.gnt.test": { group: "edge", tags: ["ssd"], settings: { "log.level": "error" } } },
+  networks: {
+    lan: {
+      subnet: "10.1.0.0/24",
+      reserved: ["10.1.0.10", "10.1.0.9"],
+      groups: { default: { link: "br0", vlan: 7 } },
+    },
+  },
+  images: { web: { kind: "fake" } },
+  instances: {
+    web1: WEB,
+    idle: { image: "dummy+one", state: "down", env: { OSP_URL: "pg://u:hunter2@db" } },
+  },
+  users: { oncall: { role: "operator" } },
+};
+
+let cluster: ManifestCluster;
+const instance = (name: string) => instanceNamed(cluster.state, name) ?? expect.unreachable();
+const withWeb = (changes: object) => ({ instances: { web1: { ...WEB, ...changes } } });
+
+beforeEach(async () => {
+  cluster = await ManifestCluster.start();
+});
+afterEach(() => cluster[Symbol.asyncDispose]());
+
+test("one job creates everything, and applying again changes nothing", async () => {
+  const { index } = cluster.state;
+  const preview = await cluster.send("POST", "manifest/diff", { manifest: MANIFEST });
+  expect([cluster.state.index, preview.body.includes("hunter2")]).toEqual([index, false]);
+  expect(await cluster.apply(MANIFEST)).toEqual([
+    "change cluster",
+    "create group edge",
+    "change host node3.gnt.test",
+    "change settings",
+    "create network lan",
+    "create image web+1",
+    "create instance web1",
+    "create instance idle",
+    "create user oncall",
+  ]);
+  const { jobs, jobStages, settingsRevisions } = cluster.state;
+  expect([jobs.size, jobStages.size, settingsRevisions.size]).toEqual([1, 0, 1]);
+  expect(instance("web1")).toMatchObject({ system: "web+1", wanted: "up", nics: [{ ip: "10.1.0.1" }] });
+  expect((await cluster.send("GET", "jobs/1")).body).not.toContain("hunter2");
+  expect(await cluster.apply(MANIFEST)).toEqual([]);
+});
+
+test("an export changes nothing where it came from, and rebuilds the cluster elsewhere", async () => {
+  await cluster.apply(MANIFEST);
+  await cluster.apply({ images: { web: { kind: "fake", command: ["v2"] } } });
+  const masked = await cluster.export();
+  expect(masked["instances"]).toMatchObject({ web1: { image: "web+1", params: { db_password: MASK } } });
+  expect(await cluster.apply(masked, { prune: true })).toEqual([]);
+
+  await using empty = await ManifestCluster.start();
+  await expect(empty.apply(masked)).rejects.toThrow("instances/idle/env/OSP_URL: is masked");
+  const whole = await cluster.export("?with_secrets=true");
+  await empty.apply(whole);
+  expect(await empty.export("?with_secrets=true")).toEqual(whole);
+});
+
+test("only prune deletes, only in the manifest's sections, and never the caller", async () => {
+  await cluster.apply(MANIFEST);
+  const emptied = Object.fromEntries(Object.keys(MANIFEST).map((section) => [section, {}]));
+  expect(await cluster.apply(emptied)).toEqual([]);
+  expect(await cluster.apply({ instances: { web1: WEB } }, { prune: true })).toEqual([
+    "delete instance idle",
+  ]);
+  await expect(cluster.apply({ images: {} }, { prune: true })).rejects.toThrow("it is used by web1");
+  await cluster.apply(emptied, { prune: true });
+  expect(await cluster.export()).toEqual({ users: { admin: { role: "admin" } } });
+});
+
+test("a change restarts an instance only if it must, and keeps its addresses and disks", async () => {
+  await cluster.apply(MANIFEST);
+  const before = instance("web1");
+  await cluster.apply(withWeb({ memory: 512, tags: ["x"] }));
+  expect(instance("web1")).toMatchObject({
+    memory: { max: 512 },
+    tags: ["x"],
+    restarted: 0,
+    nics: before.nics,
+  });
+  await cluster.apply({ images: { web: { kind: "fake", command: ["v2"] } }, ...withWeb({ disks: [] }) });
+  expect(instance("web1")).toMatchObject({ system: "web+2", tags: [], disks: before.disks });
+  expect(instance("web1").restarted).toBeGreaterThan(0);
+  await cluster.apply({ instances: { idle: { image: "dummy+one" } } });
+  expect(instance("idle")).toMatchObject({ wanted: "down", env: {} });
+  await cluster.apply(withWeb({ disks: [] }), { prune: true });
+  expect(instance("web1")).toMatchObject({ disks: [], wanted: "up" });
+});
+
+test("PATCH of an instance replaces only the given fields", async () => {
+  await cluster.apply(MANIFEST);
+  const before = instance("web1");
+  await cluster.untilSucceeded((await cluster.send("PATCH", "instances/web1", { vcpus: 2 })).json().job);
+  expect(instance("web1")).toEqual({ ...before, vcpus: 2, changedAt: expect.any(Number) });
+});
+
+test("a VM gets another image only with force, because that erases its first disk", async () => {
+  const vm = (checksum: string) => ({
+    kind: "vm",
+    file: { url: "https://example.com/disk", checksum: checksum.repeat(64) },
+  });
+  await cluster.apply({ ...MANIFEST, images: { web: { kind: "fake" }, os: vm("a") } });
+  const { uuid } = instance("web1");
+  cluster.state.instances.set(uuid, { ...instance("web1"), kind: "vm", system: "os+1" });
+  const manifest = { images: { os: vm("b") }, ...withWeb({ image: "os" }) };
+  await expect(cluster.apply(manifest)).rejects.toThrow(/erases the first disk.*--force/);
+  const { installed } = instance("web1");
+  await cluster.apply(manifest, { force: true });
+  expect(instance("web1")).toMatchObject({ system: "os+2", wanted: "up" });
+  expect(instance("web1").installed).toBeGreaterThan(installed);
+});
+
+test.each([
+  [withWeb({ image: "nope" }), "instances/web1/image: the image nope does not exist"],
+  [withWeb({ disks: ["512M"] }), "instances/web1: cannot shrink a disk of web1"],
+  [withWeb({ env: { KEY: { secret: "key" } } }), "instances/web1/env/KEY: the secret key does not exist"],
+  [withWeb({ env: { URL: { database: "db" } } }), "instances/web1/env/URL: the database db does not exist"],
+  [
+    withWeb({ env: { PORT: "1" } }),
+    "instances/web1/env/PORT: the name must be a variable name other than PORT",
+  ],
+  [{ instances: { big: { image: "web", memory: "1T" } } }, "instances/big: no host can run the instance big"],
+  [
+    { images: { job: { command: ["true"] } }, instances: { job: { image: "job" } } },
+    "do not allow images from the registry",
+  ],
+  [{ images: { "web+1": { kind: "fake", command: ["other"] } } }, "that version already exists"],
+  [{ images: { app: { file: { checksum: "a".repeat(64) } } } }, "no host has its file"],
+  [{ networks: { lan: { subnet: "10.2.0.0/24" } } }, "networks/lan/subnet: cannot be changed"],
+  [{ settings: { data_dir: "/tmp" } }, "settings/data_dir: "],
+  [{ users: { admin: { role: "viewer" } } }, "you cannot change your own role"],
+  [
+    { scaling_groups: { farm: { image: "web", memory: "1T" } } },
+    "scaling_groups/farm: No valid host was found",
+  ],
+  [{ databases: { shop: null } }, "databases/shop: cannot create the database shop: too few hosts"],
+])("a manifest that would fail changes nothing: %j", async (part, message) => {
+  await cluster.apply(MANIFEST);
+  const { index } = cluster.state;
+  await expect(cluster.apply({ groups: { first: {} }, ...part })).rejects.toThrow(message);
+  expect(cluster.state.index).toBe(index);
+});
+
+test("a user from a manifest cannot log in until a password is set", async () => {
+  await cluster.apply(MANIFEST);
+  const statusWith = async (password: string) =>
+    (await cluster.send("GET", "users", undefined, basic("oncall", password))).statusCode;
+  expect(await statusWith("")).toBe(401);
+  await cluster.send("PATCH", "users/oncall", { password: "a password" });
+  expect(await statusWith("a password")).toBe(200);
+});
+
+test("a second manifest is refused while one is being applied", async () => {
+  const submit = (name: string) =>
+    cluster.send("POST", "manifest/apply", { manifest: { instances: { [name]: { image: "dummy+one" } } } });
+  const responses = await Promise.all([submit("a"), submit("b")]);
+  expect(responses.map(({ statusCode }) => statusCode).toSorted((a, b) => a - b)).toEqual([200, 409]);
+});
+
+test("until all agents are upgraded, manifests, images and secrets are refused", async () => {
+  await using api = new FakeApi();
+  await api.createCluster();
+  const calls = [
+    ["GET", "manifest"],
+    ["POST", "manifest/diff", { manifest: {} }],
+    ["POST", "manifest/apply", { manifest: {} }],
+    ["GET", "images"],
+    ["POST", "images", { name: "web", kind: "fake" }],
+    ["DELETE", "images/web"],
+    ["PUT", `image-files/${"a".repeat(64)}`, { size: 1, offset: 0, data: "AA==" }],
+    ["GET", "secrets"],
+    ["PUT", "secrets/key", { secret: "x" }],
+    ["DELETE", "secrets/key"],
+    ["POST", "instances", { name: "web", image: "web", env: { A: "b" } }],
+  ] as const;
+  for (const [method, path, payload] of calls) {
+    const response = await api.app.inject({
+      method,
+      url: `/muster/v1/${path}`,
+      headers: ADMIN,
+      ...(payload && { payload }),
+    });
+    expect(response.json().error?.code, path).toBe("upgrade_required");
+  }
+});
+
+describe("the file", () => {
+  const TEXT = `instances:
+  web1: &web
+    image: dummy+one
+    params: { version: 1.10, note: "né" }
+  web2:
+    <<: *web
+    state: DOWN
+    vcpus: "2"
+`;
+  async function apply(content: string | Buffer): Promise<string> {
+    await using muster = await CliRunner.start(cluster.api, manifestCommands);
+    const file = join(muster.directory, "cluster.yaml");
+    await writeFile(file, content);
+    return await muster.run("apply", "-f", file);
+  }
+
+  test("gives the same result as Windows saves it, and as JSON", async () => {
+    expect(await apply(TEXT)).toContain("applied 2 changes");
+    expect(instance("web2")).toMatchObject({
+      wanted: "down",
+      vcpus: 2,
+      params: { version: "1.10", note: "né" },
+    });
+    const windows = `\uFEFF${TEXT.replaceAll("\n", "\r\n")}`;
+    const json = JSON.stringify(await cluster.export(), null, "\t");
+    for (const content of [
+      windows,
+      Buffer.from(windows, "utf16le"),
+      Buffer.from(windows, "utf16le").swap16(),
+      json,
+    ])
+      expect(await apply(content)).toBe("nothing to change");
+  });
+
+  test.each([
+    [
+      "instances:\n  web:\n    imgae: x\n",
+      "cluster.yaml:3:5: instances.web.imgae: is not a known field; did you mean image?",
+    ],
+    [
+      "instances:\n  web: {image: x, memory: lots}\n",
+      "cluster.yaml:2:27: instances.web.memory: must be a size such as",
+    ],
+    [
+      "instances:\n  web:\n    image: nope\n",
+      "cluster.yaml:3:12: instances.web.image: the image nope does not exist",
+    ],
+    ["settings:\n  log:\n    levle: debug\n", "cluster.yaml:3:12: settings.log.levle: "],
+    ["images:\n  web:\n    file: missing\n", "cluster.yaml:3:11: images.web.file: "],
+    ["users:\n  a: {}\n  a: {}\n", "cluster.yaml:3:3: Map keys must be unique"],
+    ["users: {}\n---\nusers: {}\n", "cluster.yaml:2:1: a manifest is one document"],
+    ["users: &a {b: *a}\n", "its aliases cannot be resolved"],
+    ["users:\n  a:\u00A0{}\n", "users: must be a map; it has a no-break space"],
+    ["# nothing\n", "cluster.yaml is empty"],
+  ])("has its errors named by line and column: %j", async (text, message) => {
+    await expect(apply(text)).rejects.toThrow(message);
+  });
+});

@@ -1,0 +1,164 @@
+import { basename } from "node:path";
+
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+
+import { blocksIn, mentioned, printed, readPage } from "#test/support/manual/doc-commands.ts";
+
+import { SystemdHosts } from "./hosts.ts";
+import { NAMES, untilAlive } from "./wait-for-members.ts";
+import { uncompressedPackage } from "./package-setup.ts";
+import type { ScalingGroupDetail } from "#shared/contract/workloads.ts";
+
+// Follows docs/START.md on four hosts: install, up, join and apply, a fourth host, a release, and a host failure.
+
+const deb = uncompressedPackage();
+
+/** Shell functions that write a number through the local proxy port and retry on failure, as an application would. */
+const WRITE = `
+  ask() { timeout 20 redis-cli -e -p 10000 --user shop --pass "$PASSWORD" --no-auth-warning "$@" 2>/dev/null; }
+  write() {
+    for _ in $(seq 600); do
+      ask set "n$1" "$1" && return
+      sleep 0.1
+    done
+    return 1
+  }`;
+
+describe.skipIf(deb === "")("the getting started guide", () => {
+  let hosts: SystemdHosts;
+  let adminPassword = "";
+  let password = "";
+  beforeAll(async () => {
+    hosts = await SystemdHosts.boot(4);
+    await Promise.all(
+      [...NAMES, "h4"].map(async (name) => {
+        await hosts.put(name, deb, "/srv");
+        await hosts.run(name, `apt-get install -y /srv/${basename(deb)}`);
+      }),
+    );
+  });
+  afterAll(() => hosts?.[Symbol.asyncDispose]());
+
+  const onAll = (script: string) => Promise.all(NAMES.map((name) => hosts.run(name, script)));
+  const apply = () => hosts.run("h2", `cd /srv; ${printed("START", "muster apply")}`);
+  const visit = (address: string | null) =>
+    hosts.run(
+      "h1",
+      `${printed("START", "curl", { "10.0.0.1:41237": address ?? "" })} -sS --retry 30 --retry-delay 1 --retry-all-errors`,
+    );
+
+  async function webInstances(): Promise<ScalingGroupDetail["instances"]> {
+    const curl =
+      "curl -sf --unix-socket /run/muster/muster.sock http://localhost/muster/v1/elastic-clusters/web";
+    return (JSON.parse(await hosts.run("h2", curl)) as ScalingGroupDetail).instances;
+  }
+
+  async function formAndApply(): Promise<void> {
+    const untouched = "systemctl show --value --property=InvocationID muster; cksum /etc/muster/muster.json";
+    const before = await onAll(untouched);
+    const output = await hosts.run("h1", printed("START", "muster up"));
+    adminPassword = /^user admin, password (\S+)/m.exec(output)?.[1] ?? "";
+    const joins = [...output.matchAll(/^sudo (muster join .*)$/gm)].map(([, join = ""]) => join);
+    await Promise.all([hosts.run("h2", joins[0] ?? ""), hosts.run("h3", joins[1] ?? "")]);
+    for (const [file, language] of Object.entries({ "app.py": "python", "cluster.yaml": "yaml" }))
+      await hosts.run("h2", `cat >/srv/${file} <<'END'\n${blocksIn(readPage("START"), language)[0]}\nEND`);
+
+    expect(await apply()).toContain("applied 4 changes");
+    const instances = await webInstances();
+    expect(new Set(instances.map(({ host }) => host))).toEqual(new Set(NAMES));
+    for (const [index, { address }] of instances.entries())
+      expect(await visit(address)).toBe(`visit ${index + 1}\n`);
+    expect(await onAll(untouched), "no agent restarted, and no file was edited").toEqual(before);
+    expect(await apply()).toContain("nothing to change");
+    expect(await hosts.run("h3", "muster export | muster apply -f - --prune")).toContain("nothing to change");
+
+    [, password = ""] = /^password +(\S+)$/m.exec(await hosts.run("h1", "muster databases show shop")) ?? [];
+    expect(password).toMatch(/.{20}/);
+    const visible =
+      "ps -eww -o args=; journalctl --no-pager; muster jobs show 1 --json; systemctl show 'muster-instance-*'";
+    for (const text of await onAll(visible)) expect(text).not.toContain(password);
+    for (const users of await onAll("ps -o user= -C redis-server,app.py"))
+      expect(users).toMatch(/^(?:(?!root\n|muster\n).+\n){2,}$/);
+    await hosts.run(
+      "h1",
+      "timeout 120 sh -c 'until muster databases backups | grep -q shop; do sleep 0.5; done'",
+    );
+  }
+
+  async function addHostAndRelease(): Promise<void> {
+    const [token = ""] = /muster1\.\S+/.exec(await hosts.run("h1", mentioned("muster token create"))) ?? [];
+    await hosts.run("h4", mentioned("muster join --allow-images TOKEN", { TOKEN: token }));
+    expect(await hosts.run("h4", "muster config get database.backup_keep_days")).toMatch(/ 30 +cluster/);
+    await hosts.run("h1", printed("START", "muster scaling-groups resize"));
+    const added = (await webInstances()).at(-1);
+    expect(added?.host).toBe("h4");
+    expect(await visit(added?.address ?? null)).toBe("visit 4\n");
+
+    await hosts.run("h2", "sed -i 's/visit %d/visitor %d/' /srv/app.py");
+    expect(await apply()).toContain("image: web+1 -> web+2");
+    const updated = await webInstances();
+    expect(new Set(updated.map(({ host }) => host)).size, "each host keeps its share").toBe(4);
+    for (const { address } of updated) expect(await visit(address)).toMatch(/^visitor \d\n$/);
+  }
+
+  async function writeThroughReboot(): Promise<void> {
+    const [, primary = ""] =
+      /^primary +(h\d)$/m.exec(await hosts.run("h1", "muster databases show shop")) ?? [];
+    const client = NAMES.find((name) => name !== primary) ?? "";
+    const setting = `PASSWORD='${password}'; ${WRITE}`;
+    await hosts.run(client, `${setting}; for n in $(seq 20); do write $n; done`);
+    await Promise.all([
+      hosts.reboot(primary),
+      hosts.run(client, `${setting}; for n in $(seq 21 40); do write $n; sleep 0.2; done`),
+    ]);
+    await untilAlive(hosts, 4);
+    const counted = await hosts.run(client, `${setting}; write last; ask dbsize`);
+    expect(counted.trim().split("\n").at(-1)).toBe("42");
+    const [, now = ""] =
+      /^primary +(h\d)$/m.exec(await hosts.run(client, "muster databases show shop")) ?? [];
+    expect(now, "another host took the writes").not.toBe(primary);
+    const survivor = (await webInstances()).find(({ host }) => host === client);
+    expect(await visit(survivor?.address ?? null)).toBe("visitor 9\n");
+  }
+
+  async function wipeAndRejoinHost(): Promise<void> {
+    const members = JSON.parse(await hosts.run("h1", "muster members --json")) as {
+      name: string;
+      uid: number;
+    }[];
+    const uid = members.find(({ name }) => name === "h3")?.uid;
+    await hosts.run("h1", "muster cluster set --failed-after-ms 1000");
+    await hosts.run("h3", printed("OUTAGE", "systemctl stop muster"));
+    await hosts.run("h1", "until muster members | grep '^h3 .*failed'; do sleep 0.2; done");
+    const joining = printed("OUTAGE", "muster join", { "10.0.0.1": "10.88.0.1", "--uid 3": `--uid ${uid}` });
+    const output = await hosts.run("h3", `${joining} --admin-password-file - <<< '${adminPassword}'`);
+    expect(output).toContain(`this host is in the cluster with uid ${uid}`);
+    await untilAlive(hosts, 4);
+    const hasAll = `[ "$(redis-cli -h 10.88.0.3 -p 20000 --user shop --pass ${password} --no-auth-warning dbsize)" = 42 ]`;
+    await hosts.run(
+      "h3",
+      `for _ in $(seq 240); do ${hasAll} && ! muster status | grep -q 'is closed' && exit 0; sleep 0.5; done; muster status; exit 1`,
+    );
+  }
+
+  async function deleteDatabase(): Promise<void> {
+    await hosts.run(
+      "h1",
+      "muster apply -f - --prune <<< '{ databases: {}, scaling_groups: {}, images: {} }'",
+    );
+    const left = await hosts.run(
+      "h1",
+      "ls -A /var/lib/muster/databases; muster databases; muster databases backups",
+    );
+    expect(left).toContain("no databases;");
+    expect(left).toMatch(/ redis 7\S* /);
+  }
+
+  test("gives a database and an application that survive a reboot and a host replacement", async () => {
+    await formAndApply();
+    await addHostAndRelease();
+    await writeThroughReboot();
+    await wipeAndRejoinHost();
+    await deleteDatabase();
+  });
+});

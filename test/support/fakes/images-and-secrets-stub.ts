@@ -1,0 +1,9 @@
+import type { RestApiDeps } from "#agent/api/rest-api.ts";
+
+const unused = (): Promise<never> => Promise.reject(new Error("this test has no image files and no secrets"));
+
+/** For tests of other routes. */
+export const IMAGES_AND_SECRETS_STUB: Pick<RestApiDeps, "imageFiles" | "secrets"> = {
+  imageFiles: { write: unused, read: unused, exists: async () => false },
+  secrets: { encrypt: unused },
+};

@@ -1,0 +1,68 @@
+import { expect, test } from "vitest";
+
+import { EnvironmentResolver } from "#agent/instances/environment-resolver.ts";
+import { provisioningOf } from "#agent/instances/provisioning.ts";
+import { MASK } from "#shared/lib/mask-secrets.ts";
+import type { Environment } from "#shared/model/instance-environment.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+
+const VALUES = { text: "line one\nline two", binary: "\0\u00FF", large: "x".repeat(50_000) };
+const secrets = new Map(Object.entries(VALUES).map(([name, value]) => [name, { ciphertext: btoa(value) }]));
+const registry = { state: { secrets, images: new Map([["web+1", {}]]) } as unknown as RegistryState };
+const environment = new EnvironmentResolver({
+  registry,
+  secrets: { open: (ciphertext) => ciphertext },
+  openLogins: () => expect.unreachable(),
+  proxyAddress: () => "10.0.0.1",
+});
+
+function provide(system: string, env: Environment, isAllowed: boolean) {
+  const host = {
+    systems: [{ name: "own", kind: "process" as const }],
+    registryImages: isAllowed ? [] : undefined,
+  };
+  return provisioningOf({ registry, environment }, host).provide(
+    { system, kind: "process", env } as Instance,
+    new AbortController().signal,
+  );
+}
+
+test.each([
+  ["web+1", {}],
+  ["own", { LD_PRELOAD: "/tmp/a.so" }],
+])("code that an API user chose needs root's opt-in and isolation: %s %j", async (system, env) => {
+  await expect(provide(system, env, false)).rejects.toThrow("as root, create /etc/muster/allow-images");
+  expect(await provide(system, env, true)).toMatchObject({ needsIsolation: true });
+});
+
+test("a host's own image gets secrets under the parameter prefix without an opt-in", async () => {
+  expect(
+    await provide("own", { OSP_A: { secret: "text" }, OSP_B: { secret_file: "binary" } }, false),
+  ).toEqual({
+    environment: { OSP_A: VALUES.text },
+    secretFiles: { OSP_B: btoa(VALUES.binary) },
+    needsIsolation: false,
+  });
+});
+
+test.each([
+  [{ A: { secret: "binary" } }, "can only be delivered with secret_file"],
+  [{ A: { secret: "gone" } }, "the secret gone does not exist"],
+  [{ A: { secret: "large" }, B: { secret: "large" } }, "exceed 96 KiB"],
+])("an instance does not start with %j", async (env, message) => {
+  await expect(provide("own", env, true)).rejects.toThrow(message);
+});
+
+test("each line of a secret is masked in output, and output is withheld if a secret is unreadable", () => {
+  expect(environment.redact({ A: { secret_file: "text" } }, "bad key: line two")).toBe(`bad key: ${MASK}`);
+  expect(environment.redact({ A: { secret: "gone" } }, "anything")).toBe("");
+});
+
+test("a value that an instance was started with stays masked after the secret is replaced", () => {
+  const env = { A: { secret: "rotated" } };
+  secrets.set("rotated", { ciphertext: btoa("former") });
+  environment.resolve(env);
+  secrets.set("rotated", { ciphertext: btoa("current") });
+  expect(environment.redact(env, "former was refused")).toBe(`${MASK} was refused`);
+});
