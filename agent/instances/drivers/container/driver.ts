@@ -74,7 +74,11 @@ export class ContainerDriver implements Driver {
     const [first] = paths.disks;
     if (first === undefined) throw new Error(`image ${system} needs a disk`);
     const scratch = images.scratchFor(first.uuid);
-    await unpackImage(await images.find(image, signal), first.path, { scratch, signal });
+    await unpackImage(await images.find(image, signal), first.path, {
+      scratch,
+      signal,
+      isUntrusted: image.stored !== undefined,
+    });
   }
 
   async start(launch: LaunchSpec): Promise<RunningStatus> {

@@ -18,14 +18,11 @@ const COMPRESSION_MAGIC = {
   "425a68": "bzip2",
 };
 
-const Info = Type.Object({
-  format: Type.String(),
-  "virtual-size": Type.Integer(),
-  "backing-filename": Type.Optional(Type.String()),
-  "format-specific": Type.Optional(
-    Type.Object({ data: Type.Object({ "data-file": Type.Optional(Type.String()) }) }),
-  ),
-});
+/** Offsets in a qcow2 header (QEMU's docs/interop/qcow2), and the feature bit of an external data file. */
+const QCOW2 = { version: 4, backingFile: 8, incompatibleFeatures: 72, bytes: 80 };
+const EXTERNAL_DATA_FILE = 0b100n;
+
+const Info = Type.Object({ "virtual-size": Type.Integer() });
 
 /** Copies an image file to an empty disk and syncs it. */
 export async function copyImage(
@@ -36,10 +33,6 @@ export async function copyImage(
   const format = await formatOf(path, source);
   const { stdout } = await qemuImg(["info", "--output=json", "-f", format, path], signal);
   const info = Value.Parse(Info, JSON.parse(stdout));
-  if ((info["backing-filename"] ?? info["format-specific"]?.data["data-file"]) !== undefined)
-    throw new Error(
-      `${redactImageSource(source)} depends on a backing or data file; flatten it with \`qemu-img convert\``,
-    );
   const needed = Math.ceil(info["virtual-size"] / MIB);
   if (needed > disk.size)
     throw new Error(`the image needs a first disk of at least ${needed} MiB; the disk has ${disk.size} MiB`);
@@ -49,13 +42,22 @@ export async function copyImage(
 
 async function formatOf(path: string, source: string): Promise<"qcow2" | "raw"> {
   await using file = await open(path);
-  const head = (await file.read(Buffer.alloc(8), 0, 8, 0)).buffer.toString("hex");
+  const { buffer: header } = await file.read(Buffer.alloc(QCOW2.bytes), { position: 0 });
+  const head = header.toString("hex");
   const [, compression] = Object.entries(COMPRESSION_MAGIC).find(([magic]) => head.startsWith(magic)) ?? [];
   if (compression !== undefined)
     throw new Error(
       `${redactImageSource(source)} is compressed with ${compression}; decompress it to a raw or qcow2 image`,
     );
-  return head.startsWith("514649fb") ? "qcow2" : "raw";
+  if (!head.startsWith("514649fb")) return "raw";
+  // This is checked before qemu-img sees the image, because even `qemu-img info` may open the files that it names.
+  const features =
+    header.readUInt32BE(QCOW2.version) < 3 ? 0n : header.readBigUInt64BE(QCOW2.incompatibleFeatures);
+  if (header.readBigUInt64BE(QCOW2.backingFile) === 0n && (features & EXTERNAL_DATA_FILE) === 0n)
+    return "qcow2";
+  throw new Error(
+    `${redactImageSource(source)} depends on a backing or data file; flatten it with \`qemu-img convert\``,
+  );
 }
 
 export async function qemuImg(
