@@ -65,6 +65,7 @@ export class HostInventory implements Inventory {
   #facts: HostFacts | null = null;
   readonly #changeFilter = new FactsChangeFilter();
   readonly #running = new DisposableStack();
+  readonly #closed = new AbortController();
 
   constructor(deps: Deps, options: Options) {
     const machine = deps.machine ?? new LinuxMachine();
@@ -86,8 +87,9 @@ export class HostInventory implements Inventory {
     const read = deps.slow ?? (() => readSlowFacts(deps.clock, SLOW_PROBE_TIMEOUT_MS));
     const slow = () => this.#slowProbeAllowed.promise.then(read);
     const { cacheFile: file } = options;
+    const { signal } = this.#closed;
     const readCached = (): Promise<SlowFacts> =>
-      file === undefined ? slow() : oncePerBoot(slow, { file, machine, software: SOFTWARE_VERSION });
+      file === undefined ? slow() : oncePerBoot(slow, { file, machine, software: SOFTWARE_VERSION, signal });
     this.#slow = probe("slow", nothing, readCached);
     this.#storage = new StorageProbe({ ...deps, machine }, { paths: options.paths });
   }
@@ -98,10 +100,8 @@ export class HostInventory implements Inventory {
     this.#assemble();
     const readSlow = (): void => void this.#slow.run(SLOW_PROBE_TIMEOUT_MS).then(() => this.#assemble());
     readSlow();
-    const abort = new AbortController();
-    this.#running.defer(() => abort.abort());
     void this.#clock
-      .sleep(SLOW_PROBE_DELAY_MS, abort.signal)
+      .sleep(SLOW_PROBE_DELAY_MS, this.#closed.signal)
       .then(this.#slowProbeAllowed.resolve, () => undefined);
     void this.#time.run(this.#deadlineMs).then(() => this.#assemble());
     const schedule = (ms: number, probes: Probes): Disposable =>
@@ -119,6 +119,7 @@ export class HostInventory implements Inventory {
   }
 
   close(): void {
+    this.#closed.abort();
     this.#running.dispose();
     this.#listeners.clear();
   }

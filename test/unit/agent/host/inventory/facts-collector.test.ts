@@ -243,3 +243,22 @@ test("reads slow facts once per boot, and again if the cache file is damaged", a
   expect(await startAgain()).toBe(3);
   expect(await startAgain()).toBe(3);
 });
+
+test("slow facts that arrive after close are not written to the data directory", async () => {
+  await using machine = await RecordedMachine.of({
+    ...DEFAULT_SYSTEM_FILES,
+    "/proc/sys/kernel/random/boot_id": "first\n",
+  });
+  const cacheFile = `${machine.root}/hardware.json`;
+  const slow = async (): Promise<SlowFacts> => {
+    inventory.close();
+    return SLOW;
+  };
+  const inventory = new HostInventory(
+    { clock: new FakeClock(), log: new RecordingLog(), machine, slow },
+    { paths: PATHS, cacheFile },
+  );
+  await inventory.start();
+  expect((await inventory.refresh()).static.os.virtualization).toBe("KVM");
+  expect(existsSync(cacheFile)).toBe(false);
+});
