@@ -163,8 +163,10 @@ describe("an issue's remedy", () => {
 
   test("stops at the first failed job and shows the error", async () => {
     const before = jobs();
-    // Stub out the shutdown request, so that recreating the running instance's disks fails.
-    await page.route(`${url}/2/**/shutdown`, (route) => route.fulfill({ json: 1 }), { times: 1 });
+    // Stub out the stop request, so that recreating the running instance's disks fails.
+    await page.route(`${url}/muster/v1/instances/*/stop`, (route) => route.fulfill({ json: { job: 1 } }), {
+      times: 1,
+    });
     await press(page, "Rebuild with empty disks");
     await press(page.getByRole("dialog"), "Rebuild with empty disks");
     await waitForText(page.getByRole("dialog").getByRole("alert"), /Cannot recreate the disks of/);
@@ -173,7 +175,7 @@ describe("an issue's remedy", () => {
   });
 
   test("reports a failure even after its issue has left the list", async () => {
-    await page.route(`${url}/2/**/recreate-disks`, async (route) => {
+    await page.route(`${url}/muster/v1/instances/*/rebuild`, async (route) => {
       await issuesRegion().waitFor({ state: "detached" });
       await route.fulfill({ status: 502, json: { message: "no room" } });
     });

@@ -375,7 +375,7 @@ describe.skipIf(CHROMIUM === null)("in a running cluster", () => {
     await waitForText(page.getByRole("dialog"), /^Instance .* is deleted with its directory/);
     await page.getByRole("dialog").getByLabel("Instances").fill("3");
     await confirm("Resize");
-    await expectNotice("web is being resized");
+    await expectNotice("web is resized");
     await page.getByRole("img", { name: /^Instances over time: \d to 3/ }).waitFor();
     await auditPage(page, "elastic-cluster");
     await page.getByRole("listitem").filter({ hasText: "Active" }).getByRole("link").first().click();
