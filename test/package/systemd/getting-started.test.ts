@@ -127,6 +127,8 @@ describe.skipIf(deb === "")("the getting started guide", () => {
       uid: number;
     }[];
     const uid = members.find(({ name }) => name === "h3")?.uid;
+    // Otherwise h4 might take over h3's replica before h3 returns.
+    await hosts.run("h1", "muster drain h4 --keep-instances");
     await hosts.run("h1", "muster cluster set --failed-after-ms 1000");
     await hosts.run("h3", printed("OUTAGE", "systemctl stop muster"));
     await hosts.run("h1", "until muster members | grep '^h3 .*failed'; do sleep 0.2; done");

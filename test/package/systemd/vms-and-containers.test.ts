@@ -203,7 +203,7 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       `install -d -o muster -g muster /var/lib/muster/shared
        sed -i 's|^{|{"shared_path": "/var/lib/muster/shared",|' /etc/muster/muster.json
        systemctl restart muster
-       until ${curl("/2/modify", { ipolicy: { "disk-templates": ["file", "sharedfile"] } })}; do sleep 0.2; done
+       until ${curl("/2/modify", { ipolicy: { "disk-templates": ["diskless", "file", "sharedfile"] } })}; do sleep 0.2; done
        until muster instances create other --image small --disk 1G --disk-template sharedfile --on h1; do
          ! muster instances show other || exit 1
        done
