@@ -50,6 +50,7 @@ const ROWS: readonly Row[] = [
     ["etcd with encryption and authentication", [`${SECURED_ETCD}, 64 clients`, "writes/s"]],
   ],
   ["32 clients read a list of 1,000 database nodes", "reads", ["1000 nodes", "req/s"]],
+  ["a changed setting reaches 30 agents", "settings", ["median", "ms"]],
   ["duration of a job that sets a tag", "jobs", ["1 client, p50", "ms"]],
   [
     "startup with 100,000 records, until a write is acknowledged",
