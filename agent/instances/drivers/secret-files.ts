@@ -26,6 +26,8 @@ export async function writeSecretFiles(
 
 export async function removeSecretFiles(link: string): Promise<void> {
   const directory = await readlink(link).catch(() => "");
-  if (directory.startsWith(PREFIX)) await rm(directory, { recursive: true, force: true });
+  // A link that goes on with `/..` or a subdirectory could lead anywhere.
+  const isOwn = directory.startsWith(PREFIX) && !directory.includes("/", PREFIX.length);
+  if (isOwn) await rm(directory, { recursive: true, force: true });
   await rm(link, { force: true });
 }
