@@ -64,17 +64,13 @@ export function instanceCommands(program: Command): void {
     const target = await targetOf(options);
     const used = await fetchAllUsage(target);
     // With `--json`, `list` and `show` print the Ganeti API's objects, on which users' scripts rely.
-    const all = options.json
-      ? await callGaneti(target, "GET", "/2/instances?bulk=1", parserOf(GanetiInstances))
-      : [];
-    const summaries = options.json
-      ? []
-      : (await callAndParse(target, "GET", INSTANCES_PATH, parserOf(InstanceList))).instances;
-    print(
-      options,
-      all.map((one) => ({ ...one, usage: used.get(one.uuid) ?? null })),
-      () => instancesTable(summaries, used),
-    );
+    if (options.json) {
+      const all = await callGaneti(target, "GET", "/2/instances?bulk=1", parserOf(GanetiInstances));
+      const found = all.map((one) => ({ ...one, usage: used.get(one.uuid) ?? null }));
+      return print(options, found, () => "");
+    }
+    const found = await callAndParse(target, "GET", INSTANCES_PATH, parserOf(InstanceList));
+    print(options, found, () => instancesTable(found.instances, used));
   });
 
   clientCommand(instances, "show", "show an instance")

@@ -5,8 +5,8 @@ import { NO_CONTENT } from "#agent/api/openapi/operation.ts";
 import { ConsoleInput, ConsolePiece, ConsoleRequest, OpenedConsole } from "#shared/contract/instances.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
-import { resolveInstance } from "#shared/registry/queries/instances.ts";
 
+import { InstanceParams, requireInstance } from "./instances.ts";
 import { defineRoutes } from "./route-access.ts";
 
 /** Administrators only, since a console gives full control of the VM. Works without quorum, for emergencies. */
@@ -17,7 +17,6 @@ const CONSOLE_ACCESS: FastifyContextConfig = {
 /** Console input and output are logged as routine traffic, because every keystroke is a request. */
 const IN_SESSION: FastifyContextConfig = { ...CONSOLE_ACCESS, routine: "probe" };
 
-const Named = Type.Object({ instance: Type.String({ minLength: 1, maxLength: 256 }) });
 /** A console session id: the host's peer id, a dot, and the host-local id. */
 const Session = Type.Object({ session: Type.String({ pattern: "^[\\w-]{1,128}\\.[\\w-]{1,64}$" }) });
 const From = Type.Object({ from: Type.Optional(Type.Integer({ minimum: 0 })) });
@@ -27,17 +26,14 @@ export const consoleRoutes = defineRoutes("Instances", (route, { queries, consol
   if (consoles === undefined) return;
   const splitSessionId = (session: string) => session.split(".") as [host: string, session: string];
 
-  const open = { params: Named, body: ConsoleRequest, response: { 201: OpenedConsole } };
+  const open = { params: InstanceParams, body: ConsoleRequest, response: { 201: OpenedConsole } };
   route("POST /instances/:instance/console", CONSOLE_ACCESS, open)
     .describe("openConsole", "Open a console")
     .about(
       "Connects to the serial port or screen of a virtual machine. For other instances, the console shows their output.",
     )
     .handle(async (request, reply) => {
-      const instance = resolveInstance(queries.registry, request.params.instance);
-      if (instance === undefined)
-        throw new AppError("instance_not_found", { instance: request.params.instance });
-      const { name, uuid, kind, host } = instance;
+      const { name, uuid, kind, host } = requireInstance(queries, request.params.instance);
       const what = `open the console of ${name}`;
       const { isVm, hasOutput } = INSTANCE_KINDS[kind];
       const requested = request.body?.kind ?? "serial";

@@ -33,7 +33,9 @@ interface Input {
   readonly skip_unreachable?: boolean;
 }
 
-export function requireManifestSupport({ queries }: Deps): void {
+/** Waits for an up-to-date registry, and throws `upgrade_required` unless its rules level has manifests. */
+export async function requireManifestSupport({ registry, queries }: Deps): Promise<void> {
+  await registry.readBarrier({ timeoutMs: BARRIER_MS_MAX });
   requireRulesLevel(queries.registry, STAGES_SINCE, "manifests");
 }
 
@@ -58,8 +60,7 @@ export async function applyManifest(
 
 async function plan(deps: Deps, { by }: WriteContext, input: Input): Promise<Draft> {
   const { registry, queries, clock, settings } = deps;
-  await registry.readBarrier({ timeoutMs: BARRIER_MS_MAX });
-  requireManifestSupport(deps);
+  await requireManifestSupport(deps);
   const checked = checkDocument(Manifest, input.manifest);
   if ("problems" in checked) throw invalid(checked.problems[0]?.path ?? [], checked.problems[0]?.rule ?? "");
   const peers = checked.value.databases

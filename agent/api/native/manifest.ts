@@ -14,7 +14,6 @@ import { JOB_NOTE } from "./jobs.ts";
 import { applyManifest, diffManifest, requireManifestSupport } from "./manifest-applier.ts";
 import { ADMIN_READ, defineRoutes, READ, WRITE } from "./route-access.ts";
 
-const BARRIER_MS_MAX = 10_000;
 const ExportQuery = Type.Object({
   with_secrets: Type.Optional(Type.Boolean({ description: "Do not mask values that look like passwords." })),
 });
@@ -24,8 +23,7 @@ export const manifestRoutes = defineRoutes("Manifest", (route, deps, app) => {
   route("GET /manifest", ADMIN_READ, { querystring: ExportQuery, response: { 200: ExportedManifest } })
     .describe("exportManifest", "Describe the cluster as a manifest")
     .handle(async (request) => {
-      await deps.registry.readBarrier({ timeoutMs: BARRIER_MS_MAX });
-      requireManifestSupport(deps);
+      await requireManifestSupport(deps);
       const { with_secrets: showsSecrets = false } = request.query;
       if (showsSecrets) app.accessAudit.secretRead(request);
       return exportManifest(deps.queries, showsSecrets);

@@ -5,6 +5,7 @@ import { join } from "node:path";
 
 import PQueue from "p-queue";
 
+import { exists } from "#agent/instances/drivers/file-exists.ts";
 import { usableBytes } from "#agent/instances/drivers/guest/image-cache.ts";
 import { syncDirectory } from "#agent/lib/files/atomic-write.ts";
 import { readDiskSpace, type DiskSpace } from "#agent/lib/files/disk-space.ts";
@@ -48,8 +49,8 @@ export class ImageStore {
     return join(this.#directory, checksum);
   }
 
-  async has(checksum: string): Promise<boolean> {
-    return (await stat(this.pathOf(checksum)).catch(() => null)) !== null;
+  has(checksum: string): Promise<boolean> {
+    return exists(this.pathOf(checksum));
   }
 
   /** Returns null if this host lacks the file. */
