@@ -3,6 +3,9 @@ export class TextEncodingError extends Error {
   override readonly name = "TextEncodingError";
 }
 
+/** Shared, because every request body is decoded. */
+const UTF8 = new TextDecoder("utf-8", { fatal: true });
+
 /**
  * Decodes a UTF-8 or UTF-16 file, with or without a byte order mark. Normalizes line endings to LF, since OpenSSL
  * rejects certificates with bare CRs. Throws `TextEncodingError` for legacy code pages, which are ambiguous.
@@ -10,7 +13,7 @@ export class TextEncodingError extends Error {
 export function decodeTextFile(bytes: Uint8Array): string {
   const encoding = encodingOf(bytes);
   try {
-    const text = new TextDecoder(encoding, { fatal: true }).decode(bytes);
+    const text = (encoding === "utf-8" ? UTF8 : new TextDecoder(encoding, { fatal: true })).decode(bytes);
     return text.includes("\r") ? text.replaceAll(/\r\n?/g, "\n") : text;
   } catch {
     const before = new TextDecoder(encoding).decode(bytes).split("\uFFFD", 1)[0] ?? "";
@@ -20,7 +23,7 @@ export function decodeTextFile(bytes: Uint8Array): string {
 }
 
 /** Detects UTF-16 by its byte order mark or by a zero byte in the first character, which UTF-8 text never has. */
-function encodingOf([first, second]: Uint8Array): "utf-8" | "utf-16le" | "utf-16be" {
+function encodingOf({ 0: first, 1: second }: Uint8Array): "utf-8" | "utf-16le" | "utf-16be" {
   if ((first === 0xff && second === 0xfe) || (first !== 0 && second === 0)) return "utf-16le";
   if ((first === 0xfe && second === 0xff) || (first === 0 && second !== undefined && second !== 0))
     return "utf-16be";

@@ -41,6 +41,7 @@ export function withoutSecrets(values: Values, isSecretName = isSecret): Values 
 
 /** Lets a client write back masked data: a value equal to the masked stored value keeps the stored one. */
 export function restoreMaskedSecrets<T extends Values>(given: T, stored: Values): T {
+  if (!JSON.stringify(given).includes(MASK)) return given;
   const maskedStored = withoutSecrets(stored);
   return Object.fromEntries(
     Object.entries(given).map(([name, value]) => {

@@ -108,14 +108,13 @@ export function laterFieldsOf(command: Command): readonly (readonly [field: stri
 export function laterValuesOf(command: Command): readonly (readonly [value: string, level: number])[] {
   const { body } = ruleOf(command.type) ?? {};
   if (body === undefined) return [];
-  const hasGatedValues = HAVE_LATER_VALUES.get(body) ?? hasLevelGatedValues(body);
-  HAVE_LATER_VALUES.set(body, hasGatedValues);
-  return hasGatedValues ? levelGatedValues(body, command) : [];
+  if (!HAVE_LATER_VALUES.has(body)) HAVE_LATER_VALUES.set(body, hasLevelGatedValues(body));
+  return HAVE_LATER_VALUES.get(body) === true ? levelGatedValues(body, command) : [];
 }
 
 /** Drops fields introduced after `level`, as agents of that level would. */
 function dropUnsupportedFields(type: string, command: Command, level: number): Command {
-  if (!LATER_FIELDS.has(type)) return command;
+  if (level >= SUPPORTED_LEVEL || !LATER_FIELDS.has(type)) return command;
   const unsupported = laterFieldsOf(command).filter(([, since]) => since > level);
   if (unsupported.length === 0) return command;
   const dropped = new Set(unsupported.map(([field]) => field));

@@ -11,34 +11,40 @@ export function digest(value: unknown): string {
 
 /** FNV-1a of the text's UTF-8 bytes. */
 export function fnv1a64(text: string): string {
-  const [high, low] = fnv1aHalves(text);
+  const { high, low } = new Fnv1a().add(text);
   return hex(high) + hex(low);
 }
 
-/** Returns the low 52 bits of the FNV-1a hash as an integer. */
-export function fnv1a52(text: string): number {
-  const [high, low] = fnv1aHalves(text);
-  return (high & 0xfffff) * 0x1_0000_0000 + low;
+/** Returns the low 52 bits of the FNV-1a hash of `head + body`, without the cost of concatenating them. */
+export function fnv1a52(head: string, body = ""): number {
+  const { high, low } = new Fnv1a().add(head).add(body);
+  return (high & 0xfffff) * 0x1_0000_0000 + (low >>> 0);
 }
 
 const UTF8 = new TextEncoder();
 /** Reusable buffer for UTF-8 encoding; longer strings allocate their own. */
 const SCRATCH = new Uint8Array(8192);
 
-/** Computes FNV-1a in two 32-bit halves (prime = 2^40 + 0x1b3). No intermediate value exceeds 32 bits. */
-function fnv1aHalves(text: string): readonly [number, number] {
-  // A UTF-16 code unit takes three bytes of UTF-8 at most.
-  const bytes = text.length * 3 <= SCRATCH.length ? SCRATCH : new Uint8Array(text.length * 3);
-  const { written } = UTF8.encodeInto(text, bytes);
-  let high = 0xcbf29ce4;
-  let low = 0x84222325;
-  for (let i = 0; i < written; i += 1) {
-    const mixed = low ^ (bytes[i] ?? 0);
-    const carry = ((mixed >>> 16) * 0x1b3 + (((mixed & 0xffff) * 0x1b3) >>> 16)) >>> 16;
-    high = (Math.imul(high, 0x1b3) + carry + (mixed << 8)) | 0;
-    low = Math.imul(mixed, 0x1b3);
+/** FNV-1a in two signed 32-bit halves (prime = 2^40 + 0x1b3). No intermediate value exceeds 32 bits. */
+class Fnv1a {
+  high = 0xcbf29ce4 | 0;
+  low = 0x84222325 | 0;
+
+  add(text: string): this {
+    // A UTF-16 code unit takes three bytes of UTF-8 at most.
+    const bytes = text.length * 3 <= SCRATCH.length ? SCRATCH : new Uint8Array(text.length * 3);
+    const { written } = UTF8.encodeInto(text, bytes);
+    let { high, low } = this;
+    for (let i = 0; i < written; i += 1) {
+      const mixed = low ^ (bytes[i] ?? 0);
+      const carry = ((mixed >>> 16) * 0x1b3 + (((mixed & 0xffff) * 0x1b3) >>> 16)) >>> 16;
+      high = (Math.imul(high, 0x1b3) + carry + (mixed << 8)) | 0;
+      low = Math.imul(mixed, 0x1b3);
+    }
+    this.high = high;
+    this.low = low;
+    return this;
   }
-  return [high >>> 0, low >>> 0];
 }
 
 /** Byte-to-hex table. A lookup costs a sixth of `toString(16)`, which each log entry would call twice. */

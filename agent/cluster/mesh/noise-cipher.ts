@@ -1,4 +1,5 @@
 import { createCipheriv, createDecipheriv, createSecretKey, type KeyObject } from "node:crypto";
+import { pureJsCrypto } from "@libp2p/noise";
 import { defaultCrypto } from "@libp2p/noise/crypto";
 import { Uint8ArrayList } from "uint8arraylist";
 
@@ -6,22 +7,24 @@ const ALGORITHM = "chacha20-poly1305";
 /** Bytes of the Poly1305 authentication tag that follows each encrypted message (RFC 8439 §2.8). */
 const TAG_BYTES = 16;
 const OPTIONS = { authTagLength: TAG_BYTES } as const;
+/** Shorter messages are encrypted in JavaScript, which takes less time than setting up an OpenSSL cipher. */
+const OPENSSL_BYTES_MIN = 1024;
 
 /** Imported cipher keys, cached by buffer identity. Safe because Noise replaces keys instead of mutating them. */
 const keys = new WeakMap<Uint8Array, KeyObject>();
 
 /**
- * Noise's default crypto, with message encryption done by OpenSSL; the wire format is unchanged. Keys are cached as
- * `KeyObject`s because Node takes longer to import raw key bytes than to encrypt. Per-call overhead dominates for small
- * messages, so buffers are concatenated first and associated data is set only when present (in the handshake).
+ * Noise's default crypto, with less overhead per message; the wire format is unchanged. Keys are cached as `KeyObject`s
+ * because Node takes longer to import raw key bytes than to encrypt.
  *
- * Noise would encrypt small messages with WebAssembly, which saves microseconds but costs megabytes, so
- * packaging/bundle.ts omits it.
+ * Noise would encrypt short messages with WebAssembly, which costs megabytes, so packaging/bundle.ts omits it.
  */
 export const meshCrypto: typeof defaultCrypto = {
   ...defaultCrypto,
 
   chaCha20Poly1305Encrypt(plaintext, nonce, ad, key) {
+    if (plaintext.byteLength < OPENSSL_BYTES_MIN)
+      return pureJsCrypto.chaCha20Poly1305Encrypt(plaintext, nonce, ad, key);
     const cipher = createCipheriv(ALGORITHM, keyObject(key), nonce, OPTIONS);
     if (ad.length > 0) cipher.setAAD(ad, { plaintextLength: plaintext.byteLength });
     const encrypted = cipher.update(plaintext.subarray());
@@ -31,6 +34,8 @@ export const meshCrypto: typeof defaultCrypto = {
 
   /** Decrypts a message. Throws if it has been tampered with. */
   chaCha20Poly1305Decrypt(ciphertext, nonce, ad, key) {
+    if (ciphertext.byteLength < OPENSSL_BYTES_MIN)
+      return pureJsCrypto.chaCha20Poly1305Decrypt(ciphertext, nonce, ad, key);
     const encrypted = ciphertext.subarray();
     const end = encrypted.byteLength - TAG_BYTES;
     const decipher = createDecipheriv(ALGORITHM, keyObject(key), nonce, OPTIONS);

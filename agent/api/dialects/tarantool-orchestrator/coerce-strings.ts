@@ -25,5 +25,7 @@ function coerce(value: unknown, key: string): unknown {
   }
   if (Array.isArray(value)) return value.map((part) => coerce(part, key));
   if (typeof value !== "object" || value === null || key === "cfg") return value;
-  return Object.fromEntries(Object.entries(value).map(([name, part]) => [name, coerce(part, name)]));
+  const fields = value as Record<string, unknown>;
+  for (const name of Object.keys(fields)) fields[name] = coerce(fields[name], name);
+  return fields;
 }

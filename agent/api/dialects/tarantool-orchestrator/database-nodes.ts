@@ -68,7 +68,7 @@ export const nodeRoutes = defineRoutes("Nodes", (route, { commands, queries }) =
       const uuid = request.params.node;
       const stored = queries.registry.nodes.get(uuid);
       // A masked login that is written back leaves the real one as it is.
-      const view = stored && maskLogins(stored);
+      const view = stored && (user ?? repl_user) !== undefined ? maskLogins(stored) : undefined;
       const passed = {
         ...(zone_id !== undefined && { zone_id }),
         ...(uri !== undefined && { uri }),

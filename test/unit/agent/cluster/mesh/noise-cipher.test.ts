@@ -8,7 +8,7 @@ import { meshCrypto } from "#agent/cluster/mesh/noise-cipher.ts";
 const NONCE = randomBytes(12);
 const KEY = randomBytes(32);
 
-describe.each([0, 1, 499, 500, 1199, 1200, 65_519])("a message of %i bytes", (size) => {
+describe.each([0, 1, 1007, 1008, 1023, 1024, 65_519])("a message of %i bytes", (size) => {
   const text = randomBytes(size);
 
   test.each(["", "said with it"])(

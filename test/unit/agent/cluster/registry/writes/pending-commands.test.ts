@@ -11,8 +11,7 @@ const collect = runInNewContext("gc") as (options: { readonly type: "minor" | "m
 function submission(seq: number, name: string): Submission {
   return {
     seq,
-    command: { type: "zone.create", name },
-    chars: 0,
+    json: JSON.stringify({ type: "zone.create", name }),
     by: "admin",
     login: undefined,
     via: undefined,
