@@ -4,11 +4,13 @@ import { lazyValidator, type LazyValidator } from "#shared/lib/lazy-validator.ts
 import { byText, canonicalJson } from "#shared/lib/canonical-json.ts";
 import { runToCompletion, sortedInSteps, type Steps } from "#shared/lib/time-slicing.ts";
 import { epochMs } from "#shared/lib/time.ts";
+import { DIFFERENCES_SINCE, fromDifference, toDifference } from "./config-version-differences.ts";
 import { emptyState } from "./empty-state.ts";
 import { everyRecord, rehashRecords, stateHash } from "./state-hash.ts";
 import { invariantViolationsInSteps } from "./invariants.ts";
 import { SUPPORTED_LEVEL } from "./rules-level.ts";
 import { ClusterInfo } from "#shared/registry/records/cluster.ts";
+import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import { Timestamp, Count, Id } from "#shared/registry/records/shared-field-schemas.ts";
 import { Weights } from "#shared/registry/records/zone.ts";
 import { versionKey, type CommandResult, type RegistryState } from "./state.ts";
@@ -128,11 +130,21 @@ export function encodeInSteps(
     ack,
     results: [...results],
   }));
-  const captured = { head, records, versions, tombstones, sessions, keys: [...keys], hash: stateHash(state) };
+  const captured = {
+    level,
+    head,
+    records,
+    versions,
+    tombstones,
+    sessions,
+    keys: [...keys],
+    hash: stateHash(state),
+  };
   return writeCaptured(captured, write);
 }
 
 interface CapturedState {
+  readonly level: number;
   readonly head: object;
   readonly records: readonly { readonly collection: Collection; readonly records: readonly AnyRecord[] }[];
   readonly versions: { readonly keys: readonly string[]; readonly values: readonly number[] };
@@ -171,7 +183,15 @@ function* writeCaptured(captured: CapturedState, write: (chunk: string) => void)
       ? (a: AnyRecord, b: AnyRecord) => Number(keyOf(a)) - Number(keyOf(b))
       : (a: AnyRecord, b: AnyRecord) => byText(String(keyOf(a)), String(keyOf(b)));
     const inOrder = yield* sortedInSteps(records, order);
-    yield* writeList(name, inOrder, canonicalJson, write);
+    if (name === "configVersions" && captured.level >= DIFFERENCES_SINCE) {
+      const all = inOrder as readonly ConfigVersion[];
+      yield* writeList(
+        name,
+        [...all.entries()],
+        ([i, one]) => canonicalJson(toDifference(one, all[i - 1])),
+        write,
+      );
+    } else yield* writeList(name, inOrder, canonicalJson, write);
     for (const [i, record] of inOrder.entries()) {
       noteVersion(name, String(keyOf(record)));
       if (i % LINES_PER_STEP === 0) yield;
@@ -296,7 +316,9 @@ function* readCollection(
   const validator = RECORD_VALIDATORS.get(name) ?? lazyValidator(table.record);
   RECORD_VALIDATORS.set(name, validator);
   const into = recordsOf(state, name);
-  for (const [i, record] of records.entries()) {
+  let record: unknown;
+  for (const [i, stored] of records.entries()) {
+    record = name === "configVersions" ? fromDifference(stored, record as ConfigVersion | undefined) : stored;
     if (!validator.Check(record)) throw corruptionError(validator, record, `/${name}/${i}`);
     into.set((record as AnyRecord)[table.key] as AnyKey, record as AnyRecord);
     if (i % LINES_PER_STEP === 0) yield;

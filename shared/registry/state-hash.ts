@@ -1,5 +1,7 @@
 import { canonicalJson } from "#shared/lib/canonical-json.ts";
+import { DIFFERENCES_SINCE, hashedText } from "./config-version-differences.ts";
 import { fnv1a52, fnv1a64 } from "./fnv-hash.ts";
+import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { Touched } from "#shared/registry/reducers/result-types.ts";
 import { versionKey, type CommandResult, type RegistryState } from "./state.ts";
 import { collectionsAt, hasNumericKeys, recordsOf, type Topic } from "./tables.ts";
@@ -28,7 +30,7 @@ export function rehashRecords(state: RegistryState, touched: Iterable<Touched>):
   for (const { topic, id } of touched) {
     const key = versionKey(topic, id);
     fingerprint.sum = (fingerprint.sum - (fingerprint.recordHashes.get(key) ?? 0) + MODULUS) % MODULUS;
-    const hash = recordHash(state, topic, id);
+    const hash = recordHash(state, topic, id, key);
     if (hash === null) {
       fingerprint.recordHashes.delete(key);
     } else {
@@ -69,16 +71,23 @@ export function* scrubRecords(state: Readonly<RegistryState>): Generator<string 
   const { recordHashes } = state.fingerprint;
   for (const key of recordHashes.keys().take(recordHashes.size)) {
     const slash = key.indexOf("/");
-    const hash = recordHash(state, key.slice(0, slash) as Topic, key.slice(slash + 1));
+    const hash = recordHash(state, key.slice(0, slash) as Topic, key.slice(slash + 1), key, true);
     yield (hash ?? undefined) === state.fingerprint.recordHashes.get(key) ? null : key;
   }
 }
 
-function recordHash(state: Readonly<RegistryState>, topic: Topic, id: string): number | null {
+function recordHash(
+  state: Readonly<RegistryState>,
+  topic: Topic,
+  id: string,
+  key: string,
+  isScrub = false,
+): number | null {
   const record = recordOf(state, topic, id);
   if (record !== null) {
-    const key = versionKey(topic, id);
-    return fnv1a52(`${key} ${state.versions.get(key) ?? 0} ${canonicalJson(record)}`);
+    const isByRecord = topic === "configVersions" && state.level >= DIFFERENCES_SINCE;
+    const text = isByRecord ? hashedText(record as ConfigVersion, isScrub) : canonicalJson(record);
+    return fnv1a52(`${key} ${state.versions.get(key) ?? 0} `, text);
   }
   const removedAt = topic === "members" ? state.tombstones.get(id) : undefined;
   return removedAt === undefined ? null : fnv1a52(`removed/${id} ${removedAt}`);

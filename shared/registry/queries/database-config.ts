@@ -3,6 +3,7 @@ import { nodesByUuid } from "./database-nodes.ts";
 import { replicaSetsByUuid, routersByUuid } from "./replica-sets.ts";
 import { zonesById } from "./zones.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/database-config.ts";
+import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
@@ -27,6 +28,23 @@ export function appliedConfiguration({
   if (newest !== undefined || configVersions.size === 0) return newest ?? null;
   // A cluster recovery leaves a gap in the configuration version numbers.
   return configVersions.get(Math.max(...configVersions.keys())) ?? null;
+}
+
+interface ConfigIndex {
+  readonly nodes: ReadonlyMap<string, RegisteredNode>;
+  readonly setOfNode: ReadonlyMap<string, ReplicaSet>;
+}
+
+const INDEXES = new WeakMap<ConfigVersion, ConfigIndex>();
+
+/** Indexes a version by node UUID, for lookups that each database's control loop repeats several times a second. */
+export function indexOfVersion(version: ConfigVersion): ConfigIndex {
+  const index = INDEXES.get(version) ?? {
+    nodes: new Map(version.nodes.map((node) => [node.uuid, node])),
+    setOfNode: new Map(version.replicaSets.flatMap((set) => set.nodes.map(({ uuid }) => [uuid, set]))),
+  };
+  INDEXES.set(version, index);
+  return index;
 }
 
 export const EMPTY_CONFIGURATION: Configuration = {

@@ -41,12 +41,15 @@ export function detectedNode(
   state: Readonly<RegistryState>,
   uuid: string,
 ): (DetectedNode & { readonly peer: MemberId }) | undefined {
-  const primaryHost = hostsOfPrimaries(state).get(uuid);
-  const found = membersByUid(state).flatMap((member) =>
+  const hosts = membersByUid(state).filter(
+    (member) => member.uuid === uuid || member.engines?.some((engine) => engine.uuid === uuid),
+  );
+  const found = hosts.flatMap((member) =>
     nodesOfHost(member)
       .filter((node) => node.uuid === uuid)
       .map((node) => ({ ...node, peer: member.peer })),
   );
+  const primaryHost = hosts.length > 1 ? hostsOfPrimaries(state).get(uuid) : undefined;
   return found.find(({ peer }) => peer === primaryHost) ?? found[0];
 }
 

@@ -1,6 +1,7 @@
 import { Type } from "typebox";
 
-import { byText, canonicalJson } from "#shared/lib/canonical-json.ts";
+import { byText } from "#shared/lib/canonical-json.ts";
+import { jsonLength } from "#shared/registry/config-version-differences.ts";
 import { BUCKETS_MAX, CONFIG_BYTES_MAX, CONFIG_VERSIONS_MAX, NODES_MAX } from "#shared/registry/limits.ts";
 import { validateConfiguration } from "#shared/registry/queries/validate-database-config.ts";
 import {
@@ -8,6 +9,7 @@ import {
   changesBetween,
   effectiveConfiguration,
   CONFIG_LIST_KEYS,
+  EMPTY_CONFIGURATION,
   mergeByKey,
   stagedConfiguration,
   type ListName,
@@ -19,6 +21,7 @@ import {
 } from "#shared/registry/queries/managed-replica-sets.ts";
 import { enginesByUuid } from "#shared/registry/queries/database-nodes.ts";
 import { encryptionOverhead } from "#shared/registry/queries/database-login-encryption.ts";
+import { zonesById } from "#shared/registry/queries/zones.ts";
 import { Count, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import type { ConfigVersion, Configuration } from "#shared/registry/records/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
@@ -65,8 +68,8 @@ function checkApplicable(state: RegistryState, desired: Configuration): Refused 
   const applied = appliedConfiguration(state);
   const error = validateConfiguration(desired, { buckets: applied?.buckets, engines: enginesByUuid(state) });
   if (error !== null) return refuse("cfg_error", error);
-  const overhead = desired.nodes.reduce((sum, node) => sum + encryptionOverhead(node), 0);
-  return canonicalJson(desired).length - overhead > CONFIG_BYTES_MAX
+  const excess = jsonLength(desired) - CONFIG_BYTES_MAX;
+  return excess > 0 && excess > desired.nodes.reduce((sum, node) => sum + encryptionOverhead(node), 0)
     ? refuse("too_large", { what: "the configuration", limit_bytes: CONFIG_BYTES_MAX })
     : null;
 }
@@ -76,16 +79,16 @@ function checkApplicable(state: RegistryState, desired: Configuration): Refused 
  * staged changes stay unapplied.
  */
 const applySet = ruleSince(3, { uuid: Uuid }, (state, { uuid }, { at }) => {
-  const applied = appliedConfiguration(state);
-  const staged = stagedConfiguration(state);
-  const before = applied ?? { ...staged, nodes: [], replicaSets: [], routers: [], shardings: [] };
-  const set = staged.replicaSets.filter((one) => one.uuid === uuid);
+  const before = appliedConfiguration(state) ?? {
+    ...EMPTY_CONFIGURATION,
+    zones: zonesById(state),
+    weights: state.weights,
+  };
+  const set = [state.replicaSets.get(uuid) ?? []].flat();
   const former = before.replicaSets.filter((one) => one.uuid === uuid);
   const members = new Set([...set, ...former].flatMap(({ nodes }) => nodes.map((node) => node.uuid)));
-  const own = staged.nodes.filter((node) =>
-    set.some(({ nodes }) => nodes.some((one) => one.uuid === node.uuid)),
-  );
-  const zones = staged.zones.filter(({ id }) => own.some(({ zoneId }) => zoneId === id));
+  const own = set.flatMap(({ nodes }) => nodes.flatMap((node) => state.nodes.get(node.uuid) ?? []));
+  const zones = own.flatMap(({ zoneId }) => state.zones.get(zoneId) ?? []);
   const content: Configuration = {
     zones: mergeByKey(before.zones, zones, ({ id }) => id),
     weights: before.weights,

@@ -19,7 +19,11 @@ const raiseLevel = rule({ to: Type.Integer({ minimum: 2 }) }, (state, { to }, { 
   const members = membersBlockingLevel(state, to, at).map(({ name }) => name);
   if (members.length > 0) return refuse("upgrade_required", { needs: `level ${to}`, members });
   state.level = to;
-  return { ...done([recordSet("cluster", "")]), rewritten: backfillSetUids(state) };
+  // The hash of a configuration version depends on the rules level.
+  const versions = [...state.configVersions.keys()].map((version) =>
+    recordSet("configVersions", String(version)),
+  );
+  return { ...done([recordSet("cluster", "")]), rewritten: [...backfillSetUids(state), ...versions] };
 });
 
 export const levelRules = { "level.raise": raiseLevel };
