@@ -4,6 +4,8 @@ import type { Prng } from "#shared/lib/prng.ts";
 const DELAY_MS_MIN = 50;
 const DELAY_MS_MAX = 30_000;
 const MEDIUM_MS = 10_000;
+/** A refused connection counts as at least this many failures, which makes the next delay 3 to 6 s. */
+const REFUSED_FAILURES_MIN = 7;
 /** Time that one peer of a pair waits for the other to dial first; many times the duration of a handshake. */
 const HEAD_START_MS = 500;
 
@@ -30,6 +32,11 @@ export class DialBackoff {
     );
     this.#failures += 1;
     return this.#jitter(full);
+  }
+
+  /** Skips the short delays after a refused TCP connection: no agent runs there, and one that starts dials by itself. */
+  recordRefusedConnection(): void {
+    this.#failures = Math.max(this.#failures, REFUSED_FAILURES_MIN);
   }
 
   /** Returns the redial delay in ms after a refusal that rarely resolves itself. */

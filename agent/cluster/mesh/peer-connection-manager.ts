@@ -16,6 +16,7 @@ import { type DialQueue, dialsFirst, type DialSlot } from "./dial-queue.ts";
 import { helloMismatch } from "./handshake-mismatch.ts";
 import { isPersistentRefusal, LinkRefusals } from "./link-refusals.ts";
 import { type KeyHolder, DuplicateIdentities } from "./duplicate-identities.ts";
+import { errorCode } from "#shared/lib/system-error-code.ts";
 
 /** Ping timeout when testing an existing link, e.g. because a second connection arrived. */
 const PROBE_MS = 1000;
@@ -327,6 +328,9 @@ export class Peer implements LinkOwner {
       if (isNeeded && !hasConnection) reason = await this.#dialOnce(slot, controller.signal);
       if (reason !== null) log.debug({ peer: this.id, reason }, "dial failed");
     } catch (error) {
+      // A peer that was linked before may only be restarting, and need not have this agent among its own links.
+      if (errorCode(error) === "ECONNREFUSED" && this.#learnt.length === 0)
+        this.#backOff.recordRefusedConnection();
       log.debug({ peer: this.id, err: error }, "dial failed");
     }
     this.#activeDial = null;

@@ -1,6 +1,8 @@
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 
 import type { MeshIdentity } from "#agent/cluster/mesh/peer-key.ts";
+import { SystemClock } from "#agent/lib/clock/system-clock.ts";
+import { freePort } from "#test/support/fleet/free-port.ts";
 import {
   acceptedConnections,
   addressOf,
@@ -237,4 +239,21 @@ test("a stopping agent notifies its peers, which redial it after its restart", a
   again.mesh.setCluster(CLUSTER);
   again.mesh.setMembers([{ peer: a.mesh.self, meshAddrs: [] }]);
   await until(() => a.mesh.connected().length === 1 && again.mesh.connected().length === 1);
+});
+
+test("an agent waits seconds to redial a member that has not started, which then connects by itself", async () => {
+  await using harness = new MeshHarness();
+  const clock = new SystemClock();
+  const sleeps = vi.spyOn(clock, "sleep");
+  const [a, absent] = [await harness.add({ clock }), await newIdentity()];
+  const port = await freePort();
+  a.mesh.setCluster(CLUSTER);
+  a.mesh.setMembers([{ peer: absent.peerId, meshAddrs: [`/ip4/127.0.0.1/tcp/${port}`] }]);
+  await until(() => a.log.matching("dial failed").length > 0);
+  expect(sleeps.mock.lastCall?.[0]).toBeGreaterThan(3000);
+  sleeps.mockImplementation(() => new Promise(() => {}));
+  const started = await harness.add({ identity: absent, listen: { address: "127.0.0.1", port } });
+  started.mesh.setCluster(CLUSTER);
+  started.mesh.setMembers([addressOf(a.mesh)]);
+  await untilMeshed(harness.nodes);
 });
