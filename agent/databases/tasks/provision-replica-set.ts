@@ -142,7 +142,8 @@ export class ReplicaSetCreator {
         { type: "zone.create", name: DEFAULT_ZONE },
         { by: "agent", signal },
       );
-      if (!result.ok) throw AppError.of(result.refusal);
+      // Another database's job may have created the zone meanwhile.
+      if (!result.ok && result.refusal.kind !== "zone_exists") throw AppError.of(result.refusal);
     }
     return zonesById(registry.state)[0]?.id ?? 0;
   }

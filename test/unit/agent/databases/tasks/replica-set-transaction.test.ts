@@ -86,3 +86,19 @@ test.each([{ type: "zone.create", name: "other" }, { type: "node.update" }])(
     expect(() => log.must({ type: "replicaset.transact", commands: [command] } as Command)).toThrow("bad_");
   },
 );
+
+test("the first databases of a cluster can be created at the same time, although each creates the default zone", async () => {
+  const log = withHosts(1, { level: 4 });
+  const engines = ["a", "b"].map((uuid) => ({ uuid, name: uuid, engine: "redis" as const }));
+  log.must({ type: "member.update", peer, engines });
+  const commit = async (command: Command) => ({ result: log.apply(await Promise.resolve(command)).result });
+  const { taskHandlers } = new ReplicaSetCreator({
+    registry: { state: log.state, submit: commit },
+    logins: { open: inClearText, submit: () => Promise.reject(new Error("about to commit the set")) },
+  } as never);
+  const task = { job: 1, signal: new AbortController().signal, appendLog: () => {} };
+  const join = (uuid: string) =>
+    taskHandlers.find(({ name }) => name === JOIN_TASK)?.execute({ ...task, params: scaledTo(uuid) });
+  const outcomes = await Promise.allSettled([join("a"), join("b")]);
+  expect(outcomes).toMatchObject(engines.map(() => ({ reason: { message: "about to commit the set" } })));
+});
