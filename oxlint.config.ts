@@ -131,7 +131,7 @@ export const WALLS: Walls = {
   "agent/instances/balancers/haproxy.ts": [...PART, SUPERVISION],
   "agent/databases": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/databases/discovery": [...PART, ADMISSION, AUDIT],
-  "agent/databases/proxy": [...PART, ...TYPEBOX, SUPERVISION, "redis"],
+  "agent/databases/proxy": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/databases/backups": [
     ...PART,
     ...TYPEBOX,

@@ -276,7 +276,8 @@ export class Databases implements AsyncDisposable {
       await this.#stopWatchdog();
     });
     const scheduler = this.#stack.use(await this.#backups.startScheduler(running));
-    const statuses = () => Promise.all(running.map((one) => one.status(scheduler)));
+    const statuses = (node?: string) =>
+      Promise.all(running.filter(({ uuid }) => uuid === (node ?? uuid)).map((one) => one.status(scheduler)));
     this.#stack.use(reports.serve(statuses, (cfgs) => collectOptionErrors(running, cfgs)));
     this.#stack.use(
       failsafeLeases.serve(async ({ node, ...serving }) => {

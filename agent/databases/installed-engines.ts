@@ -29,6 +29,7 @@ export class InstalledEngines implements Disposable {
   >();
   readonly #stack = new DisposableStack();
   readonly #deps: Deps;
+  #binaries: Readonly<Record<string, { readonly path: string } | null | undefined>> = {};
   found: readonly string[] = [];
   takenPorts: readonly number[] = [];
 
@@ -43,8 +44,9 @@ export class InstalledEngines implements Disposable {
     );
   }
 
+  /** Runs for each status report, so PATH is searched only by `refresh`. */
   async versionOf(kind: EngineKind): Promise<string | null> {
-    const found = await firstProgram(ENGINES[kind].programs);
+    const found = this.#binaries[kind] ?? null;
     if (found === null) return null;
     const { path } = found;
     const { dev, ino, size, mtimeMs } = await stat(path);
@@ -61,6 +63,7 @@ export class InstalledEngines implements Disposable {
   async refresh(suspectPort?: number): Promise<void> {
     const kinds = Object.entries(ENGINES);
     const binaries = await Promise.all(kinds.map(([, { programs }]) => firstProgram(programs)));
+    this.#binaries = Object.fromEntries(kinds.map(([engine], i) => [engine, binaries[i]]));
     const found = kinds.flatMap(([engine], i) => {
       const name = binaries[i]?.name;
       if (name === undefined) return [];

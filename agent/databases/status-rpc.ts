@@ -17,6 +17,8 @@ const RESPONSE_MS_MAX = 4000;
 
 const PER_HOST = { maxItems: ENGINES_PER_HOST_MAX };
 const REPORT = defineRpc("engines.report", "bulk", {
+  // Agents up to 0.3.0 ignore `node`, and report all their databases.
+  request: Type.Object({ node: Type.Optional(Type.String()) }),
   response: Type.Object({ engines: Type.Array(EngineStatus, PER_HOST) }),
   onBadResponse: peerRefused("the host reported its databases in an unknown format"),
 });
@@ -30,7 +32,7 @@ const VALIDATE = defineRpc("engines.judge", "bulk", {
 });
 
 interface LocalHandlers {
-  readonly reports: () => Promise<readonly EngineStatus[]>;
+  readonly reports: (node?: string) => Promise<readonly EngineStatus[]>;
   readonly validate: (cfgs: readonly EngineCfg[]) => Promise<readonly EngineOptionsError[]>;
 }
 const NONE: LocalHandlers = { reports: async () => [], validate: async () => [] };
@@ -42,7 +44,7 @@ export class MeshEngineReports implements EngineReports, EngineOptionsValidator 
 
   constructor({ transport }: { readonly transport: Pick<Transport, "self" | "request" | "onRequest"> }) {
     this.#transport = transport;
-    REPORT.handle(transport, async () => ({ engines: await this.#local.reports() }));
+    REPORT.handle(transport, async ({ node }) => ({ engines: await this.#local.reports(node) }));
     VALIDATE.handle(transport, async ({ cfgs }) => {
       const faults = await this.#local.validate(cfgs);
       return { faults: faults.map(({ uuid, reason }) => ({ uuid, reason })) };
@@ -60,8 +62,9 @@ export class MeshEngineReports implements EngineReports, EngineOptionsValidator 
     return (await VALIDATE.call(this.#transport, peer, request, { timeoutMs: RESPONSE_MS_MAX })).faults;
   }
 
-  async of(peer: MemberId): Promise<readonly EngineStatus[]> {
-    if (peer === this.#transport.self) return this.#local.reports();
-    return (await REPORT.call(this.#transport, peer, {}, { timeoutMs: RESPONSE_MS_MAX })).engines;
+  async of(peer: MemberId, node?: string): Promise<readonly EngineStatus[]> {
+    if (peer === this.#transport.self) return this.#local.reports(node);
+    const request = node === undefined ? {} : { node };
+    return (await REPORT.call(this.#transport, peer, request, { timeoutMs: RESPONSE_MS_MAX })).engines;
   }
 }

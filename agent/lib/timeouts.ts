@@ -2,6 +2,9 @@ import { addAbortListener } from "node:events";
 
 import type { Clock } from "#agent/ports/clock.ts";
 
+/** The abort reason of a wait that is no longer needed. Shared, because a new one would capture a stack trace. */
+export const WAIT_ENDED = new DOMException("This operation was aborted", "AbortError");
+
 /**
  * Waits at most `ms` for `work`, then returns or throws what `onTimeout` does. Rejects if `signal` aborts first. A
  * promise is left running and its outcome ignored; a function receives a signal that aborts when the wait ends.
@@ -19,7 +22,7 @@ export async function raceTimeout<T, Late = undefined>(
     const working = typeof work === "function" ? work(ended) : work;
     return await Promise.race([working, clock.sleep(ms, ended).then(onTimeout)]);
   } finally {
-    done.abort();
+    done.abort(WAIT_ENDED);
   }
 }
 
@@ -34,7 +37,7 @@ export async function raceAbort<T>(work: Promise<T>, signal: AbortSignal): Promi
 export function startTimer(clock: Pick<Clock, "sleep">, ms: number, onTimeout: () => void): Disposable {
   const canceled = new AbortController();
   clock.sleep(ms, canceled.signal).then(onTimeout, () => undefined);
-  return { [Symbol.dispose]: () => canceled.abort() };
+  return { [Symbol.dispose]: () => canceled.abort(WAIT_ENDED) };
 }
 
 /** Returns a clock that stands still while this process waits for a CPU, so that no timeout blames that on others. */

@@ -6,8 +6,11 @@ import type { EngineStatus } from "#shared/model/engine-status.ts";
 
 /** Queries hosts for the status of their databases. */
 export interface EngineReports {
-  /** Returns the current status of all databases on a local or remote host. Rejects with `AppError` on timeout. */
-  of(peer: MemberId): Promise<readonly EngineStatus[]>;
+  /**
+   * Returns the current status of all databases on a local or remote host. With `node`, the others may be missing.
+   * Rejects with `AppError` on timeout.
+   */
+  of(peer: MemberId, node?: string): Promise<readonly EngineStatus[]>;
 }
 
 /** Operator-supplied options for a database. */

@@ -9,8 +9,8 @@ const CHECK_INTERVAL_MS = 30_000;
 const IDLE_UTILIZATION_MAX = 0.05;
 /** Heap growth since the last forced collection that justifies another one. */
 const GROWN_BYTES_MIN = 8 * 1024 * 1024;
-/** Largest heap for a forced garbage collection, which pauses for 1 ms per live MB; a leader must not stall. */
-const HEAP_BYTES_MAX = 100 * 1024 * 1024;
+/** Largest old generation for a forced collection, which pauses for 1 ms per live MB; a leader must not stall. */
+const OLD_BYTES_MAX = 100 * 1024 * 1024;
 
 /**
  * Allows or forbids growth of V8's young generation. Loading the registry creates mostly long-lived objects, so growth
@@ -32,16 +32,21 @@ export function releaseMemoryWhenIdle(): void {
   setInterval(() => {
     const { utilization } = performance.eventLoopUtilization(since);
     since = performance.eventLoopUtilization();
-    const bytes = heapBytes();
-    if (
-      utilization > IDLE_UTILIZATION_MAX ||
-      bytes - retainedBytes < GROWN_BYTES_MIN ||
-      bytes > HEAP_BYTES_MAX
-    )
+    if (!isCollectionDue({ utilization, grownBytes: heapBytes() - retainedBytes, oldBytes: oldBytes() }))
       return;
     collector()({ type: "major", flavor: "last-resort" });
     retainedBytes = heapBytes();
   }, CHECK_INTERVAL_MS).unref();
+}
+
+export function isCollectionDue(
+  heap: Readonly<Record<"utilization" | "grownBytes" | "oldBytes", number>>,
+): boolean {
+  return (
+    heap.utilization <= IDLE_UTILIZATION_MAX &&
+    heap.grownBytes >= GROWN_BYTES_MIN &&
+    heap.oldBytes <= OLD_BYTES_MAX
+  );
 }
 
 /** Returns V8's `gc` function. The flag is reset at once to keep the code cache valid: see `growYoungHeap`. */
@@ -54,4 +59,10 @@ function collector(): (options: { type: "major"; flavor: "last-resort" }) => voi
 
 function heapBytes(): number {
   return v8.getHeapStatistics().total_physical_size;
+}
+
+/** The young generation is mostly garbage or empty, and adds little to a pause however large it is. */
+function oldBytes(): number {
+  const spaces = v8.getHeapSpaceStatistics().filter(({ space_name }) => !space_name.startsWith("new_"));
+  return spaces.reduce((sum, { space_used_size }) => sum + space_used_size, 0);
 }

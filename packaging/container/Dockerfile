@@ -17,6 +17,8 @@ RUN useradd --system --home-dir /var/lib/muster --shell /usr/sbin/nologin muster
 USER muster
 VOLUME /var/lib/muster
 EXPOSE 9443 9444 9444/udp 26379 8001 8008
+# As in systemd/muster.service.
+ENV NODE_OPTIONS=--max-semi-space-size=8
 HEALTHCHECK CMD ["muster", "status"]
 ENTRYPOINT ["muster"]
 CMD ["agent"]

@@ -1,6 +1,3 @@
-import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
-import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { portOf } from "#shared/databases/plans/provision-replica-set.ts";
 import type { Login } from "./desired-state.ts";
 
 // A server cannot see which port a client came through, but it can see the client's user. So the proxy logs the application in as a variant of its
@@ -23,10 +20,4 @@ export function portUser(name: string, role: PortRole): string {
 /** Whether the application needs no login: it is the default user, with an empty password. */
 export function isOpen(user: Login | null): boolean {
   return user?.name === DEFAULT_USER && user.password === "";
-}
-
-/** Whether the port of a Redis replica set waits for replicas. A port that is also a node's own port is not proxied. */
-export function confirmsAtPort({ nodes }: ConfigVersion, set: ReplicaSet): boolean {
-  if (set.promise !== "safe" || set.port === undefined) return false;
-  return set.nodes.filter(({ off }) => !off).length > 1 && !nodes.some((node) => portOf(node) === set.port);
 }

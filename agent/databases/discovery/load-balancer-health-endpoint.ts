@@ -12,7 +12,6 @@ import {
   type HealthResponse,
   type LocalDatabaseStatus,
 } from "#shared/databases/load-balancer-health-responses.ts";
-import { confirmsAtPort } from "#shared/databases/proxy-user-variants.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
@@ -22,6 +21,7 @@ import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts"
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { findSetByName, advertisedSets } from "#shared/databases/discovery/advertised-sets.ts";
 import { DiscoveryListener, type Certificate } from "./tcp-listener.ts";
+import { confirmsAtPort } from "#shared/databases/ha/write-quorum.ts";
 
 const POLL_INTERVAL_MS = 500;
 const STATUS_TTL_MS = 3000;

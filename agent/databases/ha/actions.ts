@@ -3,6 +3,7 @@ import { Diverged, EngineUnreachable, type Engine } from "#agent/databases/engin
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
 import { LEASE_TICK_MS, type LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
+import { WAIT_ENDED } from "#agent/lib/timeouts.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -97,7 +98,7 @@ export class DatabaseActions implements Executors {
     } catch (error) {
       throw new Error((error as AggregateError).errors.map(errorMessage).join(", and "), { cause: error });
     } finally {
-      done.abort();
+      done.abort(WAIT_ENDED);
     }
   }
 

@@ -8,7 +8,7 @@ import { RETRY_MS } from "#shared/databases/ha/timing.ts";
 import { appliedSetMembers, nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
-import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { appliedConfiguration, indexOfVersion } from "#shared/registry/queries/database-config.ts";
 import { detectedNode } from "#shared/registry/queries/database-nodes.ts";
 import type { MeshEngineReports } from "#agent/databases/status-rpc.ts";
 
@@ -32,11 +32,11 @@ export class PeerDatabases {
   async describeDivergence(uuid: string): Promise<string | null> {
     const { registry, reports } = this.#deps;
     const applied = appliedConfiguration(registry.state);
-    const set = applied?.replicaSets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid));
+    const set = applied === null ? undefined : indexOfVersion(applied).setOfNode.get(uuid);
     const placements = nodeLocationsOf(registry.state);
     const candidates = (set?.nodes ?? []).map(async ({ uuid: node, off }): Promise<Candidate> => {
       const peer = off ? undefined : placements.get(node)?.peer;
-      const engines = peer === undefined ? [] : await reports.of(peer).catch(() => []);
+      const engines = peer === undefined ? [] : await reports.of(peer, node).catch(() => []);
       const history = engines.find((one) => one.uuid === node)?.report?.history ?? [];
       return { node, history, progress: 0 };
     });
@@ -56,9 +56,8 @@ export class PeerDatabases {
   /** Returns a node's report from its host's agent, or null if there is no response. */
   async reportOf(uuid: string): Promise<EngineReport | null> {
     const { state } = this.#deps.registry;
-    const set = appliedConfiguration(state)?.replicaSets.find(({ nodes }) =>
-      nodes.some((node) => node.uuid === uuid),
-    );
+    const applied = appliedConfiguration(state);
+    const set = applied === null ? undefined : indexOfVersion(applied).setOfNode.get(uuid);
     const report = (await this.statusOf(uuid))?.report ?? null;
     return currentGenerationReport(set && state.masters.get(set.uuid), report);
   }
@@ -67,7 +66,7 @@ export class PeerDatabases {
     const { registry, reports } = this.#deps;
     const peer = detectedNode(registry.state, uuid)?.peer;
     if (peer === undefined) return null;
-    const engines = await reports.of(peer).catch(() => []);
+    const engines = await reports.of(peer, uuid).catch(() => []);
     return engines.find((one) => one.uuid === uuid) ?? null;
   }
 }

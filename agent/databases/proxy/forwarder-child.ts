@@ -2,9 +2,7 @@ import { readFileSync, rmSync, statSync } from "node:fs";
 import { createServer, type Socket } from "node:net";
 import { resolve } from "node:path";
 
-import { Value } from "typebox/value";
-
-import { ProxyConfig, type ProxyReport } from "#shared/databases/proxy/control-messages.ts";
+import type { ProxyConfig, ProxyReport } from "#shared/databases/proxy/control-messages.ts";
 import { PROXY_CONNECTIONS_MAX, PROXY_SHARE_FACTOR } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
 import { rateLimitKeyOf } from "#shared/lib/rate-limit-key.ts";
@@ -80,11 +78,8 @@ function listen(): void {
 const control = createServer((socket) => {
   agent?.destroy();
   agent = socket;
-  const lines = new LineSplitter((line) => {
-    const message: unknown = JSON.parse(line);
-    if (Value.Check(ProxyConfig, message)) applyConfig(message);
-    else socket.destroy();
-  });
+  // Only the agent can reach this socket, so its messages are not validated. The schema library would take 4 MB.
+  const lines = new LineSplitter((line) => applyConfig(JSON.parse(line) as ProxyConfig));
   socket.on("data", (bytes) => lines.push(bytes));
   socket.on("error", () => socket.destroy());
   socket.once("close", () => {

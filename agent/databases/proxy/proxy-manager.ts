@@ -28,6 +28,7 @@ import { CLOSED_PORTS_MAX } from "#shared/lib/limits.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 import { CONTROL_SOCKET, LineSplitter } from "./control-socket.ts";
+import { SMALL_NODE } from "#agent/host/supervision/small-node.ts";
 
 const PROXY_SCRIPT = fileURLToPath(new URL("./forwarder-child.ts", import.meta.url));
 /** Registry topics that the proxy's routes depend on: rules level, replica sets, their primaries and hosts. */
@@ -172,7 +173,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
       await this.#stopProcess();
       this.#updatePorts([]);
     } else if (this.#link === null) {
-      this.#supervisor.run({ command: [process.execPath, PROXY_SCRIPT], workDir: this.#options.directory });
+      this.#supervisor.run({ command: [...SMALL_NODE, PROXY_SCRIPT], workDir: this.#options.directory });
       const controller = new AbortController();
       this.#link = { controller, done: this.#maintainLink(controller.signal) };
     }

@@ -1,32 +1,62 @@
+import { PipelineConnection } from "#agent/lib/redis-pipeline-connection.ts";
+import type { Reply } from "#shared/databases/discovery/resp-decoder.ts";
 import { serverStateOf, type ServerState } from "#shared/databases/proxy/replica-durability.ts";
 import type { Server } from "#shared/databases/proxy/control-messages.ts";
 
 /** Keep-alive interval, since Redis may close idle connections. A longer silence reveals a stall. */
 export const PING_EVERY_MS = 1000;
+const CONNECT_MS_MAX = 5000;
+const TCP_KEEP_ALIVE_MS = 5000;
 
-export type RedisClient = Awaited<ReturnType<typeof redisClient>>;
-
-/** Creates a Redis client that is not connected yet, and never reconnects. */
-export async function redisClient({ host, port, login }: Server) {
-  // Imported lazily, because most hosts never need the Redis library.
-  const library = await import("redis");
-  const protocol = { RESP: 2 } as const;
-  // The factory's class is cached, whereas `createClient` takes some 30 ms to build one for each address.
-  return library.RedisClient.factory(protocol)({
-    ...protocol,
-    socket: { host, port, reconnectStrategy: false },
-    disableClientInfo: true,
-    maintNotifications: "disabled",
-    pingInterval: PING_EVERY_MS,
-    ...(login === null ? {} : { username: login.name, password: login.password }),
-  });
+interface Events {
+  readonly onPong?: () => void;
+  /** Called when the connection has ended, or Redis has refused a keep-alive PING. */
+  readonly onError?: (error: unknown) => void;
 }
 
-/** Reads a Redis server's state from INFO, which before Redis 7.0 takes one section at a time. */
-export async function readState(
-  client: RedisClient,
-  ...sections: readonly ("replication" | "persistence" | "stats")[]
-): Promise<ServerState> {
-  const texts = await Promise.all(sections.map((section) => client.sendCommand<string>(["INFO", section])));
-  return serverStateOf(texts.join(""));
+/** The proxy's own connection to a Redis. It never reconnects. */
+export class RedisClient {
+  /** Resolves once the client is connected and logged in. */
+  readonly ready: Promise<unknown>;
+  readonly #connection: PipelineConnection;
+
+  constructor({ host, port, login }: Server, { onPong, onError }: Events = {}) {
+    this.#connection = new PipelineConnection({ host, port });
+    const { socket, closed } = this.#connection;
+    socket.setKeepAlive(true, TCP_KEEP_ALIVE_MS).setTimeout(CONNECT_MS_MAX);
+    socket.once("connect", () => socket.setTimeout(0));
+    const ping = setTimeout(() => {
+      void this.sendCommand(["PING"])
+        .then(onPong, (error: unknown) => onError?.(error))
+        .then(() => this.isOpen && ping.refresh());
+    }, PING_EVERY_MS);
+    void closed.finally(() => clearTimeout(ping)).then(onError);
+    this.ready = login === null ? Promise.resolve() : this.sendCommand(["AUTH", login.name, login.password]);
+  }
+
+  get isOpen(): boolean {
+    return !this.#connection.socket.destroyed;
+  }
+
+  /** Rejects if Redis replies with an error. Commands sent in the same tick form one pipeline. */
+  async sendCommand<T extends Reply = Reply>(command: readonly string[]): Promise<T> {
+    const { socket } = this.#connection;
+    if (socket.writableCorked === 0) {
+      socket.cork();
+      process.nextTick(() => socket.uncork());
+    }
+    const [reply] = await this.#connection.send([command]);
+    if (reply instanceof Error) throw reply;
+    return reply as T;
+  }
+
+  /** Reads the server's state from INFO, which before Redis 7.0 takes one section at a time. */
+  async readState(...sections: readonly ("replication" | "persistence" | "stats")[]): Promise<ServerState> {
+    const texts = await Promise.all(sections.map((section) => this.sendCommand<string>(["INFO", section])));
+    return serverStateOf(texts.join(""));
+  }
+
+  destroy(): void {
+    this.#connection.socket.destroy();
+  }
 }

@@ -1,7 +1,7 @@
 import { durableAfter, type Durable, type ServerState } from "#shared/databases/proxy/replica-durability.ts";
 import type { Server } from "#shared/databases/proxy/control-messages.ts";
 
-import { readState, redisClient, type RedisClient } from "./redis-client.ts";
+import { RedisClient } from "./redis-client.ts";
 
 /** Delays before querying a replica again when it lacks a write or the query failed, respectively. */
 const POLL_MS = 5;
@@ -56,10 +56,10 @@ export class ReplicaProbes {
     probe.nextMs = Infinity;
     const deadline = setTimeout(() => disconnect(probe), RESPONSE_MS_MAX);
     try {
-      // Ignore the Redis client's error events: the running query rejects with the same error.
-      const client = (probe.client ??= (await redisClient(probe.server)).on("error", () => {}));
-      if (!client.isOpen) await client.connect();
-      const replica = await readState(client, "replication", "persistence");
+      const client = probe.client?.isOpen === true ? probe.client : new RedisClient(probe.server);
+      probe.client = client;
+      await client.ready;
+      const replica = await client.readState("replication", "persistence");
       probe.durable = durableAfter(probe.durable, primary, replica);
       probe.nextMs = 0;
       if (hasReached(probe, primary)) this.#wake();
@@ -78,6 +78,6 @@ function hasReached({ durable }: Probe, { syncs, offset }: ServerState): boolean
 }
 
 function disconnect(probe: Probe): void {
-  if (probe.client?.isOpen === true) probe.client.destroy();
+  probe.client?.destroy();
   probe.client = null;
 }

@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { portUser } from "#shared/databases/proxy-user-variants.ts";
+import type { Reply } from "#shared/databases/discovery/resp-decoder.ts";
 import type { PortLogin } from "#shared/databases/proxy/login-rewriter.ts";
 import type { Route, ConfirmationConfig } from "#shared/databases/proxy/control-messages.ts";
 import type { ConfirmationGate } from "#shared/databases/proxy/hold-replies-until-replicated.ts";
@@ -8,7 +9,7 @@ import { writeCommandClassifier } from "#shared/databases/proxy/redis-write-comm
 import { ENGINE_FENCE_MS } from "#shared/lib/limits.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 
-import { PING_EVERY_MS, readState, redisClient, type RedisClient } from "./redis-client.ts";
+import { PING_EVERY_MS, RedisClient } from "./redis-client.ts";
 import { ReplicaProbes } from "./replica-durable-offsets.ts";
 
 /** Maximum time that the proxy holds back the response to a write while it waits for replicas. */
@@ -52,7 +53,7 @@ export class WriteConfirmer {
   readonly #replicas: number;
   readonly #callbacks: ConfirmerCallbacks;
   readonly #probes = new ReplicaProbes();
-  #client: RedisClient | null = null;
+  readonly #client: RedisClient;
   /** Whether replicas must also have the writes on disk. See `peers` in `Route`. */
   #checksDisks = false;
   #features: Features | null = null;
@@ -72,7 +73,11 @@ export class WriteConfirmer {
   ) {
     this.#replicas = replicas;
     this.#callbacks = callbacks;
-    this.#open(target, login).catch((error: unknown) => this.#end(error));
+    const onError = (error: unknown): void => {
+      if (!isBusy(error)) this.#end(error);
+    };
+    this.#client = new RedisClient({ ...target, login }, { onPong: () => this.#noteReply(), onError });
+    this.#open(login).catch((error: unknown) => this.#end(error));
   }
 
   /** Returns whether a command, given by its lowercase name, may change data. */
@@ -96,21 +101,13 @@ export class WriteConfirmer {
   close(): void {
     this.#isClosed = true;
     this.#probes.use([]);
-    if (this.#client?.isOpen === true) this.#client.destroy();
+    this.#client.destroy();
     this.#settle("lost", () => true);
   }
 
-  async #open(target: NonNullable<Route["target"]>, login: ConfirmationConfig["login"]): Promise<void> {
-    const client = await redisClient({ ...target, login });
-    if (this.#isClosed) return;
-    this.#client = client;
-    client.on("error", (error: unknown) => {
-      // The client also reports a refused keep-alive PING here.
-      if (!isBusy(error)) this.#end(error);
-    });
-    client.on("ping-interval", () => this.#noteReply());
-    await client.connect();
-    const user = login === null ? null : await logInAsWriter(client, login);
+  async #open(login: ConfirmationConfig["login"]): Promise<void> {
+    await this.#client.ready;
+    const user = login === null ? null : await logInAsWriter(this.#client, login);
     const fromMs = performance.now();
     try {
       while (!(await this.#isConfirmed(RETRY_MS)) && performance.now() - fromMs < INITIAL_REPLICA_WAIT_MS);
@@ -123,12 +120,7 @@ export class WriteConfirmer {
 
   async #readCommands(client: RedisClient): Promise<Features> {
     this.#mayWrite = writeCommandClassifier(await client.sendCommand(["COMMAND"]));
-    const [spublish, waitAof] = await client.sendCommand<unknown[]>([
-      "COMMAND",
-      "INFO",
-      "SPUBLISH",
-      "WAITAOF",
-    ]);
+    const [spublish, waitAof] = await client.sendCommand<Reply[]>(["COMMAND", "INFO", "SPUBLISH", "WAITAOF"]);
     return { marker: Array.isArray(spublish) ? MARKER : REDIS_6_MARKER, hasWaitAof: Array.isArray(waitAof) };
   }
 
@@ -160,31 +152,30 @@ export class WriteConfirmer {
     const nowMs = performance.now();
     if (nowMs - this.#lastReplyMs > PING_EVERY_MS + ENGINE_FENCE_MS / 2)
       this.#recovery = sleep(ENGINE_FENCE_MS)
-        .then(() => this.#client?.sendCommand(["PING"]))
+        .then(() => this.#client.sendCommand(["PING"]))
         .then(
           () => true,
-          () => this.#client?.isReady === true,
+          () => this.#client.isOpen,
         );
     this.#lastReplyMs = nowMs;
   }
 
   async #isConfirmed(waitMs = WAIT_MS): Promise<boolean> {
     const client = this.#client;
-    if (client === null) return false;
     const { marker, hasWaitAof } = (this.#features ??= await this.#readCommands(client));
     if (!this.#checksDisks) return this.#waitForReplicas(client, marker, waitMs);
-    this.#isPrimaryDurable ||= (await readState(client, "persistence")).hasCompleteAof;
+    this.#isPrimaryDurable ||= (await client.readState("persistence")).hasCompleteAof;
     const needed = this.#replicas + (this.#isPrimaryDurable ? 0 : 1);
     const [before, isReplicated, { syncs }] = await Promise.all([
-      readState(client, "replication"),
+      client.readState("replication"),
       this.#waitForReplicas(client, marker, waitMs),
-      readState(client, "stats"),
+      client.readState("stats"),
     ]);
     if (!isReplicated) return false;
     const written = { ...before, syncs };
     if (this.#isPrimaryDurable && this.#probes.areAllDurable(written)) return true;
     if (await this.#probes.reach(written, needed, WAIT_MS))
-      return (await readState(client, "stats")).syncs === syncs;
+      return (await client.readState("stats")).syncs === syncs;
     if (!hasWaitAof) return false;
     // WAITAOF distinguishes a routine rewrite from the first one. It is the last resort: right after a marker it waits
     // for a replica's next periodic acknowledgement, and it never counts replicas older than 7.2.

@@ -1,9 +1,11 @@
-import { readFileSync } from "node:fs";
 import { performance } from "node:perf_hooks";
 
+import { procLineReader } from "#agent/lib/proc-file.ts";
 import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
 import { epochMs, type EpochMs } from "#shared/lib/time.ts";
 import { Ticker } from "./ticker.ts";
+
+const readSchedulerStatistics = procLineReader("/proc/self/schedstat");
 
 /** The `Clock` backed by the operating system. Its timers never keep the process alive. */
 export class SystemClock implements Clock {
@@ -19,7 +21,7 @@ export class SystemClock implements Clock {
 
   cpuWaitMs(): number {
     try {
-      return Number(readFileSync("/proc/self/schedstat", "utf8").split(" ")[1]) / 1e6;
+      return Number(readSchedulerStatistics().split(" ")[1]) / 1e6;
     } catch {
       return 0; // The kernel keeps no scheduler statistics.
     }

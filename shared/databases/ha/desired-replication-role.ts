@@ -1,12 +1,12 @@
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ROLE_CHANGE_REASON_CHARS_MAX } from "#shared/registry/limits.ts";
-import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
+import { appliedConfiguration, indexOfVersion } from "#shared/registry/queries/database-config.ts";
 import { inClearText, type DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { confirmsAtPort, PORT_USERS_LEVEL } from "#shared/databases/proxy-user-variants.ts";
+import { PORT_USERS_LEVEL } from "#shared/databases/proxy-user-variants.ts";
 import type { Login, Peer, DesiredEngineState } from "#shared/databases/desired-state.ts";
-import { quorumOf } from "./write-quorum.ts";
+import { confirmsAtPort, quorumOf } from "./write-quorum.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -37,16 +37,17 @@ export function assignmentOf(
   decryptLogins: DecryptLogins = inClearText,
 ): Assignment | null {
   const applied = appliedConfiguration(state);
-  const set = applied?.replicaSets.find(({ nodes }) => nodes.some((node) => node.uuid === uuid));
-  const self = applied?.nodes.find((node) => node.uuid === uuid);
-  if (applied === null || set === undefined || self === undefined) return null;
+  if (applied === null) return null;
+  const { nodes, setOfNode } = indexOfVersion(applied);
+  const [self, set] = [nodes.get(uuid), setOfNode.get(uuid)];
+  if (set === undefined || self === undefined) return null;
 
   const known = state.masters.get(set.uuid);
   const isOff = set.nodes.some((node) => node.uuid === uuid && node.off);
   const peers = set.nodes
     .filter((node) => (isOff ? node.uuid === uuid : !node.off))
     .flatMap((node): Peer[] => {
-      const address = applied.nodes.find((other) => other.uuid === node.uuid)?.uri;
+      const address = nodes.get(node.uuid)?.uri;
       return address === undefined ? [] : [{ uuid: node.uuid, address }];
     });
   return {

@@ -1,6 +1,7 @@
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
+import { portOf } from "#shared/databases/plans/provision-replica-set.ts";
 
 // In `safe` mode a write is acknowledged once a quorum of the set has it. Any group that omits fewer than a quorum of
 // the nodes therefore holds every acknowledged write.
@@ -37,4 +38,10 @@ export function quorumOf({ nodes }: ConfigVersion, set: ReplicaSet): number | nu
 /** Returns whether this many nodes of a set are certain to hold every acknowledged write between them. */
 export function intersectsEveryQuorum(responses: number, size: number, quorum: number): boolean {
   return responses > size - quorum;
+}
+
+/** Whether the port of a Redis replica set waits for replicas. A port that is also a node's own port is not proxied. */
+export function confirmsAtPort({ nodes }: ConfigVersion, set: ReplicaSet): boolean {
+  if (set.promise !== "safe" || set.port === undefined) return false;
+  return set.nodes.filter(({ off }) => !off).length > 1 && !nodes.some((node) => portOf(node) === set.port);
 }

@@ -4,45 +4,45 @@ import { Nullable } from "#shared/model/nullable.ts";
 
 const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
 
-const Login = Type.Object({ name: Type.String(), password: Type.String() });
+interface Login {
+  readonly name: string;
+  readonly password: string;
+}
 
 /** A Redis server, and the application's login there. */
-const Server = Type.Object({ host: Type.String(), port: Port, login: Nullable(Login) });
-export type Server = Readonly<Static<typeof Server>>;
+export interface Server {
+  readonly host: string;
+  readonly port: number;
+  readonly login: Login | null;
+}
 
-const ConfirmationConfig = Type.Object({
-  replicas: Type.Integer({ minimum: 1 }),
+export interface ConfirmationConfig {
+  readonly replicas: number;
   /** Login used for confirming writes, or null if the database requires none. */
-  login: Nullable(Login),
-});
-export type ConfirmationConfig = Readonly<Static<typeof ConfirmationConfig>>;
+  readonly login: Login | null;
+}
 
-const Route = Type.Object({
-  replicaset: Type.String(),
-  port: Port,
+export interface Route {
+  readonly replicaset: string;
+  readonly port: number;
   /** The node to proxy to, or null if none is currently available. */
-  target: Nullable(Type.Object({ host: Type.String(), port: Port })),
+  readonly target: { readonly host: string; readonly port: number } | null;
   /** The route's term, which increases with each primary change: the same target may have been a replica since. */
-  term: Type.Integer(),
+  readonly term: number;
   /**
    * Number of replicas that must have a write before its reply is released, since Redis replies before replicating.
    * Null disables this.
    */
-  safe: Nullable(ConfirmationConfig),
+  readonly safe: ConfirmationConfig | null;
   /** All replicas of a `safe` Redis. Absent while older agents may run one without an AOF: WAIT alone decides. */
-  peers: Type.Optional(Type.Array(Server)),
+  readonly peers?: readonly Server[];
   /** Set when a read port targets the primary, so the proxy must block writes. `login` is the registered one. */
-  readOnly: Type.Optional(Type.Object({ protocol: Type.Enum(["resp", "iproto"]), login: Nullable(Login) })),
-});
-export type Route = Readonly<Static<typeof Route>>;
+  readonly readOnly?: { readonly protocol: "resp" | "iproto"; readonly login: Login | null };
+}
 
 /** The proxy's complete configuration, which the agent sends as one line of JSON on each change. */
-export const ProxyConfig = Type.Object({
-  /** IP addresses that the database proxy listens on. */
-  listen: Type.Array(Type.String()),
-  routes: Type.Array(Route),
-});
 export interface ProxyConfig {
+  /** IP addresses that the database proxy listens on. */
   readonly listen: readonly string[];
   readonly routes: readonly Route[];
 }

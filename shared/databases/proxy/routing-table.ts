@@ -1,6 +1,6 @@
 import { portOf } from "#shared/databases/plans/provision-replica-set.ts";
-import { confirmsAtPort, PORT_USERS_LEVEL } from "#shared/databases/proxy-user-variants.ts";
-import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
+import { PORT_USERS_LEVEL } from "#shared/databases/proxy-user-variants.ts";
+import { confirmsAtPort, majorityOf } from "#shared/databases/ha/write-quorum.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { loginOf } from "#shared/databases/ha/desired-replication-role.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";

@@ -56,6 +56,8 @@ export function socketClient(
 interface OpenConnection {
   readonly client: Client;
   readonly access: Access;
+  /** Identifies the Redis process, which no connection outlives. */
+  runId: string;
 }
 
 /** Error replies which mean that Redis cannot serve any command at the moment. */
@@ -92,7 +94,7 @@ export class RedisConnection implements AsyncDisposable {
   }
 
   /** Runs `work` on the connection. On timeout, rejects with `EngineUnreachable` and blocks further sends. */
-  run<T>(deadlineMs: number, work: (send: Send) => Promise<T>): Promise<T> {
+  run<T>(deadlineMs: number, work: (send: Send, runId: string) => Promise<T>): Promise<T> {
     const queued = this.#queue.then(() => this.#runWithDeadline(deadlineMs, work));
     this.#queue = queued.catch(() => {});
     return queued;
@@ -103,9 +105,9 @@ export class RedisConnection implements AsyncDisposable {
     this.#drop();
   }
 
-  async #runWithDeadline<T>(deadlineMs: number, work: (send: Send) => Promise<T>): Promise<T> {
+  async #runWithDeadline<T>(deadlineMs: number, work: (send: Send, runId: string) => Promise<T>): Promise<T> {
     const run = (signal: AbortSignal): Promise<T> =>
-      this.#open(signal).then((opened) => work((command) => this.#send(opened, command)));
+      this.#open(signal).then((opened) => work((command) => this.#send(opened, command), opened.runId));
     try {
       return await raceTimeout(excludingCpuWait(this.#clock), deadlineMs, run, () => {
         throw this.#unreachable("the request timed out");
@@ -140,7 +142,7 @@ export class RedisConnection implements AsyncDisposable {
     const access = await this.access();
     signal.throwIfAborted();
     const client = this.#options.createClient(this.#options, access);
-    const opened = { client, access };
+    const opened = { client, access, runId: "" };
     this.#opened = opened;
     try {
       await client.connect();
@@ -185,6 +187,7 @@ export class RedisConnection implements AsyncDisposable {
     if (login !== null) await send(opened, ["AUTH", login.name, login.password]);
     const info = await queryInfo();
     if (!isProven) await ownership.checkInfo(info, knownRunId);
+    opened.runId = info.get("run_id") ?? "";
     // If the disk is full, the next state update saves Redis's `run_id`; taking a lease always needs an update.
     await localState.change({ ownRunId: info.get("run_id") ?? null }).catch(() => {});
   }

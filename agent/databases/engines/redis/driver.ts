@@ -146,8 +146,12 @@ export class RedisEngine implements Engine {
     return this.#call(async (database) => {
       const { redis, localState } = database;
       const { configured } = await localState.read();
-      const [info, fenced] = await Promise.all([redis.info(), isFenced(redis)]);
-      const { start, ...tracked } = await this.#track(redis, info, fenced);
+      const [info, fenced, options] = await Promise.all([
+        redis.info(),
+        isFenced(redis),
+        redis.options(TRACKED_OPTIONS),
+      ]);
+      const { start, ...tracked } = await this.#track(redis, info, fenced, options);
       const isConnected = info.get("master_link_status") === "up";
       if (isConnected || (primaryOf(info) === null && !fenced))
         await localState.change({ hasWritten: !isConnected }).catch(() => {});
@@ -224,7 +228,7 @@ export class RedisEngine implements Engine {
   fenceWrites(): Promise<Position | null> {
     return this.#call(async (database) => {
       const { promotion, alone } = await database.localState.read();
-      const hasRestarted = promotion !== null && promotion.runId !== (await runIdOf(database));
+      const hasRestarted = promotion !== null && promotion.runId !== database.redis.runId;
       const { isDirty } = this.#files;
       await fenceWrites(database);
       // Saving Redis's config may fail on a full disk: a set member's file has had the fence since before any write.
@@ -244,7 +248,7 @@ export class RedisEngine implements Engine {
       // An interrupted promotion had reached the position, and has changed the replication id since.
       const { next } = (await database.localState.read()).epochs;
       const isResumed =
-        next?.runId !== undefined && next.term === lease?.term && next.runId === (await runIdOf(database));
+        next?.runId !== undefined && next.term === lease?.term && next.runId === database.redis.runId;
       if (options.after !== null && !isResumed)
         await this.#waitForPosition(redis, options.after, options.timeoutMs);
       const isOpen = primaryOf(await redis.identity()) === null && !(await isFenced(redis));
@@ -270,7 +274,7 @@ export class RedisEngine implements Engine {
       async (database) => {
         const { promotion } = await database.localState.read();
         if (!isSameTerm || promotion?.term !== lease.term) return false;
-        if (promotion.runId !== (await runIdOf(database))) return false;
+        if (promotion.runId !== database.redis.runId) return false;
         const fenced = await isFenced(database.redis);
         if (!fenced && this.#watchdog.isReady) return true;
         // Arming also lets a restarted watchdog connect at `maxclients`.
@@ -319,8 +323,8 @@ export class RedisEngine implements Engine {
     timeoutMs = ENGINE_CALL_MS,
     connection = this.#connection,
   ): Promise<T> {
-    return connection.run(timeoutMs, (send) =>
-      work({ redis: new RedisCommands(send, this.#files), localState: this.#localState }),
+    return connection.run(timeoutMs, (send, runId) =>
+      work({ redis: new RedisCommands(send, this.#files, runId), localState: this.#localState }),
     );
   }
 
@@ -331,7 +335,7 @@ export class RedisEngine implements Engine {
   }
 
   async #takeLease(database: RedisContext, lease: Lease): Promise<void> {
-    const promotion = { term: lease.term, runId: await runIdOf(database) };
+    const promotion = { term: lease.term, runId: database.redis.runId };
     const [isArmed] = await Promise.all([
       this.#watchdog.send(lease).then(() => this.#watchdog.isArmed(database.redis, lease)),
       database.localState.change({ promotion, ...WRITABLE_STATE }),
@@ -418,15 +422,14 @@ export class RedisEngine implements Engine {
   }
 
   /** Records the data's term and offset, and returns what Redis cannot report about them itself. */
-  async #track(redis: RedisCommands, info: Info, fenced: boolean): Promise<Tracked> {
+  async #track(redis: RedisCommands, info: Info, fenced: boolean, options?: Options): Promise<Tracked> {
     const { epochs: before, firstAppending } = await this.#localState.read();
     const epochs = withCurrentId(before, info, this.#announced);
     // On a full disk the epochs stay in memory.
     if (epochs !== before) await this.#localState.change({ epochs }).catch(() => {});
-    const options = await redis.options(TRACKED_OPTIONS);
     return this.#positionTracker.observe({
       info,
-      options,
+      options: options ?? (await redis.options(TRACKED_OPTIONS)),
       fenced,
       epochs,
       hasUnsavedAof: firstAppending !== null,
@@ -449,7 +452,7 @@ export class RedisEngine implements Engine {
   /** Makes a fenced Redis a primary, with a replication id that no other term has. */
   async #beginTerm(database: RedisContext, term: number): Promise<void> {
     const { redis, localState } = database;
-    await this.#expectTerm(redis, { term, from: "", runId: await runIdOf(database) });
+    await this.#expectTerm(redis, { term, from: "", runId: database.redis.runId });
     if (primaryOf(await redis.identity()) !== null) return;
     const current = epochAt((await localState.read()).epochs, positionOf(await redis.info()));
     if ((current?.term ?? term) !== term) await redis.renewReplicationId(this.#options);
@@ -512,6 +515,3 @@ function withDirectWrites(desired: DesiredEngineState): DesiredEngineState {
 }
 
 /** Returns Redis's `run_id`, which changes with each process start. */
-async function runIdOf({ redis }: RedisContext): Promise<string> {
-  return (await redis.identity()).get("run_id") ?? "";
-}

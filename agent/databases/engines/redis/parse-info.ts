@@ -21,8 +21,12 @@ export interface StartupPosition {
 export type Info = ReadonlyMap<string, string>;
 
 export function parseInfo(text: string): Info {
-  const lines = text.split("\r\n").filter((line) => line.includes(":") && !line.startsWith("#"));
-  return new Map(lines.map((line) => splitOnce(line, ":")));
+  const info = new Map<string, string>();
+  for (const line of text.split("\r\n")) {
+    const colon = line.indexOf(":");
+    if (colon >= 0 && !line.startsWith("#")) info.set(line.slice(0, colon), line.slice(colon + 1));
+  }
+  return info;
 }
 
 export function isVersionAtLeast(version: string, first: string): boolean {
@@ -54,7 +58,7 @@ export function positionOf(info: Info): Position {
 
 /** Returns the replication ids that the data belongs to; none if Redis is empty. */
 export function historiesOf(info: Info): string[] {
-  const hasData = [...info.keys()].some((name) => /^db\d+$/.test(name));
+  const hasData = numberedFields(info, "db").length > 0;
   const ids = [info.get("master_replid") ?? "", info.get("master_replid2") ?? ""];
   return hasData ? ids.filter((id) => /[^0]/.test(id)) : [];
 }
@@ -126,8 +130,10 @@ export function reportOf(
 
 /** Sums the keys of all logical databases, from lines like `db0:keys=2,expires=0,avg_ttl=0`. */
 function countKeys(info: Info): number {
-  const counted = [...info].filter(([name]) => /^db\d+$/.test(name));
-  return counted.reduce((sum, [, value]) => sum + Number(/^keys=(\d+)/.exec(value)?.[1] ?? 0), 0);
+  return numberedFields(info, "db").reduce(
+    (sum, value) => sum + Number(/^keys=(\d+)/.exec(value)?.[1] ?? 0),
+    0,
+  );
 }
 
 type Link = Omit<ReplicationLink, "uuid">;
@@ -151,8 +157,7 @@ function whyDown(info: Info): string | null {
 
 /** Parses `INFO` lines like `slave0:ip=10.0.0.2,port=6379,state=online,offset=14,lag=0`. */
 function linksToReplicas(info: Info): Link[] {
-  const replicas = [...info].filter(([name]) => /^slave\d+$/.test(name));
-  return replicas.map(([, value]) => {
+  return numberedFields(info, "slave").map((value) => {
     const fields = new Map(value.split(",").map((field) => splitOnce(field, "=")));
     const state = fields.get("state") ?? "";
     return {
@@ -162,6 +167,15 @@ function linksToReplicas(info: Info): Link[] {
       error: null,
     };
   });
+}
+
+/** Returns the values of fields such as `db0` and `db5`. */
+function numberedFields(info: Info, prefix: string): string[] {
+  const values: string[] = [];
+  info.forEach((value, name) => {
+    if (name.startsWith(prefix) && /^\d+$/.test(name.slice(prefix.length))) values.push(value);
+  });
+  return values;
 }
 
 function numberOf(info: Info, name: string): number {

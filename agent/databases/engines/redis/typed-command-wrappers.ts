@@ -27,11 +27,14 @@ function falseIfRefused(error: unknown): false {
 
 /** Typed wrappers for the Redis commands that the driver uses. Commands sent in the same tick form one pipeline. */
 export class RedisCommands {
+  /** The `run_id` of the Redis process. */
+  readonly runId: string;
   readonly #send: Send;
   readonly #files: ConfigFilesState;
   #lastInfo: Info | null = null;
 
-  constructor(send: Send, files: ConfigFilesState) {
+  constructor(send: Send, files: ConfigFilesState, runId: string) {
+    this.runId = runId;
     this.#send = send;
     this.#files = files;
   }

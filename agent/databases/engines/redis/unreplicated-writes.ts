@@ -6,7 +6,7 @@ import { ACTION_MS } from "#shared/databases/ha/timing.ts";
 import type { Access } from "./connection-credentials.ts";
 import { isAtOrAfter, splitPosition } from "#shared/model/replication-positions.ts";
 import { hasReached, historiesOf, positionOf, type Info, type StartupPosition } from "./parse-info.ts";
-import { PipelineConnection } from "./watchdog/pipeline-connection.ts";
+import { PipelineConnection } from "#agent/lib/redis-pipeline-connection.ts";
 
 /** A fenced Redis that previously accepted writes. */
 interface FormerPrimary {
@@ -70,11 +70,11 @@ export async function isIdleAfter(
     // Redis accepts `PSYNC` only when no reply is pending.
     if (login !== null) await connection.send([["AUTH", login.name, login.password]]);
     const chunks = on(socket, "data", { close: ["close"] }) as AsyncIterable<[string]>;
-    const [reply = ""] = await connection.send([["PSYNC", history, String(offset + 1)]]);
-    if (!reply.startsWith("+CONTINUE")) return false;
+    const [reply] = await connection.send([["PSYNC", history, String(offset + 1)]]);
+    if (typeof reply !== "string" || !reply.startsWith("CONTINUE")) return false;
     let received = "";
     for await (const [text] of chunks) {
-      const stream = (received += text).slice(`${reply}\r\n`.length);
+      const stream = (received += text).slice(`+${reply}\r\n`.length);
       if (stream.length >= bytes) return stream.slice(0, bytes).replace(HEARTBEATS, "") === "";
     }
     return false;

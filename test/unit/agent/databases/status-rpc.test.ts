@@ -35,3 +35,11 @@ test.each([
   there.serve(async () => engines as EngineStatus[]);
   await expect(here.of("there")).rejects.toMatchObject({ kind: "peer_refused" });
 });
+
+test("names the requested database, so that its host need not query the others", async () => {
+  const [here, there] = connectedPair();
+  there.serve(async (node) => [{ ...STATUS, uuid: node ?? "all" }]);
+  expect(
+    [...(await here.of("there", "b")), ...(await there.of("there", "c"))].map(({ uuid }) => uuid),
+  ).toEqual(["b", "c"]);
+});

@@ -12,13 +12,14 @@ import {
   type Command,
 } from "#agent/databases/engines/redis/fence-commands.ts";
 import { parseInfo } from "#agent/databases/engines/redis/parse-info.ts";
+import { PipelineConnection } from "#agent/lib/redis-pipeline-connection.ts";
 import { EXTRA_CONNECTIONS } from "#agent/databases/engines/redis/raise-maxclients.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
+import type { Reply } from "#shared/databases/discovery/resp-decoder.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { ENGINE_CALL_MS, ENGINE_FENCE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { WATCHDOG_RETRY_MS, type Target } from "./messages.ts";
-import { PipelineConnection } from "./pipeline-connection.ts";
 
 /** A renewal is overdue when less than this is left of the lease. */
 const OVERDUE_MS = 1000;
@@ -182,8 +183,8 @@ export class LeaseEnforcer {
     while (this.#state === state) {
       const replies = await control.send([...this.#fenceCommands(), ...disconnect]);
       // A long script makes Redis refuse commands. Retry without delay, so that a fence is queued when the script ends.
-      if (replies.some((reply) => reply.startsWith("-BUSY"))) continue;
-      if (this.#canPause && replies[0] !== "+OK") this.#canPause = false;
+      if (replies.some((reply) => reply instanceof Error && reply.message.startsWith("BUSY"))) continue;
+      if (this.#canPause && replies[0] !== "OK") this.#canPause = false;
       else {
         requireSuccess(replies.slice(0, HOLD_WRITES.length));
         this.#log("stopped writes, because the primary has no lease");
@@ -259,9 +260,9 @@ export class LeaseEnforcer {
 
   async #open(): Promise<PipelineConnection> {
     const connection = new PipelineConnection(this.target);
-    const identify = async (login: readonly Command[]): Promise<string[]> => {
+    const identify = async (login: readonly Command[]): Promise<Reply[]> => {
       const replies = await connection.send([...login, ["INFO", "server"]]);
-      const runId = parseInfo(replies.at(-1) ?? "").get("run_id");
+      const runId = parseInfo(textOf(replies.at(-1))).get("run_id");
       if (runId !== undefined && runId !== (this.target.runId ?? runId)) throw new OtherProcess();
       return replies;
     };
@@ -285,8 +286,14 @@ function fencedNow(): State {
 }
 
 /** Throws only the code of an error reply, because its text may quote a password or a renamed command. */
-function requireSuccess(replies: string[]): string[] {
-  const error = replies.find((reply) => reply.startsWith("-"));
-  if (error !== undefined) throw new Error(error.slice(1).split(" ", 1)[0]);
-  return replies;
+function requireSuccess(replies: readonly Reply[]): string[] {
+  const error = replies.find((reply) => reply instanceof Error);
+  if (error !== undefined) throw new Error(error.message.split(" ", 1)[0]);
+  return replies.map(textOf);
+}
+
+/** Returns a reply's text; for the name and value that `CONFIG GET` returns, the value. */
+function textOf(reply: Reply | undefined): string {
+  const text: unknown = Array.isArray(reply) ? reply.at(-1) : reply;
+  return typeof text === "string" ? text : "";
 }

@@ -1,6 +1,7 @@
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 
+import { SMALL_NODE } from "#agent/host/supervision/small-node.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
@@ -17,7 +18,7 @@ export function runWatchdog(
   workDir: string,
   version: string = SOFTWARE_VERSION,
 ): void {
-  supervisor.run({ command: [process.execPath, "--max-semi-space-size=1", SCRIPT, version], workDir });
+  supervisor.run({ command: [...SMALL_NODE, SCRIPT, version], workDir });
 }
 
 /** Stops the watchdog scripts that versions up to 0.3.0 ran for each database. Returns whether one was running. */
