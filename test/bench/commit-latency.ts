@@ -1,118 +1,117 @@
-import {
-  AUTH,
-  leaderOf,
-  untilVoters,
-  type AgentProcess,
-  type TestFleet,
-} from "#test/support/fleet/agent-processes.ts";
-import { BaselineCluster } from "#test/bench/baseline-cluster.ts";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+
 import { EtcdCluster } from "#test/bench/etcd-cluster.ts";
-import { runLoad, type LoadResult, type LoadRequest } from "#test/bench/load-generator.ts";
+import { systemdUnitEnv } from "#test/bench/fleet-setup.ts";
+import { Inspector } from "#test/bench/inspector.ts";
+import { runLoad } from "#test/bench/load-generator.ts";
+import { MinimalCluster } from "#test/bench/minimal-cluster.ts";
+import { cpuSeconds } from "#test/bench/process-stats.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median, percentile } from "#test/bench/statistics.ts";
+import { BODY, startVoters, VALUE, type WriteTarget } from "#test/bench/write-target.ts";
+import { Bundle } from "#test/support/fleet/agent-bundle.ts";
+import { TestFleet } from "#test/support/fleet/agent-processes.ts";
+import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 
-const CLIENTS = [1, 64];
+const MANY_CLIENTS = 64;
+/** By then, an idle agent has freed what only its startup needed. */
 const SETTLE_MS = 35_000;
 /**
- * Unmeasured rounds before each client count, equal for all products. V8 optimizes for the current load, so a run with
- * many clients does not warm up the single-client path, and the first seconds do not represent a long-running agent.
+ * Rounds before the warm figures, equal for all products; the first one is reported as cold. They are repeated for each
+ * number of clients, because V8 optimizes for the current load.
  */
 const WARM_UP_ROUNDS = 4;
 
-interface Case {
-  readonly label: string;
-  readonly request: () => Promise<LoadRequest>;
-  /** Maximum number of concurrent clients that the server supports. */
-  readonly clientsMax?: number;
+type Products = ReadonlyMap<string, () => Promise<WriteTarget>>;
+
+interface Options {
+  readonly runs: number;
+  readonly seconds: number;
+  /** Commits to measure besides the working tree and the first release. */
+  readonly commits: readonly string[];
 }
 
 /**
- * Measures commit latency and throughput. The products take turns under equal conditions: three voters, fsync,
- * loopback, the same disk and the same load generator.
+ * Measures the latency, throughput and CPU time of writes. The products take turns under equal conditions: three voters,
+ * fsync, loopback, the same disk and the same load generator. The first release is always among them, so that small
+ * regressions cannot add up unnoticed.
  */
-export async function benchCommits(
-  report: Report,
-  fleet: TestFleet,
-  runs: number,
-  seconds: number,
-): Promise<void> {
-  report.chapter(
-    `commit: three voters, one record overwritten repeatedly, ${runs} runs of ${seconds} s, interleaved`,
-  );
-  const agents = await fleet.startCluster(3);
-  await untilVoters(agents, 3);
-  const ours = await registerNode(agents);
-  const cases: readonly Case[] = [
-    { label: "muster (PUT over HTTP/1.1)", request: async () => ours(await leaderOf(agents)) },
-    { label: "etcd (put over gRPC)", request: () => etcd.put("bench", "x".repeat(100)) },
-    {
-      label: "etcd, peer encryption and authentication",
-      request: () => securedEtcd.put("bench", "x".repeat(100)),
-    },
-    {
-      label: "three minimal Node.js processes",
-      request: async () => bare.writeRequest("x".repeat(100)),
-      clientsMax: 1,
-    },
-  ];
-  await using etcd = await EtcdCluster.start();
-  await using securedEtcd = await EtcdCluster.start({ secured: true });
-  await using bare = await BaselineCluster.start();
-  // Measure the steady state: after a while, an idle agent frees what only its startup needed.
-  await new Promise((resolve) => setTimeout(resolve, SETTLE_MS));
-  for (const clients of CLIENTS) {
-    const results = new Map<Case, LoadResult[]>();
-    const measured = cases.filter(({ clientsMax = Infinity }) => clients <= clientsMax);
+export async function benchCommits(report: Report, { runs, seconds, commits }: Options): Promise<void> {
+  await using stack = new AsyncDisposableStack();
+  const products = await startProducts(stack, commits);
+  await sleep(SETTLE_MS);
+  for (const clients of [1, MANY_CLIENTS]) {
+    const rounds = new Map<string, Round[]>();
     for (let round = 0; round < WARM_UP_ROUNDS + runs; round += 1) {
-      for (const one of measured) {
-        const done = await runLoad(await one.request(), clients, seconds);
-        if (round >= WARM_UP_ROUNDS) results.set(one, [...(results.get(one) ?? []), done]);
-      }
+      for (const [name, target] of products)
+        rounds.set(name, [...(rounds.get(name) ?? []), await measure(await target(), clients, seconds)]);
     }
-    const plural = clients === 1 ? "client" : "clients";
-    for (const [{ label }, all] of results) {
-      const of = (value: (one: LoadResult) => number): number => median(all.map(value));
-      report.row(
-        `${label}, ${clients} ${plural}, p50`,
-        of(({ latencies }) => median(latencies)),
-        "ms",
-      );
-      report.row(
-        `${label}, ${clients} ${plural}, p99`,
-        of(({ latencies }) => percentile(latencies, 0.99)),
-        "ms",
-      );
-      report.row(
-        `${label}, ${clients} ${plural}`,
-        of(({ perSecond }) => perSecond),
-        "writes/s",
-      );
-    }
+    const load = `three voters, one record overwritten by ${clients === 1 ? "1 client" : `${clients} clients`}`;
+    report.chapter(`${load}, cold: the first ${seconds} s`);
+    for (const [name, all] of rounds) reportRounds(report, name, all.slice(0, 1));
+    report.chapter(`${load}, warm: ${runs} runs of ${seconds} s, interleaved`);
+    for (const [name, all] of rounds) reportRounds(report, name, all.slice(WARM_UP_ROUNDS));
+  }
+  report.chapter(
+    `the leader's heap allocations at ${MANY_CLIENTS} clients, which hardly depend on the machine`,
+  );
+  for (const [name, target] of products) {
+    const { agent, request } = await target();
+    if (agent === undefined) continue;
+    using inspector = await Inspector.attach(agent);
+    const { result, bytes } = await inspector.countAllocations(() =>
+      runLoad(request, MANY_CLIENTS, 2 * seconds),
+    );
+    report.row(name, bytes / result.latencies.length, "bytes per write");
   }
 }
 
-/** Registers a node. Returns a function that builds a request to overwrite its record at a given agent. */
-async function registerNode(agents: readonly AgentProcess[]): Promise<(agent: AgentProcess) => LoadRequest> {
-  const [first] = agents as [AgentProcess];
-  const zone = (await first.post("/api/v1/zone", { name: "bench" })).json.data.id as number;
-  const [node] = (await first.get("/api/v1/registry/nodes/new")).json.data as { uuid: string }[];
-  const uuid = node?.uuid ?? "";
-  const response = await first.post("/api/v1/registry/node", {
-    zone_id: zone,
-    uuid,
-    uri: "bench:3301",
-    cfg: {},
-  });
-  if (response.status !== 200) throw new Error(response.text);
-  const body = JSON.stringify({ cfg: { value: "x".repeat(100) } });
-  return (agent) => ({
-    url: `${agent.plainUrl}/api/v1/registry/node/${uuid}`,
-    http1: true,
-    headers: [
-      ":method: PUT",
-      `authorization: Basic ${Buffer.from(AUTH).toString("base64")}`,
-      "content-type: application/json",
-    ],
-    body,
-  });
+async function startProducts(stack: AsyncDisposableStack, commits: readonly string[]): Promise<Products> {
+  const builds = new Map<string, Bundle | ReleasedAgent>([
+    ["muster", stack.use(await Bundle.make())],
+    ["muster 0.1.0", stack.use(await ReleasedAgent.unpack("0.1.0"))],
+  ]);
+  for (const commit of commits) builds.set(`muster ${commit}`, stack.use(await Bundle.ofCommit(commit)));
+  const products = new Map<string, () => Promise<WriteTarget>>();
+  for (const [name, { dir, main }] of builds) {
+    const fleet = stack.use(await TestFleet.create({ main, env: systemdUnitEnv(join(dir, "compiled")) }));
+    products.set(name, await startVoters(fleet));
+  }
+  for (const secured of [false, true]) {
+    const etcd = stack.use(await EtcdCluster.start({ secured }));
+    products.set(secured ? "etcd with TLS and login" : "etcd", async () => ({
+      request: await etcd.put("bench", VALUE),
+      pids: await etcd.pidsFromLeader(),
+    }));
+  }
+  const minimal = stack.use(await MinimalCluster.start());
+  products.set("minimal Node.js server", async () => ({
+    request: minimal.writeRequest(BODY),
+    pids: minimal.pids,
+  }));
+  return products;
+}
+
+/** The figures of one round, keyed by the suffix of their label and their unit. */
+type Round = readonly (readonly [suffix: string, value: number, unit: string])[];
+
+async function measure({ request, pids }: WriteTarget, clients: number, seconds: number): Promise<Round> {
+  const before = pids.map(cpuSeconds);
+  const { latencies, perSecond } = await runLoad(request, clients, seconds);
+  const [leader = NaN, ...followers] = pids.map(
+    (pid, at) => ((cpuSeconds(pid) - (before[at] ?? 0)) * 1e6) / latencies.length,
+  );
+  return [
+    [", p50", median(latencies), "ms"],
+    [", p99", percentile(latencies, 0.99), "ms"],
+    ["", perSecond, "writes/s"],
+    ["", leader, "µs of leader CPU per write"],
+    ["", Math.max(...followers), "µs of follower CPU per write"],
+  ];
+}
+
+function reportRounds(report: Report, name: string, rounds: readonly Round[]): void {
+  for (const [at, [suffix, , unit]] of (rounds[0] ?? []).entries())
+    report.row(name + suffix, median(rounds.map((round) => round[at]?.[1] ?? NaN)), unit);
 }

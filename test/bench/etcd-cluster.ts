@@ -88,6 +88,12 @@ export class EtcdCluster implements AsyncDisposable {
     throw new Error("no member of etcd leads");
   }
 
+  /** Returns the process ids, the leader's first. */
+  async pidsFromLeader(): Promise<readonly number[]> {
+    const leader = Number(new URL(await this.leaderUrl()).port) - this.#firstPort;
+    return [...this.pids.slice(leader), ...this.pids.slice(0, leader)];
+  }
+
   async #enableAuth(): Promise<void> {
     const url = await this.leaderUrl();
     await post(url, "auth/user/add", ROOT);

@@ -1,5 +1,6 @@
 import { formCluster, type AgentProcess, type TestFleet } from "#test/support/fleet/agent-processes.ts";
 import { read } from "#test/tidy/repository-files.ts";
+import { INSPECTABLE } from "#test/bench/inspector.ts";
 
 /**
  * Returns the environment set by systemd/muster.service, which affects startup time and memory use.
@@ -7,7 +8,8 @@ import { read } from "#test/tidy/repository-files.ts";
  * @param compiled Directory of Node's compile cache.
  */
 export function systemdUnitEnv(compiled: string): Record<string, string> {
-  return { ...environmentOf(read("systemd/muster.service")), NODE_COMPILE_CACHE: compiled };
+  const env = environmentOf(read("systemd/muster.service"));
+  return { ...env, NODE_OPTIONS: `${env["NODE_OPTIONS"]} ${INSPECTABLE}`, NODE_COMPILE_CACHE: compiled };
 }
 
 /** Parses a systemd unit's `Environment=` lines. Assumes that no value contains a space. */

@@ -87,6 +87,7 @@ async function measure(
   began = performance.now();
   await Promise.all(all.map((n) => cluster.restore(n)));
   row(await secondsUntilAllAlive(cluster, began), "s after a power outage");
+  row(cpuOf(cluster) / size, "s of CPU per agent until then");
   const now = await trafficOf(launcher);
   row(now.opened - opened, "connections opened during recovery");
   row(now.open, "open afterwards");

@@ -30,14 +30,18 @@ import { benchStartup } from "#test/bench/agent-startup.ts";
 import { benchReplicationLatency } from "#test/bench/replication-latency.ts";
 import { benchReplicationVirtualTime } from "#test/bench/replication-virtual-time.ts";
 import { benchSettings } from "#test/bench/settings-propagation.ts";
+import { benchWriteLayers } from "#test/bench/write-layers.ts";
+import { benchIdleDatabases } from "#test/bench/idle-databases.ts";
+import { benchConfigurationSize } from "#test/bench/configuration-size.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
 // Regenerates docs/results/bench.md in about 25 minutes. `npm run bench -- --only commit,many` runs only the named
-// parts, and `--list` lists them.
+// parts, and `--list` lists them. `--against` adds the agents of other commits to the part `commit`.
 
 const { values } = parseArgs({
   options: {
     only: { type: "string" },
+    against: { type: "string" },
     list: { type: "boolean", default: false },
     help: { type: "boolean", default: false },
     runs: { type: "string", default: "3" },
@@ -67,7 +71,8 @@ const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
   formation: async () => {
     await benchBootstrap(report, runs, withFleet);
   },
-  commit: () => withFleet((fleet) => benchCommits(report, fleet, runs, seconds)),
+  commit: () => benchCommits(report, { runs, seconds, commits: values.against?.split(",") ?? [] }),
+  layers: () => withFleet((fleet) => benchWriteLayers(report, fleet, runs * seconds)),
   jobs: () => withFleet((fleet) => benchJobs(report, fleet, runs, seconds)),
   ganeti: () => withFleet((fleet) => benchGanetiApi(report, fleet, runs, Math.ceil(seconds / 2))),
   instances: () => withFleet((fleet) => benchInstanceMemory(report, fleet)),
@@ -97,12 +102,14 @@ const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
     await benchReplicationInProcess(report, [20, 50]);
     await benchReplicationVirtualTime(report, [20, 50, 200]);
   },
+  "idle-databases": () => withFleet((fleet) => benchIdleDatabases(report, fleet)),
+  configuration: async () => benchConfigurationSize(report),
   idle: () => withFleet((fleet) => benchIdleUsage(report, fleet)),
 };
 
 if (values.help) {
   console.log(
-    "npm run bench [-- [--list] [--only CHAPTER,…] [--runs N] [--rounds N] [--seconds N] [--minutes N] [--sizes N,…]]",
+    "npm run bench [-- [--list] [--only CHAPTER,…] [--against COMMIT,…] [--runs N] [--rounds N] [--seconds N] [--minutes N] [--sizes N,…]]",
   );
 } else if (values.list) {
   console.log(Object.keys(CHAPTERS).join("\n"));

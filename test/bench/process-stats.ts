@@ -1,9 +1,9 @@
 import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 
 // Per-process CPU, memory and network statistics from the kernel.
 
-/** Returns the user and system CPU time that the process has used. */
+/** Returns the user and system CPU time that the process has used, in steps of 10 ms. */
 export function cpuSeconds(pid: number): number {
   const fields = statOf(pid);
   return (Number(fields[11]) + Number(fields[12])) / 100;
@@ -19,8 +19,29 @@ function statOf(pid: number): readonly string[] {
   return readFileSync(`/proc/${pid}/stat`, "utf8").split(") ")[1]?.split(" ") ?? [];
 }
 
+/** Returns the CPU time of the process's live threads, exact enough for an idle process. */
+export function threadCpuSeconds(pid: number): number {
+  const nanoseconds = readdirSync(`/proc/${pid}/task`).map((thread) =>
+    Number.parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, "utf8"), 10),
+  );
+  return nanoseconds.reduce((sum, one) => sum + one, 0) / 1e9;
+}
+
+export function commandLineOf(pid: number): string {
+  return readFileSync(`/proc/${pid}/cmdline`, "utf8");
+}
+
 export function residentMegabytes(pid: number): number {
-  return Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1] ?? Number.NaN) / 1024;
+  return megabytesOf(pid, /VmRSS:\s+(\d+)/);
+}
+
+/** Returns the resident memory without mapped files, such as Node.js itself, which processes share. */
+export function privateMegabytes(pid: number): number {
+  return megabytesOf(pid, /RssAnon:\s+(\d+)/);
+}
+
+function megabytesOf(pid: number, field: RegExp): number {
+  return Number(field.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1] ?? Number.NaN) / 1024;
 }
 
 /** Returns the payload bytes sent on each open TCP connection, keyed by process id and endpoints. */

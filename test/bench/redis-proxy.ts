@@ -1,12 +1,14 @@
-import { spawn, type ChildProcess } from "node:child_process";
+import { execFile, spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { connect, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { promisify } from "node:util";
 
+import { SMALL_NODE } from "#agent/host/supervision/small-node.ts";
 import type { ProxyConfig, Route } from "#shared/databases/proxy/control-messages.ts";
-import { cpuSeconds, residentMegabytes } from "#test/bench/process-stats.ts";
+import { cpuSeconds, privateMegabytes, residentMegabytes } from "#test/bench/process-stats.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median, percentile } from "#test/bench/statistics.ts";
 import { Bundle } from "#test/support/fleet/agent-bundle.ts";
@@ -58,7 +60,40 @@ export async function benchRedisProxy(report: Report, runs: number, seconds: num
       if (through !== null) report.row(`${what}: CPU`, median(cpus ?? []), "cores");
     }
   }
-  report.row("proxy memory", residentMegabytes(fixture.proxy.pid ?? 0), "MB");
+  const proxies = {
+    directly: direct,
+    "through HAProxy (TCP)": haproxy,
+    "through muster": plain,
+    "through muster, safe": safe,
+  };
+  await compareWithRedisBenchmark(report, proxies, 3 * runs);
+  report.chapter("memory afterwards");
+  for (const [name, { pid = 0 }] of [
+    ["muster's proxy", fixture.proxy],
+    ["HAProxy", fixture.haproxy],
+  ] as const) {
+    report.row(name, residentMegabytes(pid), "MB of memory (RSS)");
+    report.row(name, privateMegabytes(pid), "MB of it private");
+  }
+}
+
+/** redis-benchmark leaves more CPU time to the proxies than `generateLoad` does, but cannot send WAIT after a write. */
+async function compareWithRedisBenchmark(
+  report: Report,
+  ports: Record<string, number>,
+  runs: number,
+): Promise<void> {
+  report.chapter(`redis-benchmark, 50 connections, ${runs} runs, interleaved`);
+  const rates = new Map<string, number[]>();
+  for (let run = 0; run < runs; run += 1) {
+    for (const [how, port] of Object.entries(ports)) {
+      const args = `-p ${port} -t set,get -d ${BYTES} -c 50 -n 25000 --csv`.split(" ");
+      const { stdout } = await promisify(execFile)("redis-benchmark", args);
+      for (const [, command, rate] of stdout.matchAll(/^"(SET|GET)","([\d.]+)"/gm))
+        rates.set(`${command}, ${how}`, [...(rates.get(`${command}, ${how}`) ?? []), Number(rate)]);
+    }
+  }
+  for (const [what, all] of rates) report.row(what, median(all), "req/s");
 }
 
 /** Repeats one request on every connection and returns each round-trip time in milliseconds. */
@@ -111,8 +146,13 @@ class ProxyFixture implements AsyncDisposable {
 
   static async open(): Promise<ProxyFixture> {
     const fixture = new ProxyFixture();
-    await fixture.#open();
-    return fixture;
+    try {
+      await fixture.#open();
+      return fixture;
+    } catch (error) {
+      await fixture[Symbol.asyncDispose]();
+      throw error;
+    }
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -138,7 +178,8 @@ class ProxyFixture implements AsyncDisposable {
     );
     this.haproxy = this.#run("haproxy", ["-db", "-f", config], root);
     const bundle = this.#stack.use(await Bundle.make());
-    this.proxy = this.#run(process.execPath, [join(bundle.dir, "forwarder-child.js")], root);
+    const [node, ...flags] = SMALL_NODE;
+    this.proxy = this.#run(node, [...flags, join(bundle.dir, "forwarder-child.js")], root);
     const control = await this.#control(join(root, "control.sock"));
     this.#stack.defer(() => void control.destroy());
     const route = { target: { host: HOST, port: ports.direct }, term: 1 };

@@ -4,7 +4,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 
-const BUNDLER = new URL("../../../packaging/bundle.ts", import.meta.url).pathname;
+const ROOT = join(import.meta.dirname, "../../..");
+const BUNDLER = "packaging/bundle.ts";
+const run = promisify(execFile);
 
 /** The agent bundled as for release, in a temporary directory from which the sources cannot be resolved. */
 export class Bundle implements AsyncDisposable {
@@ -14,10 +16,25 @@ export class Bundle implements AsyncDisposable {
     this.dir = dir;
   }
 
-  static async make(): Promise<Bundle> {
+  /** Bundles the source tree in `root`, by default this one. */
+  static async make(root = ROOT): Promise<Bundle> {
     const dir = await mkdtemp(join(tmpdir(), "muster-bundle-"));
-    await promisify(execFile)(process.execPath, [BUNDLER, "--out", dir]);
+    await run(process.execPath, [BUNDLER, "--out", dir], { cwd: root });
     return new Bundle(dir);
+  }
+
+  /** Bundles a commit of this repository, with its own dependencies and bundler. */
+  static async ofCommit(commit: string): Promise<Bundle> {
+    const dir = await mkdtemp(join(tmpdir(), "muster-commit-"));
+    try {
+      const [archive, sources] = [join(dir, "all.tar"), join(dir, "sources")];
+      await run("git", ["archive", "--prefix", "sources/", "--output", archive, commit], { cwd: ROOT });
+      await run("tar", ["-xf", archive, "-C", dir]);
+      await run("npm", ["ci", "--ignore-scripts"], { cwd: sources });
+      return await Bundle.make(sources);
+    } finally {
+      await rm(dir, { recursive: true, force: true });
+    }
   }
 
   /** Path of the agent's entry point. */

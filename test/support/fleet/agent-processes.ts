@@ -3,7 +3,6 @@ import { once } from "node:events";
 import { copyFile, mkdir, mkdtemp, readdir, readlink, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { createInterface } from "node:readline";
 
 import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
@@ -166,15 +165,22 @@ export class AgentProcess {
       stdio: ["ignore", "pipe", "pipe"],
     });
     this.#child = child;
-    const keep = (chunk: Buffer): void => {
-      this.#output.push(chunk.toString("utf8"));
+    const keep = (text: string): void => {
+      this.#output.push(text);
       if (this.#output.length > OUTPUT_CHUNKS_MAX) this.#output.splice(0, OUTPUT_CHUNKS_MAX / 2);
     };
-    child.stdout.on("data", keep);
-    createInterface({ input: child.stdout }).on("line", (line) => {
-      for (const listener of this.#lineListeners) listener(line);
+    child.stdout.setEncoding("utf8").on("data", keep);
+    let unfinished = "";
+    child.stdout.on("data", (text: string) => {
+      // Splitting the output of a busy agent would take CPU time from a benchmark.
+      const end = text.lastIndexOf("\n") + 1;
+      if (end > 0 && this.#lineListeners.size > 0) {
+        for (const line of (unfinished + text.slice(0, end - 1)).split("\n"))
+          for (const listener of this.#lineListeners) listener(line);
+      }
+      unfinished = end > 0 ? text.slice(end) : unfinished + text;
     });
-    child.stderr.on("data", keep);
+    child.stderr.setEncoding("utf8").on("data", keep);
     this.#closed = once(child, "close");
   }
 
@@ -340,12 +346,15 @@ export class TestFleet implements AsyncDisposable {
   }
 }
 
-/** Kills every process whose working directory is under `root`, such as databases that outlive their agent. */
-async function killProcessesUnder(root: string): Promise<void> {
+/** Returns the processes whose working directory is under `root`, such as an agent's databases. */
+export async function processesUnder(root: string): Promise<number[]> {
   const pids = (await readdir("/proc")).filter((name) => /^\d+$/.test(name)).map(Number);
-  for (const pid of pids) {
-    const at = await readlink(`/proc/${pid}/cwd`).catch(() => "");
-    if (!at.startsWith(`${root}/`)) continue;
+  const directories = await Promise.all(pids.map((pid) => readlink(`/proc/${pid}/cwd`).catch(() => "")));
+  return pids.filter((_, at) => directories[at]?.startsWith(`${root}/`));
+}
+
+async function killProcessesUnder(root: string): Promise<void> {
+  for (const pid of await processesUnder(root)) {
     try {
       process.kill(pid, "SIGKILL");
     } catch (error) {

@@ -6,13 +6,11 @@ import { join } from "node:path";
 
 import type { LoadRequest } from "#test/bench/load-generator.ts";
 
-const SERVER = new URL("./bare-server.ts", import.meta.url).pathname;
+const SERVER = new URL("./minimal-server.ts", import.meta.url).pathname;
+const AUTHORIZATION = "Basic YmVuY2g6YmVuY2g=";
 
-/**
- * Three minimal processes (bare-server.ts) that serve one client at a time. Comparing agents with this baseline shows
- * the agents' overhead.
- */
-export class BaselineCluster implements AsyncDisposable {
+/** Three processes of minimal-server.ts. Comparing agents with them shows what muster adds to the cost of Node.js. */
+export class MinimalCluster implements AsyncDisposable {
   readonly #root: string;
   readonly #children: ChildProcess[] = [];
   #port = 0;
@@ -21,15 +19,21 @@ export class BaselineCluster implements AsyncDisposable {
     this.#root = root;
   }
 
-  static async start(): Promise<BaselineCluster> {
-    const cluster = new BaselineCluster(await mkdtemp(join(tmpdir(), "muster-bench-bare-")));
+  static async start(): Promise<MinimalCluster> {
+    const cluster = new MinimalCluster(await mkdtemp(join(tmpdir(), "muster-bench-minimal-")));
     const followers = [await cluster.#add("follower"), await cluster.#add("follower")];
-    cluster.#port = await cluster.#add("leader", ...followers.map(String));
+    cluster.#port = await cluster.#add("leader", AUTHORIZATION, ...followers.map(String));
     return cluster;
   }
 
+  /** Process ids, the leader's first. */
+  get pids(): readonly number[] {
+    return this.#children.map(({ pid }) => pid ?? Number.NaN).toReversed();
+  }
+
   writeRequest(body: LoadRequest["body"]): LoadRequest {
-    return { url: `http://127.0.0.1:${this.#port}/`, http1: true, headers: [":method: PUT"], body };
+    const headers = [":method: PUT", `authorization: ${AUTHORIZATION}`, "content-type: application/json"];
+    return { url: `http://127.0.0.1:${this.#port}/record`, http1: true, headers, body };
   }
 
   /** Starts a server process and returns its port. */
