@@ -79,6 +79,10 @@ async function measureFailover(
     "ms",
   );
   await host.start();
+  await guest.asked.until("the host is back", async () => {
+    const members = (await guest.asked.get("/muster/v1/members")).json.members as { liveness: string }[];
+    return members.every(({ liveness }) => liveness === "alive");
+  });
   await guest.runJob("replace-disks", { mode: "replace_auto" }, "POST");
 }
 

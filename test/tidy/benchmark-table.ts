@@ -4,9 +4,6 @@ import { formatFigure } from "#test/bench/statistics.ts";
 
 // Selects the benchmark results shown in docs/MEASURED.md.
 
-/** The benchmark machines, keyed by their letter in docs/MEASURED.md. */
-const MACHINES = { A: "2 × AMD EPYC", B: "2 × Intel(R) Xeon(R) Processor @ 2.00GHz" };
-
 /** Selects a benchmark result by label and unit, and optionally by a substring of its chapter title. */
 type FigureSelector = readonly [what: string, unit: string, chapter?: string];
 type Row = readonly [
@@ -16,9 +13,6 @@ type Row = readonly [
   other?: readonly [name: string, figure: FigureSelector],
 ];
 
-const MUSTER = "muster (PUT over HTTP/1.1)";
-const ETCD = "etcd (put over gRPC)";
-const SECURED_ETCD = "etcd, peer encryption and authentication";
 const MANY = "50 clients";
 
 const ROWS: readonly Row[] = [
@@ -31,24 +25,6 @@ const ROWS: readonly Row[] = [
     ["etcd", ["etcd", "MB of memory (RSS)"]],
   ],
   ["CPU use of an idle agent", "idle", ["muster", "% of a core"], ["etcd", ["etcd", "% of a core"]]],
-  [
-    "write latency: three voters, one client",
-    "commit",
-    [`${MUSTER}, 1 client, p50`, "ms"],
-    ["etcd", [`${ETCD}, 1 client, p50`, "ms"]],
-  ],
-  [
-    "write throughput, 64 clients",
-    "commit",
-    [`${MUSTER}, 64 clients`, "writes/s"],
-    ["etcd", [`${ETCD}, 64 clients`, "writes/s"]],
-  ],
-  [
-    "write throughput, 64 clients",
-    "commit",
-    [`${MUSTER}, 64 clients`, "writes/s"],
-    ["etcd with encryption and authentication", [`${SECURED_ETCD}, 64 clients`, "writes/s"]],
-  ],
   ["32 clients read a list of 1,000 database nodes", "reads", ["1000 nodes", "req/s"]],
   ["a changed setting reaches 30 agents", "settings", ["median", "ms"]],
   ["duration of a job that sets a tag", "jobs", ["1 client, p50", "ms"]],
@@ -81,6 +57,7 @@ const ROWS: readonly Row[] = [
     ["muster, 30 agents", "s after a power outage"],
     ["Serf", ["Serf, LAN defaults, 30 agents", "s after a power outage"]],
   ],
+  ["the same, per agent", "many", ["muster, 30 agents", "s of CPU per agent until then"]],
   [
     "failover after a Redis primary is killed",
     "failover-engines",
@@ -115,10 +92,28 @@ const ROWS: readonly Row[] = [
     ["Sentinel", ["Redis Sentinel, switchover, redis-py, p50", "ms"]],
   ],
   [
-    "SET throughput at a database's proxy port, 50 clients",
+    "CPU use of an idle Redis primary, one of 3",
+    "idle-databases",
+    ["all, per primary", "% of a core", "with 3 "],
+  ],
+  [
+    "CPU use of an idle Redis primary, one of 30",
+    "idle-databases",
+    ["all, per primary", "% of a core", "with 30 "],
+  ],
+  ["agent with 30 idle databases", "idle-databases", ["agent", "MB of memory (RSS)", "with 30 "]],
+  ["applying one of 300 replica sets", "configuration", ["300 databases", "ms to apply one"]],
+  [
+    "GET throughput at a database's proxy port, 50 clients",
     "forwarding",
-    ["SET, through muster", "req/s", MANY],
-    ["HAProxy", ["SET, through HAProxy (TCP)", "req/s", MANY]],
+    ["GET, through muster", "req/s", "redis-benchmark"],
+    ["HAProxy", ["GET, through HAProxy (TCP)", "req/s", "redis-benchmark"]],
+  ],
+  [
+    "the proxy after load",
+    "forwarding",
+    ["muster's proxy", "MB of memory (RSS)"],
+    ["HAProxy", ["HAProxy", "MB of memory (RSS)"]],
   ],
   [
     "SET throughput with durability `safe`, 50 clients",
@@ -140,20 +135,44 @@ const ROWS: readonly Row[] = [
 ];
 
 export function measuredRows(): readonly (readonly string[])[] {
-  const parts = readParts();
   return ROWS.map(([text, name, own, other]) => {
-    const part = parts.find((one) => one.part === name);
-    const [letter] = Object.entries(MACHINES).find(([, is]) => part?.machine.startsWith(is)) ?? [];
-    if (part === undefined || letter === undefined)
-      throw new Error(`${name} was not measured on a machine that the page names`);
+    const part = partOf(name);
     const compared = other === undefined ? "" : `${other[0]}: ${formatCell(part, other[1])}`;
-    return [text, formatCell(part, own), compared, `[${name}](results/bench.md#${name}), ${letter}`];
+    return [text, formatCell(part, own), compared, `[${name}](results/bench.md#${name})`];
   });
 }
 
-function formatCell({ part, figures }: Part, [what, unit, chapter = ""]: FigureSelector): string {
+export function writeRows(): readonly (readonly string[])[] {
+  const part = partOf("commit");
+  const products = ["muster", "muster 0.1.0", "etcd with TLS and login", "etcd", "minimal Node.js server"];
+  return products.map((name) => {
+    const columns: readonly FigureSelector[] = [
+      [`${name}, p50`, "ms", "1 client, warm"],
+      [name, "writes/s", "64 clients, warm"],
+      [name, "µs of leader CPU per write", "64 clients, cold"],
+      [name, "µs of leader CPU per write", "64 clients, warm"],
+    ];
+    return [name, ...columns.map((figure) => formatFigure(valueOf(part, figure)))];
+  });
+}
+
+/** Figures from different machines cannot be compared, so all must come from the same kind of processor. */
+function partOf(name: string): Part {
+  const parts = readParts();
+  const part = parts.find((one) => one.part === name);
+  if (part === undefined) throw new Error(`${name} was not measured`);
+  if (new Set(parts.map(({ machine }) => machine.split(",")[0])).size > 1)
+    throw new Error("the results come from several machines; run all benchmarks on one");
+  return part;
+}
+
+function formatCell(part: Part, figure: FigureSelector): string {
+  return `${formatFigure(valueOf(part, figure))} ${figure[1]}`;
+}
+
+function valueOf({ part, figures }: Part, [what, unit, chapter = ""]: FigureSelector): number {
   const [, , value] =
     figures.find((one) => one[0].includes(chapter) && one[1] === what && one[3] === unit) ?? [];
   if (typeof value !== "number") throw new Error(`${part} has no figure: ${what}, ${unit}`);
-  return `${formatFigure(value)} ${unit}`;
+  return value;
 }

@@ -27,7 +27,7 @@ import {
   ZONES_MAX,
 } from "#shared/registry/limits.ts";
 import { read, ROOT } from "#test/tidy/repository-files.ts";
-import { measuredRows } from "#test/tidy/benchmark-table.ts";
+import { measuredRows, writeRows } from "#test/tidy/benchmark-table.ts";
 
 // `node test/tidy/generate-doc-tables.ts` regenerates the documentation tables derived from code and benchmark results.
 
@@ -85,8 +85,13 @@ export const TABLES: readonly (readonly [page: string, head: string, rowsOf: () 
   ],
   [
     "docs/MEASURED.md",
-    "| Measurement | Result | Comparison | Benchmark, machine |\n|---|---|---|---|\n",
+    "| Measurement | Result | Comparison | Benchmark |\n|---|---|---|---|\n",
     measuredRows,
+  ],
+  [
+    "docs/MEASURED.md",
+    "| Three voters | One client, ms | 64 clients, writes/s | Leader CPU, cold, µs | Warm, µs |\n|---|---|---|---|---|\n",
+    writeRows,
   ],
 ];
 

@@ -21,8 +21,6 @@ const HALF_OPEN_MS_MAX = 60_000;
  * connections long before using them.
  */
 const FIRST_REQUEST_MS_MAX = 30_000;
-/** Shared by all database connections; each read is copied out at once. */
-const READ_BUFFER = Buffer.alloc(64 * 1024);
 
 /** The database to which a client is routed, and how its traffic is handled. */
 export interface Upstream {
@@ -99,22 +97,12 @@ export class ProxyConnection {
     this.#server = null;
     const upstream = this.#upstream;
     if (upstream === null || this.#client.destroyed) return;
-    const server: Socket = connect({
+    const server = connect({
       ...upstream.target,
       allowHalfOpen: true,
       noDelay: true,
       keepAlive: true,
       keepAliveInitialDelay: KEEP_ALIVE_MS,
-      // Node would allocate 64 KiB for each read. The socket must always have a `data` listener while it reads.
-      onread: {
-        buffer: READ_BUFFER,
-        callback: (length) => {
-          const bytes = Buffer.allocUnsafe(length);
-          READ_BUFFER.copy(bytes, 0, 0, length);
-          server.emit("data", bytes);
-          return true;
-        },
-      },
     });
     this.#server = server;
     server.setTimeout(CONNECT_MS_MAX, () => server.destroy());
