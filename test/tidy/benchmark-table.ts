@@ -57,7 +57,7 @@ const ROWS: readonly Row[] = [
     ["muster, 30 agents", "s after a power outage"],
     ["Serf", ["Serf, LAN defaults, 30 agents", "s after a power outage"]],
   ],
-  ["the same, per agent", "many", ["muster, 30 agents", "s of CPU per agent until then"]],
+  ["cost of that recovery", "many", ["muster, 30 agents", "s of CPU per agent until then"]],
   [
     "failover after a Redis primary is killed",
     "failover-engines",
