@@ -513,5 +513,3 @@ function withDirectWrites(desired: DesiredEngineState): DesiredEngineState {
   const { writesViaPort: _, ...replicaSet } = desired.replicaSet;
   return { ...desired, replicaSet };
 }
-
-/** Returns Redis's `run_id`, which changes with each process start. */
