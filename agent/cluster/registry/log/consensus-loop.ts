@@ -58,8 +58,6 @@ export class ConsensusLoop {
   readonly #ticker: RaftTicker;
   #inbox: Message[] = [];
   #tasks: ((core: Consensus) => void)[] = [];
-  /** Tasks for the next iteration that do not cause one. */
-  readonly #deferred = new Set<(core: Consensus) => void>();
   /** Whether the last consensus loop iteration had no input other than ticks. */
   #quiet = true;
   #turn: Promise<void> | null = null;
@@ -149,11 +147,6 @@ export class ConsensusLoop {
     if (!this.#tasks.includes(task)) this.do(task);
   }
 
-  /** Queues a task for the next iteration that something else causes. */
-  defer(task: (core: Consensus) => void): void {
-    this.#deferred.add(task);
-  }
-
   markAwaited(member: MemberId, index: number): void {
     if (!this.#ended) this.#notices.markAwaited(member, index);
   }
@@ -239,10 +232,9 @@ export class ConsensusLoop {
   #takeInput(): boolean {
     const { core, log } = this.#deps;
     const inbox = this.#inbox;
-    const tasks = [...this.#tasks, ...this.#deferred];
+    const tasks = this.#tasks;
     this.#inbox = [];
     this.#tasks = [];
-    this.#deferred.clear();
     for (const message of inbox) core.step(message);
     for (const task of tasks) task(core);
     const droppedTicks = this.#ticker.deliver();

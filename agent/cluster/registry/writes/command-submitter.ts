@@ -24,14 +24,9 @@ const RETRY_MS = 50;
 const BATCH_CHARS_MAX = 512 * 1024;
 /** Forwarded command batches with more characters than this use the bulk stream. */
 const CONTROL_CHARS_MAX = 32 * 1024;
-/**
- * Group commit: with this many commands pending, the leader proposes the next batch only when the previous one has
- * committed, since each batch costs every voter a sync and a packet. The time limit keeps slow links pipelined.
- */
-const GROUP_COMMIT = { pendingMin: 8, delayMsMax: 10 };
 
 interface Deps {
-  readonly loop: Pick<ConsensusLoop, "do" | "once" | "defer" | "markAwaited">;
+  readonly loop: Pick<ConsensusLoop, "do" | "once" | "markAwaited">;
   readonly machine: Pick<StateMachine, "session">;
   readonly transport: Pick<Transport, "self" | "request">;
   readonly clock: Clock;
@@ -55,8 +50,6 @@ export class Submitter {
   readonly #flushTask = (core: Consensus): void => this.#flush(core);
   #retryAtMs = 0;
   #lastTerm = 0;
-  /** Set while the waiting commands are held back for a group commit. */
-  #delay: { isOver: boolean } | null = null;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -65,8 +58,8 @@ export class Submitter {
   enqueue(command: Command, options: SubmitOptions, defaultMs: number): Promise<StoredResult> {
     const { signal } = options;
     if (signal?.aborted === true) return Promise.reject(signal.reason as Error);
-    const json = JSON.stringify(command);
-    if (json.length > COMMAND_BYTES_MAX) {
+    const chars = JSON.stringify(command).length;
+    if (chars > COMMAND_BYTES_MAX) {
       return Promise.reject(
         new AppError("too_large", { what: "the command", limit_bytes: COMMAND_BYTES_MAX }),
       );
@@ -74,7 +67,8 @@ export class Submitter {
     return new Promise((resolve, reject) => {
       const submission: Submission = {
         seq: this.#deps.nextSeq(),
-        json,
+        command,
+        chars,
         by: options.by,
         login: options.login,
         via: options.via,
@@ -144,7 +138,7 @@ export class Submitter {
           return;
         }
         const at = this.#deps.stamp();
-        const result = core.propose(items.map((item) => JSON.stringify({ ...item, at } satisfies Envelope)));
+        const result = core.propose(items.map((item) => serializeEntry(item, at)));
         if (result.ok) this.#deps.loop.markAwaited(from, result.index + items.length - 1);
         resolve(result.ok ? { ok: true, term: result.term } : { ok: false, reason: result.reason });
       });
@@ -159,8 +153,6 @@ export class Submitter {
     const { leader } = this.#deps.leadership();
     this.#retryAtMs = this.#deps.clock.monotonicMs() + RETRY_MS;
     if (leader === null) return;
-    if (this.#waitsForCommit(core)) return this.#deps.loop.defer(this.#flushTask);
-    this.#delay = null;
     const waiting = this.#waiting.filter(
       ({ phase, signal }) => phase === "waiting" && signal?.aborted !== true,
     );
@@ -171,22 +163,6 @@ export class Submitter {
     }
   }
 
-  #waitsForCommit(core: Consensus): boolean {
-    if (this.#pending.size < GROUP_COMMIT.pendingMin || this.#waiting.length === 0) return false;
-    const { role, commit, lastIndex } = core.status();
-    if (role !== "leader" || commit === lastIndex) return false;
-    if (this.#delay === null) void this.#startDelay();
-    return this.#delay?.isOver === false;
-  }
-
-  async #startDelay(): Promise<void> {
-    const delay = { isOver: false };
-    this.#delay = delay;
-    await this.#deps.clock.sleep(GROUP_COMMIT.delayMsMax);
-    delay.isOver = true;
-    if (this.#delay === delay) this.#schedule();
-  }
-
   #proposeHere(core: Consensus, batch: readonly Submission[]): void {
     const refusal = this.#deps.refusal();
     if (refusal !== null && core.status().role === "leader") {
@@ -194,13 +170,13 @@ export class Submitter {
       return;
     }
     const at = this.#deps.stamp();
-    const result = core.propose(batch.map((submission) => this.#envelope(submission, at)));
+    const result = core.propose(batch.map((submission) => serializeEntry(this.#envelope(submission), at)));
     if (result.ok) this.#accepted(batch, result.term);
     else this.#refused(batch, result.reason);
   }
 
   async #forward(leader: MemberId, batch: readonly Submission[]): Promise<void> {
-    const items = batch.map((submission) => JSON.parse(this.#envelope(submission)) as ForwardedCommand);
+    const items = batch.map((submission) => this.#envelope(submission));
     for (const submission of batch) submission.phase = "sending";
     let response: ProposeResponse;
     try {
@@ -254,22 +230,20 @@ export class Submitter {
     this.#waiting.push(submission);
   }
 
-  /** Serializes a command's `Envelope`. Undefined fields are omitted; only the leader sets `at`. */
-  #envelope({ seq, key, expect, by, login, via, json }: Submission, at?: number): string {
-    const fields = JSON.stringify({
+  #envelope({ seq, key, expect, by, login, via, command }: Submission): ForwardedCommand {
+    return {
       v: expect === undefined ? 1 : 2,
       origin: this.#deps.transport.self,
       session: this.#deps.machine.session,
       seq,
       ack: this.#pending.ack(seq),
-      key,
-      expect,
+      ...(key === undefined ? {} : { key }),
+      ...(expect === undefined ? {} : { expect }),
       by,
-      login,
-      via,
-      at,
-    } satisfies { [Field in Exclude<keyof Envelope, "command">]: Envelope[Field] | undefined });
-    return `${fields.slice(0, -1)},"command":${json}}`;
+      ...(login === undefined ? {} : { login }),
+      ...(via === undefined ? {} : { via }),
+      command,
+    };
   }
 
   /** Fails a command with `outcome_unknown` if it may be in the log, otherwise with the error from `certain`. */
@@ -285,8 +259,12 @@ export class Submitter {
   }
 }
 
+function serializeEntry(envelope: ForwardedCommand, at: number): string {
+  return JSON.stringify({ ...envelope, at } satisfies Envelope);
+}
+
 function streamFor(batch: readonly Submission[]): StreamClass {
-  return batch.reduce((sum, { json }) => sum + json.length, 0) > CONTROL_CHARS_MAX ? "bulk" : "control";
+  return batch.reduce((sum, { chars }) => sum + chars, 0) > CONTROL_CHARS_MAX ? "bulk" : "control";
 }
 
 function batches(submissions: readonly Submission[]): Submission[][] {
@@ -294,14 +272,14 @@ function batches(submissions: readonly Submission[]): Submission[][] {
   let current: Submission[] = [];
   let chars = 0;
   for (const submission of submissions) {
-    const full = current.length > 0 && chars + submission.json.length > BATCH_CHARS_MAX;
+    const full = current.length > 0 && chars + submission.chars > BATCH_CHARS_MAX;
     if (full || current.length >= FORWARDED_COMMANDS_MAX) {
       out.push(current);
       current = [];
       chars = 0;
     }
     current.push(submission);
-    chars += submission.json.length;
+    chars += submission.chars;
   }
   if (current.length > 0) out.push(current);
   return out;

@@ -1,6 +1,7 @@
 import type { AppError } from "#shared/errors/app-error.ts";
 import { PENDING_COMMANDS_MAX } from "#shared/lib/limits.ts";
 import { FairShareLimiter } from "#shared/lib/fair-share-limiter.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Expectation } from "#shared/registry/command-envelope.ts";
 import type { Via } from "#shared/registry/records/audit.ts";
 import type { Login } from "#shared/registry/records/user.ts";
@@ -9,8 +10,9 @@ import type { StoredResult } from "#shared/registry/state.ts";
 export interface Submission {
   /** The command's sequence number. Together with the session, it makes retries idempotent. */
   readonly seq: number;
-  /** The command as JSON. */
-  readonly json: string;
+  readonly command: Command;
+  /** Length of the command's JSON text. */
+  readonly chars: number;
   readonly by: string;
   readonly login: Login | undefined;
   readonly via: Via | undefined;

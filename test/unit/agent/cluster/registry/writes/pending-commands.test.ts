@@ -11,7 +11,8 @@ const collect = runInNewContext("gc") as (options: { readonly type: "minor" | "m
 function submission(seq: number, name: string): Submission {
   return {
     seq,
-    json: JSON.stringify({ type: "zone.create", name }),
+    command: { type: "zone.create", name },
+    chars: 0,
     by: "admin",
     login: undefined,
     via: undefined,
