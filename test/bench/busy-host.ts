@@ -5,6 +5,7 @@ import { createClient } from "redis";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
+import { peakMegabytes } from "#test/bench/process-stats.ts";
 import type { Report } from "#test/bench/report.ts";
 import { percentile } from "#test/bench/statistics.ts";
 import {
@@ -38,6 +39,8 @@ export async function benchBusyHost(report: Report, fleet: TestFleet, minutes: n
     report.row(`${name}, p50`, percentile(latenciesMs, 0.5), "ms");
     report.row(`${name}, slowest`, Math.max(...latenciesMs), "ms");
   }
+  const peaks = fleet.agents.map(({ pid }) => peakMegabytes(pid));
+  report.row("largest agent", Math.max(...peaks), "MB of memory (peak RSS)");
 }
 
 /** Creates a Redis with three replicas, named after its durability mode. */

@@ -1,6 +1,7 @@
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { comparedBuilds, type ComparisonOptions } from "#test/bench/compared-builds.ts";
 import { EtcdCluster } from "#test/bench/etcd-cluster.ts";
 import { systemdUnitEnv } from "#test/bench/fleet-setup.ts";
 import { Inspector } from "#test/bench/inspector.ts";
@@ -10,9 +11,7 @@ import { cpuSeconds } from "#test/bench/process-stats.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median, percentile } from "#test/bench/statistics.ts";
 import { BODY, startVoters, VALUE, type WriteTarget } from "#test/bench/write-target.ts";
-import { Bundle } from "#test/support/fleet/agent-bundle.ts";
 import { TestFleet } from "#test/support/fleet/agent-processes.ts";
-import { ReleasedAgent } from "#test/support/fleet/released-agent.ts";
 
 const MANY_CLIENTS = 64;
 /** By then, an idle agent has freed what only its startup needed. */
@@ -25,19 +24,14 @@ const WARM_UP_ROUNDS = 4;
 
 type Products = ReadonlyMap<string, () => Promise<WriteTarget>>;
 
-interface Options {
-  readonly runs: number;
-  readonly seconds: number;
-  /** Commits to measure besides the working tree and the first release. */
-  readonly commits: readonly string[];
-}
-
 /**
  * Measures the latency, throughput and CPU time of writes. The products take turns under equal conditions: three voters,
- * fsync, loopback, the same disk and the same load generator. The first release is always among them, so that small
- * regressions cannot add up unnoticed.
+ * fsync, loopback, the same disk and the same load generator.
  */
-export async function benchCommits(report: Report, { runs, seconds, commits }: Options): Promise<void> {
+export async function benchCommits(
+  report: Report,
+  { runs, seconds, commits }: ComparisonOptions,
+): Promise<void> {
   await using stack = new AsyncDisposableStack();
   const products = await startProducts(stack, commits);
   await sleep(SETTLE_MS);
@@ -68,13 +62,8 @@ export async function benchCommits(report: Report, { runs, seconds, commits }: O
 }
 
 async function startProducts(stack: AsyncDisposableStack, commits: readonly string[]): Promise<Products> {
-  const builds = new Map<string, Bundle | ReleasedAgent>([
-    ["muster", stack.use(await Bundle.make())],
-    ["muster 0.1.0", stack.use(await ReleasedAgent.unpack("0.1.0"))],
-  ]);
-  for (const commit of commits) builds.set(`muster ${commit}`, stack.use(await Bundle.ofCommit(commit)));
   const products = new Map<string, () => Promise<WriteTarget>>();
-  for (const [name, { dir, main }] of builds) {
+  for (const [name, { dir, main }] of await comparedBuilds(stack, commits)) {
     const fleet = stack.use(await TestFleet.create({ main, env: systemdUnitEnv(join(dir, "compiled")) }));
     products.set(name, await startVoters(fleet));
   }

@@ -36,7 +36,7 @@ import { benchConfigurationSize } from "#test/bench/configuration-size.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
 // Regenerates docs/results/bench.md in about 35 minutes. `npm run bench -- --only commit,many` runs only the named
-// parts, and `--list` lists them. `--against` adds the agents of other commits to the part `commit`.
+// parts, and `--list` lists them. `--against` adds the agents of other commits to `start`, `commit` and `reads`.
 
 const { values } = parseArgs({
   options: {
@@ -45,7 +45,7 @@ const { values } = parseArgs({
     list: { type: "boolean", default: false },
     help: { type: "boolean", default: false },
     runs: { type: "string", default: "3" },
-    rounds: { type: "string", default: "3" },
+    rounds: { type: "string", default: "7" },
     seconds: { type: "string", default: "2" },
     minutes: { type: "string", default: "1" },
     sizes: { type: "string", default: "10,30,60" },
@@ -53,6 +53,7 @@ const { values } = parseArgs({
 });
 const runs = Number(values.runs);
 const seconds = Number(values.seconds);
+const comparison = { runs, seconds, commits: values.against?.split(",") ?? [] };
 const report = new Report();
 
 async function withFleet(
@@ -67,18 +68,18 @@ async function withFleet(
 
 const CHAPTERS: Readonly<Record<string, () => Promise<void>>> = {
   disk: () => benchSyncedWrites(report, runs),
-  start: () => benchStartup(report, runs),
+  start: () => benchStartup(report, comparison),
   formation: async () => {
     await benchBootstrap(report, runs, withFleet);
   },
-  commit: () => benchCommits(report, { runs, seconds, commits: values.against?.split(",") ?? [] }),
+  commit: () => benchCommits(report, comparison),
   layers: () => withFleet((fleet) => benchWriteLayers(report, fleet, runs * seconds)),
   jobs: () => withFleet((fleet) => benchJobs(report, fleet, runs, seconds)),
   ganeti: () => withFleet((fleet) => benchGanetiApi(report, fleet, runs, Math.ceil(seconds / 2))),
   instances: () => withFleet((fleet) => benchInstanceMemory(report, fleet)),
   machines: () => withFleet((fleet) => benchVms(report, fleet)),
   senlin: () => withFleet((fleet) => benchSenlinApi(report, fleet, runs, Math.ceil(seconds / 2))),
-  reads: () => withFleet((fleet) => benchReads(report, fleet, runs, seconds)),
+  reads: () => benchReads(report, comparison),
   records: async () => {
     for (const count of [10_000, 100_000])
       await withFleet((fleet) => benchLargeRegistry(report, fleet, count));

@@ -35,6 +35,10 @@ export function residentMegabytes(pid: number): number {
   return megabytesOf(pid, /VmRSS:\s+(\d+)/);
 }
 
+export function peakMegabytes(pid: number): number {
+  return megabytesOf(pid, /VmHWM:\s+(\d+)/);
+}
+
 /** Returns the resident memory without mapped files, such as Node.js itself, which processes share. */
 export function privateMegabytes(pid: number): number {
   return megabytesOf(pid, /RssAnon:\s+(\d+)/);

@@ -1,48 +1,71 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { join } from "node:path";
 
-import { AUTH, type AgentProcess, type TestFleet } from "#test/support/fleet/agent-processes.ts";
+import { AUTH, type AgentProcess, TestFleet } from "#test/support/fleet/agent-processes.ts";
+import { comparedBuilds, type ComparisonOptions } from "#test/bench/compared-builds.ts";
+import { systemdUnitEnv } from "#test/bench/fleet-setup.ts";
 import { cpuSeconds } from "#test/bench/process-stats.ts";
 import { RawConnection, requestText } from "#test/bench/raw-http-client.ts";
 import type { Report } from "#test/bench/report.ts";
 import { median } from "#test/bench/statistics.ts";
 
 const CLIENTS = 32;
+/** More nodes than a three-host test cluster can register. */
+const MANY_NODES = 1000;
+
+interface ReadTarget {
+  readonly what: string;
+  readonly server: { readonly plainUrl: string; readonly pid: number };
+  readonly auth: string;
+}
 
 /** Measures listing all registered nodes: three in a real cluster, then many in a synthetic registry. */
-export async function benchReads(
-  report: Report,
-  fleet: TestFleet,
-  runs: number,
-  seconds: number,
-): Promise<void> {
-  report.chapter(`reads of all registered database nodes, ${CLIENTS} clients, ${runs} runs of ${seconds} s`);
-  const agents = await fleet.startCluster(3);
-  await registerOwnNodes(agents);
-  await measure(report, agents[0] as AgentProcess, 3, AUTH, runs, seconds);
-  await measureLargeRegistry(report, 1000, runs, seconds);
+export async function benchReads(report: Report, options: ComparisonOptions): Promise<void> {
+  const { runs, seconds, commits } = options;
+  report.chapter(
+    `reads of all registered database nodes, ${CLIENTS} clients, ${runs} runs of ${seconds} s, interleaved`,
+  );
+  await using stack = new AsyncDisposableStack();
+  const targets: ReadTarget[] = [];
+  for (const [name, { dir, main }] of await comparedBuilds(stack, commits)) {
+    const fleet = stack.use(await TestFleet.create({ main, env: systemdUnitEnv(join(dir, "compiled")) }));
+    const agents = await fleet.startCluster(3);
+    await registerOwnNodes(agents);
+    targets.push({ what: `${name}, 3 nodes`, server: agents[0] as AgentProcess, auth: AUTH });
+  }
+  await withServer(new URL("registry-server.ts", import.meta.url), [MANY_NODES], (server) =>
+    measure(
+      report,
+      [...targets, { what: `muster, ${MANY_NODES} nodes`, server, auth: "admin:secret" }],
+      options,
+    ),
+  );
 }
 
 /** Reports requests per second, and per second of agent CPU time as the throughput of one core. */
 async function measure(
   report: Report,
-  agent: { plainUrl: string; pid: number },
-  nodes: number,
-  auth: string,
-  runs: number,
-  seconds: number,
+  targets: readonly ReadTarget[],
+  { runs, seconds }: ComparisonOptions,
 ): Promise<void> {
-  const request = requestText("GET", "/api/v1/registry/node", auth);
-  const rate: number[] = [];
-  const perCore: number[] = [];
+  const samples = [];
   for (let run = 0; run < runs; run += 1) {
-    const before = cpuSeconds(agent.pid);
-    const responses = await generateLoad(agent.plainUrl, request, seconds);
-    rate.push(responses / seconds);
-    perCore.push(responses / (cpuSeconds(agent.pid) - before));
+    for (const { what, server, auth } of targets) {
+      const request = requestText("GET", "/api/v1/registry/node", auth);
+      const before = cpuSeconds(server.pid);
+      const responses = await generateLoad(server.plainUrl, request, seconds);
+      samples.push({
+        what,
+        rate: responses / seconds,
+        perCore: responses / (cpuSeconds(server.pid) - before),
+      });
+    }
   }
-  report.row(`${nodes} nodes`, median(rate), "req/s");
-  report.row(`${nodes} nodes, per core-second of the agent`, median(perCore), "req");
+  for (const [what, all] of Map.groupBy(samples, (sample) => sample.what)) {
+    report.row(what, median(all.map(({ rate }) => rate)), "req/s");
+    report.row(`${what}, per core-second of the agent`, median(all.map(({ perCore }) => perCore)), "req");
+  }
 }
 
 async function generateLoad(url: string, request: string, seconds: number): Promise<number> {
@@ -60,18 +83,6 @@ async function generateLoad(url: string, request: string, seconds: number): Prom
   );
   for (const connection of connections) connection.close();
   return responses;
-}
-
-/** Measures reads with more nodes than a three-host test cluster can register. */
-async function measureLargeRegistry(
-  report: Report,
-  nodes: number,
-  runs: number,
-  seconds: number,
-): Promise<void> {
-  await withServer(new URL("registry-server.ts", import.meta.url), [nodes], (agent) =>
-    measure(report, agent, nodes, "admin:secret", runs, seconds),
-  );
 }
 
 /** Runs `work` against a child process that serves the real API over a single-node registry. */

@@ -16,7 +16,12 @@ type Row = readonly [
 const MANY = "50 clients";
 
 const ROWS: readonly Row[] = [
-  ["agent startup, until the API responds", "start", ["a later start", "ms"]],
+  [
+    "agent startup, until the API responds",
+    "start",
+    ["muster, a later start", "ms"],
+    ["muster 0.1.0", ["muster 0.1.0, a later start", "ms"]],
+  ],
   ["bootstrap of a three-agent cluster", "formation", ["three idle agents form a cluster", "ms"]],
   [
     "memory of an idle agent",
@@ -25,7 +30,13 @@ const ROWS: readonly Row[] = [
     ["etcd", ["etcd", "MB of memory (RSS)"]],
   ],
   ["CPU use of an idle agent", "idle", ["muster", "% of a core"], ["etcd", ["etcd", "% of a core"]]],
-  ["32 clients read a list of 1,000 database nodes", "reads", ["1000 nodes", "req/s"]],
+  [
+    "32 clients read a list of 3 database nodes",
+    "reads",
+    ["muster, 3 nodes", "req/s"],
+    ["muster 0.1.0", ["muster 0.1.0, 3 nodes", "req/s"]],
+  ],
+  ["32 clients read a list of 1,000 database nodes", "reads", ["muster, 1000 nodes", "req/s"]],
   ["a changed setting reaches 30 agents", "settings", ["median", "ms"]],
   ["duration of a job that sets a tag", "jobs", ["1 client, p50", "ms"]],
   [
@@ -102,6 +113,7 @@ const ROWS: readonly Row[] = [
     ["all, per primary", "% of a core", "with 30 "],
   ],
   ["agent with 30 idle databases", "idle-databases", ["agent", "MB of memory (RSS)", "with 30 "]],
+  ["agent with 2 databases on an overloaded host", "busy", ["largest agent", "MB of memory (peak RSS)"]],
   ["applying one of 300 replica sets", "configuration", ["300 databases", "ms to apply one"]],
   [
     "GET throughput at a database's proxy port, 50 clients",
