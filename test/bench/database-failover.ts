@@ -75,7 +75,7 @@ export async function benchDatabaseFailover(report: Report, fleet: TestFleet, ro
  * Makes a different agent the leader in each round, including the primary's own. A leader that has performed many
  * failovers waits increasingly long before the next one.
  */
-async function rotateLeader(agents: readonly AgentProcess[], round: number): Promise<void> {
+export async function rotateLeader(agents: readonly AgentProcess[], round: number): Promise<void> {
   const next = agents[round % agents.length] as AgentProcess;
   await next.until("it leads", async () => {
     const response = await next.post("/muster/v1/leader", { to: next.name });

@@ -35,7 +35,7 @@ import { benchIdleDatabases } from "#test/bench/idle-databases.ts";
 import { benchConfigurationSize } from "#test/bench/configuration-size.ts";
 
 // `npm run bench`: benchmarks bundled agents as processes on loopback against etcd and Serf, without assertions.
-// Regenerates docs/results/bench.md in about 35 minutes. `npm run bench -- --only commit,many` runs only the named
+// Regenerates docs/results/bench.md in about 50 minutes. `npm run bench -- --only commit,many` runs only the named
 // parts, and `--list` lists them. `--against` adds the agents of other commits to `start`, `commit` and `reads`.
 
 const { values } = parseArgs({

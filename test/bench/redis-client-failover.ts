@@ -1,6 +1,7 @@
 import { join } from "node:path";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import { rotateLeader } from "#test/bench/database-failover.ts";
 import type { Report } from "#test/bench/report.ts";
 import { querySentinel, SentinelSet } from "#test/bench/redis-sentinel-cluster.ts";
 import { median } from "#test/bench/statistics.ts";
@@ -30,6 +31,8 @@ interface Deployment {
   readonly login: { readonly name: string; readonly password: string };
   /** Resolves once all Redis nodes are up and one is the primary. */
   readonly settled: () => Promise<void>;
+  /** Keeps earlier rounds from delaying the next failover. */
+  readonly prepare?: (round: number) => Promise<void>;
   /** Kills the primary's process. */
   readonly kill: () => Promise<void>;
   /** Performs a planned switchover. */
@@ -94,6 +97,7 @@ async function deployWithMuster(fleet: TestFleet): Promise<Deployment> {
         await pause(POLL_INTERVAL_MS);
       }
     },
+    prepare: (round) => rotateLeader(agents, round),
     kill: () => killProcessIn(join(agents.find(({ name }) => name === host)?.dir ?? "", "databases", NAME)),
     switch: () => runJob(agent, `/muster/v1/databases/sets/${NAME}/switch`, {}),
   };
@@ -118,6 +122,7 @@ async function measure(report: Report, deployment: Deployment, rounds: number): 
   ] as const) {
     const pauses = new Map(applications.map((one) => [one, [] as number[]]));
     for (let round = 0; round < rounds; round += 1) {
+      await deployment.prepare?.(round);
       await deployment.settled();
       await pause(RECOVERY_MS);
       const before = await primaryOf(deployment);
