@@ -134,6 +134,7 @@ export default defineConfig({
           ...together,
           name: `engines-${name}`,
           include: [
+            "test/integration/engines/redis-access.test.ts",
             "test/integration/engines/redis-driver.test.ts",
             "test/integration/engines/redis-durability.test.ts",
             "test/integration/engines/redis-proxy.test.ts",

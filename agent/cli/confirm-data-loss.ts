@@ -14,8 +14,10 @@ export const RISKY_COMMANDS: readonly (readonly string[])[] = [
   ["remove"],
   ["leave"],
   ["cluster", "yield"],
+  ["databases", "logins", "rotate"],
+  ["databases", "logins", "remove"],
   ...Object.entries({
-    databases: ["scale", "switchover", "upgrade", "change", "restore", "resync", "delete"],
+    databases: ["scale", "switchover", "upgrade", "change", "cutover", "restore", "resync", "delete"],
     instances: ["stop", "restart", "move", "migrate", "rebuild", "replica", "export", "delete"],
     "scaling-groups": ["resize", "recover", "delete"],
     config: ["set", "unset", "rollback"],

@@ -1,37 +1,50 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
-import type { Command } from "commander";
+import { Option, type Command } from "commander";
 
-import { DatabaseAccess } from "#shared/contract/databases.ts";
+import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { parseSizeMib } from "#shared/lib/parse-size.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 
 import { readSetting } from "./engine-options.ts";
-import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
-import { print, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
+import { CliError, type Target } from "./api-client.ts";
+import { print, readSecret, targetOf, type ConnectionOptions, clientCommand } from "./connection-options.ts";
 import { formatDatabase } from "./format-database.ts";
 import { runJob } from "./jobs.ts";
 import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
+import {
+  DATABASE_HELP,
+  DATABASES_PATH,
+  fetchDatabaseAccess,
+  isDumpFile,
+  requireCurrentCluster,
+  setPathOf,
+  uploadDump,
+} from "./database-client.ts";
+import { chosenPassword } from "./database-logins.ts";
+import { withNewPasswordOption, type NewPassword } from "./read-or-generate-password.ts";
 
-const PATH = "/muster/v1/databases";
 const SETTLE_POLLS_MAX = 20;
 const POLL_INTERVAL_MS = 300;
-const DATABASE_HELP = "database name or replica set UUID";
-const pathOf = (database: string): string => `${PATH}/sets/${encodeURIComponent(database)}`;
 
-interface CreateOptions {
-  readonly engine?: string;
+interface Settings {
   readonly replicas?: string;
   readonly memory?: string;
   readonly durability?: string;
   readonly port?: string;
-  readonly from?: string;
+  readonly tls?: string;
+  readonly option?: readonly string[];
 }
 
-interface ChangeOptions extends Omit<CreateOptions, "engine" | "from"> {
+interface CreateOptions extends Settings, NewPassword {
+  readonly engine?: string;
+  readonly from?: string;
+  readonly fromPasswordFile?: string;
+}
+
+interface ChangeOptions extends Settings {
   readonly name?: string;
   readonly readPort?: string;
-  readonly option?: readonly string[];
   readonly newPassword?: true;
   readonly force?: true;
 }
@@ -48,7 +61,9 @@ interface DeleteOptions {
 
 /** Registers the `muster databases` subcommands that act on a whole replica set, addressed by database name. */
 export function databaseLifecycleCommands(databases: Command): void {
-  clientCommand(databases, "create", "create a replicated database and show how to connect to it")
+  withNewPasswordOption(
+    clientCommand(databases, "create", "create a replicated database and show how to connect to it"),
+  )
     .argument("<name>", "database name that applications use")
     .option("--engine <engine>", "redis, valkey or tarantool (default: redis)")
     .option(
@@ -61,27 +76,50 @@ export function databaseLifecycleCommands(databases: Command): void {
       "`fast` acknowledges writes immediately, `safe` only after they are replicated",
     )
     .option("--port <number>", "port on every host that proxies to the primary (default: a free port)")
+    .addOption(tlsOption())
+    .option("--option <name=value>", "set an engine option", collectOption)
     .option(
-      "--from <backup>",
-      "copy data and settings from this backup; a database name selects that database's latest backup",
+      "--from <source>",
+      "start with the data of a backup, a database's latest backup, an RDB file, or a Redis to follow (redis://HOST:PORT)",
     )
+    .option("--from-password-file <file>", "file with the password of the Redis to follow")
     .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
       const target = await targetOf(options);
-      const { engine, replicas, memory, durability, port, from } = options;
-      const body = {
+      const { engine, from = "", fromPasswordFile } = options;
+      const settings = buildChangeRequest(options);
+      const password = await chosenPassword(options);
+      if (from.includes("://") || (options.tls ?? options.option ?? password) !== undefined)
+        await requireCurrentCluster(target);
+      const data = isDumpFile(from)
+        ? { from_file: await uploadDump(target, from) }
+        : { from: options.from, from_password: fromPasswordFile && (await readSecret(fromPasswordFile)) };
+      const { log } = await runJob(target, "POST", DATABASES_PATH, {
+        ...settings,
         name,
         engine,
-        from,
-        ...(replicas === undefined ? {} : { copies: Number(replicas) }),
-        ...(memory === undefined ? {} : { memory_mb: mebibytes(memory) }),
-        promise: durability,
-        ...(port === undefined ? {} : { port: Number(port) }),
-      };
-      const { log } = await runJob(target, "POST", PATH, body);
-      const notes =
-        from === undefined ? [] : [...log.map(({ text }) => text), "The database has a new password."];
+        password,
+        ...data,
+      });
+      const generated = password === undefined ? ["The database has a new password."] : [];
+      const notes = from === "" ? [] : [...log.map(({ text }) => text), ...generated];
       const access = await waitUntilSettled(target, name);
       print(options, { ...access, ...(notes.length > 0 && { notes }) }, () => withNotes(notes, access));
+    });
+
+  clientCommand(
+    databases,
+    "cutover",
+    "stop following the Redis that a database was created from, and accept writes",
+  )
+    .argument("<name>", DATABASE_HELP)
+    .option("--force", "do not wait for that Redis's last writes, which are then lost")
+    .action(async (name: string, { force, ...options }: ConnectionOptions & Pick<ChangeOptions, "force">) => {
+      const target = await targetOf(options);
+      const path = `${setPathOf(name)}/cutover`;
+      await reviewLosses(target, options, { method: "POST", path, body: { force } });
+      await runJob(target, "POST", path, { force });
+      const access = await waitUntilSettled(target, name);
+      print(options, access, () => formatDatabase(access, Date.now()));
     });
 
   clientCommand(databases, "show", "show a database's primary, replicas and connection details")
@@ -98,7 +136,7 @@ export function databaseLifecycleCommands(databases: Command): void {
     .action(
       async (name: string, replicas: string, options: ConnectionOptions & Pick<ChangeOptions, "force">) => {
         const target = await targetOf(options);
-        const path = `${pathOf(name)}/scale`;
+        const path = `${setPathOf(name)}/scale`;
         const body = { copies: Number(replicas) };
         const { force } = options;
         const isAccepted = await reviewLosses(target, options, { method: "POST", path, body, force });
@@ -117,7 +155,7 @@ export function databaseLifecycleCommands(databases: Command): void {
     )
     .action(async (name: string, { to, force, ...options }: ConnectionOptions & SwitchoverOptions) => {
       const target = await targetOf(options);
-      const path = `${pathOf(name)}/switch`;
+      const path = `${setPathOf(name)}/switch`;
       const body = { to, force };
       await reviewLosses(target, options, { method: "POST", path, body });
       await runJob(target, "POST", path, body);
@@ -135,7 +173,7 @@ export function databaseLifecycleCommands(databases: Command): void {
     .action(
       async (name: string, { restart, ...options }: ConnectionOptions & { readonly restart?: true }) => {
         const target = await targetOf(options);
-        const path = `${pathOf(name)}/upgrade`;
+        const path = `${setPathOf(name)}/upgrade`;
         const body = { restart };
         await reviewLosses(target, options, { method: "POST", path, body, warns: true });
         const { log } = await runJob(target, "POST", path, body);
@@ -167,15 +205,17 @@ export function databaseLifecycleCommands(databases: Command): void {
       "port on every host that proxies to a read-only replica; `none` disables it",
     )
     .option("--option <name=value>", "set an engine option; NAME= resets it to its default", collectOption)
-    .option("--new-password", "generate and print a new password for applications")
+    .addOption(tlsOption())
+    .option("--new-password", "replace the application's password at once; see also `logins rotate`")
     .option("--force", "apply the new memory limit even if the data does not fit")
     .action(async (name: string, more: readonly string[], options: ConnectionOptions & ChangeOptions) => {
       const body = buildChangeRequest({ ...options, option: [...(options.option ?? []), ...more] });
       if (Object.keys(body).length === 0)
         throw new CliError("no changes were specified; see `muster databases change --help`");
       const target = await targetOf(options);
+      if (options.tls !== undefined) await requireCurrentCluster(target);
       const { replicaset } = await fetchDatabaseAccess(target, name);
-      const path = pathOf(replicaset);
+      const path = setPathOf(replicaset);
       const { force } = options;
       const isAccepted = await reviewLosses(target, options, { method: "PATCH", path, body, force });
       const { log } = await runJob(target, "PATCH", forcedIf(isAccepted, path), body);
@@ -192,7 +232,7 @@ export function databaseLifecycleCommands(databases: Command): void {
       const target = await targetOf(options);
       const { nodes, replicaset, copies } = await fetchDatabaseAccess(target, name);
       const hosts = nodes.map(({ host }) => host).join(", ");
-      const path = `${pathOf(replicaset)}?backup=${options.backup}`;
+      const path = `${setPathOf(replicaset)}?backup=${options.backup}`;
       const force = options.force ?? options.yes;
       if (!(await reviewLosses(target, options, { method: "DELETE", path, force })))
         throw new CliError(
@@ -204,7 +244,7 @@ export function databaseLifecycleCommands(databases: Command): void {
 }
 
 function buildChangeRequest(options: ChangeOptions): object {
-  const { name, memory, durability, replicas, port, readPort, option = [], newPassword } = options;
+  const { name, memory, durability, replicas, port, readPort, tls, option = [], newPassword } = options;
   const settings = option.map((text) => {
     const [key, value] = readSetting(text, "use NAME= to reset an option to its default");
     return [key, value === "" ? null : value] as const;
@@ -216,9 +256,15 @@ function buildChangeRequest(options: ChangeOptions): object {
     ...(replicas !== undefined && { copies: Number(replicas) }),
     ...(port !== undefined && { port: Number(port) }),
     ...(readPort !== undefined && { read_port: readPort === "none" ? null : Number(readPort) }),
+    ...(tls !== undefined && { tls }),
     ...(settings.length > 0 && { options: Object.fromEntries(settings) }),
     ...(newPassword === true && { new_password: true }),
   };
+}
+
+function tlsOption(): Option {
+  const help = "TLS for Redis, from the cluster's CA; `optional` also accepts plaintext clients";
+  return new Option("--tls <mode>", help).choices(["required", "optional", "off"]);
 }
 
 function collectOption(text: string, before: readonly string[] = []): readonly string[] {
@@ -238,10 +284,6 @@ async function waitUntilSettled(target: Target, name: string): Promise<DatabaseA
     if (isSettled || attempt >= SETTLE_POLLS_MAX) return access;
     await sleep(POLL_INTERVAL_MS);
   }
-}
-
-export function fetchDatabaseAccess(target: Target, name: string): Promise<DatabaseAccess> {
-  return callAndParse(target, "GET", pathOf(name), parserOf(DatabaseAccess));
 }
 
 function mebibytes(text: string): number {

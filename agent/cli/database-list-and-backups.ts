@@ -1,3 +1,6 @@
+import { existsSync } from "node:fs";
+import { dirname } from "node:path";
+
 import type { Command } from "commander";
 
 import { BackupList, DatabaseList, type OverdueBackupSet } from "#shared/contract/databases.ts";
@@ -13,13 +16,15 @@ import {
   clientCommand,
   defaultCommand,
 } from "./connection-options.ts";
-import { fetchDatabaseAccess, databaseLifecycleCommands } from "./database-lifecycle.ts";
+import { DATABASES_PATH, fetchDatabaseAccess, isDumpFile, uploadDump } from "./database-client.ts";
+import { databaseLoginCommands } from "./database-logins.ts";
+import { downloadImageFile } from "./image-files.ts";
+import { databaseLifecycleCommands } from "./database-lifecycle.ts";
 import { runJob } from "./jobs.ts";
 import { reviewLosses } from "./confirm-data-loss.ts";
 import { bytes, table, formatTime } from "./format-table.ts";
 import { findRegistered, listNodes, NODE_HELP } from "./database-nodes.ts";
 
-const PATH = "/muster/v1/databases";
 const DATABASE_OR_NODE_HELP = `database name, or one replica (${NODE_HELP})`;
 
 export function databaseCommands(program: Command): void {
@@ -38,10 +43,24 @@ export function databaseCommands(program: Command): void {
     .action(async (text: string, options: ConnectionOptions) => {
       const target = await targetOf(options);
       const { uuid, name } = await resolveDatabaseOrNode(target, text);
-      const path = `${PATH}/${encodeURIComponent(uuid)}/backup`;
+      const path = `${DATABASES_PATH}/${encodeURIComponent(uuid)}/backup`;
       const job = await runJob(target, "POST", path);
       const [{ id: backup = "" } = {}] = (job.operations[0]?.result ?? []) as readonly { id?: string }[];
       print(options, job, () => `backed up ${escapeControls(name)} as ${escapeControls(backup)}`);
+    });
+
+  clientCommand(databases, "export", "save a Redis database's current data as a plain RDB file")
+    .argument("<name>", DATABASE_OR_NODE_HELP)
+    .argument("<file>", "the file to create")
+    .action(async (text: string, file: string, options: ConnectionOptions) => {
+      if (existsSync(file)) throw new CliError(`${file} already exists`);
+      if (!existsSync(dirname(file))) throw new CliError(`the directory ${dirname(file)} does not exist`);
+      const target = { ...(await targetOf(options)), waitsForJobs: true };
+      const { uuid, name } = await resolveDatabaseOrNode(target, text);
+      const job = await runJob(target, "POST", `${DATABASES_PATH}/${encodeURIComponent(uuid)}/export`);
+      const [{ checksum = "" } = {}] = (job.operations[0]?.result ?? []) as readonly { checksum?: string }[];
+      await downloadImageFile(target, checksum, file);
+      print(options, { file, sha256: checksum }, () => escapeControls(`exported ${name} to ${file}`));
     });
 
   clientCommand(
@@ -53,7 +72,10 @@ export function databaseCommands(program: Command): void {
       "<name>",
       `${DATABASE_OR_NODE_HELP}; if you name a replica, it becomes the primary and the others resync from it`,
     )
-    .argument("[backup]", "backup ID from `muster databases backups` (default: the database's latest backup)")
+    .argument(
+      "[backup]",
+      "backup ID from `muster databases backups`, or an RDB file (default: the database's latest backup)",
+    )
     .option("--force", "confirm the operation without a prompt")
     .action(
       async (
@@ -70,12 +92,8 @@ export function databaseCommands(program: Command): void {
             `${name} is not in a replica set of the applied topology; run \`muster replicasets create ${name}\`, then \`muster topology apply\``,
           );
         const set = known.filter((one) => one.replicaset === database.replicaset);
-        const listed = await listBackups(target);
-        const backup = selectBackup(listed, id, database);
-        const warnings = id === undefined ? unreachableHostWarnings(listed) : [];
-        const from = `backup ${backup.id} (taken ${formatTime(backup.at_ms)})`;
-        const path = `${PATH}/${encodeURIComponent(uuid)}/restore`;
-        const body = { backup: backup.id };
+        const { body, from, warnings } = await dataToRestore(target, id, database);
+        const path = `${DATABASES_PATH}/${encodeURIComponent(uuid)}/restore`;
         const force = options.force ?? options.yes;
         if (!(await reviewLosses(target, options, { method: "POST", path, body, force, notes: warnings })))
           throw new CliError(
@@ -99,8 +117,8 @@ export function databaseCommands(program: Command): void {
     .option("--discard", "do not retain the replica's previous data")
     .action(async (text: string, options: ConnectionOptions & { readonly discard?: true }) => {
       const target = await targetOf(options);
-      const { uuid, name } = findRegistered(await listNodes(target), text);
-      const path = `${PATH}/${encodeURIComponent(uuid)}/renew`;
+      const { uuid, name } = await findReplica(target, text);
+      const path = `${DATABASES_PATH}/${encodeURIComponent(uuid)}/renew`;
       const body = { keep_copy: options.discard !== true };
       await reviewLosses(target, options, { method: "POST", path, body });
       const job = await runJob(target, "POST", path, body);
@@ -109,6 +127,7 @@ export function databaseCommands(program: Command): void {
     });
 
   databaseLifecycleCommands(databases);
+  databaseLoginCommands(databases);
 }
 
 async function resolveDatabaseOrNode(
@@ -121,16 +140,31 @@ async function resolveDatabaseOrNode(
   });
   if (set !== null && (set.name === text || set.replicaset === text))
     return { uuid: set.replicaset, name: set.name, isSet: true };
-  const { uuid, name } = findRegistered(await listNodes(target), text);
-  return { uuid, name, isSet: false };
+  return { ...(await findReplica(target, text)), isSet: false };
+}
+
+/** A renamed database's replicas keep their former name. It finds them only until another database has it. */
+async function findReplica(
+  target: Target,
+  text: string,
+): Promise<{ readonly uuid: string; readonly name: string }> {
+  const { databases } = await listDatabases(target);
+  const nodes = (await listNodes(target)).map((node) => {
+    const called = databases.find(({ uuid }) => uuid === node.uuid)?.called;
+    const usesCurrentName =
+      text.split(":").at(-1) === called || databases.some((one) => one.called === node.name);
+    return called && usesCurrentName ? { ...node, name: called } : node;
+  });
+  const { uuid, name } = findRegistered(nodes, text);
+  return { uuid, name };
 }
 
 export function listDatabases(target: Target): Promise<DatabaseList> {
-  return callAndParse(target, "GET", PATH, parserOf(DatabaseList));
+  return callAndParse(target, "GET", DATABASES_PATH, parserOf(DatabaseList));
 }
 
 function listBackups(target: Target): Promise<BackupList> {
-  return callAndParse(target, "GET", `${PATH}/backups`, parserOf(BackupList));
+  return callAndParse(target, "GET", `${DATABASES_PATH}/backups`, parserOf(BackupList));
 }
 
 export function formatOverdueBackup(set: OverdueBackupSet): string {
@@ -164,6 +198,20 @@ function databasesTable({ databases, late }: DatabaseList): string {
   const missing = late.map((set) => `LATE  ${formatOverdueBackup(set)}`);
   const head = ["DATABASE", "HOST", "ENGINE", "ROLE", "DATA", "REPLICASET"];
   return [table(head, rows), ...notes, ...missing].join("\n");
+}
+
+/** Finds the backup, or uploads the RDB file, that the argument of `restore` names. */
+async function dataToRestore(
+  target: Target,
+  text: string | undefined,
+  database: DatabaseList["databases"][number],
+) {
+  if (text !== undefined && isDumpFile(text))
+    return { body: { file: await uploadDump(target, text) }, from: text, warnings: [] };
+  const listed = await listBackups(target);
+  const { id, at_ms: atMs } = selectBackup(listed, text, database);
+  const warnings = text === undefined ? unreachableHostWarnings(listed) : [];
+  return { body: { backup: id }, from: `backup ${id} (taken ${formatTime(atMs)})`, warnings };
 }
 
 function selectBackup(

@@ -15,13 +15,17 @@ const STATES: Readonly<Record<DatabaseNode["state"], string>> = {
 
 export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
   const { name, engine, promise, nodes, port, closed, user, password, urls, sentinels } = access;
-  const { read_port: reads } = access;
+  const { read_port: reads, tls = "off", source = null, logins = [] } = access;
   const primary = nodes.find((node) => node.takes_writes);
   const count = nodes.length === 1 ? "1 replica" : `${nodes.length} replicas`;
   const head: (readonly [string, string])[] = [
     ["database", `${name}: ${engine ?? "on no host"}, ${count}, durability ${promise}`],
-    ["primary", primary === undefined ? "NONE: the database is not accepting writes" : primary.host],
-    ["at risk", riskOf(access, primary)],
+    ...(source === null
+      ? ([
+          ["primary", primary?.host ?? "NONE: the database is not accepting writes"],
+          ["at risk", riskOf(access, primary)],
+        ] as const)
+      : [["follows", `${source}; to accept writes, run \`muster databases cutover ${name}\``] as const]),
     ["last backup", backupText(access, nowMs)],
   ];
   const connectionRows: (readonly [string, string])[] = [
@@ -29,6 +33,18 @@ export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
     ...(reads === null ? [] : [["", `${reads} on every host proxies to a read-only replica`] as const]),
     ...(user === null ? [] : [["user", user] as const]),
     ...(password === null ? [] : [["password", password] as const]),
+    ...(logins.length < 2
+      ? []
+      : [
+          [
+            "more logins",
+            `${logins
+              .slice(1)
+              .map((one) => one.name)
+              .join(", ")}; see \`muster databases logins ${name}\``,
+          ] as const,
+        ]),
+    ...(tls === "off" ? [] : [["TLS", `${tls}; \`muster ca\` prints the certificate to trust`] as const]),
     ...urls.map((url, i) => [i === 0 ? "connect" : "", url] as const),
     ...(sentinels.length === 0
       ? []

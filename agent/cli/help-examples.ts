@@ -17,6 +17,12 @@ muster databases scale shop 5
 muster databases switchover shop --to host2
 muster databases upgrade shop
 muster databases change shop --memory 2G
+muster databases cutover shop
+muster databases logins list shop
+muster databases logins add shop grafana --role monitoring
+muster databases logins rotate shop --grace 12h
+muster databases logins remove shop grafana
+muster databases export shop shop.rdb
 muster databases backup shop
 muster databases backups
 muster databases restore shop --dry-run

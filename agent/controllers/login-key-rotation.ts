@@ -155,14 +155,16 @@ export class LoginEncryption implements Controller {
     let chars = 0;
     for (const node of nodes) {
       if (found.length >= ENCRYPT_BATCH_NODES_MAX || chars > COMMAND_CHARS_MAX) break;
-      const { user, replUser } = this.#deps.keys.reencrypt(node, id);
-      if (user === undefined && replUser === undefined) continue;
-      chars += (user?.sealed.length ?? 0) + (replUser?.sealed.length ?? 0);
+      const { user, replUser, extraLogins } = this.#deps.keys.reencrypt(node, id);
+      const changed = [user, replUser, extraLogins].filter((login) => login !== undefined);
+      if (changed.length === 0) continue;
+      for (const login of changed) chars += login.sealed.length;
       found.push({
         uuid: node.uuid,
         ...(asOf === null ? {} : { as_of: asOf(node.uuid) }),
         ...(user === undefined ? {} : { user }),
         ...(replUser === undefined ? {} : { repl_user: replUser }),
+        ...(extraLogins === undefined ? {} : { extra_logins: extraLogins }),
       });
     }
     return found;

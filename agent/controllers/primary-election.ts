@@ -95,7 +95,7 @@ export class PrimaryController implements Controller {
     const { state, nowMs, alive } = view;
     const own = setMembers.get(set.uuid) ?? [];
     const master = state.masters.get(set.uuid) ?? null;
-    if (own.length === 0 && master === null) return;
+    if ((own.length === 0 && master === null) || set.source !== undefined) return;
     const mark = master?.term ?? -applied.version;
     const tracker = this.#trackers.get(set.uuid) ?? new FailoverTracker(mark, nowMs);
     this.#trackers.set(set.uuid, tracker);

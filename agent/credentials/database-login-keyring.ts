@@ -6,12 +6,12 @@ import { AppError, isKind } from "#shared/errors/app-error.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { digestOfRequest, scopedKey } from "#shared/registry/idempotency-keys.ts";
 import { membersBlockingLevel } from "#shared/registry/queries/rules-level-blockers.ts";
-import { loginKeyOf, LOGINS_LEVEL } from "#shared/registry/queries/database-login-encryption.ts";
+import { inClearText, loginKeyOf, LOGINS_LEVEL } from "#shared/registry/queries/database-login-encryption.ts";
 import {
   LOGIN_FIELDS,
   type DecryptedNode,
+  type LoginField,
   type RegisteredNode,
-  type EncryptedLogin,
 } from "#shared/registry/records/database-node.ts";
 import type { LoginKeyFiles } from "./database-login-key-files.ts";
 import { keyIdOf, type LoginKey } from "./database-login-cipher.ts";
@@ -53,8 +53,7 @@ export class LoginEncryption implements Logins {
   readonly open = (node: RegisteredNode): DecryptedNode => {
     const cached = this.#decrypted.get(node);
     if (cached !== undefined) return cached;
-    const { user: _user, replUser: _replUser, ...rest } = node;
-    const logins: { user?: string; replUser?: string } = {};
+    const logins: { [F in LoginField]?: string } = {};
     for (const field of LOGIN_FIELDS) {
       const stored = node[field];
       if (stored === undefined) continue;
@@ -64,13 +63,18 @@ export class LoginEncryption implements Logins {
           `the stored credentials of ${nameOf(node)} are damaged; register the database node again`,
         );
       }
+      // No request replaces a node's extra logins as a whole, so their lost key must not block its other logins.
+      if ("missing" in result && field === "extraLogins" && this.#deps.exchange.isLost(result.missing)) {
+        const { extraLogins: _, ...rest } = node;
+        return inClearText({ ...rest, ...logins });
+      }
       if ("missing" in result) {
         this.#deps.exchange.requestKey(result.missing);
         throw unavailable(this.#whyMissing(result.missing));
       }
       logins[field] = result.login;
     }
-    const open = { ...rest, ...logins };
+    const open = inClearText({ ...node, ...logins });
     this.#decrypted.set(node, open);
     return open;
   };
@@ -90,10 +94,10 @@ export class LoginEncryption implements Logins {
     }
   };
 
-  encrypt = async (login: string, node: string, signal?: AbortSignal): Promise<EncryptedLogin> => {
+  encrypt: Logins["encrypt"] = async (login, node, signal, field = "user") => {
     const key = await this.#waitForActiveKey(signal);
     if (key === null) throw unavailable("the cluster has no encryption key yet");
-    return encryptLogin(login, node, "user", key);
+    return encryptLogin(login, node, field, key);
   };
 
   readonly secrets: Secrets = {

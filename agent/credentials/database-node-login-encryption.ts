@@ -36,7 +36,7 @@ export function decryptLogin(
 }
 
 export function encryptLogin(login: string, node: string, field: LoginField, key: LoginKey): EncryptedLogin {
-  const colon = login.indexOf(":");
+  const colon = field === "extraLogins" ? -1 : login.indexOf(":");
   const encrypted = key.encrypt(login, { node, field });
   return colon === -1 ? { sealed: encrypted } : { name: login.slice(0, colon), sealed: encrypted };
 }
@@ -44,7 +44,7 @@ export function encryptLogin(login: string, node: string, field: LoginField, key
 /** Returns a node's logins re-encrypted with key `id`, omitting those that are current or unreadable. */
 export function reencryptLogins(node: RegisteredNode, keys: Keys, id: string): ReencryptedLogins {
   const key = keys.get(id);
-  const found: { user?: EncryptedLogin; replUser?: EncryptedLogin } = {};
+  const found: { [F in LoginField]?: EncryptedLogin } = {};
   for (const field of LOGIN_FIELDS) {
     const stored = node[field];
     if (key === undefined || stored === undefined) continue;

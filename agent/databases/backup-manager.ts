@@ -1,3 +1,7 @@
+import { join } from "node:path";
+
+import { Value } from "typebox/value";
+
 import { BackupDirectory } from "#agent/lib/files/mount-checked-backup-directory.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { BucketSetting, DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
@@ -9,10 +13,15 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { MeshDatabaseBackups } from "./backups/peer-transfer.ts";
 import { DirectoryStore } from "./backups/directory-store.ts";
 import { BackupScheduler } from "./backups/scheduler.ts";
-import type { BackupSource, BackupStore } from "./backups/store-interface.ts";
+import type { BackupStore } from "./backups/store-interface.ts";
 import type { Database } from "./local-database-runtime.ts";
 import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
+import type { Secrets } from "#agent/ports/database-logins.ts";
+import type { ImageFiles } from "#agent/ports/images.ts";
+import type { RestoreSources } from "#agent/databases/tasks/restore-backup.ts";
+import { ExportParams } from "#shared/databases/plans/backup-restore-reinitialize.ts";
+import { DumpTransfer } from "./backups/dump-transfer.ts";
 
 const LIST_MS_MAX = 4000;
 
@@ -23,6 +32,8 @@ interface Deps {
   readonly log: Log;
   /** Transfers database backups between hosts. Absent if this host does not serve its backups over the mesh. */
   readonly backups?: MeshDatabaseBackups;
+  readonly files: ImageFiles;
+  readonly secrets: Pick<Secrets, "open">;
   readonly neighbours: Pick<PeerDatabases, "statusOf">;
 }
 
@@ -35,11 +46,13 @@ export class BackupManager implements Disposable {
   #setting: Setting | null;
   #scheduler: BackupScheduler | null = null;
   #store: Promise<BackupStore> | null = null;
+  readonly #dumps: DumpTransfer;
   readonly #stack = new DisposableStack();
 
   constructor(deps: Deps, setting: Setting | null) {
     this.#deps = deps;
     this.#setting = setting;
+    this.#dumps = new DumpTransfer({ ...deps, backupDirectory: () => this.#setting?.place });
   }
 
   /** Serves backups over the mesh. A host without databases may still have backups of deleted ones. */
@@ -81,25 +94,34 @@ export class BackupManager implements Disposable {
     this.#scheduler?.configure(this.#storeOf(setting), setting);
   }
 
-  async take({ uuid }: Database, { job, signal }: HostTask): Promise<unknown> {
-    try {
+  take({ uuid }: Database, { job, signal }: HostTask): Promise<unknown> {
+    return refusingOnError("back up the database", signal, async () => {
       const backup = await this.#scheduler?.take(uuid, job, signal);
       return { id: backup?.id, bytes: backup?.bytes, checked: backup?.checked };
-    } catch (error) {
-      signal.throwIfAborted();
-      if (error instanceof AppError) throw error;
-      throw new AppError("change_refused", { what: "back up the database", reason: errorMessage(error) });
-    }
+    });
   }
 
-  get encryptionKeyFile(): string | undefined {
-    return this.#setting?.encryptionKeyFile;
+  /** Writes a Redis database's data as a plain RDB file. Returns its path, or its checksum for a download. */
+  export({ uuid, kind }: Database, { params, signal }: HostTask): Promise<unknown> {
+    const { path } = Value.Parse(ExportParams, params);
+    return refusingOnError("export the database", signal, async () => {
+      if (kind !== "redis")
+        throw new Error(`only Redis has RDB files; a backup of ${kind} holds its plain files`);
+      return this.#scheduler?.export(uuid, signal, async ({ directory, files: [name = ""] }) => {
+        const file = join(directory, name);
+        if (path === undefined) return { checksum: await this.#dumps.offer(file, signal) };
+        await this.#dumps.save(file, path, signal);
+        return { path };
+      });
+    });
   }
 
-  sourceAt(peer: MemberId): BackupSource {
+  /** Returns where a restore reads from. `peer` is a host that can reach the backup. */
+  restoreSources(peer: MemberId): RestoreSources {
     const { backups } = this.#deps;
     if (backups === undefined) throw new AppError("not_found", { what: "a backup location on this host" });
-    return backups.sourceAt(peer);
+    const encryptionKeyFile = this.#setting?.encryptionKeyFile;
+    return { source: backups.sourceAt(peer), encryptionKeyFile, dumps: this.#dumps };
   }
 
   [Symbol.dispose](): void {
@@ -112,6 +134,17 @@ export class BackupManager implements Disposable {
         ? Promise.resolve(new DirectoryStore({ directory, dataDir }))
         : openBucket(this.#deps, bucket);
     return this.#store;
+  }
+}
+
+async function refusingOnError<T>(what: string, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
+  try {
+    return await work();
+  } catch (error) {
+    signal.throwIfAborted();
+    throw error instanceof AppError
+      ? error
+      : new AppError("change_refused", { what, reason: errorMessage(error) });
   }
 }
 

@@ -6,7 +6,7 @@ import { Value } from "typebox/value";
 
 import { locatorOf } from "#agent/databases/engines/untrusted-paths.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { EngineSetting } from "#agent/ports/database-engines.ts";
+import type { EngineSetting, ReplicaCertificates } from "#agent/ports/database-engines.ts";
 import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
 import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
@@ -25,11 +25,12 @@ import {
   VALIDATE_TASK,
   SetChange,
 } from "#shared/databases/plans/update-replica-set.ts";
-import { DROP_TASK, HOST_TASK, HostedDatabase } from "#shared/databases/plans/provision-replica-set.ts";
+import { DROP_TASK, HOST_TASK, HostedDatabase } from "#shared/databases/plans/provisioning-tasks.ts";
 import { SWITCHOVER_TASK } from "#shared/databases/plans/switchover.ts";
 import { COMPLETE_UPGRADE_TASK, UPGRADE_TASK } from "#shared/databases/plans/upgrade-engine.ts";
 import {
   BACKUP_TASK,
+  EXPORT_TASK,
   REINITIALIZE_TASK,
   RESTORE_TASK,
   type RestoreParams,
@@ -53,6 +54,11 @@ import { ProvisionedDatabases } from "./provisioned-databases.ts";
 import type { MeshEngineReports } from "./status-rpc.ts";
 import { OrphanCleaner } from "#agent/databases/data/orphan-cleanup.ts";
 import { STOP_OPTIONS } from "./data/replica-reinitializer.ts";
+import { awaitSource } from "#agent/databases/tasks/await-source.ts";
+import type { Secrets } from "#agent/ports/database-logins.ts";
+import type { ImageFiles } from "#agent/ports/images.ts";
+import { SOURCE_TASK } from "#shared/databases/plans/follow-source.ts";
+import { TLS_PROBE_OPTION } from "#shared/databases/tls.ts";
 
 interface Deps {
   readonly registry: Registry;
@@ -71,6 +77,10 @@ interface Deps {
   /** Decrypts node logins. If absent, logins are treated as plain text. */
   readonly openLogins?: DecryptLogins;
   readonly timings?: Timings;
+  readonly certificates?: ReplicaCertificates;
+  /** Holds RDB files on their way into and out of the cluster. */
+  readonly files: ImageFiles;
+  readonly secrets: Pick<Secrets, "open">;
 }
 
 interface Options {
@@ -186,6 +196,8 @@ export class Databases implements AsyncDisposable {
   readonly taskHandlers: readonly TaskHandler[] = [
     { name: REINITIALIZE_TASK, execute: (task) => this.#databaseFor(task).reinitialize(task) },
     { name: BACKUP_TASK, execute: async (task) => this.#backups.take(this.#databaseFor(task), task) },
+    { name: EXPORT_TASK, execute: async (task) => this.#backups.export(this.#databaseFor(task), task) },
+    { name: SOURCE_TASK, execute: async (task) => awaitSource(task, this.#partsFor(task)) },
     { name: RESTORE_TASK, execute: (task) => this.#restore(task) },
     { name: SWITCHOVER_TASK, execute: async (task) => runSwitchoverTask(task, this.#partsFor(task)) },
     { name: VALIDATE_TASK, execute: (task) => this.#validateChange(task) },
@@ -234,6 +246,7 @@ export class Databases implements AsyncDisposable {
         driver: DRIVERS[setting.engine],
         log: log.child({ engine: setting.name }),
         supervisor: await this.#ensureSupervisor(),
+        certificates: this.#deps.certificates,
         leaseManager,
         localState,
         openLogins,
@@ -419,7 +432,8 @@ export class Databases implements AsyncDisposable {
   }
 
   #partsFor(task: HostTask) {
-    return { ...this.#databaseFor(task).parts, neighbours: this.#neighbours };
+    const { openLogins = inClearText } = this.#deps;
+    return { ...this.#databaseFor(task).parts, neighbours: this.#neighbours, openLogins };
   }
 
   /** Rejects with `cfg_error` if a change would give a database invalid options. */
@@ -430,18 +444,18 @@ export class Databases implements AsyncDisposable {
     const change = Value.Parse(SetChange, task.params);
     if (change.promise === "safe" && (await database.parts.report())?.tls === true) {
       const reason =
-        "muster cannot confirm that writes are replicated when Redis uses TLS; send WAIT from the application instead";
+        "muster cannot confirm that writes are replicated when Redis uses your own TLS files; send WAIT from the application instead";
       throw new AppError("change_refused", { what: `set the durability of ${name} to safe`, reason });
     }
-    const reason = await database.validateOptions(cfgAfter(cfg, change, kind));
+    const options = { ...cfgAfter(cfg, change, kind), ...(change.tls !== undefined && TLS_PROBE_OPTION) };
+    const reason = await database.validateOptions(options);
     if (reason !== null) throw new AppError("cfg_error", { where: `the options of ${name}`, reason });
     return null;
   }
 
   async #restore(task: HostTask): Promise<unknown> {
     const { from } = task.params as unknown as RestoreParams;
-    const database = this.#databaseFor(task);
-    return database.restore(task, this.#backups.sourceAt(from), this.#backups.encryptionKeyFile);
+    return this.#databaseFor(task).restore(task, this.#backups.restoreSources(from));
   }
 
   #databaseFor({ params }: HostTask): Database {

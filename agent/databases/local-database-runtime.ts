@@ -1,6 +1,6 @@
 import type { Locate } from "#agent/databases/engines/untrusted-paths.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { EngineSetting } from "#agent/ports/database-engines.ts";
+import type { EngineSetting, ReplicaCertificates } from "#agent/ports/database-engines.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
@@ -12,7 +12,6 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import type { DecryptLogins } from "#shared/registry/queries/database-login-encryption.ts";
 import type { BackupScheduler } from "./backups/scheduler.ts";
-import type { BackupSource } from "./backups/store-interface.ts";
 import type { EngineDriver, HostedEngine, HostingOptions } from "./engines/engine-hosting-interface.ts";
 import { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
 import type { SetTerm } from "#shared/databases/ha/desired-replication-role.ts";
@@ -27,7 +26,7 @@ import { LegacyIsolator } from "#agent/databases/data/legacy-process-isolation.t
 import type { LocalStateStore } from "./local-state.ts";
 import { runReinitializeTask } from "#agent/databases/tasks/reinitialize-replica.ts";
 import { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
-import { runRestoreTask } from "#agent/databases/tasks/restore-backup.ts";
+import { runRestoreTask, type RestoreSources } from "#agent/databases/tasks/restore-backup.ts";
 import { Sharder } from "#agent/databases/tasks/apply-sharding.ts";
 import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts";
 import { raceTimeout } from "#agent/lib/timeouts.ts";
@@ -42,6 +41,7 @@ interface Deps {
   readonly log: Log;
   readonly driver: Pick<EngineDriver, "host">;
   readonly supervisor: Supervisor;
+  readonly certificates?: ReplicaCertificates | undefined;
   readonly leaseManager: LeaseManager;
   readonly failsafeLeases: Pick<FailsafeLeaseRpc, "request">;
   readonly localState: LocalStateStore;
@@ -204,9 +204,8 @@ export class Database implements AsyncDisposable {
     return runReinitializeTask(task, { ...this.parts, localState: this.#localState });
   }
 
-  restore(task: HostTask, source: BackupSource, encryptionKeyFile: string | undefined): Promise<unknown> {
-    const { data } = this.#hosted;
-    return runRestoreTask(task, { ...this.parts, uuid: this.uuid, data, source, encryptionKeyFile });
+  restore(task: HostTask, sources: RestoreSources): Promise<unknown> {
+    return runRestoreTask(task, { ...this.parts, ...sources, uuid: this.uuid, data: this.#hosted.data });
   }
 
   get parts(): TaskParts {

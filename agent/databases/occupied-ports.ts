@@ -1,11 +1,6 @@
 import type { Registry } from "#agent/ports/registry.ts";
 import { portBindError } from "#agent/host/supervision/port-bind-check.ts";
-import {
-  freePorts,
-  NODE_PORTS,
-  SET_PORTS,
-  usedPorts,
-} from "#shared/databases/plans/provision-replica-set.ts";
+import { freePorts, NODE_PORTS, SET_PORTS, usedPorts } from "#shared/databases/plans/port-allocation.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { TAKEN_PORTS_MAX } from "#shared/lib/limits.ts";
 

@@ -10,7 +10,7 @@ import { Type, type Static } from "typebox";
 import { StateFile } from "#agent/databases/engines/state-file.ts";
 import type { EngineSetting } from "#agent/ports/database-engines.ts";
 import { portBindError } from "#agent/host/supervision/port-bind-check.ts";
-import { HostedDatabase } from "#shared/databases/plans/provision-replica-set.ts";
+import { HostedDatabase } from "#shared/databases/plans/provisioning-tasks.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { ENGINES_PER_HOST_MAX } from "#shared/registry/limits.ts";

@@ -1,16 +1,13 @@
-import { connect, type Socket } from "node:net";
-import type { ConnectionOptions } from "node:tls";
+import type { Socket } from "node:net";
 
 import { decodeReply, type Reply } from "#shared/databases/discovery/resp-decoder.ts";
 import { encode } from "#shared/databases/discovery/resp-encoder.ts";
+import { connectToDatabase, type DatabaseEndpoint } from "./database-socket.ts";
 
 /** Ten times the reply to `COMMAND`, the longest that muster asks for. */
 const REPLY_CHARS_MAX = 4 * 1024 * 1024;
 
-interface Options {
-  readonly host: string;
-  readonly port: number;
-  readonly tls?: Pick<ConnectionOptions, "ca" | "cert" | "key"> | null;
+interface Options extends DatabaseEndpoint {
   /** The names that the operator has given to commands. */
   readonly renamed?: Readonly<Record<string, string>>;
 }
@@ -27,11 +24,9 @@ export class PipelineConnection {
   readonly #waiting: PromiseWithResolvers<Reply>[] = [];
   #received = "";
 
-  constructor({ host, port, tls = null, renamed = {} }: Options) {
+  constructor({ renamed = {}, ...endpoint }: Options, onReady = (): void => {}) {
     this.#renamed = renamed;
-    // Redis is on this host, so skip hostname verification, as Redis's own tools do.
-    const secure = { host, port, ...tls, checkServerIdentity: () => undefined };
-    this.socket = tls === null ? connect(port, host) : process.getBuiltinModule("node:tls").connect(secure);
+    this.socket = connectToDatabase(endpoint, onReady);
     this.socket.setNoDelay().setEncoding("latin1");
     this.socket.on("data", (text: string) => this.#read(text));
     this.socket.on("timeout", () => this.socket.destroy(new Error("the connection timed out")));

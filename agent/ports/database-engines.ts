@@ -53,3 +53,9 @@ export interface EngineSetting {
   readonly isolated?: boolean;
   readonly files?: RedisFiles;
 }
+
+/** Issues certificates from the cluster's CA for the replicas of databases. See shared/databases/tls.ts. */
+export interface ReplicaCertificates {
+  /** Returns a new key and its certificate chain, in PEM. Rejects if this host cannot sign. */
+  issue(commonName: string): Promise<{ readonly certificate: string; readonly key: string }>;
+}

@@ -22,8 +22,13 @@ export interface Logins {
    * submitting.
    */
   readonly submit: Registry["submit"];
-  /** The application's login, encrypted for a node that is about to be registered. Rejects with logins_unavailable. */
-  readonly encrypt: (login: string, node: string, signal?: AbortSignal) => Promise<EncryptedLogin>;
+  /** Encrypts a login for a node's field, by default the application's. Rejects with `logins_unavailable`. */
+  readonly encrypt: (
+    login: string,
+    node: string,
+    signal?: AbortSignal,
+    field?: LoginField,
+  ) => Promise<EncryptedLogin>;
   status(): LoginsStatus;
 }
 

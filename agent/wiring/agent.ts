@@ -107,10 +107,11 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   const certificate = beginCertificate(base, host);
   const cluster = await startClusterComponents(base, host);
   let isRestartingInProcess = false;
-  const databases = await openDatabases(base, cluster, async () => isRestartingInProcess || isRestarting());
-  const services = await openServices(base, host, cluster, databases);
+  const willRestart = async () => isRestartingInProcess || isRestarting();
   const balancers = await openBalancers(base, cluster);
   const { instances, imageFiles } = await openInstances(base, cluster, balancers);
+  const databases = await openDatabases(base, cluster, { willRestart, files: imageFiles });
+  const services = await openServices(base, host, cluster, databases);
   const proxy = openProxy(base, cluster);
   const served = { services, certificate, instances, imageFiles, databases };
   const api = await buildApi(base, host, cluster, served);
@@ -134,6 +135,7 @@ async function build(settings: LiveSettings, options: StartOptions, from?: Hando
   await startWorkloads(base, cluster, { ...options, databases, instances, balancers, restart });
   await stack.use(sentinel).start();
   serveHealth(base, cluster, api, databases);
+  api.onCertificate((tls) => proxy.secure(tls));
   stack.use(proxy).start();
   stack.use(cluster.settingsReconciler).start({ isMember: isMember(api.bootstrap.state) });
 

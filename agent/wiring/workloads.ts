@@ -16,12 +16,13 @@ import { Databases } from "#agent/databases/host-databases.ts";
 import { EnvironmentResolver } from "#agent/instances/environment-resolver.ts";
 import { RegistryImages } from "#agent/instances/images/registry-images.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
+import { replicaCertificates } from "#agent/api/tls/replica-certificates.ts";
 
 /** Opens this host's database subsystem without starting or touching any database. */
 export async function openDatabases(
   { settings, clock, part, timings }: WiringContext,
   { leaseManager, failsafeLeases, databaseBackups, engines, logins, replica, mesh }: ClusterComponents,
-  willRestart: () => Promise<boolean>,
+  { willRestart, files }: { readonly willRestart: () => Promise<boolean>; readonly files: ImageFiles },
 ): Promise<Databases> {
   const deps = {
     registry: replica,
@@ -34,6 +35,9 @@ export async function openDatabases(
     timings,
     log: part("engines"),
     openLogins: logins.open,
+    secrets: logins.secrets,
+    certificates: replicaCertificates({ registry: replica, secrets: logins.secrets, clock }),
+    files,
     willRestart,
   };
   const options = settings.options(({ dataDir, engines, database }) => ({ dataDir, engines, ...database }));

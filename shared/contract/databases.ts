@@ -2,6 +2,11 @@ import { Type } from "typebox";
 
 import { REPLICA_SET_NODES_MAX, SET_NAME } from "#shared/registry/limits.ts";
 import { Nullable } from "#shared/model/nullable.ts";
+import { DatabasePassword, LoginRole } from "#shared/model/database-logins.ts";
+import { Sha256 } from "#shared/model/images.ts";
+
+export { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
+export { DatabasePassword, LoginRole };
 
 /** Response to an asynchronous request; follow its progress with GET jobs/{id}. */
 export const StartedJob = Type.Object({ job: Type.Integer() });
@@ -90,6 +95,14 @@ const DurabilityFields = {
   promise: Type.Optional(Type.Enum(["fast", "safe"], { description: "Older name of `durability`." })),
 };
 
+const Options = Type.Record(Type.String({ minLength: 1, maxLength: 256 }), Type.Unknown());
+const Tls = Type.Enum(["off", "optional", "required"], {
+  description: "TLS for Redis. With `optional`, the port also accepts plaintext clients. Since 0.4.0.",
+});
+const UPLOADED =
+  "The checksum of an RDB file that was uploaded with `PUT /image-files/{checksum}`. Since 0.4.0.";
+const UploadedDump = Type.String({ ...Sha256, description: UPLOADED });
+
 /** POST databases: creates a replica set, for which the cluster chooses the hosts. */
 export const NewDatabase = Type.Object({
   name: Type.String({ pattern: SET_NAME }),
@@ -101,9 +114,49 @@ export const NewDatabase = Type.Object({
   ...DurabilityFields,
   /** Proxy port on every host. Defaults to a free port. */
   port: Type.Optional(Type.Integer({ minimum: 1024, maximum: 65_535 })),
-  /** Initial data: a backup ID, or a database name to use its latest backup. */
-  from: Type.Optional(Type.String({ minLength: 1, maxLength: 512 })),
+  from: Type.Optional(
+    Type.String({
+      minLength: 1,
+      maxLength: 512,
+      description:
+        "A backup ID, a database's name for its latest backup, or the `redis://` URL of a Redis to follow.",
+    }),
+  ),
+  from_password: Type.Optional(
+    Type.String({ maxLength: 512, description: "The password of the Redis to follow." }),
+  ),
+  from_file: Type.Optional(UploadedDump),
+  options: Type.Optional(Options),
+  tls: Type.Optional(Tls),
+  /** The application's password. By default, one is generated. */
+  password: Type.Optional(DatabasePassword),
 });
+
+/** Body of POST databases/sets/{name}/logins. By default, a password is generated. */
+export const NewLogin = Type.Object({
+  name: Type.String({ pattern: "^[A-Za-z0-9][A-Za-z0-9._-]{0,31}$" }),
+  role: LoginRole,
+  password: Type.Optional(DatabasePassword),
+});
+
+/** Body of POST databases/sets/{name}/logins/{login}/rotate. By default, a password is generated. */
+export const RotationRequest = Type.Object({
+  password: Type.Optional(DatabasePassword),
+  grace_s: Type.Integer({
+    minimum: 0,
+    maximum: 90 * 86_400,
+    description: "How long the former password works.",
+  }),
+});
+
+/** Body of POST databases/sets/{name}/cutover. */
+export const CutoverRequest = Type.Union([
+  Type.Null(),
+  Type.Object({
+    /** Does not wait for the source's last writes, which are then lost. */
+    force: Type.Optional(Type.Literal(true)),
+  }),
+]);
 
 /** Body of POST databases/sets/{name}/scale, which sets the number of members in a replica set. */
 export const ScaleRequest = Type.Object(ReplicaCountFields);
@@ -140,7 +193,8 @@ export const DatabaseChange = Type.Object({
   /** Memory for each set member's data, in MiB; null leaves it to the engine. */
   memory_mb: Type.Optional(Nullable(Type.Integer({ minimum: 1, maximum: 2 ** 32 }))),
   /** Engine options by name; a null value restores the engine's default. */
-  options: Type.Optional(Type.Record(Type.String({ minLength: 1, maxLength: 256 }), Type.Unknown())),
+  options: Type.Optional(Options),
+  tls: Type.Optional(Tls),
   /** Rotates the application password; a GET returns the new one. */
   new_password: Type.Optional(Type.Literal(true)),
 });
@@ -203,6 +257,21 @@ export const DatabaseAccess = Type.Object({
   user: Nullable(Type.String()),
   /** The database's password; null if there is none or the caller is not an administrator. */
   password: Nullable(Type.String()),
+  /** All logins, the application's first. Absent from agents before version 0.4.0, like `tls` and `source`. */
+  logins: Type.Optional(
+    Type.Array(
+      Type.Object({
+        name: Type.String(),
+        role: LoginRole,
+        password: Nullable(Type.String()),
+        /** Until when the login's former password works; null if it does not. */
+        previous_until_ms: Nullable(Type.Number()),
+      }),
+    ),
+  ),
+  tls: Type.Optional(Tls),
+  /** The Redis that the database follows until its cut-over; null for none. */
+  source: Type.Optional(Nullable(Type.String())),
   /** Connection URLs for database clients; any one is sufficient. */
   urls: Type.Array(Type.String()),
   /** Sentinel addresses where Redis clients can discover the primary. */
@@ -218,6 +287,7 @@ export const ReinitializeRequest = Type.Union([
 
 /** Body of POST databases/{node}/restore, which restores a database from a backup. */
 export const RestoreRequest = Type.Object({
-  /** Backup ID from GET databases/backups. */
-  backup: Type.String({ minLength: 1, maxLength: 512 }),
+  /** Backup ID from GET databases/backups. Required unless `file` is given. */
+  backup: Type.Optional(Type.String({ minLength: 1, maxLength: 512 })),
+  file: Type.Optional(UploadedDump),
 });

@@ -90,6 +90,9 @@ const DatabaseSpec = fields({
     "The port on every host that proxies to the primary. Default: a free one, else unchanged.",
   ),
   read_port: about(Port, "A port on every host that proxies to a replica."),
+  tls: Type.Enum(["off", "optional", "required"], {
+    description: "Redis only. Default: off for a new database, else unchanged.",
+  }),
   options: Type.Record(Type.String({ pattern: "^.{1,256}$" }), Type.Unknown(), {
     description: "Options of the engine.",
   }),

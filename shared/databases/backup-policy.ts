@@ -93,20 +93,22 @@ interface RestoreTarget {
   readonly cfg: Readonly<Record<string, unknown>>;
 }
 
+/** @param subject What the message calls the data. */
 export function whyNotRestorable(
   { engine, engineVersion, memoryBytes }: Pick<DatabaseBackup, "engine" | "engineVersion" | "memoryBytes">,
   target: RestoreTarget,
+  subject = "the backup",
 ): string | null {
   if (engine !== target.engine)
-    return `the backup is from ${engine}, but this database runs ${target.engine}`;
+    return `${subject} is from ${engine}, but this database runs ${target.engine}`;
   const series = (version: string): string => /\d+\.\d+/.exec(version)?.[0] ?? "0.0";
   if (target.version !== null && isOlder(`${series(target.version)}.0`, `${series(engineVersion)}.0`))
-    return `the backup is from ${engine} ${series(engineVersion)}, but this database runs ${series(target.version)}; upgrade the database first`;
+    return `${subject} is from ${engine} ${series(engineVersion)}, but this database runs ${series(target.version)}; upgrade the database first`;
   const { option, defaultBytes } = ENGINES[engine].memory;
   const given = parseMemorySize(target.cfg[option]) ?? defaultBytes;
   if (given === null || given === 0 || given >= memoryBytes) return null;
   const needed = `${Math.ceil(memoryBytes / 2 ** 20)} MiB`;
-  return `the backup needs ${needed} of memory, but ${option} limits this database to ${Math.floor(given / 2 ** 20)} MiB; raise the limit first`;
+  return `${subject} needs ${needed} of memory, but ${option} limits this database to ${Math.floor(given / 2 ** 20)} MiB; raise the limit first`;
 }
 
 /** Parses a byte count, with optional Redis-style units. Returns null if it is unset or invalid. */

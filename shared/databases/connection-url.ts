@@ -3,6 +3,9 @@ import type { DecryptLogins } from "#shared/registry/queries/database-login-encr
 import type { RegistryState } from "#shared/registry/state.ts";
 import { nodeLocationsOf } from "./ha/replica-set-members.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import type { Source } from "./desired-state.ts";
+import { DEFAULT_USER } from "./proxy-user-variants.ts";
 
 interface Login {
   readonly user: string | null;
@@ -27,12 +30,46 @@ export function proxyAccessOf(
   name: string,
   { address, openLogins }: { readonly address: string; readonly openLogins: DecryptLogins },
 ): { readonly url: string; readonly password: string } | null {
-  const { port, nodes = [] } = [...registry.replicaSets.values()].find((one) => one.name === name) ?? {};
+  const { port, tls, nodes = [] } = [...registry.replicaSets.values()].find((one) => one.name === name) ?? {};
   const locations = nodeLocationsOf(registry);
   const [engine] = nodes.flatMap(({ uuid }) => locations.get(uuid)?.engine ?? []);
   const [node] = nodes.flatMap(({ uuid }) => registry.nodes.get(uuid) ?? []);
   if (port === undefined || engine === undefined || node === undefined) return null;
   const [user = null, password = null] = openLogins(node).user?.split(/:(.*)/s) ?? [];
-  const url = connectionUrlOf(engine, `${hostInUrl(address)}:${port}`, { user, password, isSecure: false });
+  // The proxy is on the caller's own host, so TLS is used only where it is required.
+  const isSecure = tls === "required";
+  const url = connectionUrlOf(engine, `${hostInUrl(address)}:${port}`, { user, password, isSecure });
   return { url, password: password ?? "" };
+}
+
+/**
+ * Parses the URL of a Redis to follow. Returns null if the text is no URL. Throws `bad_request`, without quoting it.
+ *
+ * @param password Takes the place of one in the URL.
+ */
+export function parseSourceUrl(text: string, password?: string): Source | null {
+  if (!text.includes("://")) return null;
+  const invalid = (rule: string) => new AppError("bad_request", { field: "from", rule });
+  const url = URL.parse(text);
+  if (url?.protocol === "rediss:")
+    throw invalid(
+      "cannot use TLS, because Redis would not verify the server's name; import an RDB file, or use a tunnel",
+    );
+  if (url === null || !/^(?:redis|valkey):$/.test(url.protocol) || !/^[\w.:[\]-]+$/.test(url.hostname))
+    throw invalid("must be a URL such as redis://HOST:6379");
+  const address = `${url.hostname}:${url.port || 6379}`;
+  const secret = password ?? percentDecoded(url.password);
+  if (secret === "" && url.username !== "") throw invalid("names a user, but no password");
+  const name = percentDecoded(url.username) || DEFAULT_USER;
+  if (name.includes(":")) throw invalid("must not have a colon in its user name");
+  return { address, login: secret === "" ? null : { name, password: secret } };
+}
+
+/** Text that is not validly encoded stays as it is, as Redis's clients leave it. */
+function percentDecoded(text: string): string {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    return text;
+  }
 }

@@ -14,7 +14,8 @@ import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { cfgAfter, CHANGE_TASK, type SetChange } from "#shared/databases/plans/update-replica-set.ts";
-import { JOIN_TASK, memoryOf, type JoinTaskParams } from "#shared/databases/plans/provision-replica-set.ts";
+import { JOIN_TASK, type JoinTaskParams } from "#shared/databases/plans/provisioning-tasks.ts";
+import { memoryOf } from "#shared/databases/plans/replica-placement.ts";
 import {
   BACKUP_TASK,
   REINITIALIZE_TASK,
@@ -167,7 +168,26 @@ function changeLosses(facts: DatabaseFacts, change: SetChange): Loss[] {
     ...memoryLosses(facts, set, nodes),
     ...bypassLosses(facts, set, change.promise ?? set.promise),
     ...(outdated.length > 0 ? [requestedLoss("writes", text)] : []),
+    ...accessLosses(set, change),
   ];
+}
+
+function accessLosses(set: ReplicaSet, { login, tls, cutover }: SetChange): Loss[] {
+  const database = `database ${nameOf(set)}`;
+  if (cutover?.force === true)
+    return [
+      requestedLoss("data", `Writes that ${database} has not yet received from ${set.source} are lost.`),
+    ];
+  const texts = [
+    login?.action === "remove" && `Clients of ${database} that log in as ${login.name} are disconnected.`,
+    login?.action === "rotate" &&
+      (login.grace_ms ?? 0) === 0 &&
+      `Clients of ${database} that use the former password of ${login.name} can no longer connect.`,
+    tls === "required" && set.tls !== tls && `Clients of ${database} without TLS can no longer connect.`,
+    tls === "off" && set.tls !== undefined && `Clients of ${database} that use TLS can no longer connect.`,
+    tls === "optional" && set.tls === undefined && `Clients of ${database} reconnect, and must use its port.`,
+  ];
+  return texts.flatMap((text) => (text === false ? [] : requestedLoss("writes", text)));
 }
 
 function membershipLosses(
@@ -194,18 +214,20 @@ function membershipLosses(
 
 function upgradeLosses(
   { registry, statusOf }: DatabaseFacts,
-  { replicaset, restart, warning }: ReplicaUpgradeParams,
+  { replicaset, restart, reconfigure, warning }: ReplicaUpgradeParams,
 ): Loss[] {
   if (warning === undefined) return [];
   const { nodes = [] } = registry.replicaSets.get(replicaset) ?? {};
-  const restarts = restart || nodes.some(({ uuid }) => statusOf(uuid)?.installed !== undefined);
+  const isOutdated = ({ uuid }: Nodes[number]): boolean =>
+    (statusOf(uuid)?.installed ?? statusOf(uuid)?.report?.pendingOptions) !== undefined;
+  const restarts = restart || reconfigure === true || nodes.some(isOutdated);
   return restarts ? [requestedLoss("writes", warning)] : [];
 }
 
-function restoreLosses(facts: DatabaseFacts, { node, backup }: Params): Loss[] {
+function restoreLosses(facts: DatabaseFacts, { node, backup, dump }: Params): Loss[] {
   const set = appliedSetOf(facts.registry, String(node));
   if (set === undefined) return [];
-  const text = `The data of database ${nameOf(set)}${sizeOf(facts, set)} is replaced by backup ${String(backup)}, and writes stop during the restore. Each replica keeps its former files.`;
+  const text = `The data of database ${nameOf(set)}${sizeOf(facts, set)} is replaced by ${dump === undefined ? "backup " : ""}${String(backup)}, and writes stop during the restore. Each replica keeps its former files.`;
   return [requestedLoss("data", text)];
 }
 

@@ -1,8 +1,26 @@
 import type { Position } from "#shared/model/engine-status.ts";
+import type { LoginRole } from "#shared/model/database-logins.ts";
+import type { ReplicaTrust } from "./tls.ts";
 
 export interface Login {
   readonly name: string;
   readonly password: string;
+}
+
+export interface RoleLogin extends Login {
+  readonly role: LoginRole;
+}
+
+/** A replaced password that stays valid until a time, in milliseconds since the epoch. */
+export interface PreviousPassword extends Login {
+  readonly untilMs: number;
+}
+
+/** An external Redis that a database follows until its cut-over. */
+export interface Source {
+  /** `HOST:PORT`. */
+  readonly address: string;
+  readonly login: Login | null;
 }
 
 /** Another database of the same replica set. */
@@ -17,6 +35,9 @@ export interface DesiredEngineState {
   /** The application's database login; null for none. */
   readonly user: Login | null;
   readonly replUser: Login | null;
+  /** Redis: further logins. */
+  readonly logins?: readonly RoleLogin[];
+  readonly previousPasswords?: readonly PreviousPassword[];
   /** The engine's own options, as the operator wrote them. */
   readonly cfg: Readonly<Record<string, unknown>>;
   /** The replica set that the database replicates in. If null, it keeps its data and accepts writes. */
@@ -42,6 +63,10 @@ export interface DesiredEngineState {
     /** Redis: the application may write only through the replica set's proxy port. See proxy-user-variants.ts. */
     readonly writesViaPort?: true;
     readonly hasReadPort?: true;
+    /** Redis: accept only TLS, and replicate over it. */
+    readonly tls?: ReplicaTrust;
+    /** Redis: replicate from this server instead of `master`. */
+    readonly source?: Source;
     /** The node belongs to the set but neither replicates nor accepts writes. */
     readonly isOff?: boolean;
   } | null;

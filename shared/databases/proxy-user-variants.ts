@@ -12,6 +12,9 @@ export type PortRole = "safe" | "read";
 /** Redis's own user for clients that name none. */
 export const DEFAULT_USER = "default";
 
+/** The agent's user in each Redis that it creates, which leaves the default user to applications. */
+export const AGENT_USER = "muster-agent";
+
 /** Names a proxy port's variant of a user. Login names cannot contain a colon, so it never collides with one. */
 export function portUser(name: string, role: PortRole): string {
   return `${name}:${role}`;

@@ -36,6 +36,7 @@ export function settingsOf(
     memory: parseMemorySize(cfg[limit ?? ""]) || null,
     port: set.port ?? null,
     readPort: set.readPort ?? null,
+    ...(set.tls !== undefined && { tls: set.tls }),
     options: Object.fromEntries(names.filter(isPortable).map((name) => [name, cfg[name] ?? null])),
     omitted: names.filter((name) => !isPortable(name)),
   };
@@ -61,13 +62,14 @@ export function settingDifferences(
 }
 
 function labelled(settings: BackupSettings): ReadonlyMap<string, string> {
-  const { promise, copies, memory, port, readPort, options, omitted } = settings;
+  const { promise, copies, memory, port, readPort, tls = null, options, omitted } = settings;
   const values: (readonly [string, unknown])[] = [
     ["durability", promise],
     ["replicas", copies],
     ["memory limit", memory && (memory % MIB === 0 ? `${memory / MIB}M` : `${memory} bytes`)],
     ["port", port],
     ["read port", readPort],
+    ["TLS", tls],
     ...Object.entries(options).map(([name, value]) => [`option ${name}`, value] as const),
     ...omitted.map((name) => [`option ${name}`, "a secret or per-host value"] as const),
   ];

@@ -75,7 +75,7 @@ function noPrimaryIssues(
   { set, name, cliName, replicas }: SetInfo,
 ): DetectedIssue[] {
   // Without quorum the primary record may be stale, and the primary may be running on a failsafe lease.
-  if (!consensus.quorum) return [];
+  if (!consensus.quorum || set.source !== undefined) return [];
   const primary = registry.masters.get(set.uuid);
   const writer = replicas.find(({ node }) => node.uuid === primary?.node);
   const isLost = (replica: ReplicaInfo): boolean =>
@@ -143,7 +143,7 @@ function replicaIssues({ set, name, cliName, replicas }: SetInfo, hasPrimary: bo
       const about = { subject: `${name} on ${host}`, hosts: [host], since };
       const because = why === "" ? "" : `: ${why}`;
       const logs = `muster logs ${cliName} --on ${cliNameOrId(host, peer)}`;
-      const reinitialize = reinitializeReplica(node, name);
+      const reinitialize = reinitializeReplica(node, set);
       if (kind === "database_down")
         return [
           {

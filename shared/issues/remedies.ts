@@ -63,11 +63,13 @@ export function allowFailover(): Remedy {
 
 export function reinitializeReplica(
   replica: Named & { readonly hostname: string },
-  database: string,
+  set: { readonly uuid: string; readonly name?: string },
 ): Remedy {
+  const database = set.name ?? set.uuid;
   const { hostname, name, uuid } = replica;
+  // The replica's own name is used only for an unnamed set: after a rename, another database may have it.
   return remedy(
-    `databases resync ${cliNameOrId(`${hostname}:${name}`, uuid)}`,
+    `databases resync ${cliNameOrId(`${hostname}:${set.name ?? name}`, uuid)}`,
     {
       label: "Resync replica",
       done: `The replica of ${database} on ${hostname} was resynced from the primary`,

@@ -19,6 +19,7 @@ const BackupSettings = Type.Object({
   memory: Limit,
   port: Limit,
   readPort: Limit,
+  tls: Type.Optional(Type.Enum(["optional", "required"])),
   /** Engine options that all replicas had in common, except the memory limit. */
   options: Type.Record(Type.String(), Type.Unknown()),
   /** Names of the engine options left out of the backup, whose values are secret or specific to a host. */

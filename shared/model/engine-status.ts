@@ -79,7 +79,10 @@ const EngineReport = Type.Object({
   refuses: Type.Optional(Text),
   /** A non-fatal limitation of the database and its cause, for the operator. */
   warning: Type.Optional(Text),
+  /** Set if Redis uses TLS with the operator's own files, which the proxy cannot inspect. */
   tls: Type.Optional(Type.Literal(true)),
+  /** Options that take effect at the database's next start. Absent: none. */
+  pendingOptions: Type.Optional(Type.Array(Text)),
   /** Redis users that may write although muster does not manage them. Absent: none. */
   otherWriters: Type.Optional(Type.Array(Type.String())),
   /** Set if the database acknowledges a write only once enough replicas have it. */

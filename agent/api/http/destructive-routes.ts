@@ -18,6 +18,9 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /muster/v1/databases/sets/:set/scale", "guarded"],
   ["POST /muster/v1/databases/sets/:set/switch", "requested"],
   ["POST /muster/v1/databases/sets/:set/upgrade", "requested"],
+  ["POST /muster/v1/databases/sets/:set/cutover", "requested"],
+  ["POST /muster/v1/databases/sets/:set/logins/:login/rotate", "requested"],
+  ["DELETE /muster/v1/databases/sets/:set/logins/:login", "requested"],
   ["PATCH /muster/v1/databases/sets/:set", "guarded"],
   ["DELETE /muster/v1/databases/sets/:set", "requested"],
   ["PATCH /muster/v1/settings", "guarded"],
@@ -43,6 +46,7 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /v1/nodes/:uid/actions/:action", "requested"],
   ["PUT /v1/bdbs/:uid", "guarded"],
   ["DELETE /v1/bdbs/:uid", "foreign"],
+  ["POST /v1/bdbs/:uid/actions/import", "requested"],
 
   ["POST /api/v1/version", "guarded"],
   ["POST /api/v1/version/:version/rollback", "guarded"],

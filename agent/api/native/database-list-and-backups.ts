@@ -18,11 +18,13 @@ import {
 import { AppError } from "#shared/errors/app-error.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
-import { requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
+import { requireRulesLevel, requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
 import { isOwnBackup } from "#shared/databases/backup-ids.ts";
 import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
 import {
   backupJobSpec,
+  exportJobSpec,
+  type RestoreParams,
   reinitializeJobSpec,
   restoreJobSpec,
 } from "#shared/databases/plans/backup-restore-reinitialize.ts";
@@ -30,6 +32,8 @@ import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 
 import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
+import type { ImageFiles } from "#agent/ports/images.ts";
+import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
 
 /** Route config for reads that include live data reported by hosts, which is not in the registry. */
 const READ_LIVE: FastifyContextConfig = {
@@ -45,7 +49,7 @@ const READ_DATABASES: FastifyContextConfig = {
 const Params = Type.Object({ node: Type.String({ minLength: 1, maxLength: 128 }) });
 
 /** Routes that list, reinitialize, back up and restore databases. */
-export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries }) => {
+export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries, imageFiles }) => {
   const reinitialize = { params: Params, body: ReinitializeRequest, response: { 202: StartedJob } };
   route("POST /databases/:node/renew", OPERATE, reinitialize)
     .describe("renewDatabaseCopy", "Resync one replica from its primary")
@@ -70,28 +74,42 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries 
       return { job };
     });
 
+  route("POST /databases/:node/export", WRITE, { params: Params, response: { 202: StartedJob } })
+    .describe("exportDatabase", "Export a Redis database as an RDB file")
+    .about(
+      `The job's result has the \`checksum\` for \`GET /image-files/{checksum}\`, which serves the file for an hour. ${JOB_NOTE}`,
+    )
+    .handle(async (request, reply) => {
+      requireRulesLevel(queries.registry, DATABASE_ACCESS_SINCE, "exporting RDB files");
+      const { peer, uuid: node } = await bestNodeToDump(queries, request.params.node);
+      const job = await jobs.submit(exportJobSpec(peer, { node }), writeContext(request));
+      reply.code(202);
+      return { job };
+    });
+
   const restore = { params: Params, body: RestoreRequest, response: { 202: StartedJob } };
   route("POST /databases/:node/restore", WRITE, restore)
-    .describe("restoreDatabase", "Restore a database from a backup")
+    .describe("restoreDatabase", "Restore a database from a backup or an RDB file")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
-      const { registry, databaseBackups } = queries;
+      const { registry } = queries;
       const node = resolvePrimary(registry, request.params.node);
-      const { backup } = request.body;
+      const { backup, file } = request.body;
+      if ((backup === undefined) === (file === undefined))
+        throw new AppError("bad_request", {
+          field: "backup",
+          rule: "is required, unless file is given instead",
+        });
       const peer = activeSetMembers(registry, node).find(({ uuid }) => uuid === node)?.peer;
       const set = setOf(registry, node);
       if (peer === undefined || set === undefined)
         throw new AppError("not_found", { what: `a replica set with the database ${node}` });
       // Check now that the cluster's version supports restores, not after the backup is fetched.
       requireRulesLevelFor(registry, { type: "master.restore", replicaset: set.uuid, node, job: 0 });
-      const pick = (found: readonly FoundBackup[] = []) => found.find(({ id }) => id === backup);
-      // A backup on another host is transferred over the mesh.
-      const { peer: from } =
-        pick(await databaseBackups?.of([peer])) ?? (await pickBackup(queries, backup, pick));
-      const job = await jobs.submit(
-        restoreJobSpec(peer, set.uuid, { node, backup, from }),
-        writeContext(request),
-      );
+      const data = await (file === undefined
+        ? storedBackup(queries, backup ?? "", peer)
+        : uploadedDump(queries, imageFiles, file));
+      const job = await jobs.submit(restoreJobSpec(peer, set.uuid, { node, ...data }), writeContext(request));
       reply.code(202);
       return { job };
     });
@@ -120,8 +138,37 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries 
     });
 });
 
-/** Builds a backup job for a node's set, on a healthy replica or else the primary. Rejects with `not_found`. */
-export async function backupJobOnBestNode({ registry, engines }: Queries, node: string): Promise<JobSpec> {
+/** Finds a backup for a restore on `peer`. One on another host is transferred over the mesh. */
+async function storedBackup(
+  queries: Queries,
+  backup: string,
+  peer: MemberId,
+): Promise<Omit<RestoreParams, "node">> {
+  const pick = (found: readonly FoundBackup[] = []) => found.find(({ id }) => id === backup);
+  const { peer: from } =
+    pick(await queries.databaseBackups?.of([peer])) ?? (await pickBackup(queries, backup, pick));
+  return { backup, from };
+}
+
+/** Describes an uploaded RDB file for a restore. Rejects with `not_found` if no host has it. */
+export async function uploadedDump(
+  { registry, agent }: Queries,
+  files: ImageFiles,
+  checksum: string,
+): Promise<Omit<RestoreParams, "node">> {
+  requireRulesLevel(registry, DATABASE_ACCESS_SINCE, "importing RDB files");
+  if (!(await files.exists(checksum)))
+    throw new AppError("not_found", { what: `the uploaded file ${checksum}` });
+  return { backup: "the uploaded file", from: agent.peer, dump: { checksum } };
+}
+
+export async function backupJobOnBestNode(queries: Queries, node: string): Promise<JobSpec> {
+  const { peer, uuid } = await bestNodeToDump(queries, node);
+  return backupJobSpec(peer, uuid);
+}
+
+/** Chooses a healthy replica of a node's set, or else the primary. Rejects with `not_found`. */
+async function bestNodeToDump({ registry, engines }: Queries, node: string) {
   const members = activeSetMembers(registry, node);
   const statuses = await engines?.of(members.map(({ peer }) => peer));
   const rankOf = ({ peer, uuid }: (typeof members)[number]): number => {
@@ -132,12 +179,14 @@ export async function backupJobOnBestNode({ registry, engines }: Queries, node: 
   const [best] = members.toSorted((a, b) => rankOf(a) - rankOf(b));
   if (best === undefined)
     throw new AppError("not_found", { what: `a replica set with the database ${node}` });
-  return backupJobSpec(best.peer, best.uuid);
+  return best;
 }
 
 /** Finds a backup by id, or the newest one of a named, possibly deleted, database. Rejects with `not_found`. */
 export function requireBackup(queries: Queries, text: string): Promise<FoundBackup> {
   const set = setOf(queries.registry, text)?.uuid ?? text;
+  // A replica keeps its name when its database is renamed.
+  const isNamed = ({ settings, node }: FoundBackup): boolean => (settings?.name ?? node) === text;
   return pickBackup(
     queries,
     text,
@@ -145,7 +194,8 @@ export function requireBackup(queries: Queries, text: string): Promise<FoundBack
       newestFirst.find(({ id }) => id === text) ??
       newestFirst.find(({ replicaset }) => replicaset === set) ??
       // Another cluster that shares the backup store may have a database with the same name.
-      newestFirst.find((one) => one.node === text && isOwnBackup(queries.registry, one)) ??
+      newestFirst.find((one) => isNamed(one) && isOwnBackup(queries.registry, one)) ??
+      newestFirst.find(isNamed) ??
       newestFirst.find(({ node }) => node === text),
   );
 }

@@ -7,10 +7,11 @@ import { ENGINES, EngineKind } from "#shared/model/engine-kinds.ts";
 import { isStreaming, type EngineReport, type EngineStatus } from "#shared/model/engine-status.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { membersByUid } from "#shared/registry/queries/members.ts";
-import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
+import type { DecryptedNode, RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import { advertisedSets } from "#shared/databases/discovery/advertised-sets.ts";
 import { connectionUrlOf } from "#shared/databases/connection-url.ts";
+import { extraLoginsOf, loginOf } from "#shared/databases/logins.ts";
 
 type NodeView = DatabaseAccess["nodes"][number];
 
@@ -18,7 +19,7 @@ type NodeView = DatabaseAccess["nodes"][number];
 export async function databaseView(
   { registry, membership, logins, engines, databaseBackups }: Queries,
   set: ReplicaSet,
-  principal: Principal | null,
+  { principal, nowMs }: { readonly principal: Principal | null; readonly nowMs: number },
 ): Promise<DatabaseAccess> {
   const { uuid, name = uuid, port = null, promise = "fast", copies = null } = set;
   // Prefer the applied configuration: staged node changes may never be applied.
@@ -78,16 +79,15 @@ export async function databaseView(
   const newest = found.find(({ replicaset }) => replicaset === uuid)?.at ?? null;
   const backupMs = Math.max(newest ?? 0, backups?.newestMs ?? 0) || null;
   const [first] = known;
-  const login =
-    first !== undefined && principal?.role === "admin" ? (logins.open(first.node).user ?? "") : "";
   const stored = first?.node.user;
   const user = (typeof stored === "string" ? stored.split(":", 1)[0] : stored?.name) ?? null;
-  const password = login === "" ? null : login.slice(login.indexOf(":") + 1);
+  const all = first === undefined ? [] : loginViews(first.node, logins, principal?.role === "admin", nowMs);
+  const password = all[0]?.password ?? null;
   const views = membersByUid(registry).map((member) => ({
     member,
     report: membership.view(member.peer).report,
   }));
-  const isSecure = known.some(({ node }) => statusOf(node)?.report?.tls === true);
+  const hasOwnTls = known.some(({ node }) => statusOf(node)?.report?.tls === true);
   const addresses = nodes.flatMap(({ address }, i) => {
     if (port !== null) return [`${address.slice(0, address.lastIndexOf(":"))}:${port}`];
     return i === 0 ? [address] : [];
@@ -101,7 +101,7 @@ export async function databaseView(
     nodes,
     unit: engine === null ? null : ENGINES[engine].unit,
     at_risk:
-      promise === "safe" && engine !== null && supportsWriteQuorum(engine, set) && !isSecure
+      promise === "safe" && engine !== null && supportsWriteQuorum(engine, set) && !hasOwnTls
         ? 0
         : lags.length === 0
           ? null
@@ -125,14 +125,47 @@ export async function databaseView(
     ),
     user,
     password,
+    logins: all,
+    tls: set.tls ?? "off",
+    source: set.source ?? null,
     urls:
       engine === null
         ? []
         : [...new Set(addresses)].map((address) =>
-            connectionUrlOf(engine, address, { user, password, isSecure }),
+            connectionUrlOf(engine, address, {
+              user,
+              password,
+              isSecure: hasOwnTls || set.tls !== undefined,
+            }),
           ),
     sentinels: engine === "redis" ? views.flatMap(({ report }) => report?.sentinel ?? []) : [],
   };
+}
+
+/** Lists a node's logins. If they cannot be decrypted, throws for a caller who would get the passwords. */
+function loginViews(
+  node: RegisteredNode,
+  logins: Queries["logins"],
+  showsPasswords: boolean,
+  nowMs: number,
+): NonNullable<DatabaseAccess["logins"]> {
+  let decrypted: DecryptedNode;
+  try {
+    decrypted = logins.open(node);
+  } catch (error) {
+    if (showsPasswords) throw error;
+    return [];
+  }
+  const user = loginOf(decrypted.user);
+  const { logins: further, previous } = extraLoginsOf(decrypted);
+  return (user === null ? [] : [{ ...user, role: "read-write" } as const, ...further]).map(
+    ({ name, role, password }) => ({
+      name,
+      role,
+      password: showsPasswords ? password : null,
+      previous_until_ms: previous.find((one) => one.name === name && one.untilMs > nowMs)?.untilMs ?? null,
+    }),
+  );
 }
 
 function stateOf(of: {

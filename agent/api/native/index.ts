@@ -18,6 +18,8 @@ import { authorityRoutes } from "./certificate-authority.ts";
 import { backupRoutes } from "./registry-backup.ts";
 import { clusterRoutes } from "./cluster.ts";
 import { consoleRoutes } from "./consoles.ts";
+import { databaseCreationRoutes } from "./database-creation.ts";
+import { databaseLoginRoutes } from "./database-logins.ts";
 import { databaseSetRoutes } from "./database-replica-sets.ts";
 import { databaseRoutes } from "./database-list-and-backups.ts";
 import { eventRoutes } from "./change-event-route.ts";
@@ -104,7 +106,9 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(authorityRoutes, options);
   await app.register(jobRoutes, options);
   await app.register(revocationRoutes, options);
+  await app.register(databaseCreationRoutes, options);
   await app.register(databaseSetRoutes, options);
+  await app.register(databaseLoginRoutes, options);
   await app.register(databaseRoutes, options);
   await app.register(metricsRoutes, options);
   await app.register(serviceRoutes, options);

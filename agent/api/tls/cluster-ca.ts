@@ -100,14 +100,13 @@ export class ClusterCa implements Authorities, AsyncDisposable {
     const { registry, secrets, renewer } = this.#deps;
     if (this.#stack.disposed) return;
     const authority = this.#authority;
-    const key = authority === undefined ? null : secrets.open(authority.key, ENCRYPTION_CONTEXT);
-    const issuer = authority === undefined || key === null ? null : { ...authority, key };
-    this.#isUnreadable = authority !== undefined && key === null;
+    const issuer = issuerOf(authority, secrets);
+    this.#isUnreadable = authority !== undefined && issuer === null;
     const issuerId = issuer === null ? "" : `${issuer.certificate} ${issuer.forAll}`;
     if (issuerId !== this.#appliedIssuer) await renewer.useIssuer(issuer);
     this.#appliedIssuer = issuerId;
     if (registry.state.level < 3 || !secrets.canEncrypt()) return;
-    const isDue = authority === undefined || (key !== null && !secrets.isCurrent(authority.key));
+    const isDue = authority === undefined || (issuer !== null && !secrets.isCurrent(authority.key));
     if (!isDue) this.#createAfterMs = null;
     if (!isDue || !this.#isOwnTurn()) return;
     const identity = issuer ?? (await this.#generate());
@@ -141,6 +140,12 @@ export class ClusterCa implements Authorities, AsyncDisposable {
       as: "authority",
     });
   }
+}
+
+/** Returns the CA with its plaintext key, or null if there is none or this host cannot decrypt it. */
+export function issuerOf(authority: Authority | undefined, secrets: Pick<Secrets, "open">): Authority | null {
+  const key = authority === undefined ? null : secrets.open(authority.key, ENCRYPTION_CONTEXT);
+  return authority === undefined || key === null ? null : { ...authority, key };
 }
 
 /** Validates a user-supplied CA and puts the key's certificate first in the chain. Throws `bad_request`. */

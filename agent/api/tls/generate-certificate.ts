@@ -17,8 +17,8 @@ export interface CertificateSubject {
   readonly notAfter: Date;
   /** The subject's private key: ECDSA P-256, PKCS #8 PEM. Null generates a new one. */
   readonly key: string | null;
-  /** The role recorded in the subject's OU: a CA, or an agent that supports the cluster CA. Absent: no OU. */
-  readonly as?: "authority" | "agent";
+  /** The role recorded in the subject's OU: a CA, an agent that supports the cluster CA, or a replica. Absent: no OU. */
+  readonly as?: "authority" | "agent" | "database";
   /** The signing CA's chain and key in PEM. Absent: self-signed. */
   readonly issuer?: { readonly certificate: string; readonly key: string };
 }
@@ -122,14 +122,15 @@ function caExtensions(pathLength: number): x509.Extension[] {
 
 function usageExtensions({ as, dnsNames, addresses }: CertificateSubject): x509.Extension[] {
   if (as === "authority") return caExtensions(0);
+  const names = [
+    ...dnsNames.map((value) => ({ type: "dns" as const, value })),
+    ...addresses.map((value) => ({ type: "ip" as const, value })),
+  ];
   return [
     new x509.BasicConstraintsExtension(false, undefined, true),
     new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
     new x509.ExtendedKeyUsageExtension([x509.ExtendedKeyUsage.serverAuth]),
-    new x509.SubjectAlternativeNameExtension([
-      ...dnsNames.map((value) => ({ type: "dns" as const, value })),
-      ...addresses.map((value) => ({ type: "ip" as const, value })),
-    ]),
+    ...(names.length === 0 ? [] : [new x509.SubjectAlternativeNameExtension(names)]),
   ];
 }
 

@@ -77,6 +77,7 @@ interface Options {
   readonly encryptionKeyFile?: string;
 }
 
+type StagedDump = EngineDump & Pick<DatabaseBackup, "at" | "checked">;
 type BackupStatus = NonNullable<EngineStatus["backup"]>;
 
 /** Backs up the replica sets with a node on this host, one at a time, on schedule or on request. */
@@ -157,6 +158,26 @@ export class BackupScheduler implements AsyncDisposable {
 
   /** Backs up a replica set from the given local node. Idempotent per job. */
   take(node: string, job: number | null, signal: AbortSignal): Promise<DatabaseBackup> {
+    return this.#enqueue(node, signal, async (source, replicaset, stopped) => {
+      const existing = job === null ? [] : this.#ownBackups(await this.list(), replicaset);
+      return (
+        existing.find((one) => one.job === job) ?? this.#dumpAndUpload(source, { replicaset, job }, stopped)
+      );
+    });
+  }
+
+  /** Makes a verified, unencrypted dump of a local node for `use`, and then deletes it. */
+  export<T>(node: string, signal: AbortSignal, use: (dump: StagedDump) => Promise<T>): Promise<T> {
+    return this.#enqueue(node, signal, (source, replicaset, stopped) =>
+      this.#withDump(source, { replicaset, copies: 1 }, stopped, use),
+    );
+  }
+
+  #enqueue<T>(
+    node: string,
+    signal: AbortSignal,
+    work: (source: BackupDatabase, replicaset: string, signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
     const queued = this.#queue.then(async () => {
       const source = this.#sources.find(({ uuid }) => uuid === node);
       const set = source === undefined ? undefined : appliedSetOf(this.#deps.registry.state, node);
@@ -165,11 +186,7 @@ export class BackupScheduler implements AsyncDisposable {
           what: "back up the database",
           reason: "the database is not in a replica set",
         });
-      const existing = job === null ? [] : this.#ownBackups(await this.list(), set.uuid);
-      const done = existing.find((one) => one.job === job);
-      if (done !== undefined) return done;
-      const stopped = AbortSignal.any([signal, this.#stop.signal]);
-      return this.#dumpAndUpload(source, { replicaset: set.uuid, job }, stopped);
+      return work(source, set.uuid, AbortSignal.any([signal, this.#stop.signal]));
     });
     this.#queue = queued.catch(() => undefined);
     return queued;
@@ -253,23 +270,14 @@ export class BackupScheduler implements AsyncDisposable {
     of: Pick<DatabaseBackup, "replicaset" | "job">,
     signal: AbortSignal,
   ): Promise<DatabaseBackup> {
-    const { uuid, name, kind, engine } = source;
+    const { uuid, name, kind } = source;
     const { registry, self, clock, log, store } = this.#deps;
     const { encryptionKeyFile } = this.#options;
     const keys = encryptionKeyFile === undefined ? null : await readKeys(encryptionKeyFile);
-    const { dataBytes = 0 } = await engine.report();
-    const stage = await chooseStagingDirectory(source, (keys === null ? 1 : 2) * dataBytes);
     const host = nameOf(registry.state, self);
     const fromMs = clock.monotonicMs();
-    await this.#catchUp(source, of.replicaset, signal);
-    const dump = await this.#dump(engine, signal);
-    try {
-      const at = clock.now();
-      const files = dump.files.map((file) => normalize(file));
-      const directory = await stageDump(stage, dump, source.locate);
-      const { version: engineVersion, position, memoryBytes } = dump;
-      const checking = { engine: kind, directory, files, memoryBytes };
-      const checked = await verifyDump(checking, { scratch: join(directory, "open"), signal });
+    return this.#withDump(source, { ...of, copies: keys === null ? 1 : 2 }, signal, async (dump) => {
+      const { directory, files, at, version: engineVersion, position, memoryBytes, checked } = dump;
       const taken = new Set(this.#cachedBackups.map((one) => one.id));
       const id = newBackupId(registry.state, { at, host, node: name }, taken);
       const origin = { version: 1, id, node: name, host, engine: kind, engineVersion, at, position } as const;
@@ -287,6 +295,30 @@ export class BackupScheduler implements AsyncDisposable {
       if (this.#statuses.has(uuid))
         this.#statuses.set(uuid, { newestMs: at, ownMs: at, isLate: false, error: null });
       return backup;
+    });
+  }
+
+  /** Dumps a database into a staging directory with room for that many `copies`, and verifies the dump. */
+  async #withDump<T>(
+    source: BackupDatabase,
+    { replicaset, copies }: { readonly replicaset: string; readonly copies: number },
+    signal: AbortSignal,
+    use: (dump: StagedDump) => Promise<T>,
+  ): Promise<T> {
+    const { uuid, kind, engine } = source;
+    const { registry, clock } = this.#deps;
+    const { dataBytes = 0 } = await engine.report();
+    const stage = await chooseStagingDirectory(source, copies * dataBytes);
+    await this.#catchUp(source, replicaset, signal);
+    const dump = await this.#dump(engine, signal);
+    try {
+      const at = clock.now();
+      const files = dump.files.map((file) => normalize(file));
+      const directory = await stageDump(stage, dump, source.locate);
+      const cfg = appliedConfiguration(registry.state)?.nodes.find((node) => node.uuid === uuid)?.cfg ?? {};
+      const checking = { engine: kind, directory, files, memoryBytes: dump.memoryBytes, cfg };
+      const checked = await verifyDump(checking, { scratch: join(directory, "open"), signal });
+      return await use({ ...dump, directory, files, at, checked });
     } finally {
       await engine.releaseDump().catch(() => {});
       await stage.remove().catch(() => {});

@@ -17,6 +17,7 @@ interface Dump {
   readonly directory: string;
   readonly files: readonly string[];
   readonly memoryBytes: number;
+  readonly cfg?: Readonly<Record<string, unknown>>;
 }
 
 /**
@@ -40,7 +41,7 @@ export async function verifyDump(
       if (name.endsWith(".vylog")) await copyFile(join(dump.directory, name), to);
       else await linkOrCopy(join(dump.directory, name), to);
     }
-    const data = { directory: scratch, files: dump.files, memoryBytes: memory, signal };
+    const data = { ...dump, directory: scratch, memoryBytes: memory, signal };
     await DRIVERS[dump.engine].verifyDump(data, fitsInMemory);
     return fitsInMemory ? "opened" : "read";
   } finally {

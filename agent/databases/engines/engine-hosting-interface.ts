@@ -1,6 +1,6 @@
 import type { Locate } from "./untrusted-paths.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { EngineSetting } from "#agent/ports/database-engines.ts";
+import type { EngineSetting, ReplicaCertificates } from "#agent/ports/database-engines.ts";
 import type { ProcessWatcher, Supervisor } from "#agent/host/supervision/supervisor.ts";
 import type { DataFiles } from "./data-files.ts";
 import type { Engine } from "./engine-interface.ts";
@@ -8,6 +8,8 @@ import type { Engine } from "./engine-interface.ts";
 export interface HostingDeps {
   readonly clock: Clock;
   readonly supervisor: Supervisor;
+  /** Absent where no database uses the cluster's TLS. */
+  readonly certificates?: ReplicaCertificates | undefined;
 }
 
 export interface HostingOptions {
@@ -43,6 +45,8 @@ interface DumpedData {
   readonly files: readonly string[];
   /** Memory that an engine needs to load the dump. */
   readonly memoryBytes: number;
+  /** The engine options of the database that the dump is from or for. */
+  readonly cfg?: Readonly<Record<string, unknown>>;
   readonly signal: AbortSignal;
 }
 

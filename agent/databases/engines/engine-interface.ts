@@ -121,3 +121,8 @@ export class Diverged extends Error {
 export class NotCaughtUp extends Error {
   override readonly name = "NotCaughtUp";
 }
+
+/** The database can be configured only after a restart, for which the driver has stored its options. */
+export class RestartRequired extends Error {
+  override readonly name = "RestartRequired";
+}

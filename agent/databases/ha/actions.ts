@@ -1,5 +1,10 @@
 import type { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
-import { Diverged, EngineUnreachable, type Engine } from "#agent/databases/engines/engine-interface.ts";
+import {
+  Diverged,
+  EngineUnreachable,
+  RestartRequired,
+  type Engine,
+} from "#agent/databases/engines/engine-interface.ts";
 import type { LocalStateStore } from "#agent/databases/local-state.ts";
 import { LEASE_TICK_MS, type LeaseManager } from "#agent/host/supervision/lease-manager.ts";
 import type { Supervisor } from "#agent/host/supervision/supervisor.ts";
@@ -35,7 +40,10 @@ export interface ActionDeps {
   readonly supervisor: Pick<Supervisor, "activityOf" | "hasEnded" | "kill">;
   readonly leaseManager: Pick<LeaseManager, "renew" | "nextRenewalInMs">;
   readonly failsafeLeases: Pick<FailsafeLeaseRpc, "request">;
-  readonly reinitializer: Pick<Reinitializer, "pendingRequest" | "reinitialize" | "restore" | "isEmpty">;
+  readonly reinitializer: Pick<
+    Reinitializer,
+    "pendingRequest" | "reinitialize" | "restore" | "restart" | "isEmpty"
+  >;
   /** Returns a node's report from its host's agent, or null if there is no response. */
   readonly reportOf: (uuid: string) => Promise<EngineReport | null>;
   /** Describes which two databases in the node's replica set have diverged; null if none have. */
@@ -151,17 +159,19 @@ export class DatabaseActions implements Executors {
   }
 
   async configure({ assignment, upstream, fallback }: Params<"configure">) {
-    const { engine, localState, log } = this.#deps;
+    const { engine, localState, reinitializer, log } = this.#deps;
     const { replicaset, version } = assignment;
     const wasPrimary = localState.current.promoted?.replicaset === replicaset;
     for (const older of new Set([fallback, null])) {
       const desired = assignment.desiredState(upstream, older);
       if (desired === null) throw new Error("the replication source has left the replica set");
       const replicaSet = desired.replicaSet && { ...desired.replicaSet, ...(wasPrimary && { exists: true }) };
-      const changed = await engine.configure(
-        { ...desired, replicaSet },
-        older === null ? undefined : this.#process.signal,
-      );
+      const changed = await engine
+        .configure({ ...desired, replicaSet }, older === null ? undefined : this.#process.signal)
+        .catch(async (error: unknown) => {
+          if (error instanceof RestartRequired) await reinitializer.restart();
+          throw error;
+        });
       if (changed.length > 0) log.info({ version, changed }, "applied the configuration to a database");
       await localState.change({ follows: { replicaset, master: upstream }, applied: older ?? version });
     }

@@ -1,5 +1,6 @@
-import { connect, type Socket } from "node:net";
+import type { Socket } from "node:net";
 
+import { connectToDatabase } from "#agent/lib/database-socket.ts";
 import { FirstRequest } from "#shared/databases/proxy/first-request-detector.ts";
 import { ReplyBuffer } from "#shared/databases/proxy/hold-replies-until-replicated.ts";
 import type { Route } from "#shared/databases/proxy/control-messages.ts";
@@ -97,17 +98,13 @@ export class ProxyConnection {
     this.#server = null;
     const upstream = this.#upstream;
     if (upstream === null || this.#client.destroyed) return;
-    const server = connect({
-      ...upstream.target,
+    const server: Socket = connectToDatabase(upstream.target, () => this.#logIn(server, upstream), {
       allowHalfOpen: true,
-      noDelay: true,
-      keepAlive: true,
-      keepAliveInitialDelay: KEEP_ALIVE_MS,
     });
+    server.setNoDelay(true).setKeepAlive(true, KEEP_ALIVE_MS);
     this.#server = server;
     server.setTimeout(CONNECT_MS_MAX, () => server.destroy());
     server.on("error", () => server.destroy());
-    server.once("connect", () => this.#logIn(server, upstream));
     server.once("close", () => {
       if (this.#server !== server) return;
       // Keep the client connected while responses held back for replication remain to be delivered.

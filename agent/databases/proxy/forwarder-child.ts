@@ -10,6 +10,7 @@ import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 
 import { CONTROL_SOCKET, LineSplitter, REPORT_EVERY_MS } from "./control-socket.ts";
 import { ReplicaSetPort } from "./replica-set-listener.ts";
+import { ClientTls } from "./client-tls.ts";
 
 // The database proxy process. It relays traffic between clients and databases and survives agent restarts. The agent
 // sends it routes over a control socket in its directory.
@@ -22,6 +23,7 @@ const ORPHAN_CHECK_INTERVAL_MS = 5000;
 const RESERVED_FDS = 100;
 
 const ports = new Map<string, ReplicaSetPort>();
+const tls = new ClientTls();
 let config: ProxyConfig = { listen: [], routes: [] };
 let agent: Socket | null = null;
 let orphanedSince = performance.now();
@@ -57,6 +59,7 @@ function reportSoon(): void {
 
 function applyConfig(next: ProxyConfig): void {
   config = next;
+  tls.use(next.identity);
   const routes = new Map(next.routes.map((route) => [`${route.replicaset} ${route.port}`, route]));
   for (const [key, port] of ports) {
     if (routes.has(key)) continue;
@@ -65,7 +68,7 @@ function applyConfig(next: ProxyConfig): void {
   }
   for (const [key, route] of routes) {
     const known = ports.get(key);
-    if (known === undefined) ports.set(key, new ReplicaSetPort({ admit, onChange: reportSoon }, route));
+    if (known === undefined) ports.set(key, new ReplicaSetPort({ admit, onChange: reportSoon, tls }, route));
     else known.setRoute(route);
   }
   listen();

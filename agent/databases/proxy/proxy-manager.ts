@@ -73,6 +73,7 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
   readonly #debouncer: Debouncer;
   /** The database proxy's configuration. Null until the routes are first computed. */
   #config: ProxyConfig | null = null;
+  #identity: ProxyConfig["identity"];
   /** Sends the configuration to the proxy process. Null while disconnected. */
   #sendConfig: ((config: ProxyConfig) => void) | null = null;
   /** Serializes starts and stops of the proxy process. */
@@ -108,6 +109,12 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
     this.#lifecycleQueue = this.#begin();
   }
 
+  /** Sets the certificate that TLS clients are served. */
+  secure(identity: NonNullable<ProxyConfig["identity"]>): void {
+    this.#identity = identity;
+    if (this.#config !== null) this.#updateRoutes();
+  }
+
   /** Applies changed options. */
   refresh(): void {
     if (this.#config === null) return;
@@ -136,7 +143,8 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
   #updateRoutes(): void {
     const { listen } = this.#options;
     const routes = this.#routes();
-    const config = { listen, routes: listen.length === 0 ? [] : routes };
+    const identity = routes.some(({ tls }) => tls !== undefined) ? this.#identity : undefined;
+    const config = { listen, routes: listen.length === 0 ? [] : routes, ...(identity && { identity }) };
     if (listen.length === 0) this.#setClosedPorts(routes.map(({ port }) => ({ port, reason: SWITCHED_OFF })));
     if (this.#config !== null && JSON.stringify(config) === JSON.stringify(this.#config)) return;
     this.#config = config;
@@ -152,15 +160,15 @@ export class ProxyManager implements LocalPorts, AsyncDisposable {
       self,
       // Treat unknown hosts as alive, so that reads from them continue after an agent restart.
       isAlive: (peer) => !GONE.includes(membership.view(peer).liveness),
-      userOf: (node) => {
+      openLogins: (node) => {
         try {
-          return openLogins(node).user;
+          return openLogins(node);
         } catch (err) {
           log.warn(
             { err, node: node.uuid },
             "cannot decrypt the login needed to confirm a database's writes",
           );
-          return undefined;
+          return null;
         }
       },
     });

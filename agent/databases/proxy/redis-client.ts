@@ -20,11 +20,10 @@ export class RedisClient {
   readonly ready: Promise<unknown>;
   readonly #connection: PipelineConnection;
 
-  constructor({ host, port, login }: Server, { onPong, onError }: Events = {}) {
-    this.#connection = new PipelineConnection({ host, port });
+  constructor({ login, ...endpoint }: Server, { onPong, onError }: Events = {}) {
+    this.#connection = new PipelineConnection(endpoint, () => socket.setTimeout(0));
     const { socket, closed } = this.#connection;
     socket.setKeepAlive(true, TCP_KEEP_ALIVE_MS).setTimeout(CONNECT_MS_MAX);
-    socket.once("connect", () => socket.setTimeout(0));
     const ping = setTimeout(() => {
       void this.sendCommand(["PING"])
         .then(onPong, (error: unknown) => onError?.(error))

@@ -3,18 +3,22 @@ import { createServer, isIPv6, type Server, type Socket } from "node:net";
 
 import { IprotoFilter } from "#shared/databases/proxy/tarantool-read-only-filter.ts";
 import { implicitLogin, LoginRewriter } from "#shared/databases/proxy/login-rewriter.ts";
-import type { PortReport, Route } from "#shared/databases/proxy/control-messages.ts";
+import type { ConfirmationConfig, PortReport, Route } from "#shared/databases/proxy/control-messages.ts";
 import { RespFilter } from "#shared/databases/proxy/redis-read-only-filter.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 
 import { WriteConfirmer } from "./write-confirmer.ts";
 import { ProxyConnection, type Upstream } from "./connection.ts";
+import type { ClientTls } from "./client-tls.ts";
+import { isOpen } from "#shared/databases/proxy-user-variants.ts";
 
 const RECONNECT_DELAY_MS = 200;
 const REPORT_FAILURE_AFTER_MS = 15_000;
 /** Key for a proxy port's errors about the primary. Its other errors are keyed by listen address. */
 const PRIMARY_ERROR_KEY = "master";
+const NO_CERTIFICATE =
+  "this host has no certificate for TLS clients, because its API does not listen on https";
 const NO_IPV6_ERRORS = ["EAFNOSUPPORT", "EADDRNOTAVAIL"];
 
 interface Deps {
@@ -22,6 +26,7 @@ interface Deps {
   readonly admit: (address: string) => (() => void) | null;
   /** Called when the proxy port's error status changes. */
   readonly onChange: () => void;
+  readonly tls: ClientTls;
 }
 
 /** The proxy port of one replica set on this host. */
@@ -51,10 +56,12 @@ export class ReplicaSetPort {
   get report(): PortReport {
     const { replicaset, port } = this.#route;
     const open = [...this.#connections];
+    const lacksCertificate = this.#route.tls !== undefined && !this.#deps.tls.hasCertificate;
+    const errors = [...this.#errors.values(), ...(lacksCertificate ? [NO_CERTIFICATE] : [])];
     return {
       replicaset,
       port,
-      trouble: this.#errors.size === 0 ? null : [...this.#errors.values()].join("; "),
+      trouble: errors.length === 0 ? null : errors.join("; "),
       open: open.length,
       taken: this.#accepted,
       refused: this.#refused,
@@ -66,7 +73,7 @@ export class ReplicaSetPort {
   setRoute(route: Route): void {
     const before = this.#route;
     this.#route = route;
-    if (isDeepStrictEqual({ ...before, peers: [] }, { ...route, peers: [] }))
+    if (isDeepStrictEqual(bindingPartOf(before), bindingPartOf(route)))
       this.#confirmer?.setPeers(route.peers);
     else this.#reroute();
   }
@@ -96,7 +103,8 @@ export class ReplicaSetPort {
     this.#confirmer = null;
     const { target, safe, peers, readOnly } = this.#route;
     if (target === null || safe === null) {
-      if (target !== null) this.#setUpstream({ target, confirmer: null, ...filtering(readOnly) });
+      if (target !== null)
+        this.#setUpstream({ target, confirmer: null, ...filtering(readOnly, () => this.#route.users) });
       return;
     }
     // Connect no write confirmer while the proxy port has no clients, so a primary need not serve every host.
@@ -109,7 +117,7 @@ export class ReplicaSetPort {
       onReady: (user) => {
         this.#failingSinceMs = null;
         this.#setError(PRIMARY_ERROR_KEY, null);
-        const filter = user && (() => new LoginRewriter(user));
+        const filter = user && (() => new LoginRewriter({ ...user, users: this.#route.users }));
         this.#setUpstream({ target, confirmer, login: user && implicitLogin(user), filter });
       },
       onLost: (reason) => {
@@ -164,8 +172,18 @@ export class ReplicaSetPort {
       return;
     }
     this.#accepted += 1;
+    client.once("close", release);
+    if (this.#route.tls === undefined) this.#serve(client);
+    else
+      this.#deps.tls.accept(
+        client,
+        () => this.#route.tls,
+        (plaintext) => this.#serve(plaintext),
+      );
+  }
+
+  #serve(client: Socket): void {
     const connection = new ProxyConnection(client, this.#upstream, (hadServer) => {
-      release();
       this.#connections.delete(connection);
       this.#sent += connection.sent;
       this.#received += connection.received;
@@ -176,9 +194,24 @@ export class ReplicaSetPort {
   }
 }
 
-function filtering(readOnly: Route["readOnly"]): Pick<Upstream, "login" | "filter"> {
+/** The part of a route that open connections depend on. They outlast a change of replicas, logins or passwords. */
+function bindingPartOf({ peers: _peers, users: _users, safe, readOnly, ...rest }: Route): object {
+  const withoutPassword = <T extends Pick<ConfirmationConfig, "login">>(part: T) => ({
+    ...part,
+    login: part.login && { name: part.login.name, isOpen: isOpen(part.login) },
+  });
+  return { ...rest, safe: safe && withoutPassword(safe), readOnly: readOnly && withoutPassword(readOnly) };
+}
+
+function filtering(
+  readOnly: Route["readOnly"],
+  users: () => Route["users"],
+): Pick<Upstream, "login" | "filter"> {
   if (readOnly === undefined) return { login: null, filter: null };
   const { protocol, login } = readOnly;
   if (protocol === "iproto") return { login: null, filter: () => new IprotoFilter(login?.name ?? null) };
-  return { login: login && implicitLogin({ login, role: "read" }), filter: () => new RespFilter(login) };
+  return {
+    login: login && implicitLogin({ login, role: "read" }),
+    filter: () => new RespFilter(login, users()),
+  };
 }

@@ -3,17 +3,25 @@ import { Value } from "typebox/value";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { EngineOptionsValidator, EngineReports } from "#agent/ports/database-engines.ts";
 import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
-import { JOIN_TASK, JoinTaskParams } from "#shared/databases/plans/provision-replica-set.ts";
+import { JOIN_TASK, JoinTaskParams } from "#shared/databases/plans/provisioning-tasks.ts";
 import { isJoined } from "#shared/databases/plans/task-timeouts.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
-import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { zonesById } from "#shared/registry/queries/zones.ts";
 import type { SetCommand } from "#shared/registry/reducers/replica-set-transaction.ts";
-import { changeSetHandler, randomPassword, decryptLogin } from "./update-replica-set.ts";
+import { changeSetHandler, decryptLogin, encryptExtraLogins } from "./update-replica-set.ts";
 import { commitSet, type TransactionDeps } from "./replica-set-transaction.ts";
 import { waitForRegistry } from "./wait-for-registry.ts";
+import { probeSource } from "#agent/databases/engines/redis/source-probe.ts";
+import { randomPassword } from "#agent/lib/random-password.ts";
+import type { Source } from "#shared/databases/desired-state.ts";
+import { extraLoginsOf, loginOf, NO_EXTRA_LOGINS } from "#shared/databases/logins.ts";
+import { whyNotFollowable } from "#shared/databases/plans/follow-source.ts";
+import { TLS_PROBE_OPTION } from "#shared/databases/tls.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+import type { EngineReport } from "#shared/model/engine-status.ts";
+import { cfgAfter } from "#shared/databases/plans/update-replica-set.ts";
 
 const REPLICATION_USER = "replicator";
 const DEFAULT_ZONE = "default";
@@ -21,7 +29,7 @@ const POLL_MS = 100;
 
 interface Deps extends TransactionDeps {
   readonly engines: EngineReports & EngineOptionsValidator;
-  readonly clock: Pick<Clock, "sleep">;
+  readonly clock: Pick<Clock, "sleep" | "now">;
 }
 
 /** Creates, resizes or deletes a replica set. Logins are generated here, so that no job record holds them. */
@@ -37,11 +45,12 @@ export class ReplicaSetCreator {
 
   async #join(task: HostTask): Promise<unknown> {
     const { params, signal } = task;
-    const { replicaset, name, promise, port, uid, nodes, ...spec } = Value.Parse(JoinTaskParams, params);
+    const spec = Value.Parse(JoinTaskParams, params);
+    const { replicaset, name, promise, port, uid, nodes, tls, source } = spec;
     const { state } = this.#deps.registry;
     const before = state.replicaSets.get(replicaset);
     const fresh = nodes.filter(({ uuid }) => !state.nodes.has(uuid));
-    const commands = fresh.length > 0 ? await this.#registrations({ name, ...spec, nodes }, signal) : [];
+    const commands = fresh.length > 0 ? await this.#registrations(spec, signal) : [];
     // A set whose replicas the operator manages does not get an automatic replica count.
     const managesReplicaCount = before === undefined || before.copies !== undefined;
     const all = {
@@ -51,6 +60,8 @@ export class ReplicaSetCreator {
       ...(before?.name === name || before === undefined ? { name } : {}),
       ...(port === null ? {} : { port }),
       ...(uid === undefined ? {} : { uid }),
+      ...(tls === undefined ? {} : { tls }),
+      ...(source === undefined ? {} : { source: source.address }),
     };
     // The primary recorded in the registry keeps its role if it stays in the set.
     const primary = nodes.some(({ uuid }) => uuid === before?.master) ? before?.master : nodes[0]?.uuid;
@@ -82,10 +93,8 @@ export class ReplicaSetCreator {
   }
 
   /** Returns commands that register the new nodes, with the logins and options of the existing ones. */
-  async #registrations(
-    { name, engine, memory, nodes, ...spec }: Omit<JoinTaskParams, "replicaset" | "promise" | "port" | "uid">,
-    signal: AbortSignal,
-  ): Promise<SetCommand[]> {
+  async #registrations(spec: JoinTaskParams, signal: AbortSignal): Promise<SetCommand[]> {
+    const { replicaset, name, nodes } = spec;
     const { registry, logins } = this.#deps;
     const { state } = registry;
     const zone = await this.#ensureZone(signal);
@@ -94,15 +103,17 @@ export class ReplicaSetCreator {
     const given = spec.user && decryptLogin(logins, nodes[0]?.uuid ?? "", spec.user);
     const user = first === undefined ? (given ?? `${name}:${randomPassword()}`) : first.user;
     const repl_user = first === undefined ? `${REPLICATION_USER}:${randomPassword()}` : first.replUser;
-    const memoryLimit = memory === null ? {} : { [ENGINES[engine].memory.option]: memory };
-    const cfg = first?.cfg ?? {
-      ...(await this.#acceptedOptions(spec.saved_cfg ?? {}, nodes, signal)),
-      ...spec.cfg,
-      ...memoryLimit,
+    const source = spec.source && {
+      address: spec.source.address,
+      login: loginOf(spec.source.login && decryptLogin(logins, replicaset, spec.source.login)),
     };
-    return nodes
+    const cfg = first?.cfg ?? (await this.#initialOptions(spec, signal));
+    if (source !== undefined) await this.#checkSource(source, spec, cfg, signal);
+    const inherited = first?.extraLogins === undefined ? null : extraLoginsOf(first);
+    const extra = source?.login ? { ...NO_EXTRA_LOGINS, source: source.login } : inherited;
+    const commands = nodes
       .filter(({ uuid }) => !state.nodes.has(uuid))
-      .map(({ uuid, peer, port }) => ({
+      .map(async ({ uuid, peer, port }): Promise<SetCommand> => ({
         type: "node.register",
         uuid,
         zone_id: zone,
@@ -110,29 +121,58 @@ export class ReplicaSetCreator {
         cfg,
         ...(user === undefined ? {} : { user }),
         ...(repl_user === undefined ? {} : { repl_user }),
+        ...(extra !== null && (await encryptExtraLogins(logins, uuid, extra, signal))),
       }));
+    return Promise.all(commands);
   }
 
-  /** Returns the backup's options that every new replica's engine version accepts. The restore reports the rest. */
-  async #acceptedOptions(
-    options: Readonly<Record<string, unknown>>,
-    nodes: JoinTaskParams["nodes"],
-    signal: AbortSignal,
-  ): Promise<Record<string, unknown>> {
-    const { engines, clock } = this.#deps;
-    const accepted = new Map(Object.entries(options));
-    for (const { uuid, peer } of accepted.size === 0 ? [] : nodes) {
-      // Wait for the engine, because it cannot validate options while starting.
-      while (
-        !(await engines.of(peer).catch(() => [])).some((one) => one.uuid === uuid && one.report !== null)
-      )
-        await clock.sleep(POLL_MS, signal);
-      for (const [name, value] of accepted) {
-        const errors = await engines.validate(peer, [{ uuid, cfg: { [name]: value } }]).catch(() => []);
-        if (errors.length > 0) accepted.delete(name);
+  /** Returns a new set's engine options. Rejects with `cfg_error` if a replica would refuse the operator's. */
+  async #initialOptions(spec: JoinTaskParams, signal: AbortSignal): Promise<Record<string, unknown>> {
+    const { replicaset, name, engine, memory, nodes, options = {}, tls } = spec;
+    const { engines } = this.#deps;
+    const required = { ...options, ...(tls !== undefined && TLS_PROBE_OPTION) };
+    // Of a backup's options, only those that every replica accepts are used. The restore reports the rest.
+    const saved = new Map(Object.entries(spec.saved_cfg ?? {}));
+    for (const { uuid, peer } of saved.size + Object.keys(required).length === 0 ? [] : nodes) {
+      // An engine cannot validate options while it starts.
+      await this.#reportOf({ uuid, peer }, signal);
+      const [error] = await engines.validate(peer, [{ uuid, cfg: required }]);
+      if (error !== undefined)
+        throw new AppError("cfg_error", { where: `the options of ${name}`, reason: error.reason });
+      for (const [option, value] of saved) {
+        const errors = await engines.validate(peer, [{ uuid, cfg: { [option]: value } }]).catch(() => []);
+        if (errors.length > 0) saved.delete(option);
       }
     }
-    return Object.fromEntries(accepted);
+    const base = { ...Object.fromEntries(saved), ...spec.cfg };
+    return cfgAfter(base, { replicaset, options, ...(memory !== null && { memory }) }, engine);
+  }
+
+  /** Rejects with `change_refused` if the new replicas could not follow the source. */
+  async #checkSource(
+    source: Source,
+    { nodes: [first] }: JoinTaskParams,
+    cfg: Readonly<Record<string, unknown>>,
+    signal: AbortSignal,
+  ): Promise<void> {
+    if (first === undefined) return;
+    const { version } = await this.#reportOf(first, signal);
+    const reason = await probeSource(source).then(
+      (facts) => whyNotFollowable(facts, { version, cfg }),
+      errorMessage,
+    );
+    if (reason !== null) throw new AppError("change_refused", { what: `follow ${source.address}`, reason });
+  }
+
+  async #reportOf(
+    { uuid, peer }: Pick<JoinTaskParams["nodes"][number], "uuid" | "peer">,
+    signal: AbortSignal,
+  ): Promise<EngineReport> {
+    const { engines, clock } = this.#deps;
+    for (; ; await clock.sleep(POLL_MS, signal)) {
+      const report = (await engines.of(peer).catch(() => [])).find((one) => one.uuid === uuid)?.report;
+      if (report) return report;
+    }
   }
 
   async #ensureZone(signal: AbortSignal): Promise<number> {

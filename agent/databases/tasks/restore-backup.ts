@@ -1,3 +1,5 @@
+// oxlint-disable-next-line no-restricted-imports -- works in a private directory
+import { open } from "node:fs/promises";
 import { join } from "node:path";
 
 import { Value } from "typebox/value";
@@ -14,7 +16,7 @@ import type { EngineReport } from "#shared/model/engine-status.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { settingDifferences, settingsOf } from "#shared/databases/settings-recorded-in-backups.ts";
 import { whyNotRestorable } from "#shared/databases/backup-policy.ts";
-import type { RestoreParams } from "#shared/databases/plans/backup-restore-reinitialize.ts";
+import type { DumpLocation, RestoreParams } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { decrypt, readKeys } from "#agent/databases/backups/encryption.ts";
 import { fetchBackup } from "#agent/databases/backups/download.ts";
 import { memoryBytesToLoad, verifyDump } from "#agent/databases/backups/verify-dump.ts";
@@ -24,20 +26,37 @@ import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
 import { RESTORE_REASON, type Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
+import type { DumpTransfer } from "#agent/databases/backups/dump-transfer.ts";
+import { memoryOfDump } from "#agent/databases/engines/redis/rdb-header.ts";
+import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 
 const SUBMIT_MS = 10_000;
 const POLL_INTERVAL_MS = 500;
 const MANIFEST_BYTES_MAX = 64 * 2 ** 20;
 const VERIFY_DIRECTORY = "open";
+const IMPORTED_FILE = "dump.rdb";
+const SPACE_CHECK_BYTES = 32 * 2 ** 20;
 
-interface Parts {
+export interface RestoreSources {
+  /** Reads backups from the source host that the restore task names. */
+  readonly source: BackupSource;
+  readonly encryptionKeyFile: string | undefined;
+  readonly dumps: Pick<DumpTransfer, "read">;
+}
+
+/** Files in the staging directory, and the settings of the database that they are from. */
+interface Fetched {
+  readonly directory: string;
+  readonly files: readonly string[];
+  readonly memoryBytes: number;
+  readonly backup?: DatabaseBackup;
+}
+
+interface Parts extends RestoreSources {
   readonly uuid: string;
   readonly kind: EngineKind;
   readonly registry: Pick<Registry, "state" | "submit" | "readBarrier">;
   readonly clock: Clock;
-  /** Reads backups from the source host that the restore task names. */
-  readonly source: BackupSource;
-  readonly encryptionKeyFile: string | undefined;
   readonly loop: Pick<DatabaseLoop, "error">;
   readonly reinitializer: Pick<Reinitializer, "staged" | "copies" | "requireSpaceFor" | "isManaged">;
   readonly data: () => Promise<DataFiles>;
@@ -56,7 +75,8 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
   const refused = (reason: string) => new AppError("change_refused", { what: `restore ${id}`, reason });
   // A previous run of this agent may have submitted the restore already.
   await registry.readBarrier({ timeoutMs: ENGINE_LEASE_MS, signal });
-  const replicaset = appliedSetOf(registry.state, uuid)?.uuid;
+  const { uuid: replicaset, source } = appliedSetOf(registry.state, uuid) ?? {};
+  if (source !== undefined) throw refused(`the database follows ${source}; cut over first`);
   if (replicaset === undefined) throw refused("the database is not in a replica set of the applied topology");
   const restore = () => registry.state.masters.get(replicaset)?.restore;
   if (restore()?.job !== job) {
@@ -91,35 +111,25 @@ export async function runRestoreTask(task: HostTask, parts: Parts): Promise<obje
 }
 
 /** Downloads, verifies and stages a backup. Rejects, leaving the data unchanged, if it cannot be restored here. */
-async function stageBackup(
-  { job, params, signal, appendLog }: HostTask,
-  replicaset: string,
-  { uuid, kind, registry, source, reinitializer, data, report, encryptionKeyFile }: Parts,
-): Promise<void> {
-  const { backup: id } = params as unknown as RestoreParams;
+async function stageBackup(task: HostTask, replicaset: string, parts: Parts): Promise<void> {
+  const { job, params, signal, appendLog } = task;
+  const { uuid, kind, registry, reinitializer, data } = parts;
+  const { dump: location } = params as unknown as RestoreParams;
   if (!reinitializer.isManaged)
     throw new Error(
       "muster does not manage this replica's process and cannot replace its files; specify another replica",
     );
-  const backup = await readManifest(source, id, signal);
-  const cfg = appliedConfiguration(registry.state)?.nodes.find((node) => node.uuid === uuid)?.cfg ?? {};
-  const version = (await report())?.version ?? null;
-  const incompatibility = whyNotRestorable(backup, { engine: kind, version, cfg });
-  if (incompatibility !== null) throw new Error(incompatibility);
   const { dump, whyNotReplaceable = dump?.obstacle ?? null } = await data();
   if (whyNotReplaceable !== null) throw new Error(whyNotReplaceable);
-  const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(encryptionKeyFile) : null;
+  const cfg = appliedConfiguration(registry.state)?.nodes.find((node) => node.uuid === uuid)?.cfg ?? {};
   // First free the disk space used by an earlier restore attempt.
   await reinitializer.staged.remove();
-  await reinitializer.requireSpaceFor(backup.bytes * (keys === null ? 1 : 2));
-  const directory = await reinitializer.staged.begin();
-  appendLog(`Fetching the files of backup ${id}.`);
-  await fetchBackup(source, backup, directory, signal);
-  const files =
-    keys === null ? backup.files.map(({ name }) => name) : await decrypt(backup, { keys, directory }, signal);
-  const { memoryBytes } = backup;
+  const { directory, files, memoryBytes, backup } =
+    location === undefined
+      ? await fetchStored(task, cfg, parts)
+      : await fetchDump(location, signal, cfg, parts);
   const scratch = join(directory, "..", VERIFY_DIRECTORY);
-  await verifyDump({ engine: kind, directory, files, memoryBytes }, { scratch, signal });
+  await verifyDump({ engine: kind, directory, files, memoryBytes, cfg }, { scratch, signal });
   const loaded = { directory, files, memoryBytes: memoryBytesToLoad(memoryBytes), signal };
   await DRIVERS[kind].rewriteIdentity(loaded, { uuid, replicaset });
   const [file = ""] = files;
@@ -127,7 +137,55 @@ async function stageBackup(
   if (dump !== undefined && file !== dump.name) await staged.below(file).moveTo(staged.below(dump.name));
   await reinitializer.staged.finish(job);
   const settings = settingsOf(registry.state, uuid, kind);
-  if (settings !== null) for (const line of settingDifferences(backup.settings, settings)) appendLog(line);
+  if (settings === null || backup === undefined) return;
+  for (const line of settingDifferences(backup.settings, settings)) appendLog(line);
+}
+
+async function fetchStored(
+  { params, signal, appendLog }: HostTask,
+  cfg: RegisteredNode["cfg"],
+  { kind, source, reinitializer, report, encryptionKeyFile }: Parts,
+): Promise<Fetched> {
+  const { backup: id } = params as unknown as RestoreParams;
+  const backup = await readManifest(source, id, signal);
+  const version = (await report())?.version ?? null;
+  const incompatibility = whyNotRestorable(backup, { engine: kind, version, cfg });
+  if (incompatibility !== null) throw new Error(incompatibility);
+  const keys = backup.version === ENCRYPTED_VERSION ? await readKeys(encryptionKeyFile) : null;
+  await reinitializer.requireSpaceFor(backup.bytes * (keys === null ? 1 : 2));
+  const directory = await reinitializer.staged.begin();
+  appendLog(`Fetching the files of backup ${id}.`);
+  await fetchBackup(source, backup, directory, signal);
+  const files =
+    keys === null ? backup.files.map(({ name }) => name) : await decrypt(backup, { keys, directory }, signal);
+  return { directory, files, memoryBytes: backup.memoryBytes, backup };
+}
+
+/** Fetches an RDB file. Whether this Redis version can read it shows when it is verified. */
+async function fetchDump(
+  location: DumpLocation,
+  signal: AbortSignal,
+  cfg: RegisteredNode["cfg"],
+  { kind, dumps, reinitializer }: Parts,
+): Promise<Fetched> {
+  if (kind !== "redis") throw new Error(`an RDB file is for Redis, but this database runs ${kind}`);
+  const directory = await reinitializer.staged.begin();
+  const path = new WorkloadPath(directory).below(IMPORTED_FILE);
+  await using file = await open(path.text, "wx", 0o600);
+  let [bytes, checkedBytes] = [0, 0];
+  for await (const chunk of dumps.read(location, signal)) {
+    // The size of a compressed file's content is not known in advance.
+    if (bytes >= checkedBytes) await reinitializer.requireSpaceFor((checkedBytes += SPACE_CHECK_BYTES));
+    await file.writeFile(chunk);
+    bytes += chunk.length;
+  }
+  const recorded = await memoryOfDump(path);
+  if (recorded === null) throw new Error("it is not an RDB file; create one with `redis-cli --rdb dump.rdb`");
+  const memoryBytes = Math.max(recorded, bytes);
+  const origin = { engine: kind, engineVersion: "", memoryBytes };
+  const incompatibility = whyNotRestorable(origin, { engine: kind, version: null, cfg }, "the file");
+  if (incompatibility !== null) throw new Error(incompatibility);
+  return { directory, files: [IMPORTED_FILE], memoryBytes };
 }
 
 async function readManifest(source: BackupSource, id: string, signal: AbortSignal): Promise<DatabaseBackup> {

@@ -1,4 +1,4 @@
-import { randomBytes } from "node:crypto";
+import { isDeepStrictEqual } from "node:util";
 
 import { Type } from "typebox";
 import { Value } from "typebox/value";
@@ -7,6 +7,7 @@ import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
 import {
   CHANGE_TASK,
   cfgAfter,
+  extraLoginsAfterChange,
   loginCommands,
   SetChange,
 } from "#shared/databases/plans/update-replica-set.ts";
@@ -16,11 +17,16 @@ import { EngineKind } from "#shared/model/engine-kinds.ts";
 import type { EncryptedLogin } from "#shared/registry/records/database-node.ts";
 import type { SetCommand } from "#shared/registry/reducers/replica-set-transaction.ts";
 import { commitSet, type TransactionDeps } from "./replica-set-transaction.ts";
-
-/** Generated passwords have 192 random bits. */
-const PASSWORD_BYTES = 24;
+import { waitForRegistry } from "./wait-for-registry.ts";
+import { randomPassword } from "#agent/lib/random-password.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import { extraLoginsOf, loginOf, type ExtraLogins } from "#shared/databases/logins.ts";
 
 const TaskParams = Type.Object({ ...SetChange.properties, engine: EngineKind });
+
+interface Deps extends TransactionDeps {
+  readonly clock: Pick<Clock, "now">;
+}
 
 /** Decrypts a login that a job carries. `uuid` is the id that the login was encrypted for. */
 export function decryptLogin(
@@ -31,13 +37,19 @@ export function decryptLogin(
   return logins.open({ uuid, user, zoneId: 0, uri: "", cfg: {}, hostname: "", name: "" }).user;
 }
 
-export function randomPassword(): string {
-  return randomBytes(PASSWORD_BYTES).toString("base64url");
+/** Returns the field of a node's command that stores its extra logins. */
+export async function encryptExtraLogins(
+  logins: TransactionDeps["logins"],
+  node: string,
+  extra: ExtraLogins,
+  signal: AbortSignal,
+): Promise<{ readonly extra_logins: EncryptedLogin }> {
+  return { extra_logins: await logins.encrypt(JSON.stringify(extra), node, signal, "extraLogins") };
 }
 
 /** Returns the task handler that updates a replica set in the registry and applies it to its databases. */
-export function changeSetHandler(deps: TransactionDeps): TaskHandler {
-  const { registry, logins } = deps;
+export function changeSetHandler(deps: Deps): TaskHandler {
+  const { registry, logins, clock } = deps;
   const execute = async (task: HostTask): Promise<null> => {
     const { engine, ...change } = Value.Parse(TaskParams, task.params);
     const { replicaset: uuid, name, promise, port } = change;
@@ -46,7 +58,9 @@ export function changeSetHandler(deps: TransactionDeps): TaskHandler {
     if (set === undefined) throw new AppError("replicaset_not_found", { replicaset: uuid });
     const commands: SetCommand[] = [];
     const user = change.user && decryptLogin(logins, uuid, change.user);
-    const password = change.new_password === true ? randomPassword() : null;
+    const generated = change.new_password === true ? randomPassword() : null;
+    const chosen = loginOf(change.login?.login && decryptLogin(logins, uuid, change.login.login));
+    const nowMs = clock.now();
     for (const { uuid: node } of set.nodes) {
       const known = state.nodes.get(node);
       if (known === undefined) continue;
@@ -54,8 +68,21 @@ export function changeSetHandler(deps: TransactionDeps): TaskHandler {
       if (canonicalJson(cfg) !== canonicalJson(known.cfg))
         commands.push({ type: "node.update", uuid: node, cfg });
       if (user !== undefined) commands.push({ type: "node.update", uuid: node, user });
-      if (password !== null)
-        commands.push(loginCommands(logins.open(known), { name: name ?? set.name ?? uuid, password }));
+      if (generated !== null)
+        commands.push(
+          loginCommands(logins.open(known), { name: name ?? set.name ?? uuid, password: generated }),
+        );
+      if ((change.login ?? change.cutover ?? known.extraLogins) === undefined) continue;
+      const before = logins.open(known);
+      if (chosen !== null && chosen.name === loginOf(before.user)?.name)
+        commands.push(loginCommands(before, chosen));
+      const extra = extraLoginsAfterChange(before, change, { password: chosen?.password ?? "", nowMs });
+      if (!isDeepStrictEqual(extra, extraLoginsOf(before)))
+        commands.push({
+          type: "node.update",
+          uuid: node,
+          ...(await encryptExtraLogins(logins, node, extra, task.signal)),
+        });
     }
     // The current primary keeps its role.
     const writer = state.masters.get(uuid)?.node;
@@ -70,8 +97,16 @@ export function changeSetHandler(deps: TransactionDeps): TaskHandler {
       ...(promise === undefined ? {} : { promise }),
       ...(port === undefined ? {} : { port }),
       ...(change.read_port === undefined ? {} : { read_port: change.read_port }),
+      ...(change.tls === undefined ? {} : { tls: change.tls }),
+      ...(change.cutover === undefined ? {} : { source: null }),
     });
     await commitSet(deps, task, [...commands, { type: "config.apply_set", uuid }]);
+    if (change.cutover !== undefined)
+      await waitForRegistry(
+        registry,
+        { topics: ["masters"], signal: task.signal },
+        () => registry.state.masters.get(uuid)?.writer !== undefined,
+      );
     return null;
   };
   return { name: CHANGE_TASK, execute };

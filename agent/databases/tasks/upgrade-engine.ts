@@ -7,7 +7,7 @@ import { hasCaughtUp } from "#shared/databases/ha/promotion-candidates.ts";
 import { ReplicaUpgradeParams } from "#shared/databases/plans/upgrade-engine.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
-import type { EngineReport } from "#shared/model/engine-status.ts";
+import { isStreaming, type EngineReport } from "#shared/model/engine-status.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
 import type { Reinitializer } from "#agent/databases/data/replica-reinitializer.ts";
@@ -41,9 +41,9 @@ export async function runCompleteUpgradeTask({
   return null;
 }
 
-/** Restarts a database with the installed engine version, unless it already runs it. Resolves once it is in sync. */
+/** Restarts a database with the installed engine version, unless nothing would change. Resolves once it is in sync. */
 async function upgradeReplica(
-  { replicaset, node, restart, to, warning }: ReplicaUpgradeParams,
+  { replicaset, node, restart, reconfigure, to, warning }: ReplicaUpgradeParams,
   { signal, appendLog }: Pick<HostTask, "signal" | "appendLog">,
   parts: Parts,
 ): Promise<{ readonly restarted: boolean; readonly version: string | null }> {
@@ -52,7 +52,8 @@ async function upgradeReplica(
   const before = await report();
   const version = await installed();
   const isNewest = before !== null && (version === null || before.version === version);
-  if (isNewest && !restart) return { restarted: false, version: before.version };
+  const isDue = restart || before?.pendingOptions !== undefined || (!isNewest && reconfigure !== true);
+  if (!isDue) return { restarted: false, version: before?.version ?? null };
   const refused = (reason: string): AppError =>
     new AppError("change_refused", { what: `upgrade the replica on ${host}`, reason });
   if (!reinitializer.isManaged)
@@ -91,6 +92,7 @@ async function hasRejoined(
   const set = appliedSetOf(registry.state, node);
   // The node is disabled or not in a replica set.
   if (set === undefined) return true;
+  if (set.source !== undefined) return report.replication.some(isStreaming);
   const writer = registry.state.masters.get(set.uuid)?.node ?? null;
   if (writer === node) return report.takesWrites;
   const primary = writer === null ? null : await neighbours.reportOf(writer);

@@ -6,8 +6,8 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import type { AdvertisedSet } from "./advertised-sets.ts";
 
 /**
- * Advertises the proxy port on the primary's host for sets whose `safe` mode the proxy enforces. If that port is
- * closed, clients fail instead of losing acknowledged writes.
+ * Advertises the proxy port on the primary's host for sets whose `safe` mode or TLS the proxy provides. If that
+ * port is closed, clients fail instead of losing acknowledged writes.
  */
 export function withProxyPorts(
   sets: readonly AdvertisedSet[],
@@ -18,8 +18,8 @@ export function withProxyPorts(
   return sets.map((advertised) => {
     const set = applied.get(advertised.uuid);
     const engine = locations.get(advertised.master.uuid)?.engine;
-    if (set?.port === undefined || set.promise !== "safe" || engine === undefined) return advertised;
-    if (ENGINES[engine].hasQuorum) return advertised;
+    if (set?.port === undefined || engine === undefined || ENGINES[engine].hasQuorum) return advertised;
+    if (set.promise !== "safe" && set.tls === undefined) return advertised;
     return { ...advertised, master: { ...advertised.master, port: String(set.port) } };
   });
 }

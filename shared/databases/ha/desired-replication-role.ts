@@ -5,8 +5,10 @@ import { inClearText, type DecryptLogins } from "#shared/registry/queries/databa
 import type { DecryptedNode } from "#shared/registry/records/database-node.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { PORT_USERS_LEVEL } from "#shared/databases/proxy-user-variants.ts";
-import type { Login, Peer, DesiredEngineState } from "#shared/databases/desired-state.ts";
+import type { Peer, DesiredEngineState } from "#shared/databases/desired-state.ts";
 import { confirmsAtPort, quorumOf } from "./write-quorum.ts";
+import { extraLoginsOf, furtherLoginsOf, loginOf } from "#shared/databases/logins.ts";
+import { replicaTrustOf } from "#shared/databases/tls.ts";
 
 type State = Readonly<RegistryState>;
 
@@ -19,6 +21,8 @@ export interface Assignment {
   /** The other replicating members. */
   readonly others: readonly string[];
   readonly isOff: boolean;
+  /** Set while the replica set follows an external Redis. */
+  readonly hasSource?: true;
   /**
    * Returns the node's desired state under the given primary, or null if that primary no longer replicates.
    *
@@ -56,6 +60,7 @@ export function assignmentOf(
     master: isOff ? uuid : (known?.node ?? known?.former ?? null),
     others: peers.map((peer) => peer.uuid).filter((other) => other !== uuid),
     isOff,
+    ...(set.source !== undefined && { hasSource: true }),
     desiredState: (uuidOfPrimary, older = null) => {
       const master = peers.find((peer) => peer.uuid === uuidOfPrimary);
       if (master === undefined) return null;
@@ -64,8 +69,11 @@ export function assignmentOf(
       const hasQuorum = quorumOf(applied, set) !== null;
       const inSync = known?.synced?.filter((node) => hasQuorum || node === known.former);
       const before = older === null ? undefined : state.configVersions.get(older);
+      const own = decryptLogins(before?.nodes.find((node) => node.uuid === uuid) ?? self);
+      const tls = replicaTrustOf(state, set);
       return {
-        ...optionsOf(decryptLogins(before?.nodes.find((node) => node.uuid === uuid) ?? self)),
+        ...optionsOf(own),
+        ...furtherLoginsOf(state.level, set, own),
         replicaSet: {
           uuid: set.uuid,
           master,
@@ -79,6 +87,10 @@ export function assignmentOf(
           ...(set.promise === undefined ? {} : { promise: set.promise }),
           ...(state.level >= PORT_USERS_LEVEL && confirmsAtPort(applied, set) && { writesViaPort: true }),
           ...(state.level >= PORT_USERS_LEVEL && set.readPort !== undefined && { hasReadPort: true }),
+          ...(tls !== null && { tls }),
+          ...(set.source !== undefined && {
+            source: { address: set.source, login: extraLoginsOf(own).source ?? null },
+          }),
           ...(isOff ? { isOff } : {}),
         },
       };
@@ -88,13 +100,6 @@ export function assignmentOf(
 
 function optionsOf({ user, replUser, cfg }: DecryptedNode): Omit<DesiredEngineState, "replicaSet"> {
   return { user: loginOf(user), replUser: loginOf(replUser), cfg };
-}
-
-/** Parses `name:password`. The password may contain colons, the name may not. */
-export function loginOf(text: string | undefined): Login | null {
-  if (text === undefined || text === "") return null;
-  const [name = ""] = text.split(":", 1);
-  return { name, password: text.slice(name.length + 1) };
 }
 
 /** Whether a node holds, or must release, the primary role of its replica set. */

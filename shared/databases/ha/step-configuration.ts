@@ -25,6 +25,8 @@ export function configure(now: Step): void {
   const inputs = [
     assignment?.version,
     registry.level,
+    // The cluster's record holds the CA.
+    registry.topicVersions.cluster,
     term,
     begun,
     began?.at,
@@ -70,9 +72,9 @@ export function recordConfiguration({ state, assignment, nowMs, resyncRequest }:
   }
   config.failures = 0;
   if (event.type === "configure") {
-    const { version: applied, master } = event.assignment;
+    const { version: applied, master, hasSource = false } = event.assignment;
     Object.assign(config, { applied, starts: 0, rejected: null, error: null, divergence: null });
-    dueIn(event.upstream === master ? BACKOFF_MS : RETRY_MS);
+    dueIn(event.upstream === master || hasSource ? BACKOFF_MS : RETRY_MS);
   } else if (event.type === "resync") {
     if (event.value === null) [config.applied, state.report] = [null, null];
     // A requested resync reports its obstacle to the requester.
@@ -113,6 +115,10 @@ function nextWork(now: Step, assignment: Assignment, record: Primary | undefined
   const { master: primary, replicaset, version, others } = assignment;
   const isRequested = resyncRequest !== null;
   if (divergence?.isNew === true) return { type: "resync", reason: divergence.reason, primary, isRequested };
+  if (assignment.hasSource === true)
+    return isRequested
+      ? { type: "resync", reason: resyncRequest, primary, isRequested }
+      : { type: "configure", assignment, upstream: local.uuid, fallback: null };
   if (record?.restore !== undefined && !assignment.isOff) {
     if (predatesRestore(record, local.generation))
       return replaceData(now, assignment, record, record.restore);

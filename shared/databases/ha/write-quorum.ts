@@ -1,7 +1,7 @@
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { portOf } from "#shared/databases/plans/provision-replica-set.ts";
+import { portOf } from "#shared/databases/plans/port-allocation.ts";
 
 // In `safe` mode a write is acknowledged once a quorum of the set has it. Any group that omits fewer than a quorum of
 // the nodes therefore holds every acknowledged write.

@@ -1,9 +1,9 @@
-import { Type } from "typebox";
+import { Type, type Static } from "typebox";
 
 import type { JobSpec, StepSpec } from "#shared/jobs/job-spec.ts";
 import { Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 
-// Jobs that reinitialize, back up and restore databases.
+// Jobs that reinitialize, back up, restore and export databases.
 
 export const REINITIALIZE_TASK = "databases.renew";
 
@@ -11,13 +11,29 @@ export const BACKUP_TASK = "databases.backup";
 
 export const RESTORE_TASK = "databases.restore";
 
-export interface RestoreParams {
+export const EXPORT_TASK = "databases.export";
+
+/** Where an RDB file comes from: an upload, a URL (encrypted, as it may hold a signature) or the backup directory. */
+const DumpLocation = Type.Union([
+  Type.Object({ checksum: Type.String() }),
+  Type.Object({ encrypted_url: Type.String() }),
+  Type.Object({ path: Type.String() }),
+]);
+export type DumpLocation = Readonly<Static<typeof DumpLocation>>;
+
+/** Binds an encrypted URL to its purpose. */
+export const DUMP_URL_CONTEXT = "import URL";
+
+export interface RestoreParams extends Omit<Static<typeof RestoreSpec>, "replicaset"> {
   /** Uuid of the database node that receives the restored data first. */
   readonly node: string;
-  /** Id of the backup, and a host that can reach it. */
-  readonly backup: string;
-  readonly from: string;
 }
+
+export const ExportParams = Type.Object({
+  node: Uuid,
+  /** The file to write, inside the backup directory. If absent, the dump is stored like an upload, for download. */
+  path: Type.Optional(Type.String()),
+});
 
 export interface ReinitializeParams {
   readonly node: string;
@@ -30,6 +46,8 @@ export const RestoreSpec = Type.Object({
   /** Id of the backup, and a host that can reach it. */
   backup: Type.String({ minLength: 1, maxLength: 512 }),
   from: Peer,
+  /** An RDB file to restore instead. `backup` is then its name for messages. Needs rules level 4. */
+  dump: Type.Optional(DumpLocation),
 });
 
 const COPY_MS_MAX = 6 * 3_600_000;
@@ -40,6 +58,10 @@ export function reinitializeJobSpec(peer: string, params: ReinitializeParams): J
 
 export function backupJobSpec(peer: string, node: string): JobSpec {
   return singleTaskJob("DATABASE_BACKUP", BACKUP_TASK, peer, { node });
+}
+
+export function exportJobSpec(peer: string, params: Static<typeof ExportParams>): JobSpec {
+  return singleTaskJob("DATABASE_EXPORT", EXPORT_TASK, peer, params);
 }
 
 /** @param replicaset The node's replica set, which is locked to prevent concurrent restores. */

@@ -10,7 +10,8 @@ import { isOwnBackup } from "#shared/databases/backup-ids.ts";
 import { whyNotRestorable } from "#shared/databases/backup-policy.ts";
 import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { databaseJobSpec, orderStep } from "./plan-dispatch.ts";
-import { usedPorts, type SetSpec } from "./provision-replica-set.ts";
+import { usedPorts } from "./port-allocation.ts";
+import type { SetSpec } from "./provision-replica-set.ts";
 
 /** A backup and a host that can read it. */
 type Backup = Omit<DatabaseBackup, "files"> & { readonly peer: MemberId };

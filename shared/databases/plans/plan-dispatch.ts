@@ -58,7 +58,13 @@ export function databaseJobSpec(
   const steps = [...before, orderStep(order), ...after];
   const params =
     order.what === "change_database"
-      ? { ...order, what: undefined, user: undefined, name }
+      ? {
+          ...order,
+          what: undefined,
+          user: undefined,
+          login: order.login && { ...order.login, login: undefined },
+          name,
+        }
       : { name, replicaset };
   return {
     ops: [{ name: order.what.toUpperCase(), params, steps }],
@@ -80,6 +86,11 @@ export function databaseSteps(view: ClusterView, order: DatabaseOrder): Plan {
   if (set === undefined)
     return failedPlan({ kind: "replicaset_not_found", facts: { replicaset: order.replicaset } });
   const placed = { set, places: nodeLocationsOf(registry) };
+  if (set.source !== undefined && order.what === "switch_database")
+    return refused(
+      `switch over the database ${set.name ?? set.uuid}`,
+      "it has no primary before its cut-over",
+    );
   switch (order.what) {
     case "scale_database":
       return scaleSteps(view, placed, order);
@@ -101,10 +112,11 @@ export function databaseSteps(view: ClusterView, order: DatabaseOrder): Plan {
 function restoreSteps(
   { registry }: ClusterView,
   { set, places }: PlacedSet,
-  { backup, from }: Static<typeof RestoreSpec>,
+  { backup, from, dump }: Static<typeof RestoreSpec>,
 ): Plan {
   const node = registry.masters.get(set.uuid)?.node ?? set.master;
   const location = places.get(node);
-  const steps = location === undefined ? [] : [restoreStep(location.peer, { node, backup, from })];
+  const steps =
+    location === undefined ? [] : [restoreStep(location.peer, { node, backup, from, ...(dump && { dump }) })];
   return steps.length > 0 ? { steps, log: [] } : refused(`restore ${backup}`, "no host runs the database");
 }

@@ -5,61 +5,29 @@ import { failedPlan, type InstancePlan } from "#shared/instances/job-steps.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { EngineKind, ENGINES } from "#shared/model/engine-kinds.ts";
-import { REPLICA_SET_NODES_MAX, SET_NAME } from "#shared/registry/limits.ts";
+import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
-import { membersByUid } from "#shared/registry/queries/members.ts";
-import { Count, Peer, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
-import type { Member } from "#shared/registry/records/member.ts";
-import { ROLLBACK_SINCE, type HostsStep } from "#shared/registry/records/job.ts";
-import { EncryptedLogin, type RegisteredNode } from "#shared/registry/records/database-node.ts";
+import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
+import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
+import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { parseMemorySize } from "#shared/databases/backup-policy.ts";
-import { compareRanks } from "#shared/databases/ha/replica-set-view.ts";
 import type { NodeLocation } from "#shared/databases/ha/replica-set-members.ts";
+import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
+import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
+import { sourceStep } from "./follow-source.ts";
+import {
+  HOST_TASK,
+  DROP_TASK,
+  JOIN_TASK,
+  JoinTaskParams,
+  type HostedDatabase,
+} from "./provisioning-tasks.ts";
+import { NODE_PORTS, portFor, portOf, SET_PORTS, usedPorts } from "./port-allocation.ts";
+import { byFewestPrimaries, hostsFor, replicaNameOn } from "./replica-placement.ts";
 
-// Plans the creation, scaling and deletion of a named replica set: chooses hosts and builds their tasks.
-
-/** Host tasks that start a cluster-managed database, remove one, and set a replica set's exact members. */
-export const HOST_TASK = "databases.host";
-export const DROP_TASK = "databases.drop";
-export const JOIN_TASK = "databases.join";
-
-const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
-
-/** Parameters of the task that starts a database on a host. */
-export const HostedDatabase = Type.Object({
-  uuid: Uuid,
-  name: Type.String({ pattern: SET_NAME }),
-  engine: EngineKind,
-  port: Port,
-});
-export type HostedDatabase = Readonly<Static<typeof HostedDatabase>>;
-
-/** The replica set's proxy port, or null if it has none. See `ReplicaSet`. */
-const SetPort = Type.Union([Port, Type.Null()]);
-
-/** Parameters for forming a replica set from running databases. The executing agent generates new logins. */
-export const JoinTaskParams = Type.Object({
-  replicaset: Uuid,
-  name: Type.String({ pattern: SET_NAME }),
-  engine: EngineKind,
-  promise: Type.Enum(["fast", "safe"]),
-  /** Memory limit per replica, in bytes. Null means the engine's default. */
-  memory: Type.Union([Type.Integer({ minimum: 1 }), Type.Null()]),
-  port: SetPort,
-  /** A uid reserved for the replica set. Defaults to the next free one. */
-  uid: Type.Optional(Count),
-  /** Engine options other than the memory limit. */
-  cfg: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
-  /** Engine options from a backup. Each is added to the database's options if the engine accepts it. */
-  saved_cfg: Type.Optional(Type.Record(Type.String(), Type.Unknown())),
-  /** The application login, encrypted for the first node. If absent, one named after the set is generated. */
-  user: Type.Optional(EncryptedLogin),
-  /** The set's members. For registered nodes only the uuid is used. An empty list deletes the set. */
-  nodes: Type.Array(Type.Object({ uuid: Uuid, peer: Peer, port: Port }), { maxItems: REPLICA_SET_NODES_MAX }),
-});
-export type JoinTaskParams = Readonly<Static<typeof JoinTaskParams>>;
+// Plans the creation, scaling and deletion of a named replica set.
 
 /** Spec of a new replica set. `copies` holds a pregenerated uuid per replica. A null port picks a free one. */
 export const SetSpec = Type.Object({
@@ -70,18 +38,9 @@ export const SetSpec = Type.Object({
 });
 export type SetSpec = Readonly<Static<typeof SetSpec>>;
 
-/**
- * Port ranges for replica sets (as in Redis Enterprise) and for their nodes. They are separate because the proxy binds
- * each set's port on every host.
- */
-export const SET_PORTS = { first: 10_000, last: 19_999 };
-export const NODE_PORTS = { first: 20_000, last: 29_999 };
 export const REPLICAS_DEFAULT = 3;
 /** Timeout for starting an empty database, and for a new set to accept writes. */
 const START_MS_MAX = 120_000;
-/** Memory needed relative to data size, allowing for copies made while the engine forks or writes. */
-export const MEMORY_FACTOR = 1.5;
-const MIB = 2 ** 20;
 
 export type Plan = Pick<InstancePlan, "steps" | "log">;
 
@@ -102,6 +61,10 @@ export function createDatabaseSteps(
       what,
       "sharding is configured across all replica sets of this engine, so the new database would become a shard",
     );
+  const obstacle =
+    (spec.tls === undefined ? null : whyNoTls(view.registry, engine)) ??
+    (spec.promise === "safe" ? whyOptionsUnsafe(engine, spec.options ?? {}, copies.length) : null);
+  if (obstacle !== null) return refused(what, obstacle);
   const used = usedPorts(view.registry);
   if (spec.port !== null && used.has(spec.port))
     return refused(what, `port ${spec.port} is in use; choose another port`);
@@ -116,10 +79,13 @@ export function createDatabaseSteps(
       what,
       `the replicas need ${copies.length} different racks, but the eligible hosts span only ${racks}; add hosts in other racks or request fewer replicas`,
     );
-  const nodes = found.hosts.map(({ peer }, i) => ({ uuid: copies[i] ?? "", peer, port: own }));
+  // The first node becomes the primary.
+  const hosts = byFewestPrimaries(view.registry, found.hosts);
+  const nodes = hosts.map(({ peer }, i) => ({ uuid: copies[i] ?? "", peer, port: own }));
   const steps: StepSpec[] = [
-    hostStep({ name, engine }, nodes),
+    hostStep(view.registry, { name, engine }, nodes),
     joinStep({ ...spec, port, nodes }, nodes[0]?.peer ?? ""),
+    ...(spec.source === undefined ? [] : [sourceStep(nodes, "synced")]),
     { do: "answer", result: { replicaset, name } },
     ...(restore === undefined ? [] : [restore]),
   ];
@@ -197,7 +163,7 @@ export function scaleSteps(
   const left = gone.filter(({ place }) => liveReportOf(view, place?.peer ?? "") !== null);
   return {
     steps: [
-      ...(added.length === 0 ? [] : [hostStep({ name, engine }, added)]),
+      ...(added.length === 0 ? [] : [hostStep(registry, { name, engine }, added)]),
       joinStep({ ...spec, nodes: [...stay, ...added] }, at.peer),
       ...(left.length === 0
         ? []
@@ -240,11 +206,34 @@ function hasFinalBackupFailed(registry: Readonly<RegistryState>, { uuid }: Repli
     );
 }
 
+/** Returns why a database cannot use TLS, or null. */
+export function whyNoTls({ cluster }: Readonly<RegistryState>, engine: EngineKind): string | null {
+  if (engine !== "redis") return `the open-source edition of ${engine} has no TLS`;
+  return cluster?.authority === undefined
+    ? "TLS needs the cluster's CA, which exists once an agent serves https"
+    : null;
+}
+
+/** Returns why options would break `safe` mode in a replica set of this size, or null. */
+export function whyOptionsUnsafe(
+  engine: EngineKind,
+  options: RegisteredNode["cfg"],
+  size: number,
+): string | null {
+  const [option] = optionsThatVoidSafe(engine, options, majorityOf(size));
+  if (option === undefined) return null;
+  return `this value of ${option} could lose acknowledged writes in durability mode safe; use \`--durability fast\`, or reset the option with \`--option ${option}=\``;
+}
+
 function hostStep(
+  registry: Readonly<RegistryState>,
   { name, engine }: Pick<HostedDatabase, "name" | "engine">,
   nodes: JoinTaskParams["nodes"],
 ): StepSpec {
-  const tasks = nodes.map(({ uuid, peer, port }) => ({ peer, params: { uuid, name, engine, port } }));
+  const tasks = nodes.map(({ uuid, peer, port }) => ({
+    peer,
+    params: { uuid, name: replicaNameOn(registry.members.get(peer), name), engine, port },
+  }));
   return { do: "hosts", work: HOST_TASK, timeout_ms: START_MS_MAX, tasks };
 }
 
@@ -263,139 +252,4 @@ function dropStep(
 
 export function refused(what: string, reason: string): Plan {
   return failedPlan({ kind: "change_refused", facts: { what, reason } });
-}
-
-interface PlacementRequest extends Omit<JoinTaskParams, "nodes"> {
-  readonly count: number;
-  readonly without?: ReadonlySet<MemberId>;
-}
-
-/** Chooses hosts for `count` replicas or, if too few qualify, returns each host's reason. */
-function hostsFor(
-  view: ClusterView,
-  { count, without = new Set(), ...set }: PlacementRequest,
-): { readonly hosts: readonly Member[] } | { readonly reasons: readonly string[] } {
-  const others = membersByUid(view.registry).filter(({ peer }) => !without.has(peer));
-  const checkedHosts = others.map((host) => ({ host, reason: whyHostIneligible(view, host, set) }));
-  const fit = checkedHosts.flatMap(({ host, reason }) => (reason === null ? [host] : []));
-  if (fit.length >= count) return { hosts: spread(view, fit, count, [...without]) };
-  const why = checkedHosts.flatMap(({ host, reason }) => (reason === null ? [] : [`${host.name} ${reason}`]));
-  const more = without.size === 0 ? "" : " more";
-  return {
-    reasons: [`too few hosts can run a replica (${count}${more} needed, ${fit.length} eligible)`, ...why],
-  };
-}
-
-/** Returns why a host cannot take a replica, phrased to follow its name, or null if it can. */
-function whyHostIneligible(
-  view: ClusterView,
-  host: Member,
-  { engine, name, memory }: Omit<JoinTaskParams, "nodes">,
-): string | null {
-  const unfit = whyUnschedulable(view, host);
-  if (unfit !== null) return unfit;
-  const report = liveReportOf(view, host.peer);
-  if (report?.engines?.includes(engine) !== true)
-    return `does not have ${engine} (install ${ENGINES[engine].package})`;
-  if (host.engines?.some((one) => one.name === name) === true) return `already has a database named ${name}`;
-  const free = report.facts.live.memory_free;
-  if (memory === null) return null;
-  if (free < memory * MEMORY_FACTOR)
-    return `has too little memory: ${Math.floor(free / MIB)} MiB free, ${Math.ceil((memory * MEMORY_FACTOR) / MIB)} MiB needed`;
-  return whyOverbooked(view, host.peer, memory);
-}
-
-/**
- * Returns why a host cannot reserve `more` bytes, phrased to follow its name, or null. Compares memory limits, since
- * databases grow into them only later.
- */
-export function whyOverbooked(view: ClusterView, peer: MemberId, more: number): string | null {
-  const { registry } = view;
-  const limits = (registry.members.get(peer)?.engines ?? []).map(({ uuid, engine }) => {
-    const node = registry.nodes.get(uuid);
-    return node === undefined ? 0 : (memoryOf(node.cfg, engine) ?? 0);
-  });
-  const pending = unfinishedTasks(registry, [JOIN_TASK]).map(({ params }) => {
-    const { memory, nodes } = params as JoinTaskParams;
-    return nodes.some((node) => node.peer === peer && !registry.nodes.has(node.uuid)) ? (memory ?? 0) : 0;
-  });
-  const reserved = [...limits, ...pending].reduce((sum, bytes) => sum + bytes, 0);
-  const total = liveReportOf(view, peer)?.facts.static.memory_total ?? Infinity;
-  return reserved > 0 && reserved + more > total
-    ? `has too little memory: its databases already reserve ${Math.ceil(reserved / MIB)} of ${Math.floor(total / MIB)} MiB`
-    : null;
-}
-
-/** Returns a database's memory limit in bytes under these engine options, or null if unlimited. */
-export function memoryOf(cfg: RegisteredNode["cfg"], engine: EngineKind): number | null {
-  const { option, defaultBytes } = ENGINES[engine].memory;
-  return parseMemorySize(cfg[option]) || defaultBytes;
-}
-
-/** Picks hosts, preferring unused racks, then the fewest databases, then the most free memory. */
-function spread(
-  view: ClusterView,
-  hosts: readonly Member[],
-  count: number,
-  taken: readonly MemberId[],
-): readonly Member[] {
-  const chosen: Member[] = [];
-  const before = taken.flatMap((peer) => view.registry.members.get(peer) ?? []);
-  // Databases that are about to start.
-  const pending = unfinishedTasks(view.registry, [HOST_TASK]).map(({ peer }) => peer);
-  const scoreOf = (host: Member): readonly number[] => [
-    [...before, ...chosen].filter((one) => (one.rack_id ?? one.peer) === (host.rack_id ?? host.peer)).length,
-    (host.engines?.length ?? 0) + pending.filter((peer) => peer === host.peer).length,
-    -(liveReportOf(view, host.peer)?.facts.live.memory_free ?? 0),
-    host.uid,
-  ];
-  while (chosen.length < count) {
-    const left = hosts.filter((host) => !chosen.includes(host));
-    const [best] = left
-      .map((host) => ({ host, score: scoreOf(host) }))
-      .sort((a, b) => compareRanks(a.score, b.score));
-    if (best === undefined) break;
-    chosen.push(best.host);
-  }
-  return chosen;
-}
-
-export function usedPorts(registry: Readonly<RegistryState>): ReadonlySet<number> {
-  const used = new Set<number>();
-  for (const node of registry.nodes.values()) used.add(portOf(node));
-  for (const { port, readPort } of registry.replicaSets.values())
-    for (const one of [port, readPort]) if (one !== undefined) used.add(one);
-  // Include the ports of databases that are still being created.
-  for (const { params } of unfinishedTasks(registry, [HOST_TASK, JOIN_TASK]))
-    used.add(Number(params["port"]));
-  return used;
-}
-
-function unfinishedTasks(
-  registry: Readonly<RegistryState>,
-  taskNames: readonly string[],
-): HostsStep["tasks"] {
-  const steps = liveJobs(registry).flatMap(({ ops }) => ops.flatMap((op) => op.steps));
-  return steps.flatMap((step) => (step.do === "hosts" && taskNames.includes(step.work) ? step.tasks : []));
-}
-
-interface PortRange {
-  readonly first: number;
-  readonly last: number;
-}
-
-/** Returns the first port that is neither allocated nor used by another program on any host. */
-export function portFor(view: ClusterView, range: PortRange): number | null {
-  const { registry } = view;
-  const taken = [...registry.members.keys()].flatMap((peer) => liveReportOf(view, peer)?.takenPorts ?? []);
-  const [port = null] = freePorts(new Set([...usedPorts(registry), ...taken]), range);
-  return port;
-}
-
-export function* freePorts(used: ReadonlySet<number>, { first, last }: PortRange): Generator<number> {
-  for (let port = first; port <= last; port += 1) if (!used.has(port)) yield port;
-}
-
-export function portOf({ uri }: Pick<RegisteredNode, "uri">): number {
-  return Number(uri.slice(uri.lastIndexOf(":") + 1));
 }

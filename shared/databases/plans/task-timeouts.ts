@@ -5,7 +5,7 @@ import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { versionOf } from "#shared/registry/record-versions.ts";
 import { CHANGE_TASK, FOLLOW_TASK, VALIDATE_TASK, type SetChange } from "./update-replica-set.ts";
-import { HOST_TASK, JOIN_TASK, type JoinTaskParams } from "./provision-replica-set.ts";
+import { HOST_TASK, JOIN_TASK, type JoinTaskParams } from "./provisioning-tasks.ts";
 import { RESTORE_TASK } from "./backup-restore-reinitialize.ts";
 import { SWITCHOVER_TASK } from "./switchover.ts";
 
@@ -74,12 +74,10 @@ export function overdueOutcome(
   }
 }
 
-/** Whether the set has the requested members and, unless it is being deleted, has had a primary. */
+/** Whether the set has the requested members and, unless it is being deleted or follows a source, has had a primary. */
 export function isJoined(state: State, set: Membership): boolean {
-  return (
-    hasMembers(state, set) &&
-    (set.nodes.length === 0 || state.masters.get(set.replicaset)?.writer !== undefined)
-  );
+  const needsPrimary = set.nodes.length > 0 && state.replicaSets.get(set.replicaset)?.source === undefined;
+  return hasMembers(state, set) && (!needsPrimary || state.masters.get(set.replicaset)?.writer !== undefined);
 }
 
 /**

@@ -4,7 +4,6 @@ import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.t
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
-import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
 import { SET_NAME } from "#shared/registry/limits.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
@@ -13,20 +12,24 @@ import {
   type DecryptedNode,
   type RegisteredNode,
 } from "#shared/registry/records/database-node.ts";
-import {
-  MEMORY_FACTOR,
-  memoryOf,
-  portFor,
-  refused,
-  SET_PORTS,
-  usedPorts,
-  whyOverbooked,
-  type PlacedSet,
-  type Plan,
-} from "./provision-replica-set.ts";
-import { supportsWriteQuorum, majorityOf } from "#shared/databases/ha/write-quorum.ts";
+import { MEMORY_FACTOR, memoryOf, whyOverbooked } from "./replica-placement.ts";
+import { portFor, SET_PORTS, usedPorts } from "./port-allocation.ts";
+import { refused, whyNoTls, whyOptionsUnsafe, type PlacedSet, type Plan } from "./provision-replica-set.ts";
+import { supportsWriteQuorum } from "#shared/databases/ha/write-quorum.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import { usersOfDatabases } from "#shared/registry/queries/workload-references.ts";
+import {
+  extraLoginsAfter,
+  extraLoginsOf,
+  LoginChange,
+  loginOf,
+  type ExtraLogins,
+} from "#shared/databases/logins.ts";
+import { DATABASES_OPTION, startOptionsIn } from "#shared/databases/redis-start-options.ts";
+import { PLAN_MS_MAX } from "#shared/instances/job-steps.ts";
+import { isManaged } from "#shared/registry/queries/managed-replica-sets.ts";
+import { sourceStep } from "./follow-source.ts";
+import { EngineOptions } from "./provisioning-tasks.ts";
 
 // Plans changes to an existing database, applied to all of its replicas at once.
 
@@ -34,9 +37,6 @@ import { usersOfDatabases } from "#shared/registry/queries/workload-references.t
 export const VALIDATE_TASK = "databases.judge";
 export const CHANGE_TASK = "databases.change";
 export const FOLLOW_TASK = "databases.follow";
-
-/** Engine options by name. A null value restores the engine's default. */
-const Options = Type.Record(Type.String({ minLength: 1, maxLength: 256 }), Type.Unknown());
 
 /** A change to a replica set. Absent fields stay unchanged. */
 export const SetChange = Type.Object({
@@ -48,11 +48,15 @@ export const SetChange = Type.Object({
   read_port: Type.Optional(Type.Union([Type.Integer({ minimum: 1, maximum: 65_535 }), Type.Null()])),
   /** Memory limit per replica, in bytes. Null restores the engine's default. */
   memory: Type.Optional(Type.Union([Type.Integer({ minimum: 1 }), Type.Null()])),
-  options: Type.Optional(Options),
+  options: Type.Optional(EngineOptions),
   /** Rotates the database password. The task's host generates it, so it is never stored in a job. */
   new_password: Type.Optional(Type.Literal(true)),
   /** A login that the caller chose, encrypted for the replica set. Agents before level 4 ignore it. */
   user: Type.Optional(EncryptedLogin),
+  login: Type.Optional(LoginChange),
+  tls: Type.Optional(Type.Enum(["off", "optional", "required"])),
+  /** Stops following the set's source. With `force`, writes that the replicas lack are lost. */
+  cutover: Type.Optional(Type.Object({ force: Type.Boolean() })),
 });
 export type SetChange = Readonly<Static<typeof SetChange>>;
 
@@ -76,6 +80,23 @@ export function loginCommands(
   const isSame = replUser?.split(":", 1)[0] === login;
   const text = `${login}:${password}`;
   return { type: "node.update", uuid, user: text, ...(isSame ? { repl_user: text } : {}) };
+}
+
+/** Returns a node's extra logins after a change. `password` is the decrypted one of `change.login`. */
+export function extraLoginsAfterChange(
+  node: DecryptedNode,
+  change: SetChange,
+  context: Parameters<typeof extraLoginsAfter>[2],
+): ExtraLogins {
+  if (change.login !== undefined) return extraLoginsAfter(node, change.login, context);
+  const { logins, previous, source } = extraLoginsOf(node);
+  // A password that is replaced without a grace period ends any that is running.
+  const revoked = (change.new_password ?? change.user) === undefined ? null : loginOf(node.user)?.name;
+  return {
+    logins,
+    previous: previous.filter(({ name }) => name !== revoked),
+    ...(source !== undefined && change.cutover === undefined && { source }),
+  };
 }
 
 const CHANGE_MS_MAX = 120_000;
@@ -111,12 +132,16 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
       what,
       `durability mode safe needs a database port with ${engine}; also specify \`--port\``,
     );
-  const unsafe = whyUnsafe(set, requested, { engine, cfg: first.node.cfg });
-  if (unsafe !== null) return refused(what, unsafe);
   const reachable = replicas.filter(({ place }) => liveReportOf(view, place.peer) !== null);
   const unreachable = replicas.filter((replica) => !reachable.includes(replica));
   const [at] = reachable;
   if (at === undefined) return refused(what, "none of the database's hosts is responding");
+  const away = unreachable.map(({ node }) => node.hostname);
+  const obstacle =
+    whyUnsafe(set, requested, { engine, cfg: first.node.cfg }) ??
+    whyUnsupported(registry, set, requested, engine) ??
+    whyAllMustRespond(requested, away);
+  if (obstacle !== null) return refused(what, obstacle);
   for (const { node, place } of reachable) {
     const before = memoryOf(node.cfg, engine);
     const more = typeof requested.memory === "number" && before !== null ? requested.memory - before : 0;
@@ -129,22 +154,27 @@ export function changeSteps(view: ClusterView, { set, places }: PlacedSet, reque
     if (why !== null) return refused(what, `${node.hostname} ${why}`);
   }
   const change: SetChange = { ...requested, ...(port === null ? {} : { port }) };
-  const { replicaset, memory, options } = change;
-  const atPort = requested.promise === "safe" && !ENGINES[engine].hasQuorum;
-  const validationParams = {
-    replicaset,
+  const { replicaset, memory, options, cutover } = change;
+  const validated = {
     ...(memory !== undefined && { memory }),
     ...(options && { options }),
-    ...(atPort && { promise: "safe" }),
+    ...(requested.promise === "safe" && !ENGINES[engine].hasQuorum && { promise: "safe" }),
+    ...((change.tls ?? "off") !== "off" && { tls: change.tls }),
   };
-  const needsValidation = memory !== undefined || options !== undefined || atPort;
+  const needsRestart = engine === "redis" && startOptionsIn(options).length > 0;
+  const restart = { what: "upgrade_database", replicaset, reconfigure: true };
+  const placed = reachable.map(({ uuid, place }) => ({ uuid, peer: place.peer }));
   const tasks = (params: object) =>
     reachable.map(({ uuid, place }) => ({ peer: place.peer, params: { ...params, node: uuid } }));
   return {
     steps: [
-      ...(needsValidation ? [hostsStep(VALIDATE_TASK, tasks(validationParams))] : []),
+      ...(Object.keys(validated).length > 0
+        ? [hostsStep(VALIDATE_TASK, tasks({ replicaset, ...validated }))]
+        : []),
+      ...(cutover?.force === false ? [sourceStep(placed, "final")] : []),
       hostsStep(CHANGE_TASK, [{ peer: at.place.peer, params: { ...change, engine } }]),
       hostsStep(FOLLOW_TASK, tasks({})),
+      ...(needsRestart ? [{ do: "plan", order: restart, timeout_ms: PLAN_MS_MAX } as const] : []),
       { do: "answer", result: { replicaset, name: requested.name ?? name } },
     ],
     log: unreachable.map(
@@ -162,9 +192,30 @@ function whyUnsafe(
 ): string | null {
   if ((change.promise ?? set.promise) !== "safe") return null;
   const options = set.promise === "safe" ? (change.options ?? {}) : cfgAfter(cfg, change, engine);
-  const [option] = optionsThatVoidSafe(engine, options, majorityOf(set.nodes.length));
-  if (option === undefined) return null;
-  return `this value of ${option} could lose acknowledged writes in durability mode safe; use \`--durability fast\`, or reset the option with \`--option ${option}=\``;
+  return whyOptionsUnsafe(engine, options, set.nodes.length);
+}
+
+function whyUnsupported(
+  registry: ClusterView["registry"],
+  set: PlacedSet["set"],
+  { tls = "off", cutover }: SetChange,
+  engine: EngineKind,
+): string | null {
+  if (cutover !== undefined && set.source === undefined) return "it follows no other Redis";
+  if (tls === "off") return null;
+  return isManaged(set)
+    ? whyNoTls(registry, engine)
+    : "muster sets up TLS only for databases that it created; see `tls_ca_file` for your own";
+}
+
+/** Returns why a change cannot be left to the replicas on unresponsive hosts for later, or null. */
+function whyAllMustRespond({ options, cutover }: SetChange, away: readonly string[]): string | null {
+  if (away.length === 0) return null;
+  const cause = `no response from ${formatNameList(away)}`;
+  if (cutover?.force === false) return `${cause}; repeat with --force to cut over without that replica`;
+  return startOptionsIn(options).includes(DATABASES_OPTION)
+    ? `${cause}, and all replicas must restart together for the option ${DATABASES_OPTION}`
+    : null;
 }
 
 function hostsStep(work: string, tasks: { peer: MemberId; params: Record<string, unknown> }[]): StepSpec {

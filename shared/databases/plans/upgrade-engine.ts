@@ -21,6 +21,8 @@ export const UpgradeSpec = Type.Object({
   replicaset: Uuid,
   /** Also restarts replicas that already run the installed version. */
   restart: Type.Optional(Type.Literal(true)),
+  /** Restarts only the replicas with options that wait for a restart. */
+  reconfigure: Type.Optional(Type.Literal(true)),
   /** Replicas that the rolling upgrade has already processed. */
   done: Type.Optional(Nodes),
 });
@@ -30,6 +32,7 @@ export const ReplicaUpgradeParams = Type.Object({
   replicaset: Uuid,
   node: Uuid,
   restart: Type.Boolean(),
+  reconfigure: Type.Optional(Type.Literal(true)),
   /** Switchover candidates, in case this node is the primary. */
   to: Nodes,
   /** For the job's log, if the replica is restarted: why writes stop meanwhile. */
@@ -43,7 +46,7 @@ const LOAD_MS_MAX = 3_600_000;
 export function upgradeSteps(
   view: ClusterView,
   placed: PlacedSet,
-  { restart, done = [] }: UpgradeSpec,
+  { restart, reconfigure, done = [] }: UpgradeSpec,
 ): Plan {
   const { uuid: replicaset, name = replicaset } = placed.set;
   const all = placedReplicasOf(view, placed);
@@ -66,6 +69,7 @@ export function upgradeSteps(
       replicaset,
       node,
       restart: restart === true,
+      ...(reconfigure && { reconfigure }),
       to,
       ...(warning !== null && { warning }),
     };
@@ -81,6 +85,7 @@ export function upgradeSteps(
       what: "upgrade_database",
       replicaset,
       ...(restart === true && { restart }),
+      ...(reconfigure && { reconfigure }),
       done: [...done, ...next.map(({ uuid }) => uuid)],
     };
     return { steps: [...steps, { do: "plan", order, timeout_ms: PLAN_MS_MAX }], log };
@@ -102,6 +107,7 @@ function whyWritesStop(
   { set }: PlacedSet,
   reachable: ReturnType<typeof placedReplicasOf>,
 ): string | null {
+  if (set.source !== undefined) return null;
   const head = `Database ${set.name ?? set.uuid} accepts no writes while`;
   const primary = view.registry.masters.get(set.uuid)?.node ?? set.master;
   const available = reachable.filter(({ off }) => !off).length;

@@ -1,18 +1,19 @@
 import { Type, type Static } from "typebox";
 
+import type { Login } from "#shared/databases/desired-state.ts";
+import type { ReplicaTrust } from "#shared/databases/tls.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
 const Port = Type.Integer({ minimum: 1, maximum: 65_535 });
 
-interface Login {
-  readonly name: string;
-  readonly password: string;
+export interface Endpoint {
+  readonly host: string;
+  readonly port: number;
+  readonly tls?: ReplicaTrust;
 }
 
 /** A Redis server, and the application's login there. */
-export interface Server {
-  readonly host: string;
-  readonly port: number;
+export interface Server extends Endpoint {
   readonly login: Login | null;
 }
 
@@ -26,7 +27,11 @@ export interface Route {
   readonly replicaset: string;
   readonly port: number;
   /** The node to proxy to, or null if none is currently available. */
-  readonly target: { readonly host: string; readonly port: number } | null;
+  readonly target: Endpoint | null;
+  /** Whether clients may or must use TLS. Absent: their traffic passes as it is. */
+  readonly tls?: "optional" | "required";
+  /** The users besides the application's that have a variant for this port. See proxy-user-variants.ts. */
+  readonly users?: readonly string[];
   /** The route's term, which increases with each primary change: the same target may have been a replica since. */
   readonly term: number;
   /**
@@ -45,6 +50,8 @@ export interface ProxyConfig {
   /** IP addresses that the database proxy listens on. */
   readonly listen: readonly string[];
   readonly routes: readonly Route[];
+  /** The certificate and key for TLS clients, in PEM. Absent if no route needs them, or the host has none. */
+  readonly identity?: { readonly certificate: string; readonly key: string };
 }
 
 const Count = Type.Integer({ minimum: 0 });

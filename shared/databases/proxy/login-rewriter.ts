@@ -18,6 +18,8 @@ const UTF8 = new TextEncoder();
 export interface PortLogin {
   readonly login: Login;
   readonly role: PortRole;
+  /** Further users that have such a variant. */
+  readonly users?: readonly string[] | undefined;
 }
 
 /** Replaces the user name in a client's `AUTH` and `HELLO` commands: see shared/databases/proxy-user-variants.ts. Redis still checks the password. */
@@ -36,7 +38,7 @@ export class LoginRewriter implements RequestFilter {
     this.#user = user;
   }
 
-  /** Whether the client has ever tried to log in as a user other than the application's. */
+  /** Whether the client has ever tried to log in as a user that has no variant for the port. */
   get hasOtherUser(): boolean {
     return this.#hasOtherUser;
   }
@@ -89,13 +91,14 @@ export class LoginRewriter implements RequestFilter {
 
   /** Returns the login command with the port's user name, or null to leave it unchanged. */
   #rename(command: "auth" | "hello", sent: readonly string[]): readonly string[] | null {
-    const { login, role } = this.#user;
+    const { login, role, users = [] } = this.#user;
     const words = command === "auth" && sent.length === 2 ? sent.toSpliced(1, 0, DEFAULT_USER) : sent;
     // Find the credentials. In HELLO, the syntax is `HELLO version [SETNAME name] AUTH user password`.
     let at = command === "auth" ? 0 : 2;
     while (words[at]?.toLowerCase() === "setname") at += 2;
     const name = words[at]?.toLowerCase() === "auth" ? words[at + 1] : undefined;
-    if (name === login.name) return words.with(at + 1, portUser(name, role));
+    if (name !== undefined && (name === login.name || users.includes(name)))
+      return words.with(at + 1, portUser(name, role));
     // Operator-defined users have no port-specific variants.
     this.#hasOtherUser ||= name !== undefined;
     return null;

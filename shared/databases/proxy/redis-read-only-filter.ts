@@ -35,8 +35,8 @@ export function isTls(firstChunk: Uint8Array | undefined): boolean {
 
 /**
  * Blocks writes to a Redis primary. The application logs in as the read-only variant of its user and may then send
- * anything. Other users get only commands that cannot write. TLS terminates at Redis, so it passes unchanged, including
- * writes.
+ * anything. Other users get only commands that cannot write. TLS that the operator set up terminates at
+ * Redis, so it passes unchanged, including writes.
  */
 export class RespFilter implements RequestFilter {
   readonly #logins: LoginRewriter | null;
@@ -47,9 +47,9 @@ export class RespFilter implements RequestFilter {
   /** Whether the rest of the current command is forwarded to Redis; null if undecided. */
   #passes: boolean | null = null;
 
-  /** @param login The application's registered login. */
-  constructor(login: Login | null) {
-    this.#logins = login && new LoginRewriter({ login, role: "read" });
+  /** Takes the application's registered login, and the further users that have a read-only variant. */
+  constructor(login: Login | null, users?: readonly string[]) {
+    this.#logins = login && new LoginRewriter({ login, role: "read", users });
   }
 
   push(chunk: Uint8Array): Filtered {

@@ -1,14 +1,15 @@
-import { portOf } from "#shared/databases/plans/provision-replica-set.ts";
+import { portOf } from "#shared/databases/plans/port-allocation.ts";
 import { PORT_USERS_LEVEL } from "#shared/databases/proxy-user-variants.ts";
 import { confirmsAtPort, majorityOf } from "#shared/databases/ha/write-quorum.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { loginOf } from "#shared/databases/ha/desired-replication-role.ts";
+import { furtherLoginsOf, loginOf } from "#shared/databases/logins.ts";
+import { replicaTrustOf } from "#shared/databases/tls.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
 import { EngineKind } from "#shared/model/engine-kinds.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { fnv1a52 } from "#shared/registry/fnv-hash.ts";
 import type { Primary } from "#shared/registry/records/replica-set-primary.ts";
-import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
+import type { DecryptedNode, RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import {
@@ -17,13 +18,13 @@ import {
   type AdvertisedSet,
 } from "#shared/databases/discovery/advertised-sets.ts";
 
-import type { Route, Server } from "./control-messages.ts";
+import type { Endpoint, Route, Server } from "./control-messages.ts";
 
 interface RoutingContext {
   readonly self: MemberId;
   readonly isAlive: (peer: MemberId) => boolean;
-  /** Returns a node's `login:password`, or undefined if it requires no login. */
-  readonly userOf: (node: RegisteredNode) => string | undefined;
+  /** Decrypts a node's logins. Returns null if this host cannot. */
+  readonly openLogins: (node: RegisteredNode) => DecryptedNode | null;
 }
 
 /** Returns all applied replica sets' proxy routes. Skips databases' own ports, as a host would proxy to itself. */
@@ -36,24 +37,38 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
   if (sets.size === 0) return [];
   const locations = nodeLocationsOf(state);
   const hasPortUsers = state.level >= PORT_USERS_LEVEL;
-  const loginAt = ({ uuid }: AdvertisedNode): Server["login"] => {
+  const decrypted = ({ uuid }: AdvertisedNode): DecryptedNode | null => {
     const node = nodes.find((one) => one.uuid === uuid);
-    return node === undefined ? null : loginOf(context.userOf(node));
+    return node === undefined ? null : context.openLogins(node);
   };
+  const loginAt = (node: AdvertisedNode): Server["login"] => loginOf(decrypted(node)?.user);
   const routes = advertisedSets(state, context.isAlive, EngineKind.enum).flatMap((advertised): Route[] => {
     const { uuid: replicaset, master, takesWrites, epoch: term } = advertised;
     const set = sets.get(replicaset);
     if (set === undefined) return [];
     const { port, readPort } = set;
     const isRedis = locations.get(master.uuid)?.engine === "redis";
+    const trust = replicaTrustOf(state, set);
+    const targetOf = (node: AdvertisedNode): Endpoint => ({
+      host: node.host,
+      port: Number(node.port),
+      ...(trust !== null && { tls: trust }),
+    });
+    const variants = (): Pick<Route, "users"> => {
+      const node = isRedis ? decrypted(master) : null;
+      const { logins = [] } = node === null ? {} : furtherLoginsOf(state.level, set, node);
+      return logins.length === 0 ? {} : { users: logins.map(({ name }) => name) };
+    };
     const primary = takesWrites ? targetOf(master) : null;
-    const writes = (): Pick<Route, "safe" | "peers"> => {
+    const writes = (): Partial<Route> & Pick<Route, "safe"> => {
+      // Until its cut-over, a database can be read at its port. Redis refuses writes as a replica.
+      if (set.source !== undefined) return { safe: null, target: reads().target ?? targetOf(master) };
       if (!isRedis || !confirmsAtPort(applied, set)) return { safe: null };
       const replicas = majorityOf(set.nodes.filter(({ off }) => !off).length) - 1;
       const peers = advertised.replicas.map((node) => ({ ...targetOf(node), login: loginAt(node) }));
-      return { safe: { replicas, login: loginAt(master) }, ...(hasPortUsers && { peers }) };
+      return { safe: { replicas, login: loginAt(master) }, ...(hasPortUsers && { peers }), ...variants() };
     };
-    const reads = (): Pick<Route, "target" | "readOnly"> => {
+    const reads = (): Pick<Route, "target" | "readOnly" | "users"> => {
       const reader = readReplicaOf(advertised, {
         record: state.masters.get(replicaset),
         isHere: ({ uuid }) => locations.get(uuid)?.peer === context.self,
@@ -61,11 +76,13 @@ export function routesOf(state: Readonly<RegistryState>, context: RoutingContext
       });
       if (reader !== undefined) return { target: targetOf(reader) };
       if (!hasPortUsers) return { target: primary };
-      return { target: primary, readOnly: { protocol: isRedis ? "resp" : "iproto", login: loginAt(master) } };
+      const readOnly = { protocol: isRedis ? "resp" : "iproto", login: loginAt(master) } as const;
+      return { target: primary, readOnly, ...variants() };
     };
+    const common = { replicaset, ...(set.tls !== undefined && { tls: set.tls }) };
     return [
-      ...(port === undefined ? [] : [{ replicaset, port, term, target: primary, ...writes() }]),
-      ...(readPort === undefined ? [] : [{ replicaset, port: readPort, term: 0, safe: null, ...reads() }]),
+      ...(port === undefined ? [] : [{ ...common, port, term, target: primary, ...writes() }]),
+      ...(readPort === undefined ? [] : [{ ...common, port: readPort, term: 0, safe: null, ...reads() }]),
     ];
   });
   const own = new Set(nodes.map(portOf));
@@ -93,8 +110,4 @@ function readReplicaOf(
   );
   const rankOf = (node: AdvertisedNode): number => (isHere(node) ? -1 : fnv1a52(`${self} ${node.uuid}`));
   return following.toSorted((a, b) => rankOf(a) - rankOf(b))[0];
-}
-
-function targetOf({ host, port }: AdvertisedNode): NonNullable<Route["target"]> {
-  return { host, port: Number(port) };
 }

@@ -43,6 +43,7 @@ function describe(state: State, set: ReplicaSet) {
     memory: bytes ? formatSize(Math.ceil(bytes / MIB)) : null,
     port: set.port ?? null,
     read_port: set.readPort ?? null,
+    tls: set.tls ?? null,
     options: options as Values,
   };
 }
@@ -77,6 +78,7 @@ function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: D
     memory: spec.memory === undefined ? null : formatSize(mibOf(spec.memory)),
     port: spec.port ?? before?.port ?? null,
     read_port: spec.read_port ?? null,
+    tls: spec.tls === "off" ? null : (spec.tls ?? before?.tls ?? null),
     options: Object.fromEntries(Object.entries(options).filter(([, value]) => value !== null)),
   };
 }
@@ -84,10 +86,10 @@ function desiredOf({ state }: Draft, name: string, spec: DatabaseSpec, before: D
 function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
   const { newUuid } = draft.options;
   const desired = desiredOf(draft, name, spec, null);
-  const { engine, replicas, durability: promise, memory, port, read_port, options } = desired;
+  const { engine, replicas, durability: promise, memory, port, read_port, tls, options } = desired;
   const replicaset = newUuid();
   const copies = Array.from({ length: replicas }, newUuid);
-  const later = compact({ read_port, options });
+  const optional = { ...(tls !== null && { tls }), ...(Object.keys(options).length > 0 && { options }) };
   draft.newDatabases.add(name);
   draft.add({
     action: "create",
@@ -98,12 +100,10 @@ function planCreation(draft: Draft, name: string, spec: DatabaseSpec): void {
     steps: [
       orderStep({
         what: "create_database",
-        set: { replicaset, name, engine, promise, memory: bytesOf(memory), port, copies },
+        set: { replicaset, name, engine, promise, memory: bytesOf(memory), port, copies, ...optional },
       }),
     ],
-    // The running engines validate the options.
-    untriedSteps:
-      Object.keys(later).length === 0 ? [] : [orderStep({ what: "change_database", replicaset, ...later })],
+    untriedSteps: read_port === null ? [] : [orderStep({ what: "change_database", replicaset, read_port })],
     locks: locksOf(replicaset, name),
   });
 }
@@ -127,6 +127,7 @@ function planChange(draft: Draft, set: ReplicaSet, name: string, spec: DatabaseS
     ...(differs("memory") && { memory: bytesOf(desired.memory) }),
     ...(differs("port") && desired.port !== null && { port: desired.port }),
     ...(differs("read_port") && { read_port: desired.read_port }),
+    ...(differs("tls") && { tls: desired.tls ?? ("off" as const) }),
     ...(differs("options") && { options: Object.fromEntries(options) }),
   };
   const { replicas: count } = desired;

@@ -34,13 +34,9 @@ export type DecryptLogins = (node: RegisteredNode) => DecryptedNode;
 
 /** Reads logins in a registry that never had an encryption key. */
 export const inClearText: DecryptLogins = (node) => {
-  const { user, replUser, ...rest } = node;
-  if (typeof user === "object" || typeof replUser === "object") throw new Error("these logins are encrypted");
-  return {
-    ...rest,
-    ...(user === undefined ? {} : { user }),
-    ...(replUser === undefined ? {} : { replUser }),
-  };
+  if (LOGIN_FIELDS.some((field) => typeof node[field] === "object"))
+    throw new Error("these logins are encrypted");
+  return node as DecryptedNode;
 };
 
 const NONCE_AND_TAG_BYTES = 28;

@@ -25,6 +25,8 @@ export const RegisteredNode = Type.Object({
   uri: Id,
   user: Type.Optional(Login),
   replUser: Type.Optional(Login),
+  /** Further logins and replaced passwords: see shared/databases/logins.ts. Since rules level 4. */
+  extraLogins: Type.Optional(Login),
   cfg: Type.Record(Type.String(), Type.Unknown()),
   hostname: Id,
   name: Id,
@@ -35,7 +37,8 @@ export type RegisteredNode = Readonly<Static<typeof RegisteredNode>>;
 export interface DecryptedNode extends Omit<RegisteredNode, LoginField> {
   readonly user?: string;
   readonly replUser?: string;
+  readonly extraLogins?: string;
 }
 
-export type LoginField = "user" | "replUser";
-export const LOGIN_FIELDS: readonly LoginField[] = ["user", "replUser"];
+export type LoginField = "user" | "replUser" | "extraLogins";
+export const LOGIN_FIELDS: readonly LoginField[] = ["user", "replUser", "extraLogins"];

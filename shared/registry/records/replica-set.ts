@@ -2,6 +2,9 @@ import { Type, type Static } from "typebox";
 
 import { Count, Id } from "./shared-field-schemas.ts";
 
+/** The rules level with TLS, further logins, sources and RDB files. */
+export const DATABASE_ACCESS_SINCE = 4;
+
 /** Registered nodes that hold the same data; one is the primary. A node is in at most one set. */
 export const ReplicaSet = Type.Object({
   uuid: Id,
@@ -24,5 +27,9 @@ export const ReplicaSet = Type.Object({
   port: Type.Optional(Count),
   /** Port on every host that proxies to a read-only replica, if any. */
   readPort: Type.Optional(Count),
+  /** If set, the replicas use only TLS. With `optional`, the proxy ports also accept plaintext clients. */
+  tls: Type.Optional(Type.Enum(["optional", "required"])),
+  /** `HOST:PORT` of an external Redis that all replicas follow. The set has no primary until its cut-over. */
+  source: Type.Optional(Id),
 });
 export type ReplicaSet = Readonly<Static<typeof ReplicaSet>>;

@@ -32,6 +32,8 @@ const EncryptedNode = Type.Object({
   as_of: Type.Optional(Count),
   user: Type.Optional(EncryptedLogin),
   repl_user: Type.Optional(EncryptedLogin),
+  /** Sent only for a node that has extra logins, and so only from rules level 4. */
+  extra_logins: Type.Optional(EncryptedLogin),
 });
 type EncryptedNode = Static<typeof EncryptedNode>;
 
@@ -95,11 +97,13 @@ function isClear({ user, replUser }: RegisteredNode, encrypted: EncryptedNode): 
 }
 
 /** Replaces a database node's logins with their encrypted forms, but adds none that it lacks. */
-function withEncryptedLogins(node: RegisteredNode, { user, repl_user }: EncryptedNode): RegisteredNode {
+function withEncryptedLogins(node: RegisteredNode, encrypted: EncryptedNode): RegisteredNode {
+  const { user, repl_user, extra_logins } = encrypted;
   return {
     ...node,
     ...(user === undefined || node.user === undefined ? {} : { user }),
     ...(repl_user === undefined || node.replUser === undefined ? {} : { replUser: repl_user }),
+    ...(extra_logins === undefined || node.extraLogins === undefined ? {} : { extraLogins: extra_logins }),
   };
 }
 

@@ -27,6 +27,7 @@ const Registration = {
   repl_user: Type.Optional(Login),
   sealed_user: encryptedLogin(),
   sealed_repl_user: encryptedLogin(),
+  extra_logins: newSince(4, Type.Optional(EncryptedLogin)),
   cfg: NodeCfg,
 };
 const Update = {
@@ -41,7 +42,7 @@ const Update = {
  * record.
  */
 const registerNode = rule(Registration, (state, command) => {
-  const { uuid, uri, zone_id } = command;
+  const { uuid, uri, zone_id, extra_logins: extraLogins } = command;
   const { sealed_user: user = command.user, sealed_repl_user: replUser = command.repl_user } = command;
   const detected = detectedNode(state, uuid);
   if (detected === undefined) return refuse("node_not_discovered", { node: uuid });
@@ -53,6 +54,7 @@ const registerNode = rule(Registration, (state, command) => {
   // Keep the keys sorted, as in a snapshot, so this record and its updates take the `canonicalJson` fast path.
   state.nodes.set(uuid, {
     cfg,
+    ...(extraLogins === undefined ? {} : { extraLogins }),
     hostname: detected.hostname,
     name: detected.name,
     ...(replUser === undefined ? {} : { replUser }),
@@ -66,7 +68,7 @@ const registerNode = rule(Registration, (state, command) => {
 
 /** Updates the given fields of a node (Orchestrator API reference, PUT); `cfg` is replaced as a whole. */
 const updateNode = rule(Update, (state, command) => {
-  const { uuid, uri, zone_id } = command;
+  const { uuid, uri, zone_id, extra_logins: extraLogins } = command;
   const { sealed_user: user = command.user, sealed_repl_user: replUser = command.repl_user } = command;
   const existing = state.nodes.get(uuid);
   if (existing === undefined) return refuse("node_not_registered", { node: uuid });
@@ -81,6 +83,7 @@ const updateNode = rule(Update, (state, command) => {
     uri: uri ?? existing.uri,
     ...(user === undefined ? {} : { user }),
     ...(replUser === undefined ? {} : { replUser }),
+    ...(extraLogins === undefined ? {} : { extraLogins }),
     cfg,
   });
   return done([recordSet("nodes", uuid)]);

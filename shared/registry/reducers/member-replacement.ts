@@ -3,6 +3,7 @@ import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
 import { ENGINES_INHERITED_SINCE, type Member } from "#shared/registry/records/member.ts";
 import {
   LOGIN_FIELDS,
+  type LoginField,
   type RegisteredNode,
   type EncryptedLogin,
 } from "#shared/registry/records/database-node.ts";
@@ -69,8 +70,8 @@ function renameNode(
 }
 
 /** Encrypted logins are bound to their original node, so its UUID is stored with them when they move. */
-function movedLogins(node: RegisteredNode): Partial<Pick<RegisteredNode, "user" | "replUser">> {
-  const moved: { user?: EncryptedLogin; replUser?: EncryptedLogin } = {};
+function movedLogins(node: RegisteredNode): Partial<Pick<RegisteredNode, LoginField>> {
+  const moved: { [F in LoginField]?: EncryptedLogin } = {};
   for (const field of LOGIN_FIELDS) {
     const login = node[field];
     if (typeof login !== "object") continue;

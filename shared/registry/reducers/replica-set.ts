@@ -35,6 +35,12 @@ const ReadPort = newSince(
 );
 /** A uid from `replicaset.reserve_uid`. If absent, the set keeps its uid or gets the next one. */
 const Uid = newSince(3, Type.Optional(Type.Integer({ minimum: 1 })));
+const Tls = newSince(4, Type.Optional(Type.Enum(["off", "optional", "required"])));
+/** The external Redis that a new replica set follows. Null ends that. */
+const Source = newSince(
+  4,
+  Type.Optional(Type.Union([Type.String({ minLength: 1, maxLength: 512 }), Type.Null()])),
+);
 const SetFields = {
   uuid: Uuid,
   nodes: Nodes,
@@ -44,6 +50,8 @@ const SetFields = {
   port: Port,
   read_port: ReadPort,
   uid: Uid,
+  tls: Tls,
+  source: Source,
 };
 type SetFields = Static<Type.TObject<typeof SetFields>>;
 
@@ -153,6 +161,7 @@ function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcom
   )
     return refuse("bad_request", { field: "uid", rule: "was not reserved for it" });
   const uid = before?.uid ?? given.uid ?? nextUid(state);
+  const { tls = before?.tls ?? "off", source = before?.source ?? null } = given;
   const changed: ReplicaSet = {
     uuid,
     ...(uid === undefined ? {} : { uid }),
@@ -163,6 +172,8 @@ function put(state: RegistryState, { uuid, nodes, ...given }: SetFields): Outcom
     ...(newCopies === undefined ? {} : { copies: newCopies }),
     ...(newPort === undefined ? {} : { port: newPort }),
     ...(readPort === undefined ? {} : { readPort }),
+    ...(tls === "off" ? {} : { tls }),
+    ...(source === null ? {} : { source }),
   };
   state.replicaSets.set(uuid, changed);
   return done([recordSet("replicaSets", uuid)]);

@@ -95,7 +95,7 @@ beforeEach(async () => {
     yieldTo: remedies.yieldTo("elsewhere"),
     undrain: remedies.undrain(host),
     allowFailover: remedies.allowFailover(),
-    reinitializeReplica: remedies.reinitializeReplica(copy, "shop"),
+    reinitializeReplica: remedies.reinitializeReplica(copy, { uuid: copy.uuid, name: "shop" }),
     switchPrimary: remedies.switchPrimary(shop),
     raiseMemoryLimit: remedies.raiseMemoryLimit(shop, 64),
     backUp: remedies.backUp(shop),

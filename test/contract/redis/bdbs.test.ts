@@ -119,6 +119,10 @@ describe("POST /v1/bdbs", () => {
       crdt: false,
       bigstore: false,
       tls_mode: "disabled",
+      import_status: "idle",
+      import_progress: 0,
+      export_status: "idle",
+      export_progress: 0,
       endpoints: [{ uid: "1:1", dns_name: "10.0.0.1", addr: ["10.0.0.1", "10.0.0.1"], port: 0 }],
     };
     expect([made.status, made.json]).toEqual([200, known]);

@@ -42,7 +42,7 @@ describe("unsupported routes and generic errors", () => {
     ["GET", "/v1/crdbs"],
     ["POST", "/v1/crdbs"],
     ["GET", "/v1/crdbs/1"],
-    ["POST", "/v1/bdbs/1/actions/import"],
+    ["POST", "/v1/bdbs/1/actions/recover"],
     ["PUT", "/v1/bdbs/1/actions/export_reset_status"],
     ["POST", "/v1/bdbs/1/command"],
   ] as const)("%s %s returns 501 with an alternative to authenticated users", async (method, url) => {

@@ -212,6 +212,7 @@ describe("a dry run", () => {
       databases: "shop",
       "databases scale": "shop 1",
       "databases change": "shop --memory 8M --force",
+      "databases logins remove": "shop grafana",
       "databases resync": "shop-b",
       "databases delete": "shop --force",
       instances: "web",
@@ -227,8 +228,11 @@ describe("a dry run", () => {
       const end = await muster.run(...words, ...own, "--dry-run").catch((error: unknown) => error);
       if (!(end instanceof DryRunExit)) refused.push(words.join(" "));
     }
-    // These commands fail because the test cluster has no backup, second host or mirrored disks.
+    // These commands fail because the test cluster has no login, source, backup, second host or mirrored disks.
     expect(refused).toEqual([
+      "databases logins rotate",
+      "databases logins remove",
+      "databases cutover",
       "databases restore",
       "instances move",
       "instances migrate",

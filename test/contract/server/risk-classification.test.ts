@@ -17,6 +17,7 @@ const HARMLESS = [
     `PATCH /members/:name, POST /groups, PATCH /groups/:name, DELETE /groups/:name, PATCH /cluster, POST /leader,
      POST /tokens, DELETE /tokens/:id, POST /login-tokens, DELETE /login-tokens/:id, POST /users/:name/revoke,
      PUT /authority, PATCH /authority, DELETE /jobs/:id, POST /databases, POST /databases/:node/backup,
+     POST /databases/:node/export, POST /databases/sets/:set/logins,
      PATCH /service-clusters/:id, PUT /local/services/:name, PUT /local/services/:name/heartbeat, DELETE /local/services/:name,
      POST /session, DELETE /session, PUT /live/:id, POST /restart,
      POST /users, PATCH /users/:name, DELETE /users/:name, POST /manifest/diff, POST /elastic-clusters,
@@ -33,7 +34,7 @@ const HARMLESS = [
     ["/v1"],
     `PUT /nodes/:uid, PUT /cluster, PUT /cluster/policy, PUT /cluster/policy/restore_default, PUT /license,
      POST /users, PUT /users/:uid, DELETE /users/:uid, PUT /users/password, POST /users/password, DELETE /users/password,
-     POST /bdbs, POST /bdbs/dry-run`,
+     POST /bdbs, POST /bdbs/dry-run, POST /bdbs/:uid/actions/export`,
   ),
   ...prefixRoutes(
     ["/api/v1"],

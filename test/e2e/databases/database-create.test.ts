@@ -6,13 +6,13 @@ import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, expect, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/integration/engines/database-clients.ts";
 import {
   AUTH,
   formCluster,
   TestFleet,
   untilJobSucceeds,
+  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { IS_EXTENDED } from "#test/support/extended.ts";
@@ -34,10 +34,7 @@ beforeAll(async () => {
     await once(stack.use(createServer()).listen({ host: agents[2]?.address, port }), "listening");
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
-  for (const agent of agents)
-    await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
-    });
+  await untilSupportedLevel(...agents);
 });
 beforeEach(async () => {
   for (const agent of agents) await untilClusterHealthy(agent, agents.length);

@@ -8,9 +8,13 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import type { BackupList, DatabaseAccess } from "#shared/contract/databases.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/integration/engines/database-clients.ts";
-import { formCluster, TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import {
+  formCluster,
+  TestFleet,
+  untilSupportedLevel,
+  type AgentProcess,
+} from "#test/support/fleet/agent-processes.ts";
 import { killWithWatchdog } from "#test/support/database-hosts.ts";
 import { printed } from "#test/support/manual/doc-commands.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
@@ -40,10 +44,7 @@ beforeAll(async () => {
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
   cli = new MusterCommand(agents[0] as AgentProcess);
-  for (const agent of agents)
-    await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
-    });
+  await untilSupportedLevel(...agents);
 });
 afterAll(() => stack.disposeAsync());
 

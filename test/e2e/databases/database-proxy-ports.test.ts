@@ -4,7 +4,6 @@ import { connect, createServer, type Socket } from "node:net";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { RedisClient, TarantoolClient, type TestClient } from "#test/integration/engines/database-clients.ts";
 import {
   AUTH,
@@ -12,6 +11,7 @@ import {
   leaderOf,
   TestFleet,
   untilJobSucceeds,
+  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import type { ApiResponse } from "#test/support/clients/http-client.ts";
@@ -29,10 +29,7 @@ beforeAll(async () => {
   agents = [await fleet.add(), await fleet.add(), await fleet.add()];
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
-  for (const agent of agents)
-    await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
-    });
+  await untilSupportedLevel(...agents);
 });
 afterAll(() => stack.disposeAsync());
 

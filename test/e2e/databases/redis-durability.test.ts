@@ -5,11 +5,11 @@ import { createClient } from "redis";
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import {
   formCluster,
   TestFleet,
   untilJobSucceeds,
+  untilSupportedLevel,
   type AgentProcess,
 } from "#test/support/fleet/agent-processes.ts";
 import { IS_EXTENDED } from "#test/support/extended.ts";
@@ -35,10 +35,7 @@ beforeAll(async () => {
   for (let n = 0; n < 3; n += 1) agents.push(await fleet.add());
   await Promise.all(agents.map((agent) => agent.start()));
   await formCluster(agents);
-  for (const agent of agents)
-    await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
-    });
+  await untilSupportedLevel(...agents);
 });
 afterAll(async () => {
   await Promise.all(agents.map((agent) => agent.stop("SIGKILL")));

@@ -5,9 +5,8 @@ import { join } from "node:path";
 
 import { afterAll, beforeAll, expect, test, vi } from "vitest";
 
-import { SUPPORTED_LEVEL } from "#shared/registry/rules-level.ts";
 import { RedisClient } from "#test/integration/engines/database-clients.ts";
-import { TestFleet, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
+import { TestFleet, untilSupportedLevel, type AgentProcess } from "#test/support/fleet/agent-processes.ts";
 import { MusterCommand } from "#test/support/clients/muster-command.ts";
 import { EXTRA_REDIS_VERSIONS } from "#test/support/redis-versions.ts";
 
@@ -40,10 +39,7 @@ beforeAll(async () => {
   await install();
   const fleet = stack.use(await TestFleet.create({ env: { PATH: programs } }));
   const agents = await fleet.startCluster(2);
-  for (const agent of agents)
-    await agent.until("goes by the newest rules", async () => {
-      return (await agent.get("/muster/v1/status")).json.cluster.level === SUPPORTED_LEVEL;
-    });
+  await untilSupportedLevel(...agents);
   cli = new MusterCommand(agents[0] as AgentProcess);
 });
 afterAll(() => stack.disposeAsync());

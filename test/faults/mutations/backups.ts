@@ -13,8 +13,8 @@ export const BACKUPS: MutationGroup = {
       edits: [
         {
           file: "agent/databases/backups/scheduler.ts",
-          find: "this.#ownBackups(await this.list(), replicaset)",
-          put: "(await this.list()).filter((one) => isOwnBackup(this.#deps.registry.state, one))",
+          find: "backups = this.#ownBackups(await this.list(), replicaset)",
+          put: "backups = (await this.list()).filter((one) => isOwnBackup(this.#deps.registry.state, one))",
         },
       ],
     },

@@ -34,6 +34,7 @@ import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeCluster, makeMember } from "#test/support/registry-log.ts";
 import { STOP_OPTIONS } from "./hosted-database-fixture.ts";
+import { DUMP_TRANSFER_STUB } from "#test/support/fakes/images-and-secrets-stub.ts";
 
 export const SET = "5d2a1a4e-3f0c-4b8e-9a51-0c6f7e1b2d3a";
 
@@ -95,6 +96,7 @@ export class TestHost {
       clock,
       log: this.log,
       privileged,
+      ...DUMP_TRANSFER_STUB,
     };
     this.#databases = await Databases.open(deps, options);
     await this.#databases.start();

@@ -4,7 +4,7 @@ import { join } from "node:path";
 
 import { locatorOf } from "#agent/databases/engines/untrusted-paths.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import type { EngineSetting } from "#agent/ports/database-engines.ts";
+import type { EngineSetting, ReplicaCertificates } from "#agent/ports/database-engines.ts";
 import { Supervisor } from "#agent/host/supervision/supervisor.ts";
 import type { Engine } from "#agent/databases/engines/engine-interface.ts";
 import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
@@ -18,6 +18,9 @@ export class HostedInstance implements AsyncDisposable {
   readonly uuid = "cc6568a2-63ca-413d-8e39-704b20adb7ae";
   readonly workDir: string;
   readonly directory: string;
+  readonly clock = new SystemClock();
+  /** Takes effect with the next `reopen`. */
+  certificates: ReplicaCertificates | undefined;
   readonly #setting: EngineSetting;
   readonly #supervisor: Supervisor;
   #engine: Engine | null = null;
@@ -55,6 +58,12 @@ export class HostedInstance implements AsyncDisposable {
     return this.#engine;
   }
 
+  /** Stops the database gracefully, and starts it again. */
+  async restart(): Promise<void> {
+    await this.#supervisor.end(this.workDir, STOP_OPTIONS);
+    await this.reopen();
+  }
+
   /** Recreates the driver, simulating an agent restart. */
   async reopen(): Promise<void> {
     await this.#engine?.[Symbol.asyncDispose]();
@@ -64,7 +73,7 @@ export class HostedInstance implements AsyncDisposable {
       locate: locatorOf(this.#setting, "/dev"),
       watcher: {},
     };
-    const deps = { clock: new SystemClock(), supervisor: this.#supervisor };
+    const deps = { clock: this.clock, supervisor: this.#supervisor, certificates: this.certificates };
     const hosted = await DRIVERS[this.#setting.engine].host(deps, this.#setting, options);
     this.#engine = hosted.engine;
     hosted.run?.();

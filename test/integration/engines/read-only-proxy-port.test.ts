@@ -13,6 +13,7 @@ import { freePort } from "#test/support/fleet/free-port.ts";
 import { UnmanagedRedis } from "./unmanaged-redis-fixture.ts";
 import { TarantoolHarness, TarantoolProcess } from "./tarantool-fixture.ts";
 import { formReplicaSet, memberSpec } from "./tarantool-replica-set-helpers.ts";
+import { ClientTls } from "#agent/databases/proxy/client-tls.ts";
 
 // Tests a read-only proxy port that has fallen back to the primary. test/integration/engines/redis-durability.test.ts covers Redis with
 // the registered login.
@@ -29,7 +30,7 @@ afterEach(() => stack.disposeAsync());
 async function readPort(to: number, readOnly: NonNullable<Route["readOnly"]>): Promise<number> {
   const port = await freePort();
   const set = new ReplicaSetPort(
-    { admit: () => () => {}, onChange: () => {} },
+    { admit: () => () => {}, onChange: () => {}, tls: new ClientTls() },
     { replicaset: "set", port, target: { host, port: to }, term: 0, safe: null, readOnly },
   );
   stack.defer(() => set.close({ disconnectClients: true }));

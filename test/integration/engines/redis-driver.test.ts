@@ -344,7 +344,8 @@ describe.concurrent("a primary that restarts empty does not wipe its replicas", 
     { logins: "with a shared login", user: APPLICATION, replUser: APPLICATION, asks: "psync" },
     { logins: "with a replication login only", user: null, replUser: REPLICATION, asks: "copier" },
     { logins: "without logins", user: null, replUser: null, asks: "psync" },
-  ])("$logins", async ({ asks, ...logins }, { expect }) => {
+  ])("$logins", async ({ asks, user, replUser }, { expect }) => {
+    const logins = { user, replUser };
     await using one = await RedisServer.start();
     await using two = await RedisServer.start();
     const set = { uuid: "s", master: one.self };

@@ -11,6 +11,7 @@ import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
 import { HostedInstance } from "./hosted-database-fixture.ts";
 import { RedisServer, TESTER } from "./redis-server-fixture.ts";
+import { ClientTls } from "#agent/databases/proxy/client-tls.ts";
 
 // Tests the driver and the proxy together, covering each path on which a real Redis acknowledges a write.
 
@@ -38,7 +39,7 @@ async function connect(port: number, { name, password }: Login, RESP: 2 | 3 = 2)
 async function proxy(to: number, route: Pick<Route, "safe" | "peers" | "readOnly">): Promise<number> {
   const port = await freePort();
   const set = new ReplicaSetPort(
-    { admit: () => () => {}, onChange: () => {} },
+    { admit: () => () => {}, onChange: () => {}, tls: new ClientTls() },
     { replicaset: "set", port, target: { host, port: to }, term: 1, ...route },
   );
   stack.defer(() => set.close({ disconnectClients: true }));

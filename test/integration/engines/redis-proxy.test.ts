@@ -9,6 +9,7 @@ import { ReplicaSetPort } from "#agent/databases/proxy/replica-set-listener.ts";
 import type { Route } from "#shared/databases/proxy/control-messages.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
 import { RedisServer } from "./redis-server-fixture.ts";
+import { ClientTls } from "#agent/databases/proxy/client-tls.ts";
 
 // Tests the proxy of a Redis replica set in `safe` mode, with a real primary and two replicas.
 
@@ -41,7 +42,7 @@ beforeAll(async () => {
   ];
   for (const replica of [first, second]) await replica.send(["REPLICAOF", ADDRESS, String(portOf(primary))]);
   port = await freePort();
-  set = new ReplicaSetPort({ admit: () => () => {}, onChange: () => {} }, route(1));
+  set = new ReplicaSetPort({ admit: () => () => {}, onChange: () => {}, tls: new ClientTls() }, route(1));
   stack.defer(() => set.close({ disconnectClients: true }));
   set.listen([ADDRESS]);
   await vi.waitFor(() => expect(set.report.trouble).toBeNull(), LONG);

@@ -52,6 +52,7 @@ export function loopDeps(overrides: Overrides): Deps {
       pendingRequest: null,
       reinitialize: async () => null,
       restore: async () => null,
+      restart: async () => {},
       isEmpty: async () => false,
     },
     reportOf: async () => null,

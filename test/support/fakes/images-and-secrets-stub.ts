@@ -7,3 +7,9 @@ export const IMAGES_AND_SECRETS_STUB: Pick<RestApiDeps, "imageFiles" | "secrets"
   imageFiles: { write: unused, read: unused, exists: async () => false },
   secrets: { encrypt: unused },
 };
+
+/** For tests of a host's databases that move no RDB file. */
+export const DUMP_TRANSFER_STUB = {
+  files: IMAGES_AND_SECRETS_STUB.imageFiles,
+  secrets: { open: () => null },
+};

@@ -353,7 +353,7 @@ export async function processesUnder(root: string): Promise<number[]> {
   return pids.filter((_, at) => directories[at]?.startsWith(`${root}/`));
 }
 
-async function killProcessesUnder(root: string): Promise<void> {
+export async function killProcessesUnder(root: string): Promise<void> {
   for (const pid of await processesUnder(root)) {
     try {
       process.kill(pid, "SIGKILL");
@@ -384,10 +384,11 @@ export async function untilCertified(agents: readonly AgentProcess[]): Promise<v
 }
 
 /** Waits until the cluster has reached the newest rules level. */
-export async function untilSupportedLevel(agent: AgentProcess): Promise<void> {
-  await agent.until("all rules are known", async () => {
-    return (await agent.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
-  });
+export async function untilSupportedLevel(...agents: readonly AgentProcess[]): Promise<void> {
+  for (const agent of agents)
+    await agent.until("all rules are known", async () => {
+      return (await agent.get("/muster/v1/status")).json?.cluster?.level === SUPPORTED_LEVEL;
+    });
 }
 
 /** Waits until every agent sees a leader and the given number of voters. */

@@ -18,7 +18,7 @@ const UNSUPPORTED_PATHS: readonly (readonly [path: string, why: string])[] = [
   ["/v1/crdb_tasks/*", "Active-Active databases are not supported: a database belongs to one cluster"],
   [
     "/v1/bdbs/:uid/actions/*",
-    "this database action is not supported; to restore data, run `muster databases backups` and `muster databases restore`",
+    "the only database actions are POST import and export; to restore a backup, run `muster databases backups` and `muster databases restore`",
   ],
   ["/v1/bdbs/:uid/flush", "the flush action is not supported; send FLUSHALL to the database endpoint"],
   [

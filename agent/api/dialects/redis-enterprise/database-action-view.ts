@@ -13,7 +13,7 @@ import { BdbSettings } from "./database-response-schemas.ts";
 export const ActionView = Type.Object({
   /** The id of the job. */
   action_uid: Type.String(),
-  name: Type.Enum(["SMCreateBDB", "SMUpdateBDB", "SMDeleteBDB"]),
+  name: Type.Enum(["SMCreateBDB", "SMUpdateBDB", "SMDeleteBDB", "SMImportBDB", "SMExportBDB"]),
   status: Type.Enum(["running", "completed", "failed"]),
   /** The action's progress as a percentage, in a string. */
   progress: Type.String(),
@@ -27,6 +27,8 @@ export const ActionView = Type.Object({
 const NAMES: Readonly<Record<string, Action["name"]>> = {
   CREATE_DATABASE: "SMCreateBDB",
   DELETE_DATABASE: "SMDeleteBDB",
+  IMPORT_DATABASE: "SMImportBDB",
+  EXPORT_DATABASE: "SMExportBDB",
 };
 
 /** A running or finished job on a replica set. */

@@ -8,7 +8,7 @@ import { hasEnded } from "#shared/registry/records/job.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
-import { listActions, type Action } from "./database-action-view.ts";
+import { listActions, toAction, type Action } from "./database-action-view.ts";
 import { storageSettingsOf } from "./database-persistence.ts";
 import { FIXED_BDB_FIELDS, type BdbSettings, type BdbView } from "./database-response-schemas.ts";
 import { RedisApiError } from "./errors.ts";
@@ -23,6 +23,8 @@ export interface Bdb {
   readonly set: ReplicaSet | null;
   /** The action (job) running on the database, if any. */
   readonly action: Action | null;
+  /** All of the database's actions that the registry still holds, oldest first. */
+  readonly history?: readonly Action[];
   readonly settings: BdbSettings;
   readonly status: BdbView["status"];
 }
@@ -41,7 +43,7 @@ export function listBdbs({ registry }: Queries): readonly Bdb[] {
     const action = own.find(({ job }) => !hasEnded(job)) ?? null;
     const nodes = set.nodes.flatMap(({ uuid }) => registry.nodes.get(uuid) ?? []);
     const settings = settingsOf(set, uid, { nodes, isIsolated });
-    found.push({ replicaset: set.uuid, set, action, settings, status: statusOf(action) });
+    found.push({ replicaset: set.uuid, set, action, history: own, settings, status: statusOf(action) });
   }
   const names = new Set(found.map(({ settings }) => settings.name));
   const seen = new Set(registry.replicaSets.keys());
@@ -68,10 +70,28 @@ export function requireBdb(queries: Queries, uid: string): Bdb {
 }
 
 export function toBdb(queries: Queries, bdb: Bdb): BdbView {
-  const { settings, action, status } = bdb;
+  const { settings, action, status, history = [] } = bdb;
+  const outcomeOf = (name: Action["name"]) => {
+    const last = history.findLast((one) => one.name === name);
+    if (last === undefined) return { status: "idle", progress: 0, error: undefined } as const;
+    const { status: state, progress, error } = toAction(queries.registry, last);
+    return {
+      status: state === "completed" ? "succeeded" : state,
+      progress: Number(progress),
+      error,
+    } as const;
+  };
+  const [imported, exported] = [outcomeOf("SMImportBDB"), outcomeOf("SMExportBDB")];
   return {
+    tls_mode: "disabled",
     ...settings,
     ...FIXED_BDB_FIELDS,
+    import_status: imported.status === "running" ? "importing" : imported.status,
+    import_progress: imported.progress,
+    ...(imported.error !== undefined && { import_failure_reason: imported.error }),
+    export_status: exported.status === "running" ? "exporting" : exported.status,
+    export_progress: exported.progress,
+    ...(exported.error !== undefined && { export_failure_reason: exported.error }),
     status,
     ...(action === null ? {} : { action_uid: String(action.job.id) }),
     // The endpoint list is never empty: clients take the last entry without checking that there is one.
@@ -80,7 +100,8 @@ export function toBdb(queries: Queries, bdb: Bdb): BdbView {
 }
 
 function statusOf(action: Action | null): BdbView["status"] {
-  if (action === null) return "active";
+  if (action === null || action.name === "SMExportBDB") return "active";
+  if (action.name === "SMImportBDB") return "import-pending";
   if (action.name === "SMCreateBDB") return "pending";
   return action.name === "SMDeleteBDB" ? "delete-pending" : "active-change-pending";
 }
@@ -100,6 +121,7 @@ function settingsOf(
     replication: nodeCount > 1,
     rack_aware: isIsolated && nodeCount > 1,
     ...storageSettingsOf(cfg, set.promise),
+    tls_mode: set.tls === "required" ? "enabled" : "disabled",
   };
 }
 

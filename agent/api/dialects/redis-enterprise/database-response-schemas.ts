@@ -15,6 +15,7 @@ export const BdbSettings = Type.Object({
   aof_policy: Type.Optional(STORAGE_FIELDS.aof_policy),
   snapshot_policy: Type.Optional(STORAGE_FIELDS.snapshot_policy),
   eviction_policy: STORAGE_FIELDS.eviction_policy,
+  tls_mode: Type.Optional(Type.Enum(["disabled", "enabled"])),
 });
 export type BdbSettings = Readonly<Static<typeof BdbSettings>>;
 
@@ -30,7 +31,14 @@ const Endpoint = Type.Object({
 export const BdbView = Type.Object({
   ...BdbSettings.properties,
   type: Type.Literal("redis"),
-  status: Type.Enum(["pending", "active", "active-change-pending", "delete-pending", "creation-failed"]),
+  status: Type.Enum([
+    "pending",
+    "active",
+    "active-change-pending",
+    "import-pending",
+    "delete-pending",
+    "creation-failed",
+  ]),
   /** The id of the running action, or of the one that this request started. */
   action_uid: Type.Optional(Type.String()),
   endpoints: Type.Array(Endpoint),
@@ -41,7 +49,12 @@ export const BdbView = Type.Object({
   oss_cluster: Type.Literal(false),
   crdt: Type.Literal(false),
   bigstore: Type.Literal(false),
-  tls_mode: Type.Literal("disabled"),
+  import_status: Type.Enum(["idle", "importing", "succeeded", "failed"]),
+  import_progress: Type.Number(),
+  import_failure_reason: Type.Optional(Type.String()),
+  export_status: Type.Enum(["idle", "exporting", "succeeded", "failed"]),
+  export_progress: Type.Number(),
+  export_failure_reason: Type.Optional(Type.String()),
 });
 export type BdbView = Static<typeof BdbView>;
 
@@ -55,5 +68,4 @@ export const FIXED_BDB_FIELDS = {
   oss_cluster: false,
   crdt: false,
   bigstore: false,
-  tls_mode: "disabled",
 } satisfies Partial<BdbView>;

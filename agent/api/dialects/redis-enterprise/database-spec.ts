@@ -1,6 +1,7 @@
 import { Type, type Static } from "typebox";
 
-import { type SetSpec, usedPorts, SET_PORTS } from "#shared/databases/plans/provision-replica-set.ts";
+import { whyNoTls, type SetSpec } from "#shared/databases/plans/provision-replica-set.ts";
+import { usedPorts, SET_PORTS } from "#shared/databases/plans/port-allocation.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { PASSWORD_CHARS_MAX } from "#shared/lib/limits.ts";
 import { SET_NAME, SET_UID_MAX } from "#shared/registry/limits.ts";
@@ -9,6 +10,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 
 import { toRedisOptions, STORAGE_REQUEST_FIELDS } from "./database-persistence.ts";
 import { type NotAcceptableCode, RedisApiError, NotAcceptable } from "./errors.ts";
+import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
 
 /** `replication` means a primary and one replica. The cluster decides failover, so no third node is needed. */
 const REPLICATED_NODE_COUNT = 2;
@@ -36,6 +38,7 @@ const SUPPORTED_FIELDS = {
   shards_count: Type.Integer({ minimum: 1 }),
   authentication_redis_pass: Type.String({ maxLength: PASSWORD_CHARS_MAX }),
   rack_aware: Flag,
+  tls_mode: Text,
   ...STORAGE_REQUEST_FIELDS,
 };
 
@@ -50,7 +53,8 @@ const UNSUPPORTED_FIELDS = {
   replica_sources: Objects,
   sync_sources: Objects,
   ssl: Flag,
-  tls_mode: Text,
+  enforce_client_authentication: Text,
+  authentication_ssl_client_certs: Objects,
   data_internode_encryption: Flag,
   disabled_commands: Text,
   use_nodes: Objects,
@@ -87,7 +91,7 @@ export function rejectUnsupportedFeatures(body: BdbBody): void {
     throw refusal(
       "redis_acl_unsupported",
       "roles_permissions",
-      "must be empty: a database has only one user; set its password with authentication_redis_pass",
+      "must be empty: set the password with authentication_redis_pass, and add logins with `muster databases logins add`",
     );
   if (body.default_user === false)
     throw refusal(
@@ -104,25 +108,26 @@ export function rejectUnsupportedFeatures(body: BdbBody): void {
       throw refusal(
         "replica_of_not_supported",
         field,
-        "must be empty: syncing from another database is not supported; load data through a client or from a backup",
+        "must be empty: syncing from another database is not supported; use `muster databases create --from redis://HOST:PORT`",
       );
-  if (body.ssl === true)
+  if (body.ssl === true) throw refusal("tls_not_supported", "ssl", "must be false: set tls_mode instead");
+  if (!["enabled", "disabled", ""].includes(body.tls_mode ?? ""))
+    throw refusal("tls_not_supported", "tls_mode", "must be enabled or disabled");
+  const isSecure = body.tls_mode === "enabled";
+  if (
+    isSecure &&
+    (body.enforce_client_authentication === "enabled" || hasAny(body.authentication_ssl_client_certs))
+  )
     throw refusal(
       "tls_not_supported",
-      "ssl",
-      "must be false: TLS for databases is not supported by this API",
+      "enforce_client_authentication",
+      "must be disabled: clients log in with a password",
     );
-  if (!["disabled", ""].includes(body.tls_mode ?? ""))
-    throw refusal(
-      "tls_not_supported",
-      "tls_mode",
-      "must be disabled: TLS for databases is not supported by this API",
-    );
-  if (body.data_internode_encryption === true)
+  if (body.data_internode_encryption === true && !isSecure)
     throw refusal(
       "tls_not_supported",
       "data_internode_encryption",
-      "must be false: TLS between replicas is not supported by this API",
+      "needs tls_mode enabled, which encrypts replication too",
     );
   if ((body.disabled_commands ?? "") !== "")
     throw refusal(
@@ -154,6 +159,7 @@ export function setSpecOf(state: Readonly<RegistryState>, body: BdbBody): SetSpe
   if (memory_size === undefined)
     throw new NotAcceptable("missing_memory_size", { field: "memory_size", rule: "is required, in bytes" });
   requireName(state, name);
+  if (body.tls_mode === "enabled") requireTls(state);
   const nodeCount = nodeCountOf(body);
   requirePort(state, port);
   if (rackAware) requireRacks(state, nodeCount);
@@ -166,8 +172,16 @@ export function setSpecOf(state: Readonly<RegistryState>, body: BdbBody): SetSpe
     port: port === 0 ? null : port,
     cfg: toRedisOptions({ eviction_policy: EVICTION_DEFAULT, ...body }),
     copies: Array.from({ length: nodeCount }, () => crypto.randomUUID()),
+    ...(body.tls_mode === "enabled" && { tls: "required" }),
     ...(rackAware ? { apart: rackAware } : {}),
   };
+}
+
+export function requireTls(state: Readonly<RegistryState>): void {
+  const rule =
+    state.level < DATABASE_ACCESS_SINCE ? "TLS needs muster 0.4 on all nodes" : whyNoTls(state, "redis");
+  if (rule !== null)
+    throw new NotAcceptable("tls_not_supported", { field: "tls_mode", rule: `must be disabled: ${rule}` });
 }
 
 export function nodeCountOf({ replication = false }: Pick<BdbBody, "replication">): number {

@@ -3,7 +3,7 @@ import { Type } from "typebox";
 import type { Queries } from "#agent/api/ports.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import type { SetChange } from "#shared/databases/plans/update-replica-set.ts";
-import { HOST_TASK } from "#shared/databases/plans/provision-replica-set.ts";
+import { HOST_TASK } from "#shared/databases/plans/provisioning-tasks.ts";
 import {
   databaseSteps,
   databaseJobSpec,
@@ -26,6 +26,7 @@ import {
   requireName,
   requirePort,
   requireRacks,
+  requireTls,
   DEFAULT_USER,
   memoryPerNode,
   rejectUnsupportedFeatures,
@@ -114,8 +115,12 @@ function planChange(queries: Queries, bdb: Bdb, body: BdbBody): Change {
   const isSame = memory_size === settings.memory_size && nodeCount === before;
   const memory = isSame ? undefined : memoryPerNode(memory_size, nodeCount);
   const isLimited = memory !== undefined && memory !== (Number(cfg[ENGINES.redis.memory.option]) || null);
+  const isSecure = (body.tls_mode || settings.tls_mode) === "enabled";
+  const tls_mode = isSecure ? "enabled" : "disabled";
+  if (isSecure) requireTls(registry);
   const change: SetChange = {
     replicaset,
+    ...(tls_mode !== settings.tls_mode && { tls: isSecure ? "required" : "off" }),
     ...(name === settings.name ? {} : { name }),
     ...(port === 0 || port === settings.port ? {} : { port }),
     ...(isLimited ? { memory } : {}),
@@ -150,6 +155,7 @@ function planChange(queries: Queries, bdb: Bdb, body: BdbBody): Change {
       name,
       port: port === 0 ? settings.port : port,
       memory_size,
+      tls_mode,
       replication: nodeCount > 1,
       rack_aware: enablesRackAwareness || (settings.rack_aware && nodeCount > 1),
       ...storageSettingsOf({ ...cfg, ...options }, set.promise),

@@ -174,7 +174,7 @@ function pendingBdb(set: SetSpec, body: BdbBody): Bdb {
 }
 
 function settingsOf(
-  { uid = 0, name, port, copies, apart: rackAware = false, cfg = {} }: SetSpec,
+  { uid = 0, name, port, copies, apart: rackAware = false, cfg = {}, tls }: SetSpec,
   body: BdbBody,
 ): BdbSettings {
   return {
@@ -185,6 +185,7 @@ function settingsOf(
     replication: copies.length > 1,
     rack_aware: rackAware,
     ...storageSettingsOf(cfg),
+    tls_mode: tls === undefined ? "disabled" : "enabled",
   };
 }
 

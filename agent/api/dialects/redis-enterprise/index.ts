@@ -5,6 +5,7 @@ import { trimBodies } from "#agent/api/http/trim-body-fields.ts";
 
 import { bdbActionRoutes } from "./database-action-routes.ts";
 import { bdbChangeRoutes } from "./database-update.ts";
+import { bdbTransferRoutes } from "./database-import-export.ts";
 import { bdbStatsRoutes } from "./database-stats.ts";
 import { bdbRoutes } from "./databases.ts";
 import { bootstrapRoutes } from "./bootstrap.ts";
@@ -52,6 +53,7 @@ export const redisDialect: FastifyPluginAsync<RedisDeps> = async (app, deps) => 
   await app.register(bdbRoutes, deps);
   await app.register(bdbChangeRoutes, deps);
   await app.register(bdbStatsRoutes, deps);
+  await app.register(bdbTransferRoutes, deps);
   await app.register(bdbActionRoutes, deps);
   await app.register(jsonSchemaRoutes, deps);
 };

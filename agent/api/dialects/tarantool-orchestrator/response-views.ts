@@ -149,7 +149,7 @@ function forViewers(node: RegisteredNode): DecryptedNode {
 }
 
 export function maskLogins(node: RegisteredNode): DecryptedNode {
-  const { user, replUser, ...rest } = node;
+  const { user, replUser, extraLogins: _, ...rest } = node;
   return {
     ...rest,
     ...(user === undefined ? {} : { user: maskedLogin(user) }),

@@ -1,16 +1,51 @@
 import { createHash } from "node:crypto";
 
 import { CfgRefused, type DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
-import { DEFAULT_USER, isOpen, portUser, type PortRole } from "#shared/databases/proxy-user-variants.ts";
+import { DEFAULT_USER, isOpen, portUser } from "#shared/databases/proxy-user-variants.ts";
 import { isVersionAtLeast } from "./parse-info.ts";
+import type { Login, RoleLogin } from "#shared/databases/desired-state.ts";
+import type { LoginRole } from "#shared/model/database-logins.ts";
 
-/** The agent's user in each Redis that it creates, which leaves the default user to applications. */
-export const AGENT_USER = "muster-agent";
-
+/** What client libraries and job queues need of `CLIENT`, all of which Redis 6 counts as administrative. */
+const CLIENT_RULES = "list id info getname setname reply tracking trackinginfo caching getredir"
+  .split(" ")
+  .map((name) => `+client|${name}`);
 /** Applications may not change the configuration, replication or fence, but need `ROLE` to find the primary. */
-const APPLICATION_RULES = ["~*", "&*", "+@all", "-@admin", "+role"];
+const APPLICATION_RULES = ["~*", "&*", "+@all", "-@admin", "+role", ...CLIENT_RULES];
+const STATISTICS_RULES = [
+  "+lastsave",
+  "+slowlog|get",
+  "+slowlog|len",
+  "+latency|latest",
+  "+latency|history",
+  "+latency|histogram",
+];
 /** The ACL rule that denies writes. Redis enforces it inside scripts and transactions too. */
 const NO_WRITES = "-@write";
+/** No role may change options, users or replication, which the agent owns. Only `admin` reads the replication password. */
+const ROLE_RULES: Readonly<Record<LoginRole, readonly string[]>> = {
+  admin: [
+    ...APPLICATION_RULES,
+    ..."+config|get +config|resetstat +client|kill +client|unblock +acl|log +monitor +slowlog +latency +lastsave".split(
+      " ",
+    ),
+  ],
+  "read-write": APPLICATION_RULES,
+  "read-only": [
+    ...APPLICATION_RULES,
+    NO_WRITES,
+    "-publish",
+    "-spublish",
+    "-script|flush",
+    "-script|kill",
+    "-function|kill",
+  ],
+  monitoring: [
+    ..."resetchannels -@all +@connection -@admin +info +role +time +dbsize +memory|stats".split(" "),
+    ...CLIENT_RULES,
+    ...STATISTICS_RULES,
+  ],
+};
 const REPLICATION_COMMANDS = ["+ping", "+replconf", "+psync"];
 const REPLICATION_RULES = ["resetchannels", "-@all", ...REPLICATION_COMMANDS];
 
@@ -24,7 +59,7 @@ export interface AclUser {
 
 /** Returns the desired ACL users; `ownUser` is the agent's. Throws `CfgRefused` for invalid logins. */
 export function usersOf(
-  { user, replUser, replicaSet }: Omit<DesiredEngineState, "cfg">,
+  { user, replUser, logins = [], previousPasswords = [], replicaSet }: Omit<DesiredEngineState, "cfg">,
   ownUser = DEFAULT_USER,
 ): readonly AclUser[] {
   for (const [option, login] of Object.entries({ user, replUser })) {
@@ -45,44 +80,43 @@ export function usersOf(
       "replUser",
       "has the same name as the application user but a different password; use the same password or another name",
     );
-  const replication =
-    replUser === null || isShared ? [] : [aclUser(replUser.name, replUser.password, REPLICATION_RULES)];
+  const aclUser = (login: Login, rules: readonly string[], name = login.name): AclUser => {
+    const accepted = [login, ...previousPasswords.filter((one) => one.name === login.name)];
+    const credentials = accepted.some(isOpen)
+      ? ["nopass"]
+      : accepted.map(({ password }) => passwordRule(password));
+    return { name, on: true, rules: [...credentials, ...rules] };
+  };
+  const replication = replUser === null || isShared ? [] : [aclUser(replUser, REPLICATION_RULES)];
   if (user === null) return replication;
   const { writesViaPort = false, hasReadPort = false } = replicaSet ?? {};
-  const application = (...more: readonly string[]): AclUser =>
-    aclUser(user.name, user.password, [...APPLICATION_RULES, ...more]);
-  const variant = (role: PortRole, ...more: readonly string[]): AclUser => ({
-    ...application(...more),
-    name: portUser(user.name, role),
-  });
-  // The proxy ports' Redis users come first: a proxy that can log in as the application needs them up to date.
+  const withVariants = ({ role, ...login }: RoleLogin, ...more: readonly string[]): AclUser[] => {
+    const rules = ROLE_RULES[role];
+    // The proxy ports' Redis users come first: a proxy that can log in as the application needs them up to date.
+    return [
+      ...(writesViaPort ? [aclUser(login, rules, portUser(login.name, "safe"))] : []),
+      ...(hasReadPort ? [aclUser(login, [...rules, NO_WRITES], portUser(login.name, "read"))] : []),
+      aclUser(login, [...rules, ...(writesViaPort ? [NO_WRITES] : []), ...more]),
+    ];
+  };
   return [
-    ...(writesViaPort ? [variant("safe")] : []),
-    ...(hasReadPort ? [variant("read", NO_WRITES)] : []),
-    application(...(writesViaPort ? [NO_WRITES] : []), ...(isShared ? REPLICATION_COMMANDS : [])),
+    ...logins.filter(({ name }) => name !== ownUser).flatMap((login) => withVariants(login)),
+    ...withVariants({ ...user, role: "read-write" }, ...(isShared ? REPLICATION_COMMANDS : [])),
     ...replication,
   ];
 }
 
+/** Redis 6 has no shard channels, and cannot deny a subcommand. */
+const SINCE_REDIS_7 = /^-(?:spublish|\w+\|\w+)$/;
+const CHANNEL_RULE = /^(?:&.*|resetchannels)$/;
+
 /** Adapts ACL rules to a Redis version. Before 6.2 there are no channel rules: pub/sub may use all channels. */
 export function adaptRulesToVersion(version: string, users: readonly AclUser[]): readonly AclUser[] {
   if (isVersionAtLeast(version, "7.0")) return users;
-  const isLeftOut = isVersionAtLeast(version, "6.2") ? isImplied : isChannelRule;
-  return users.map((user) => ({ ...user, rules: user.rules.filter((rule) => !isLeftOut(rule)) }));
-}
-
-/** In Redis 6.2 `ROLE` is not an admin command, so `ACL LIST` would omit the rule `+role`. */
-function isImplied(rule: string): boolean {
-  return rule === "+role";
-}
-
-function isChannelRule(rule: string): boolean {
-  return rule.startsWith("&") || rule === "resetchannels";
-}
-
-function aclUser(name: string, password: string, rules: readonly string[]): AclUser {
-  const credential = isOpen({ name, password }) ? "nopass" : passwordRule(password);
-  return { name, on: true, rules: [credential, ...rules] };
+  const hasChannels = isVersionAtLeast(version, "6.2");
+  const isKnown = (rule: string): boolean =>
+    !SINCE_REDIS_7.test(rule) && (hasChannels || !CHANNEL_RULE.test(rule));
+  return users.map((user) => ({ ...user, rules: user.rules.filter(isKnown) }));
 }
 
 export function passwordRule(password: string): string {
@@ -102,10 +136,4 @@ export function parseUsers(list: readonly string[]): readonly AclUser[] {
     const [, name = "", state, ...rules] = line.split(" ");
     return { name, on: state === "on", rules: rules.filter((rule) => !IMPLICIT_RULES.includes(rule)) };
   });
-}
-
-/** Compares users ignoring rule order, which differs between Redis versions. */
-export function isSameUser(one: AclUser, other: AclUser): boolean {
-  const sorted = ({ name, on, rules }: AclUser) => [name, on, ...rules.toSorted()].join(" ");
-  return sorted(one) === sorted(other);
 }

@@ -1,4 +1,3 @@
-import { randomBytes } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 
 import {
@@ -16,15 +15,13 @@ import {
   SCRIPT_PERMISSION,
   WRITE_PERMISSION,
 } from "./acl-permissions.ts";
-import type { Info } from "./parse-info.ts";
 import type { Options } from "./options.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import type { RedisContext } from "./driver-context-type.ts";
-import { isSameUser, passwordRule, type AclUser } from "./acl-user-definitions.ts";
+import { passwordRule, type AclUser } from "./acl-user-definitions.ts";
+import { randomPassword } from "#agent/lib/random-password.ts";
 
 const PROTECTED = "protected-mode";
-/** Fraction of `maxclients` at which unauthenticated connections are closed. */
-const EVICTION_THRESHOLD = 0.8;
 
 /** Whether the operator has chosen to serve clients without any login. */
 function isUnprotected(user: Login | null, options: Options): boolean {
@@ -75,7 +72,8 @@ export async function setUsers(
     const target = { ...lacking.reduce((one, { right }) => withoutPermission(right, one), user), on };
     const couldWrite = present !== undefined && hasPermission(WRITE_PERMISSION, present);
     if (couldWrite && !hasPermission(WRITE_PERMISSION, target)) await redis.setUserAndDisconnect(target);
-    else if (present === undefined || !isSameUser(present, target)) await redis.setUser(target);
+    // Each Redis version lists rules in a form of its own, so only the result shows whether this changes anything.
+    else await redis.setUser(target);
   }
   for (const name of users.filter((each) => !names.includes(each))) {
     // Redis's default user cannot be deleted.
@@ -103,7 +101,7 @@ export async function ensureAgentPassword(
   ownUser: string | null,
 ): Promise<string> {
   const known = (await localState.read()).password;
-  const password = known ?? randomBytes(24).toString("base64url");
+  const password = known ?? randomPassword();
   await localState.change({ password, ownUser, isClosed: true });
   return password;
 }
@@ -174,7 +172,7 @@ export async function setDefaultUser(
   const closed = application !== null || (isClosed && !isUnprotected(application, options));
   const user = (await redis.users()).find(({ name }) => name === DEFAULT_USER);
   if (closed && user?.rules.includes("nopass") === true) {
-    const own = password ?? randomBytes(24).toString("base64url");
+    const own = password ?? randomPassword();
     await localState.change({ password: own });
     await redis.changeUser(DEFAULT_USER, passwordRule(own));
     return ["users"];
@@ -186,25 +184,15 @@ export async function setDefaultUser(
   return ["users"];
 }
 
-/**
- * Closes the connections that have not logged in once Redis nears `maxclients`, as it has no login deadline. They count as the default user's, so this
- * needs a default user that neither an application nor the agent uses.
- */
-export async function evictUnauthenticated({ redis, localState }: RedisContext, info: Info): Promise<void> {
-  if (Number(info.get("connected_clients")) < EVICTION_THRESHOLD * Number(info.get("maxclients") ?? Infinity))
-    return;
-  const { password, ownUser } = await localState.read();
-  if (password === null || ownUser === null) return;
-  const { rules = [] } = (await redis.users()).find(({ name }) => name === DEFAULT_USER) ?? {};
-  const credentials = rules.filter((rule) => rule === "nopass" || rule.startsWith("#"));
-  if (credentials.every((rule) => rule === passwordRule(password))) await redis.disconnect(DEFAULT_USER);
-}
-
 export async function setReplicationLogin(
   { redis }: RedisContext,
   login: Login | null,
 ): Promise<readonly string[]> {
-  const desired = { masteruser: login?.name ?? "", masterauth: login?.password ?? "" };
+  // A source before Redis 6 knows no user names.
+  const desired = {
+    masteruser: login === null || login.name === DEFAULT_USER ? "" : login.name,
+    masterauth: login?.password ?? "",
+  };
   const current = await redis.options(Object.keys(desired));
   const differing = Object.entries(desired).filter(([name, value]) => current[name] !== value);
   for (const [name, value] of differing) await redis.setOption(name, value);

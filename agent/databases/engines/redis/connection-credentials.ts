@@ -10,12 +10,13 @@ import {
   type RedisFile,
   type RedisFileContents,
 } from "#shared/lib/redis-credential-files.ts";
+import type { DatabaseTls } from "#agent/lib/database-socket.ts";
 
 export interface Access {
   /** The operator's login for Redis. Null if Redis needs none, or uses the one that the agent generated. */
   readonly login: Login | null;
-  /** The CA, client certificate and key for connecting to Redis, in PEM. Null without TLS. */
-  readonly tls: { readonly ca: string; readonly cert?: string; readonly key?: string } | null;
+  /** Null without TLS. Only the operator's own TLS has a CA here: the agent knows its own Redis by the socket's owner. */
+  readonly tls: DatabaseTls | null;
   /** Maps the standard names of renamed Redis commands to their new names. */
   readonly renamed: ReadonlyMap<string, string>;
 }
@@ -50,11 +51,12 @@ async function read<File extends RedisFile>(
   return content;
 }
 
-/** Falls back to the login that the agent generated. */
-export function withOwnLogin(
+/** Falls back to the login and the TLS that the agent set up. */
+export function withOwnAccess(
   access: Access,
-  { password, ownUser }: { readonly password: string | null; readonly ownUser: string | null },
+  state: { readonly password: string | null; readonly ownUser: string | null; readonly usesTls: boolean },
 ): Access {
+  const { password, ownUser, usesTls } = state;
   const own = password === null ? null : { name: ownUser ?? DEFAULT_USER, password };
-  return { ...access, login: access.login ?? own };
+  return { ...access, login: access.login ?? own, tls: access.tls ?? (usesTls ? {} : null) };
 }

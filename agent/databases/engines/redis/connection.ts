@@ -4,7 +4,7 @@ import type { Clock } from "#agent/ports/clock.ts";
 import { EngineUnreachable } from "#agent/databases/engines/engine-interface.ts";
 import { excludingCpuWait, raceTimeout } from "#agent/lib/timeouts.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { withOwnLogin, type Access } from "./connection-credentials.ts";
+import { withOwnAccess, type Access } from "./connection-credentials.ts";
 import { joinAddress } from "./address.ts";
 import { parseInfo, type Info } from "./parse-info.ts";
 import type { RedisStateFile } from "./local-state.ts";
@@ -42,7 +42,8 @@ export function socketClient(
 ): Client {
   const endpoint = { host, port, reconnectStrategy: false } as const;
   // Redis is on this host, so skip hostname verification, as Redis's own tools do.
-  const secure = { ...endpoint, ...tls, tls: true, checkServerIdentity: () => undefined } as const;
+  const verification = { checkServerIdentity: () => undefined, rejectUnauthorized: tls?.ca !== undefined };
+  const secure = { ...endpoint, ...tls, tls: true, ...verification } as const;
   const protocol = { RESP: 2 } as const;
   // Unlike `createClient`, the factory does not build a new class for each address.
   return RedisClient.factory(protocol)({
@@ -63,6 +64,7 @@ interface OpenConnection {
 /** Error replies which mean that Redis cannot serve any command at the moment. */
 const UNAVAILABLE_REPLY = /^(?:LOADING|BUSY|NOAUTH|WRONGPASS) /;
 
+const CLOSED_BY_SERVER = /^Socket closed|ECONNRESET|alert/;
 const MAX_CLIENTS_ERROR = /max number of clients|Socket closed|ECONNRESET/;
 /** How many times to request a higher `maxclients`. */
 const RAISE_LIMIT_ATTEMPTS = 5;
@@ -73,7 +75,7 @@ function connectErrorHint(message: string, { tls }: Access): string | null {
     return "authentication failed; set `login_file` to a file with valid credentials";
   if (message.startsWith("Unknown RESP type")) return "the server at this address is not Redis";
   if (/wrong version number|packet length/.test(message)) return "the server does not use TLS on this port";
-  if (!/^Socket closed|ECONNRESET|alert/.test(message)) return null;
+  if (!CLOSED_BY_SERVER.test(message)) return null;
   if (tls === null)
     return "the server closed the connection; if it uses TLS, set `tls_ca_file` to its CA certificate";
   return tls.cert === undefined
@@ -152,18 +154,23 @@ export class RedisConnection implements AsyncDisposable {
       this.#drop();
       if (error instanceof EngineUnreachable) throw error;
       const message = errorMessage(error);
+      const { localState } = this.#options;
+      // The agent has stopped between switching the port to TLS and recording that.
+      if ((await localState.read()).isSwitchingTls && CLOSED_BY_SERVER.test(message))
+        await localState.change({ usesTls: true, isSwitchingTls: false });
       const hint = connectErrorHint(message, access);
       throw this.#unreachable(hint === null ? message : `${hint} (${message})`, hint !== null);
     }
   }
 
-  get isSecure(): boolean {
-    return (this.#opened?.access.tls ?? null) !== null;
+  /** Whether Redis uses TLS that the operator set up. */
+  get hasOperatorTls(): boolean {
+    return this.#opened?.access.tls?.ca !== undefined;
   }
 
-  /** Returns the Redis credentials, falling back to the password that the agent generated. */
+  /** Returns the Redis credentials, falling back to those that the agent set up. */
   async access(): Promise<Access> {
-    return withOwnLogin(await this.#options.access(), await this.#options.localState.read());
+    return withOwnAccess(await this.#options.access(), await this.#options.localState.read());
   }
 
   /**

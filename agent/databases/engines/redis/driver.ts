@@ -5,6 +5,7 @@ import {
   CfgRefused,
   Diverged,
   EngineUnreachable,
+  RestartRequired,
   rethrowIfUnreachable,
   type Engine,
   type EngineDump,
@@ -24,11 +25,18 @@ import { pollDump, pollFlush, type DumpState } from "./save-to-disk.ts";
 import { requireNoForeignData, replicateFrom } from "./set-replication-source.ts";
 import { checkIncludes } from "./config-includes.ts";
 import { isAtOrAfter } from "#shared/model/replication-positions.ts";
-import { hasNeverConnected, primaryOf, positionOf, hasReached, reportOf, type Info } from "./parse-info.ts";
+import {
+  hasNeverConnected,
+  isVersionAtLeast,
+  primaryOf,
+  positionOf,
+  hasReached,
+  reportOf,
+  type Info,
+} from "./parse-info.ts";
 import type { LeaseWatchdog } from "./lease-expiry.ts";
 import {
   requirePeerAccess,
-  evictUnauthenticated,
   missingLoginWarning,
   setDefaultUser,
   setReplicationLogin,
@@ -63,8 +71,13 @@ import {
 } from "./read-only-fence.ts";
 import type { RedisContext } from "./driver-context-type.ts";
 import { validateOptions, setOptions } from "./apply-options.ts";
-import { adaptRulesToVersion, usersOf } from "./acl-user-definitions.ts";
+import type { ClusterTls } from "./cluster-tls.ts";
+import { evictUnauthenticated } from "./evict-unauthenticated.ts";
+import { planStartOptions, type StartOptionPlan } from "./start-options.ts";
+import { DATABASES_OPTION } from "#shared/databases/redis-start-options.ts";
+import { adaptRulesToVersion, usersOf, type AclUser } from "./acl-user-definitions.ts";
 
+export { ClusterTls } from "./cluster-tls.ts";
 export { readAccess } from "./connection-credentials.ts";
 export { LeaseExpiry } from "./lease-expiry.ts";
 export { whyNotIsolable } from "./isolation-check.ts";
@@ -75,7 +88,7 @@ export { configFileOf, prepareStart, clearUpstream, prepareCustomStart } from ".
 const POLL_INTERVAL_MS = 10;
 
 const NOT_SAFE_OVER_TLS =
-  "durability mode `safe` has no effect because muster cannot confirm writes to a Redis that uses TLS; run `muster databases change NAME --durability fast`";
+  "durability mode `safe` has no effect because muster cannot confirm writes to a Redis that uses your own TLS files; run `muster databases change NAME --durability fast`";
 
 /** The driver's channels to Redis and its watchdog. The optional ones default to sockets. */
 interface Deps {
@@ -83,6 +96,8 @@ interface Deps {
   readonly createClient?: typeof socketClient;
   readonly isIdleAfter?: typeof isIdleAfter;
   readonly watchdog: LeaseWatchdog;
+  /** Absent or null for a Redis that cannot use the cluster's TLS. */
+  readonly tls?: ClusterTls | null;
 }
 
 interface RedisEngineOptions {
@@ -97,6 +112,8 @@ interface RedisEngineOptions {
   readonly defaults?: Options;
   /** Whether the agent prepares the Redis config file before each start. */
   readonly managesConfigFile?: boolean;
+  /** Whether the agent chooses Redis's command line. */
+  readonly ownsCommand?: boolean;
   readonly locate: Locate;
 }
 
@@ -114,6 +131,7 @@ export class RedisEngine implements Engine {
   /** A separate connection, so that slow operations do not delay lease renewal. */
   readonly #leaseConnection: RedisConnection;
   readonly #watchdog: LeaseWatchdog;
+  readonly #tls: ClusterTls | null;
   readonly #isIdleAfter: typeof isIdleAfter;
   readonly #options: RedisEngineOptions;
   readonly #appendOnlyFile: AppendOnlyFile;
@@ -123,6 +141,9 @@ export class RedisEngine implements Engine {
   #peers: readonly Peer[] = [];
   /** Unmanaged Redis users that have write permission. */
   #otherWriters: string[] = [];
+  /** The options that wait for a restart of this Redis process. */
+  #pending: { readonly runId: string; readonly names: readonly string[] } | null = null;
+  #source: string | null = null;
   #warnings: readonly (string | null)[] = [];
   readonly #files: ConfigFilesState = { isDirty: true };
   readonly #dump: DumpState = { started: false };
@@ -131,6 +152,7 @@ export class RedisEngine implements Engine {
     this.#clock = deps.clock;
     this.#uuid = options.uuid;
     this.#watchdog = deps.watchdog;
+    this.#tls = deps.tls ?? null;
     this.#isIdleAfter = deps.isIdleAfter ?? isIdleAfter;
     this.#options = options;
     this.#appendOnlyFile = new AppendOnlyFile(deps.clock, options.locate);
@@ -159,32 +181,55 @@ export class RedisEngine implements Engine {
       await this.#reconcileAof(database, info).catch(rethrowIfUnreachable);
       await evictUnauthenticated(database, info).catch(rethrowIfUnreachable);
       const refuses = await writeErrorOf(redis, info);
-      const warnings = [this.#appendOnlyFile.problem, ...this.#warnings].filter((text) => text !== null);
+      const pending = this.#pending?.runId === redis.runId ? this.#pending.names : [];
+      const warnings = [
+        this.#appendOnlyFile.problem,
+        ...this.#warnings,
+        pending.length === 0
+          ? null
+          : `${pending.join(", ")} takes effect after a restart; run \`muster databases upgrade NAME\``,
+        this.#source === null || isConnected ? null : `the replica is not in sync with ${this.#source}`,
+      ].filter((text) => text !== null);
       const warning = warnings.length === 0 ? null : warnings.join("; ");
       const known = { uuid: this.#uuid, configured, fenced, refuses, warning, start, peers: this.#peers };
       return {
         ...reportOf(info, known),
         ...tracked,
-        ...(this.#connection.isSecure ? { tls: true } : {}),
+        ...(this.#connection.hasOperatorTls ? { tls: true } : {}),
+        ...(pending.length > 0 && { pendingOptions: [...pending] }),
         ...(this.#otherWriters.length > 0 && { otherWriters: this.#otherWriters }),
       };
     }, ENGINE_RESPONSE_MS_MAX);
   }
 
   validateOptions(cfg: DesiredEngineState["cfg"]): Promise<void> {
-    return this.#call((database) => validateOptions(database, optionsOf(cfg)));
+    return this.#call(async (database) => {
+      const options = optionsOf(cfg);
+      const version = (await database.redis.info()).get("redis_version") ?? "";
+      if (this.#tls !== null && "tls-replication" in options && !isVersionAtLeast(version, "6.2"))
+        throw new CfgRefused("tls-replication", "TLS needs Redis 6.2 or later");
+      await validateOptions(database, (await this.#planStartOptions(database, options)).running);
+    });
   }
 
-  configure(desired: DesiredEngineState): Promise<readonly string[]> {
+  async configure(desired: DesiredEngineState): Promise<readonly string[]> {
+    if (desired.replicaSet?.tls !== undefined && this.#tls === null)
+      throw new CfgRefused("tls", "muster sets up TLS only for a Redis that it starts with its own command");
+    await this.#tls?.renew(desired.replicaSet);
     return this.#call(async (database) => {
-      const effective = this.#connection.isSecure ? withDirectWrites(desired) : desired;
+      const effective = this.#connection.hasOperatorTls ? withDirectWrites(desired) : desired;
       const { user, replUser, replicaSet } = effective;
       const { ownUser } = await database.localState.read();
       const { defaults = {}, managesConfigFile = false, locate } = this.#options;
       const options = optionsFor(effective, defaults);
       const info = await database.redis.info();
       const version = info.get("redis_version") ?? "";
-      const users = adaptRulesToVersion(version, usersOf(effective, ownUser ?? undefined));
+      const previousPasswords =
+        desired.previousPasswords?.filter(({ untilMs }) => untilMs > this.#clock.now()) ?? [];
+      const users = adaptRulesToVersion(
+        version,
+        usersOf({ ...effective, previousPasswords }, ownUser ?? undefined),
+      );
       const file = info.get("config_file") ?? "";
       if (file === "")
         throw new CfgRefused(
@@ -195,12 +240,14 @@ export class RedisEngine implements Engine {
       // Note what a restarted Redis has loaded before any option changes its files.
       await this.#track(database.redis, info, await isFenced(database.redis));
       await requirePeerAccess(database, effective, options);
-      const changed = [...(await setOptions(database, options, this.#appendOnlyFile))];
+      const running = await this.#setStartOptions(database, options, replicaSet);
+      const changed = [...(await setOptions(database, running, this.#appendOnlyFile))];
       await this.#setMembership(database, effective);
       changed.push(
-        ...(await setUsers(database, users)),
+        ...(await this.#setUsers(database, users)),
         ...(await setDefaultUser(database, user, options)),
-        ...(await setReplicationLogin(database, replUser)),
+        ...(await setReplicationLogin(database, replicaSet?.source ? replicaSet.source.login : replUser)),
+        ...((await this.#tls?.apply(database, replicaSet)) ?? []),
         ...(await this.#completeAof(database)),
         ...(await this.#setPrimary(database, replicaSet)),
       );
@@ -211,6 +258,7 @@ export class RedisEngine implements Engine {
       const bypass =
         effective === desired ? await redirectOtherWriters(database, effective, others) : NOT_SAFE_OVER_TLS;
       this.#warnings = [await missingLoginWarning(database, effective, options), bypass, included];
+      this.#source = replicaSet?.source?.address ?? null;
       this.#peers = replicaSet === null ? [] : [replicaSet.master, ...replicaSet.peers];
       await this.#save(database);
       changed.push(...(await this.#reconcileAof(database, await database.redis.info())));
@@ -354,6 +402,42 @@ export class RedisEngine implements Engine {
     }
   }
 
+  #planStartOptions(database: RedisContext, options: Options): Promise<StartOptionPlan> {
+    return this.#options.ownsCommand === true
+      ? planStartOptions(database, options)
+      : Promise.resolve({ running: options, next: {}, pending: [] });
+  }
+
+  /**
+   * Stores the options for Redis's next start, and returns those for now. Throws `RestartRequired` for a new Redis, and
+   * for one whose next primary may use logical databases that it lacks: it would apply their writes to another one.
+   */
+  async #setStartOptions(
+    database: RedisContext,
+    options: Options,
+    set: DesiredEngineState["replicaSet"],
+  ): Promise<Options> {
+    const { redis, localState } = database;
+    const { running, next, pending } = await this.#planStartOptions(database, options);
+    await localState.change({ startOptions: next });
+    this.#pending = { runId: redis.runId, names: pending };
+    if (pending.length === 0) return running;
+    const isRepointed =
+      set !== null &&
+      set.master.uuid !== this.#uuid &&
+      primaryOf(await redis.identity()) !== set.master.address;
+    if (!(await localState.read()).configured || (isRepointed && pending.includes(DATABASES_OPTION)))
+      throw new RestartRequired(`the replica restarts to apply ${pending.join(", ")}`);
+    return running;
+  }
+
+  async #setUsers(database: RedisContext, users: readonly AclUser[]): Promise<readonly string[]> {
+    const { isDirty } = this.#files;
+    const changed = await setUsers(database, users);
+    this.#files.isDirty = isDirty || changed.length > 0;
+    return changed;
+  }
+
   /** Persists the replica set settings that determine how Redis's config files are written. */
   async #setMembership(
     { localState }: RedisContext,
@@ -385,6 +469,10 @@ export class RedisEngine implements Engine {
       const changed = await demote(database, null);
       await this.#watchdog.release();
       return changed;
+    }
+    if (set.source !== undefined) {
+      await fenceWrites(database);
+      return demote(database, set.source.address);
     }
     const { epoch, from = "" } = set;
     if (epoch?.at !== undefined) this.#announced = { term: epoch.term, at: epoch.at };
@@ -507,7 +595,7 @@ export class RedisEngine implements Engine {
   }
 }
 
-/** The proxy cannot confirm writes over TLS, so requiring the proxy port would stop all writes. */
+/** The proxy cannot confirm writes inside the operator's TLS, so requiring the proxy port would stop all writes. */
 function withDirectWrites(desired: DesiredEngineState): DesiredEngineState {
   if (desired.replicaSet?.writesViaPort !== true) return desired;
   const { writesViaPort: _, ...replicaSet } = desired.replicaSet;

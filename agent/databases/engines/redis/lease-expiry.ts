@@ -11,7 +11,7 @@ import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { excludingCpuWait, raceTimeout } from "#agent/lib/timeouts.ts";
 import { ENGINE_FENCE_MS, ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
-import { DEFAULT_ACCESS, withOwnLogin, type Access } from "./connection-credentials.ts";
+import { DEFAULT_ACCESS, withOwnAccess, type Access } from "./connection-credentials.ts";
 import type { Command } from "./fence-commands.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import { withExtraConnections } from "./raise-maxclients.ts";
@@ -181,7 +181,7 @@ export class LeaseExpiry implements LeaseWatchdog {
     const state = await localState.read().catch(() => null);
     if (this.#socket === null || state === null) return false;
     const { ownRunId: runId, replicaLag, sentToPort: confirmsWrites } = state;
-    const access = { ...withOwnLogin(this.access, state), renamed: Object.fromEntries(this.access.renamed) };
+    const access = { ...withOwnAccess(this.access, state), renamed: Object.fromEntries(this.access.renamed) };
     const target = { host, port, ...access, runId, replicaLag, confirmsWrites, ...this.#fence };
     const id = (this.#lastId += 1);
     const request: WatchdogRequest = {

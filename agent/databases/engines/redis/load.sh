@@ -1,8 +1,8 @@
 #!/bin/sh
 # Loads a dump into a Redis that has no TCP port and saves nothing. Succeeds once all data is loaded.
 #
-#   load.sh SERVER CLIENT DUMP
-"$1" --port 0 --unixsocket open.sock --dir . --dbfilename "$3" --appendonly no --save '' --loglevel warning &
+#   load.sh SERVER CLIENT DUMP DATABASES
+"$1" --port 0 --unixsocket open.sock --dir . --dbfilename "$3" --databases "$4" --appendonly no --save '' --loglevel warning &
 server=$!
 trap 'kill -KILL $server 2>/dev/null; wait' EXIT
 while :; do

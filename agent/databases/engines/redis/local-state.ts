@@ -48,6 +48,21 @@ const State = Type.Object({
   /** The lease's term and the `run_id` at promotion. Null if the database has been fenced since. */
   promotion: Type.Union([Type.Object({ term: Type.Number(), runId: Type.String() }), Type.Null()]),
   epochs: Epochs,
+  /** Options for Redis's command line, which it reads only at startup. */
+  startOptions: Type.Record(Type.String(), Type.String()),
+  /** The key and certificate from the cluster's CA, in `pem`. Null if Redis has never used the cluster's TLS. */
+  tlsIdentity: Type.Union([
+    Type.Object({
+      ca: Type.String(),
+      commonName: Type.String(),
+      pem: Type.String(),
+      renewAtMs: Type.Number(),
+    }),
+    Type.Null(),
+  ]),
+  /** Whether Redis's port uses the cluster's TLS. During a switch it is false, until a plaintext connection fails. */
+  usesTls: Type.Boolean(),
+  isSwitchingTls: Type.Boolean(),
 });
 
 const DEFAULTS: State = {
@@ -73,6 +88,10 @@ const DEFAULTS: State = {
   sealedAt: null,
   promotion: null,
   epochs: { known: [] },
+  startOptions: {},
+  tlsIdentity: null,
+  usesTls: false,
+  isSwitchingTls: false,
 };
 
 export type RedisStateFile = StateFile<typeof State>;

@@ -23,6 +23,9 @@ const IMMUTABLE_OPTIONS: Options = {
   dbfilename: "the agent depends on the location of the data files",
 };
 
+/** The options that cluster-tls.ts sets. */
+const CLUSTER_TLS_OPTION = /^tls-(?:(?:cert|key|ca-cert)-file|auth-clients|replication)$/;
+
 /** Redis file path options that older agents let the operator set. */
 const LEGACY_PATH_OPTIONS: readonly string[] = ["dir", "dbfilename"];
 
@@ -63,14 +66,16 @@ export function optionsOf(cfg: Readonly<Record<string, unknown>>): Options {
   return options;
 }
 
-/** Returns a database's options. Those required by its login and durability mode override the operator's. */
+/** Returns a database's options. Those required by its login, durability mode and TLS override the operator's. */
 export function optionsFor({ cfg, user, replicaSet }: DesiredEngineState, defaults: Options): Options {
   const isSafe = replicaSet?.promise === "safe";
+  const isOverridden = (name: string): boolean =>
+    replicaSet?.tls !== undefined && CLUSTER_TLS_OPTION.test(name);
   return {
     ...defaults,
     // In `safe` mode, a Redis without a replica refuses writes at once instead of waiting for a confirmation.
     ...(isSafe && replicaSet.peers.length > 0 && { [REPLICAS_NEEDED]: "1", [REPLICA_LAG]: "2" }),
-    ...optionsOf(cfg),
+    ...Object.fromEntries(Object.entries(optionsOf(cfg)).filter(([name]) => !isOverridden(name))),
     ...(isSafe && DURABLE_REDIS_OPTIONS),
     // In protected mode, a Redis whose default user has no password accepts connections from its own host only.
     ...(isOpen(user) && { "protected-mode": "no" }),
@@ -91,7 +96,11 @@ function textOf(name: string, value: unknown): string {
  */
 export function planOptions(desired: Options, former: Options, current: Options): OptionPlan {
   const unknown = Object.keys(desired).find((name) => !Object.hasOwn(current, name));
-  if (unknown !== undefined) throw new CfgRefused(unknown, "Redis has no such option");
+  if (unknown !== undefined)
+    throw new CfgRefused(
+      unknown,
+      `Redis has no such option${unknown.startsWith("tls-") ? ", or was built without TLS" : ""}`,
+    );
   const changes = Object.entries({ ...former, ...desired }).flatMap(([name, to]) => {
     const from = current[name];
     return from === undefined || from === to ? [] : [{ name, from, to }];

@@ -136,6 +136,14 @@ function countKeys(info: Info): number {
   );
 }
 
+/** Returns the number of the last logical database that has keys, or -1. */
+export function highestDatabaseOf(info: Info): number {
+  return Math.max(
+    -1,
+    ...info.keys().flatMap((name) => (/^db\d+$/.test(name) ? [Number(name.slice(2))] : [])),
+  );
+}
+
 type Link = Omit<ReplicationLink, "uuid">;
 
 function linkToPrimary(info: Info, address: string): Link {

@@ -15,6 +15,7 @@ import { runEngine } from "#agent/databases/engines/run-sandboxed.ts";
 import { isLoopback } from "./address.ts";
 import { redisFiles } from "./data-files.ts";
 import { redisPrograms } from "./binary-names.ts";
+import { logicalDatabasesOf } from "#shared/databases/redis-start-options.ts";
 
 const LOAD_FILE = fileURLToPath(new URL("./load.sh", import.meta.url));
 
@@ -23,10 +24,11 @@ export const REDIS: EngineDriver = {
   load: loadRedis,
   uuidOf: async () => null,
   host: hostRedis,
-  verifyDump: async ({ directory: cwd, files: [file = ""], signal }, fitsInMemory) => {
+  verifyDump: async ({ directory: cwd, files: [file = ""], cfg = {}, signal }, fitsInMemory) => {
     const { checkDump, server, client } = await redisPrograms();
     await runEngine([checkDump, file], { cwd, signal });
-    if (fitsInMemory) await runEngine(["sh", LOAD_FILE, server, client, file], { cwd, signal });
+    const databases = String(logicalDatabasesOf(cfg));
+    if (fitsInMemory) await runEngine(["sh", LOAD_FILE, server, client, file, databases], { cwd, signal });
   },
   rewriteIdentity: async () => {},
 };
@@ -37,7 +39,7 @@ function loadRedis() {
 }
 
 async function hostRedis(
-  { clock, supervisor }: HostingDeps,
+  { clock, supervisor, certificates }: HostingDeps,
   setting: EngineSetting,
   { uuid, directory, watcher, watchdogDirectory = join(directory, "watchdog"), ...hosting }: HostingOptions,
 ): Promise<HostedEngine> {
@@ -59,9 +61,13 @@ async function hostRedis(
   const options = ["--port", String(port), "--bind", ...bind, "--dir", workDir];
   const program = command ?? ([(await redisPrograms()).server, file, ...options] as const);
   const data = () => redisFiles(base, program, isOwn);
+  const tls =
+    isOwn && certificates
+      ? new driver.ClusterTls({ clock, certificates, localState }, { directory, port })
+      : null;
   const prepare = async (): Promise<readonly string[]> => {
     const extraArgs = isOwn
-      ? await driver.prepareStart(file, workDir, localState)
+      ? await driver.prepareStart(file, workDir, localState, await tls?.startOptions())
       : await driver.prepareCustomStart(base, program, localState);
     await data()
       .then(syncData)
@@ -93,9 +99,9 @@ async function hostRedis(
     : driver.UNMANAGED_OWNERSHIP;
   const managesConfigFile = managed && driver.configFileOf(program, workDir) !== null;
   const connection = { ...endpoint, access: loadAccess, ownership, localState };
-  const settings = { uuid, ...connection, defaults, managesConfigFile, locate };
+  const settings = { uuid, ...connection, defaults, managesConfigFile, ownsCommand: isOwn, locate };
   return {
-    engine: new driver.RedisEngine({ clock, watchdog }, settings),
+    engine: new driver.RedisEngine({ clock, watchdog, tls }, settings),
     run: managed ? () => supervisor.run(launched, watcher) : null,
     data,
     clearUpstream: () => driver.clearUpstream(base, program, localState),

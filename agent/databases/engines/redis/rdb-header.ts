@@ -4,17 +4,29 @@ const HEADER_BYTES = 1024;
 /** Byte widths of binary-encoded RDB integers, by prefix byte. */
 const INTEGER_WIDTHS: Readonly<Record<number, number>> = { 0xc0: 1, 0xc1: 2, 0xc2: 4 };
 
+/** Returns the memory that an RDB file's data used when it was saved, or 0. Null if it is no RDB file. */
+export async function memoryOfDump(path: WorkloadPath): Promise<number | null> {
+  const head = await headOf(path);
+  return /^(?:REDIS\d{4}|VALKEY\d{3})/.test(head.toString("latin1"))
+    ? Number(fieldIn(head, "used-mem")) || 0
+    : null;
+}
+
 /** Returns an RDB file's replication position and creation time (Unix ms), or null if it has no position. */
 export async function positionInDump(
   path: WorkloadPath,
 ): Promise<{ readonly position: string; readonly at: number } | null> {
-  await using file = await path.open();
-  const { buffer, bytesRead } = await file.read(Buffer.alloc(HEADER_BYTES), 0, HEADER_BYTES, 0);
-  const head = buffer.subarray(0, bytesRead);
+  const head = await headOf(path);
   const [history, offset, time] = ["repl-id", "repl-offset", "ctime"].map((name) => fieldIn(head, name));
   return history === undefined || offset === undefined
     ? null
     : { position: `${history}:${offset}`, at: Number(time ?? 0) * 1000 };
+}
+
+async function headOf(path: WorkloadPath): Promise<Buffer> {
+  await using file = await path.open();
+  const { buffer, bytesRead } = await file.read(Buffer.alloc(HEADER_BYTES), 0, HEADER_BYTES, 0);
+  return buffer.subarray(0, bytesRead);
 }
 
 /** Reads an RDB header field, stored as a length-prefixed name and value. */

@@ -14,7 +14,8 @@ import type { RedisContext } from "./driver-context-type.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import { isVersionAtLeast, primaryOf, positionOf, type Info } from "./parse-info.ts";
 import { REPLICA_LAG, REPLICAS_NEEDED, FENCE_REPLICA_COUNT } from "./options.ts";
-import { AGENT_USER, userCommand, type AclUser } from "./acl-user-definitions.ts";
+import { AGENT_USER } from "#shared/databases/proxy-user-variants.ts";
+import { userCommand, type AclUser } from "./acl-user-definitions.ts";
 
 export async function isFenced(redis: RedisCommands): Promise<boolean> {
   return (await redis.options([REPLICAS_NEEDED]))[REPLICAS_NEEDED] === FENCE_REPLICA_COUNT;

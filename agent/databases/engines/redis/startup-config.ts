@@ -13,7 +13,9 @@ import { ensureAgentPassword } from "./apply-acl-users.ts";
 import { redisPrograms } from "./binary-names.ts";
 import type { RedisStateFile } from "./local-state.ts";
 import { repairAppendOnlyFile } from "./aof-repair.ts";
-import { AGENT_USER, passwordRule } from "./acl-user-definitions.ts";
+import { AGENT_USER } from "#shared/databases/proxy-user-variants.ts";
+import { passwordRule } from "./acl-user-definitions.ts";
+import type { Options } from "./options.ts";
 
 const VERSION_MS_MAX = 5000;
 
@@ -38,19 +40,30 @@ export async function prepareStart(
   file: string,
   workDir: string,
   localState: RedisStateFile,
+  tlsOptions: Options = {},
 ): Promise<readonly string[]> {
   const text = await readIfExists(file);
+  const overrides = { ...(await localState.read()).startOptions, ...tlsOptions };
   if (text === null) {
     const password = await ensureAgentPassword(localState, AGENT_USER);
     await writeFileAtomic(file, initialConfig(await installedVersion(), password), 0o600);
-    return [];
+    return argumentsOf(overrides);
   }
   await recoverAgentPassword(file, text, localState);
   const options = new Map(parseConfig(text));
   const usesAof = options.get("appendonly")?.toLowerCase() === "yes";
   // If repairing the append-only file fails, Redis reports why it cannot start.
   if (usesAof) await repairAppendOnlyFile(workDir, aofLocation(options)).catch(() => {});
-  return usesAof && !(await hasAppendOnlyFile(options, workDir)) ? ["--appendonly", "no"] : [];
+  return argumentsOf({
+    ...(usesAof && !(await hasAppendOnlyFile(options, workDir)) && { appendonly: "no" }),
+    // A TLS port that is left in the file would collide with the plaintext port.
+    ...(options.has("tls-port") && options.get("port") === "0" && { "tls-port": "0" }),
+    ...overrides,
+  });
+}
+
+function argumentsOf(options: Options): readonly string[] {
+  return Object.entries(options).flatMap(([name, value]) => [`--${name}`, value]);
 }
 
 /** Resets the agent's password in the config file if the driver's local state was lost. */

@@ -98,6 +98,19 @@ export class RedisCommands {
     await this.#send(["CLIENT", "KILL", "TYPE", "normal", "USER", name]);
   }
 
+  async disconnectWithReplicas(name: string): Promise<void> {
+    await this.#send(["CLIENT", "KILL", "USER", name]);
+  }
+
+  /** Returns `CLIENT LIST`. */
+  async clients(): Promise<string> {
+    return (await this.#send(["CLIENT", "LIST"])) as string;
+  }
+
+  async closeClient(id: string): Promise<void> {
+    await this.#send(["CLIENT", "KILL", "ID", id]);
+  }
+
   /** Adds ACL rules to a user's existing rules. */
   async changeUser(name: string, ...rules: readonly string[]): Promise<void> {
     await this.#change(["ACL", "SETUSER", name, ...rules]);
@@ -112,6 +125,15 @@ export class RedisCommands {
     const { host, port } = address === null ? { host: "NO", port: "ONE" } : splitAddress(address);
     await this.#change(["REPLICAOF", host, port]);
     this.#lastInfo = null;
+  }
+
+  /** Makes a replica give up its current attempt to connect, which repeating its primary's address would not. */
+  async reconnectTo(address: string): Promise<void> {
+    const { host, port } = splitAddress(address);
+    await this.#sendAll([
+      ["REPLICAOF", host, "0"],
+      ["REPLICAOF", host, port],
+    ]);
   }
 
   /** Gives a primary a new replication id, by making it its own replica for an instant. Replicas resync partially. */

@@ -2,11 +2,8 @@ import { ErrorReply } from "redis";
 
 import type { Login } from "#agent/databases/engines/engine-interface.ts";
 import { hasPermission, SYNC_PERMISSION } from "#agent/databases/engines/redis/acl-permissions.ts";
-import {
-  AGENT_USER,
-  passwordRule,
-  type AclUser,
-} from "#agent/databases/engines/redis/acl-user-definitions.ts";
+import { AGENT_USER } from "#shared/databases/proxy-user-variants.ts";
+import { passwordRule, type AclUser } from "#agent/databases/engines/redis/acl-user-definitions.ts";
 import { FENCE_REPLICA_COUNT, REPLICAS_NEEDED, REPLICA_LAG } from "#agent/databases/engines/redis/options.ts";
 import type { Disk } from "./disk.ts";
 import { AGENT_DIR, WORK_DIR } from "./machine.ts";

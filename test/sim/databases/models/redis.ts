@@ -1,4 +1,4 @@
-import { AGENT_USER } from "#agent/databases/engines/redis/acl-user-definitions.ts";
+import { AGENT_USER } from "#shared/databases/proxy-user-variants.ts";
 import type { Client } from "#agent/databases/engines/redis/connection.ts";
 import { RedisEngine, redisStateFile } from "#agent/databases/engines/redis/driver.ts";
 import { splitPosition } from "#shared/model/replication-positions.ts";

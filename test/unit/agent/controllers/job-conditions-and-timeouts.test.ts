@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import { JobController } from "#agent/controllers/job-conditions-and-timeouts.ts";
-import { HOST_TASK, JOIN_TASK } from "#shared/databases/plans/provision-replica-set.ts";
+import { HOST_TASK, JOIN_TASK } from "#shared/databases/plans/provisioning-tasks.ts";
 import { SWITCHOVER_TASK } from "#shared/databases/plans/switchover.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";

@@ -1,6 +1,7 @@
 import { beforeEach, expect, test } from "vitest";
 
 import {
+  encryptLogin,
   reencryptLogins,
   reencryptSecret,
   secretLocation,
@@ -101,6 +102,20 @@ test("encrypts all plaintext logins, including stored versions, and then stays i
   const { index } = registry.state;
   await runUntilStable();
   expect(registry.state.index).toBe(index);
+});
+
+test("moves a database's extra logins to a new key, and reveals none of their text", async () => {
+  registry.replace(withReplicaSet(["a", "b", "c"], { level: 4 }).state);
+  await runUntilStable();
+  const former = LoginKey.generate();
+  keys.set(former.id, former);
+  const extra_logins = encryptLogin('{"logins":[]}', "a", "extraLogins", former);
+  expect(Object.keys(extra_logins)).toEqual(["sealed"]);
+  await submit({ type: "node.update", uuid: "a", extra_logins });
+  await submit({ type: "config.apply" });
+  await runUntilStable();
+  const current = { sealed: expect.stringContaining(activeKeyId() ?? "") };
+  expect(stored()).toEqual([current, current]);
 });
 
 test("replaces a lost key", async () => {

@@ -183,3 +183,13 @@ test("a login encrypted in advance decrypts only for its target node", async () 
   expect(on("db")()).toBe("default:secret");
   expect(on("other")).toThrow(expect.objectContaining({ kind: "logins_unavailable" }));
 });
+
+test("extra logins whose key is lost do not block a node whose other logins were set again", async () => {
+  await registry.submit(REGISTER, BY);
+  const withKey = (id: string) => ({
+    ...node(),
+    extraLogins: { sealed: key.encrypt("{}", { node: "", field: "user" }).replace(key.id, id) },
+  });
+  expect(logins.open(withKey("lost"))).toEqual(node());
+  expect(() => logins.open(withKey("late"))).toThrow("does not have the encryption key yet");
+});

@@ -16,6 +16,7 @@ import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { makeMember } from "#test/support/registry-log.ts";
 import { withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import { DUMP_TRANSFER_STUB } from "#test/support/fakes/images-and-secrets-stub.ts";
 
 test("rejects two databases with the same uuid on one host and names both", async () => {
   const dataDir = mkdtempSync(join(tmpdir(), "muster-databases-"));
@@ -36,7 +37,15 @@ test("rejects two databases with the same uuid on one host and names both", asyn
   };
   const registry = new LocalRegistry();
   const leaseManager = new LeaseManager({ registry, uptimeMs });
-  const deps = { registry, leaseManager, self: "peer-1", ...meshClients, clock, log: new RecordingLog() };
+  const deps = {
+    registry,
+    leaseManager,
+    self: "peer-1",
+    ...DUMP_TRANSFER_STUB,
+    ...meshClients,
+    clock,
+    log: new RecordingLog(),
+  };
   await expect(Databases.open(deps, { dataDir, engines })).rejects.toThrow(
     /^engines: tnt1 and tnt2 have the same uuid; .*empty the duplicate/,
   );
@@ -74,7 +83,15 @@ test.each(["a change", "a snapshot"])(
       failsafeLeases: new FailsafeLeaseRpc({ transport }),
     };
     const leaseManager = new LeaseManager({ registry, uptimeMs });
-    const deps = { registry, leaseManager, self: "peer-9", ...meshClients, clock, log: new RecordingLog() };
+    const deps = {
+      registry,
+      leaseManager,
+      self: "peer-9",
+      ...DUMP_TRANSFER_STUB,
+      ...meshClients,
+      clock,
+      log: new RecordingLog(),
+    };
     await using databases = await Databases.open(deps, { dataDir, engines });
     const [cache, queue] = databases.declared;
     await databases.start();

@@ -1,7 +1,8 @@
 import { expect, test } from "vitest";
 
 import { orderStep } from "#shared/databases/plans/plan-dispatch.ts";
-import { DROP_TASK, createDatabaseSteps, JOIN_TASK } from "#shared/databases/plans/provision-replica-set.ts";
+import { DROP_TASK, JOIN_TASK } from "#shared/databases/plans/provisioning-tasks.ts";
+import { createDatabaseSteps } from "#shared/databases/plans/provision-replica-set.ts";
 import { RESTORE_TASK } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { overdueOutcome } from "#shared/databases/plans/task-timeouts.ts";
 import { SWITCHOVER_TASK } from "#shared/databases/plans/switchover.ts";

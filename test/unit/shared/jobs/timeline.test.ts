@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 
 import { CHANGE_TASK, FOLLOW_TASK, VALIDATE_TASK } from "#shared/databases/plans/update-replica-set.ts";
-import { DROP_TASK, HOST_TASK, JOIN_TASK } from "#shared/databases/plans/provision-replica-set.ts";
+import { DROP_TASK, HOST_TASK, JOIN_TASK } from "#shared/databases/plans/provisioning-tasks.ts";
 import {
   BACKUP_TASK,
   REINITIALIZE_TASK,

@@ -31,7 +31,9 @@ let obstacle: string | null;
 /** Reason and source primary of each reinitialization request. */
 let reinitializations: (readonly [reason: string, primary: string | null])[];
 let reinitializer: {
-  -readonly [Key in "pendingRequest" | "reinitialize" | "restore" | "isEmpty"]: Reinitializer[Key];
+  -readonly [
+    Key in "pendingRequest" | "reinitialize" | "restore" | "restart" | "isEmpty"
+  ]: Reinitializer[Key];
 };
 /** Configurations sent to the engine, including rejected ones. */
 let attempted: DesiredEngineState[];
@@ -61,6 +63,7 @@ beforeEach(async () => {
       if (obstacle === null) configureError = null;
       return obstacle;
     },
+    restart: async () => {},
     isEmpty: async () => false,
     restore: async (_job, generation) => {
       await localState.change({ generation });

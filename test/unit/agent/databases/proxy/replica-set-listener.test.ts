@@ -7,6 +7,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { ReplicaSetPort } from "#agent/databases/proxy/replica-set-listener.ts";
 import type { Route } from "#shared/databases/proxy/control-messages.ts";
 import { freePort } from "#test/support/fleet/free-port.ts";
+import { ClientTls } from "#agent/databases/proxy/client-tls.ts";
 
 const ADDRESS = "127.0.0.1";
 
@@ -50,7 +51,7 @@ beforeEach(async () => {
   port = await freePort();
   freeSlots = Infinity;
   const admit = () => (freeSlots > 0 ? ((freeSlots -= 1), () => void (freeSlots += 1)) : null);
-  set = new ReplicaSetPort({ admit, onChange: () => {} }, route(null));
+  set = new ReplicaSetPort({ admit, onChange: () => {}, tls: new ClientTls() }, route(null));
 });
 afterEach(() => {
   for (const socket of clients.splice(0)) socket.destroy();

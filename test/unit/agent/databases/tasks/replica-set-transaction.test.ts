@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 
 import { ReplicaSetCreator } from "#agent/databases/tasks/provision-replica-set.ts";
 import { CHANGE_TASK } from "#shared/databases/plans/update-replica-set.ts";
-import { JOIN_TASK } from "#shared/databases/plans/provision-replica-set.ts";
+import { JOIN_TASK } from "#shared/databases/plans/provisioning-tasks.ts";
 import { overdueOutcome } from "#shared/databases/plans/task-timeouts.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
@@ -48,6 +48,7 @@ function withTask(work: string, params: Record<string, unknown>) {
   };
   const { taskHandlers } = new ReplicaSetCreator({
     registry: { state },
+    clock: { now: () => 0 },
     logins: { open: inClearText, submit },
   } as never);
   const task = { job, params, signal: new AbortController().signal, appendLog: () => {} };

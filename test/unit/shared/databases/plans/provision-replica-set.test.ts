@@ -1,11 +1,8 @@
 import { expect, test } from "vitest";
 
-import {
-  createDatabaseSteps,
-  HOST_TASK,
-  memoryOf,
-  type SetSpec,
-} from "#shared/databases/plans/provision-replica-set.ts";
+import { createDatabaseSteps, type SetSpec } from "#shared/databases/plans/provision-replica-set.ts";
+import { HOST_TASK } from "#shared/databases/plans/provisioning-tasks.ts";
+import { memoryOf } from "#shared/databases/plans/replica-placement.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
 import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";

@@ -121,3 +121,16 @@ test("rejects combining safe mode with options that weaken durability, in either
   expect(planned(log, { options: { appendfsync: "everysec" } })).toMatch(/value of appendfsync/);
   expect(planned(log, { options: { appendfsync: "always" } })).toHaveProperty("asked");
 });
+
+test("a change that must reach all replicas together is refused while a host does not respond", () => {
+  const hosts = [makeHostView(), makeHostView(), undefined];
+  expect(planned(makeReplicaSet(), { options: { Databases: 32 } }, hosts)).toMatch(
+    /no response from .* restart together/,
+  );
+  expect(planned(makeReplicaSet(), { options: { "io-threads": 4 } }, hosts)).toHaveProperty("asked");
+});
+
+test("TLS and a cut-over are refused where they do not apply", () => {
+  expect(planned(makeReplicaSet(), { tls: "required" })).toContain("only for databases that it created");
+  expect(planned(makeReplicaSet(), { cutover: { force: true } })).toContain("follows no other Redis");
+});

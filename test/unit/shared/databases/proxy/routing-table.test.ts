@@ -6,6 +6,7 @@ import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { withProxyPorts } from "#shared/databases/discovery/proxy-addresses.ts";
 import { advertisedSets } from "#shared/databases/discovery/advertised-sets.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import { inClearText } from "#shared/registry/queries/database-login-encryption.ts";
 
 const NODES = ["a", "b", "c"];
 
@@ -29,7 +30,11 @@ function makeFixture({
     log.must({ type: "master.release", replicaset: SET, term: term(), next: null, version: 2 });
   const dead = new Set<string>();
   const routes = (self = "peer-9") =>
-    routesOf(log.state, { self, isAlive: (peer) => !dead.has(peer), userOf: () => "app:p:w" });
+    routesOf(log.state, {
+      self,
+      isAlive: (peer) => !dead.has(peer),
+      openLogins: (node) => inClearText({ ...node, user: "app:p:w" }),
+    });
   return { log, dead, grant, release, routes };
 }
 
@@ -71,7 +76,7 @@ test.each([
   const nodes = uuids.map((uuid, i) => ({ uuid, master: i === 0, off: i >= size - disabled }));
   log.must({ type: "replicaset.update", uuid: SET, nodes, port: 10_000, promise: "safe" });
   log.must({ type: "config.apply" });
-  const [route] = routesOf(log.state, { self: "peer-1", isAlive: () => true, userOf: () => undefined });
+  const [route] = routesOf(log.state, { self: "peer-1", isAlive: () => true, openLogins: () => null });
   expect(route?.safe?.replicas).toBe(replicas);
 });
 

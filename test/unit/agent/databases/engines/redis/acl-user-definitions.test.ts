@@ -3,7 +3,6 @@ import { expect, test } from "vitest";
 import type { DesiredEngineState } from "#agent/databases/engines/engine-interface.ts";
 import {
   adaptRulesToVersion,
-  isSameUser,
   parseUsers,
   usersOf,
 } from "#agent/databases/engines/redis/acl-user-definitions.ts";
@@ -19,11 +18,16 @@ const SECRET_HASH = "#2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf5
 
 test("grants the application all but admin commands, and replicas only replication", () => {
   const [shop, copier, ...others] = usersOf(DESIRED);
-  expect(shop).toEqual({
-    name: "shop",
-    on: true,
-    rules: [SECRET_HASH, "~*", "&*", "+@all", "-@admin", "+role"],
-  });
+  expect(shop).toMatchObject({ name: "shop", on: true });
+  expect(shop?.rules.slice(0, 7)).toEqual([
+    SECRET_HASH,
+    "~*",
+    "&*",
+    "+@all",
+    "-@admin",
+    "+role",
+    "+client|list",
+  ]);
   expect(copier?.rules.slice(1)).toEqual(["resetchannels", "-@all", "+ping", "+replconf", "+psync"]);
   expect(others).toEqual([]);
 });
@@ -55,39 +59,22 @@ test.each<[string, string, Partial<DesiredEngineState>]>([
   expect(act).not.toThrow(/secret|hidden|hunter2/);
 });
 
-test("parses listed ACL users into the form of the desired users", () => {
+test("parses listed ACL users, without the rules that every user has", () => {
   const line = `user shop on sanitize-payload ${SECRET_HASH} ~* &* +@all -@admin +role`;
-  const [shop] = usersOf(DESIRED);
-  expect(parseUsers([line])).toEqual([shop]);
+  const rules = [SECRET_HASH, "~*", "&*", "+@all", "-@admin", "+role"];
+  expect(parseUsers([line])).toEqual([{ name: "shop", on: true, rules }]);
   expect(parseUsers(["user shop off nopass +get"])).toEqual([
     { name: "shop", on: false, rules: ["nopass", "+get"] },
   ]);
 });
 
-test("user comparison ignores rule order but not extra rules or the enabled flag", () => {
-  const user = { name: "copier", on: true, rules: ["-@all", "+ping", "+psync"] };
-  expect(isSameUser(user, { ...user, rules: ["-@all", "+psync", "+ping"] })).toBe(true);
-  expect(isSameUser(user, { ...user, rules: [...user.rules, "+get"] })).toBe(false);
-  expect(isSameUser(user, { ...user, on: false })).toBe(false);
-});
-
 test("the application may use the default user if the agent has its own", () => {
   const rulesOf = (password: string) =>
     usersOf({ ...DESIRED, user: { name: "default", password } }, "muster-agent")[0]?.rules;
-  expect(rulesOf("secret")).toEqual([SECRET_HASH, "~*", "&*", "+@all", "-@admin", "+role"]);
+  expect(rulesOf("secret")).toEqual(usersOf(DESIRED)[0]?.rules);
   expect(rulesOf("")?.[0]).toBe("nopass");
   for (const change of ["user", "replUser"] as const) {
     const desired = { ...DESIRED, [change]: { name: "muster-agent", password: "secret" } };
     expect(() => usersOf(desired, "muster-agent")).toThrow(expect.objectContaining({ option: change }));
   }
-});
-
-test.each([
-  ["6.2.6", "~* &* +@all -@admin"],
-  ["7.0.15", "~* &* +@all -@admin +role"],
-  ["7.2.4", "~* &* alldbs +@all -@admin +role"], // Valkey 9.1
-])("the application user as listed by %s matches the desired one", (version, rules) => {
-  const [desired] = adaptRulesToVersion(version, usersOf(DESIRED));
-  const [listed] = parseUsers([`user ${desired?.name} on sanitize-payload ${desired?.rules[0]} ${rules}`]);
-  expect(desired !== undefined && listed !== undefined && isSameUser(desired, listed)).toBe(true);
 });

@@ -1,0 +1,108 @@
+import type { Static } from "typebox";
+
+import { writeContext } from "#agent/api/http/caller-context.ts";
+import type { Queries } from "#agent/api/ports.ts";
+import type { FoundBackup } from "#agent/ports/database-backups.ts";
+import { NewDatabase, StartedJob } from "#shared/contract/databases.ts";
+import { parseSourceUrl } from "#shared/databases/connection-url.ts";
+import { createFromBackup } from "#shared/databases/plans/create-from-backup.ts";
+import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
+import { REPLICAS_DEFAULT, type SetSpec } from "#shared/databases/plans/provision-replica-set.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { EngineKind } from "#shared/model/engine-kinds.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+
+import { requireBackup, uploadedDump } from "./database-list-and-backups.ts";
+import { findSet, jobStarter } from "./database-lookup.ts";
+import { withStoredNames } from "./database-replica-sets.ts";
+import { JOB_NOTE } from "./jobs.ts";
+import { defineRoutes, WRITE } from "./route-access.ts";
+
+const MIB = 2 ** 20;
+/** Valkey is managed as Redis. Hosts that use it report both engine names. */
+const VALKEY = "valkey";
+
+type Body = Static<typeof NewDatabase>;
+
+export const databaseCreationRoutes = defineRoutes("Databases", (route, deps) => {
+  const { queries, imageFiles } = deps;
+  const startJob = jobStarter(deps);
+
+  route("POST /databases", WRITE, { body: NewDatabase, response: { 202: StartedJob } })
+    .describe("createDatabase", "Create a database on hosts that the cluster chooses")
+    .about(`To start with existing data, set \`from\` or \`from_file\`. ${JOB_NOTE}`)
+    .handle(async (request, reply) => {
+      const { body } = request;
+      const { name, from, from_file: checksum, password } = body;
+      const source = from === undefined ? null : parseSourceUrl(from, body.from_password);
+      const isRedisData = source !== null || checksum !== undefined;
+      if (isRedisData || (body.options ?? body.tls ?? password) !== undefined)
+        requireRulesLevel(queries.registry, DATABASE_ACCESS_SINCE, "these settings for a new database");
+      if (from !== undefined && checksum !== undefined)
+        throw invalid("from_file", "cannot be combined with from");
+      const backup = from === undefined || source !== null ? null : await requireBackup(queries, from);
+      const base = setSpecOf(queries, body, backup);
+      if (isRedisData && base.engine !== "redis")
+        throw invalid("engine", "must be redis for data from a Redis");
+      const encrypt = (login: string, id = "") =>
+        queries.logins.encrypt(login, id, writeContext(request).signal);
+      const login =
+        source?.login && (await encrypt(`${source.login.name}:${source.login.password}`, base.replicaset));
+      const set = {
+        ...base,
+        ...(password !== undefined && { user: await encrypt(`${name}:${password}`, base.copies[0]) }),
+        ...(source !== null && { source: { address: source.address, ...(login && { login }) } }),
+      };
+      if (backup !== null) return startJob(request, reply, createFromBackup(queries.registry, set, backup));
+      const dump = checksum === undefined ? null : await uploadedDump(queries, imageFiles, checksum);
+      const restore = dump && { restore: { replicaset: set.replicaset, ...dump } };
+      return startJob(request, reply, databaseJobSpec({ what: "create_database", set, ...restore }, name));
+    });
+});
+
+/** Builds the spec of a new replica set, with a backup's settings as defaults. Throws `bad_request`. */
+function setSpecOf(queries: Queries, body: Body, backup: FoundBackup | null): SetSpec {
+  const { registry, membership } = queries;
+  const saved = backup?.settings;
+  const { name, memory_mb: size, port = null, options, tls = saved?.tls ?? "off" } = body;
+  const desired = (body.engine ?? backup?.engine ?? "redis").toLowerCase();
+  if (desired === VALKEY) requireValkey(queries);
+  const engine = desired === VALKEY ? "redis" : EngineKind.enum.find((kind) => kind === desired);
+  if (engine === undefined) throw invalid("engine", `must be one of ${EngineKind.enum.join(", ")}`);
+  if (findSet(queries, name) !== undefined) throw invalid("name", "is already used by another replica set");
+  const alive = membersByUid(registry).filter(({ peer }) => membership.isAlive(peer)).length;
+  const defaultCount =
+    saved === undefined ? Math.min(REPLICAS_DEFAULT, registry.members.size) : Math.min(saved.copies, alive);
+  const { copies = Math.max(1, defaultCount), promise = saved?.promise ?? "fast" } = withStoredNames(body);
+  return {
+    replicaset: crypto.randomUUID(),
+    name,
+    engine,
+    promise,
+    memory: size === undefined ? null : size * MIB,
+    port,
+    copies: Array.from({ length: copies }, () => crypto.randomUUID()),
+    ...(options !== undefined && { options }),
+    ...(tls !== "off" && { tls }),
+  };
+}
+
+/** Requires Valkey: throws `bad_request` if any host would run Redis, which hosts prefer if both are installed. */
+function requireValkey({ registry, membership }: Queries): void {
+  const others = membersByUid(registry).filter(({ peer }) => {
+    const { engines = [] } = membership.view(peer).report ?? {};
+    return engines.includes("redis") && !engines.includes(VALKEY);
+  });
+  if (others.length === 0) return;
+  const names = others.map(({ name }) => name).join(", ");
+  throw invalid(
+    "engine",
+    `cannot be valkey: ${names} would run redis-server instead; uninstall redis-server there first`,
+  );
+}
+
+function invalid(field: string, rule: string): AppError {
+  return new AppError("bad_request", { field, rule });
+}

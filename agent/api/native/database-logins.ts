@@ -1,0 +1,82 @@
+import type { FastifyReply, FastifyRequest } from "fastify";
+import { Type } from "typebox";
+
+import { writeContext } from "#agent/api/http/caller-context.ts";
+import { randomPassword } from "#agent/lib/random-password.ts";
+import { NewLogin, RotationRequest, StartedJob } from "#shared/contract/databases.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { extraLoginsAfter, type LoginChange } from "#shared/databases/logins.ts";
+import { databaseJobSpec } from "#shared/databases/plans/plan-dispatch.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+
+import { jobStarter, requireSet, SetParams } from "./database-lookup.ts";
+import { JOB_NOTE } from "./jobs.ts";
+import { defineRoutes, WRITE } from "./route-access.ts";
+
+const LoginParams = Type.Object({
+  ...SetParams.properties,
+  login: Type.String({ minLength: 1, maxLength: 256 }),
+});
+const LOGIN_PATH = { pathParams: { login: "The login's user name." } };
+const NOTE = `\`GET /databases/sets/{set}\` returns the logins. ${JOB_NOTE}`;
+
+export const databaseLoginRoutes = defineRoutes("Databases", (route, deps) => {
+  const { queries } = deps;
+  const startJob = jobStarter(deps);
+
+  /** The job carries the password, so that a task that runs twice stores the same one. */
+  const submit = async (
+    request: FastifyRequest & { readonly params: { readonly set: string } },
+    reply: Pick<FastifyReply, "code">,
+    change: LoginChange,
+    password = randomPassword(),
+  ) => {
+    const { registry, logins } = queries;
+    requireRulesLevel(registry, DATABASE_ACCESS_SINCE, "changes to a database's logins");
+    const { uuid: replicaset, name = replicaset, master } = requireSet(queries, request.params.set);
+    const node = registry.nodes.get(master);
+    const refused = (reason: string) =>
+      new AppError("change_refused", { what: `change the logins of ${name}`, reason });
+    if (node?.user === undefined)
+      throw refused("it has no login yet; see `muster databases change --new-password`");
+    if (
+      nodeLocationsOf(registry).get(master)?.engine !== "redis" &&
+      (change.action === "add" || change.grace_ms)
+    )
+      throw refused("further logins and a grace period need Redis");
+    extraLoginsAfter(logins.open(node), change, { password, nowMs: registry.at });
+    const secret = change.action !== "remove" && {
+      login: await logins.encrypt(`${change.name}:${password}`, replicaset, writeContext(request).signal),
+    };
+    const order = { what: "change_database", replicaset, login: { ...change, ...secret } } as const;
+    return startJob(request, reply, databaseJobSpec(order, name));
+  };
+
+  const response = { 202: StartedJob };
+  route("POST /databases/sets/:set/logins", WRITE, { params: SetParams, body: NewLogin, response })
+    .describe("addDatabaseLogin", "Add a login to a Redis database")
+    .about(NOTE)
+    .handle(async (request, reply) => {
+      const { name, role, password } = request.body;
+      return submit(request, reply, { action: "add", name, role }, password);
+    });
+
+  const rotation = { params: LoginParams, body: RotationRequest, response };
+  route("POST /databases/sets/:set/logins/:login/rotate", WRITE, rotation)
+    .describe("rotateDatabasePassword", "Replace the password of a database's login", LOGIN_PATH)
+    .about(NOTE)
+    .handle(async (request, reply) => {
+      const { password, grace_s: graceS } = request.body;
+      const change = { action: "rotate", name: request.params.login, grace_ms: graceS * 1000 } as const;
+      return submit(request, reply, change, password);
+    });
+
+  route("DELETE /databases/sets/:set/logins/:login", WRITE, { params: LoginParams, response })
+    .describe("removeDatabaseLogin", "Remove a login and close its connections", LOGIN_PATH)
+    .about(JOB_NOTE)
+    .handle(async (request, reply) =>
+      submit(request, reply, { action: "remove", name: request.params.login }),
+    );
+});

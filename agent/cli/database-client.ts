@@ -1,0 +1,38 @@
+import { existsSync } from "node:fs";
+
+import { DATABASE_ACCESS_SINCE, DatabaseAccess } from "#shared/contract/databases.ts";
+import { AgentStatus } from "#shared/contract/native-api.ts";
+
+import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
+import { LocalImageFiles } from "./image-files.ts";
+
+export const DATABASES_PATH = "/muster/v1/databases";
+export const DATABASE_HELP = "database name or replica set UUID";
+
+export const setPathOf = (database: string): string =>
+  `${DATABASES_PATH}/sets/${encodeURIComponent(database)}`;
+
+export function fetchDatabaseAccess(target: Target, name: string): Promise<DatabaseAccess> {
+  return callAndParse(target, "GET", setPathOf(name), parserOf(DatabaseAccess));
+}
+
+/** An older agent would silently ignore the request fields that it does not know, such as the one for TLS. */
+export async function requireCurrentCluster(target: Target): Promise<void> {
+  const { cluster } = await callAndParse(target, "GET", "/muster/v1/status", parserOf(AgentStatus));
+  if (cluster !== null && (cluster.level ?? 1) < DATABASE_ACCESS_SINCE)
+    throw new CliError("these options need muster 0.4 or later on all hosts");
+}
+
+/** Whether an argument names an RDB file. The name of a database or a backup has no slash, but may end in `.rdb`. */
+export function isDumpFile(text: string): boolean {
+  return !text.includes("://") && (text.includes("/") || (/\.(?:rdb|gz)$/i.test(text) && existsSync(text)));
+}
+
+/** Uploads an RDB file, and returns its checksum. */
+export async function uploadDump(target: Target, path: string): Promise<string> {
+  const files = new LocalImageFiles(".");
+  await files.describe({ path });
+  await requireCurrentCluster(target);
+  await files.upload(target, files.checksums);
+  return files.checksums[0] ?? "";
+}

@@ -1,0 +1,124 @@
+import { X509Certificate } from "node:crypto";
+// oxlint-disable-next-line no-restricted-imports -- changes files that the agent has just written
+import { chmod } from "node:fs/promises";
+import { join } from "node:path";
+
+import { writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { ReplicaCertificates } from "#agent/ports/database-engines.ts";
+import type { DesiredEngineState } from "#shared/databases/desired-state.ts";
+import type { RedisContext } from "./driver-context-type.ts";
+import type { RedisStateFile } from "./local-state.ts";
+import type { Options } from "./options.ts";
+import { primaryOf } from "./parse-info.ts";
+import { DEFAULT_USER } from "#shared/databases/proxy-user-variants.ts";
+
+/** A certificate is renewed once less than this fraction of its validity is left. */
+const RENEWAL_FRACTION = 1 / 3;
+/** The DER of OpenSSL's trust setting for TLS servers. It makes an intermediate CA a trust anchor. */
+const TRUSTED_FOR_SERVERS = Buffer.from("300c300a06082b06010505070301", "hex");
+
+interface Deps {
+  readonly clock: Pick<Clock, "now">;
+  readonly certificates: ReplicaCertificates;
+  readonly localState: RedisStateFile;
+}
+
+type ReplicaSet = DesiredEngineState["replicaSet"];
+
+/** Switches the port of a running Redis between plaintext and TLS with a certificate from the cluster's CA. */
+export class ClusterTls {
+  readonly #deps: Deps;
+  readonly #port: string;
+  readonly #identityFile: string;
+  readonly #caFile: string;
+  /** The certificate that this agent run has had Redis load. */
+  #loaded: string | null = null;
+
+  /** @param directory The agent's directory for the database, which only the agent and Redis can enter. */
+  constructor(deps: Deps, { directory, port }: { readonly directory: string; readonly port: number }) {
+    this.#deps = deps;
+    this.#port = String(port);
+    this.#identityFile = join(directory, "tls.pem");
+    this.#caFile = join(directory, "tls-ca.pem");
+  }
+
+  get #options(): Options {
+    const [own, ca] = [this.#identityFile, this.#caFile];
+    return { "tls-cert-file": own, "tls-key-file": own, "tls-ca-cert-file": ca, "tls-auth-clients": "no" };
+  }
+
+  /** Returns the options for Redis's command line. They override its config file, which may be from before a switch. */
+  async startOptions(): Promise<Options> {
+    const { usesTls } = await this.#deps.localState.read();
+    if (!usesTls) return {};
+    await this.#writeFiles();
+    return { ...this.#options, port: "0", "tls-port": this.#port };
+  }
+
+  /** Obtains a certificate if there is none, it is due, or the cluster has another CA. */
+  async renew(set: ReplicaSet): Promise<void> {
+    if (set?.tls === undefined) return;
+    const { clock, certificates, localState } = this.#deps;
+    const { ca, commonName } = set.tls;
+    const { tlsIdentity: current } = await localState.read();
+    if (current?.ca === ca && current.commonName === commonName && clock.now() < current.renewAtMs) return;
+    const { certificate, key } = await certificates.issue(commonName);
+    const { validFromDate: from, validToDate: to } = new X509Certificate(certificate);
+    const renewAtMs = to.getTime() - RENEWAL_FRACTION * (to.getTime() - from.getTime());
+    await localState.change({ tlsIdentity: { ca, commonName, pem: key + certificate, renewAtMs } });
+  }
+
+  /** Applies a replica set's TLS setting. Returns the names of the changed options. */
+  async apply(database: RedisContext, set: ReplicaSet): Promise<readonly string[]> {
+    const { redis, localState } = database;
+    const { tlsIdentity, usesTls, isSwitchingTls } = await localState.read();
+    const isDesired = set?.tls !== undefined;
+    if (!isDesired && tlsIdentity === null) return [];
+    const isOn = (await redis.options(["tls-port"]))["tls-port"] !== "0";
+    if (isDesired && (!isOn || this.#loaded !== tlsIdentity?.pem)) {
+      await this.#writeFiles();
+      // Each of these makes a Redis with TLS reload its files.
+      for (const [name, value] of Object.entries(this.#options)) await redis.setOption(name, value);
+      this.#loaded = tlsIdentity?.pem ?? null;
+    }
+    if (isOn !== isDesired) await this.#switchPort(database, isDesired);
+    if (isOn !== isDesired || usesTls !== isDesired || isSwitchingTls)
+      await localState.change({ usesTls: isDesired, isSwitchingTls: false });
+    const replication = isDesired && set.source === undefined ? "yes" : "no";
+    if ((await redis.options(["tls-replication"]))["tls-replication"] !== replication)
+      await redis.setOption("tls-replication", replication);
+    if (isOn === isDesired) return [];
+    // Redis keeps the connections of its former port. A TLS handshake with a plaintext port hangs, on both ends.
+    for (const name of new Set([DEFAULT_USER, ...(await localState.read()).users]))
+      await redis.disconnectWithReplicas(name);
+    const info = await redis.info();
+    const primary = primaryOf(info);
+    if (primary !== null && info.get("master_link_status") !== "up") await redis.reconnectTo(primary);
+    return ["tls-port"];
+  }
+
+  async #switchPort({ redis, localState }: RedisContext, toTls: boolean): Promise<void> {
+    // This loads the files, so that a fault in them is found while the port is still open.
+    if (toTls) await redis.setOption("tls-replication", "yes");
+    await localState.change({ usesTls: false, isSwitchingTls: true });
+    const [from, to] = toTls ? ["port", "tls-port"] : ["tls-port", "port"];
+    await Promise.all([redis.setOption(from, "0"), redis.setOption(to, this.#port)]);
+  }
+
+  async #writeFiles(): Promise<void> {
+    const { tlsIdentity } = await this.#deps.localState.read();
+    if (tlsIdentity === null) return;
+    const anchor = Buffer.concat([new X509Certificate(tlsIdentity.ca).raw, TRUSTED_FOR_SERVERS]);
+    const lines = anchor.toString("base64").replaceAll(/.{1,64}/g, "$&\n");
+    const ca = `-----BEGIN TRUSTED CERTIFICATE-----\n${lines}-----END TRUSTED CERTIFICATE-----\n`;
+    for (const [path, text] of [
+      [this.#identityFile, tlsIdentity.pem],
+      [this.#caFile, ca],
+    ] as const) {
+      await writeFileAtomic(path, text, 0o600);
+      // Redis may have a user of its own. The directory keeps everyone else out.
+      await chmod(path, 0o644);
+    }
+  }
+}

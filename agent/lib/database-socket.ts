@@ -1,0 +1,39 @@
+import { connect, type Socket, type TcpSocketConnectOpts, type SocketConstructorOpts } from "node:net";
+import type { PeerCertificate, SecureContext } from "node:tls";
+
+export interface DatabaseTls {
+  /** The CA of the server's certificate, in PEM. If absent, the caller has verified the server by other means. */
+  readonly ca?: string;
+  /** The name that the server's certificate must have. Host names are never checked, as in Redis's own tools. */
+  readonly commonName?: string;
+  readonly cert?: string;
+  readonly key?: string;
+}
+
+export interface DatabaseEndpoint {
+  readonly host: string;
+  readonly port: number;
+  readonly tls?: DatabaseTls | null;
+}
+
+/** Parsing the certificates would otherwise take longer than the handshake. */
+const contexts = new WeakMap<DatabaseTls, SecureContext>();
+
+/** Connects to a database. `onReady` is called once data can flow, after the TLS handshake if there is one. */
+export function connectToDatabase(
+  { host, port, tls = null }: DatabaseEndpoint,
+  onReady: () => void,
+  options: Pick<SocketConstructorOpts & TcpSocketConnectOpts, "allowHalfOpen"> = {},
+): Socket {
+  if (tls === null) return connect({ host, port, ...options }, onReady);
+  // The proxy and the lease watchdog load the TLS module only if they need it.
+  const { connect: connectSecurely, createSecureContext } = process.getBuiltinModule("node:tls");
+  const secureContext = contexts.get(tls) ?? createSecureContext({ ...tls, allowPartialTrustChain: true });
+  contexts.set(tls, secureContext);
+  const checkServerIdentity = (_host: string, { subject }: PeerCertificate): Error | undefined =>
+    (tls.commonName ?? subject.CN) === subject.CN
+      ? undefined
+      : new Error("the certificate is another database's");
+  const verification = { secureContext, checkServerIdentity, rejectUnauthorized: tls.ca !== undefined };
+  return connectSecurely({ host, port, ...options, ...verification }, onReady);
+}

@@ -1,0 +1,43 @@
+import { liveReportOf, type ClusterView } from "#shared/instances/cluster-view.ts";
+import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { HOST_TASK, JOIN_TASK, unfinishedTasks } from "./provisioning-tasks.ts";
+
+/**
+ * Port ranges for replica sets (as in Redis Enterprise) and for their nodes. They are separate because the proxy binds
+ * each set's port on every host.
+ */
+export const SET_PORTS = { first: 10_000, last: 19_999 };
+export const NODE_PORTS = { first: 20_000, last: 29_999 };
+
+export function usedPorts(registry: Readonly<RegistryState>): ReadonlySet<number> {
+  const used = new Set<number>();
+  for (const node of registry.nodes.values()) used.add(portOf(node));
+  for (const { port, readPort } of registry.replicaSets.values())
+    for (const one of [port, readPort]) if (one !== undefined) used.add(one);
+  // Include the ports of databases that are still being created.
+  for (const { params } of unfinishedTasks(registry, [HOST_TASK, JOIN_TASK]))
+    used.add(Number(params["port"]));
+  return used;
+}
+
+interface PortRange {
+  readonly first: number;
+  readonly last: number;
+}
+
+/** Returns the first port that is neither allocated nor used by another program on any host. */
+export function portFor(view: ClusterView, range: PortRange): number | null {
+  const { registry } = view;
+  const taken = [...registry.members.keys()].flatMap((peer) => liveReportOf(view, peer)?.takenPorts ?? []);
+  const [port = null] = freePorts(new Set([...usedPorts(registry), ...taken]), range);
+  return port;
+}
+
+export function* freePorts(used: ReadonlySet<number>, { first, last }: PortRange): Generator<number> {
+  for (let port = first; port <= last; port += 1) if (!used.has(port)) yield port;
+}
+
+export function portOf({ uri }: Pick<RegisteredNode, "uri">): number {
+  return Number(uri.slice(uri.lastIndexOf(":") + 1));
+}

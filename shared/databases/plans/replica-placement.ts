@@ -1,0 +1,139 @@
+import { liveReportOf, whyUnschedulable, type ClusterView } from "#shared/instances/cluster-view.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import { parseMemorySize } from "#shared/databases/backup-policy.ts";
+import { compareRanks } from "#shared/databases/ha/replica-set-view.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { setOfNode } from "#shared/registry/queries/replica-sets.ts";
+import { HOST_TASK, JOIN_TASK, unfinishedTasks, type JoinTaskParams } from "./provisioning-tasks.ts";
+
+/** Memory needed relative to data size, allowing for copies made while the engine forks or writes. */
+export const MEMORY_FACTOR = 1.5;
+const MIB = 2 ** 20;
+
+interface PlacementRequest extends Omit<JoinTaskParams, "nodes"> {
+  readonly count: number;
+  readonly without?: ReadonlySet<MemberId>;
+}
+
+/** Chooses hosts for `count` replicas or, if too few qualify, returns each host's reason. */
+export function hostsFor(
+  view: ClusterView,
+  { count, without = new Set(), ...set }: PlacementRequest,
+): { readonly hosts: readonly Member[] } | { readonly reasons: readonly string[] } {
+  const others = membersByUid(view.registry).filter(({ peer }) => !without.has(peer));
+  const checkedHosts = others.map((host) => ({ host, reason: whyHostIneligible(view, host, set) }));
+  const fit = checkedHosts.flatMap(({ host, reason }) => (reason === null ? [host] : []));
+  if (fit.length >= count) return { hosts: spread(view, fit, count, [...without]) };
+  const why = checkedHosts.flatMap(({ host, reason }) => (reason === null ? [] : [`${host.name} ${reason}`]));
+  const more = without.size === 0 ? "" : " more";
+  return {
+    reasons: [`too few hosts can run a replica (${count}${more} needed, ${fit.length} eligible)`, ...why],
+  };
+}
+
+/** Returns why a host cannot take a replica, phrased to follow its name, or null if it can. */
+function whyHostIneligible(
+  view: ClusterView,
+  host: Member,
+  { engine, name, memory }: Omit<JoinTaskParams, "nodes">,
+): string | null {
+  const unfit = whyUnschedulable(view, host);
+  if (unfit !== null) return unfit;
+  const report = liveReportOf(view, host.peer);
+  if (report?.engines?.includes(engine) !== true)
+    return `does not have ${engine} (install ${ENGINES[engine].package})`;
+  const namesake = host.engines?.find((one) => one.name === name);
+  // The replica of a renamed database keeps its former name on its host, which must not block that name.
+  if (namesake !== undefined && (setOfNode(view.registry, namesake.uuid)?.name ?? name) === name)
+    return `already has a database named ${name}`;
+  const free = report.facts.live.memory_free;
+  if (memory === null) return null;
+  if (free < memory * MEMORY_FACTOR)
+    return `has too little memory: ${Math.floor(free / MIB)} MiB free, ${Math.ceil((memory * MEMORY_FACTOR) / MIB)} MiB needed`;
+  return whyOverbooked(view, host.peer, memory);
+}
+
+/**
+ * Returns why a host cannot reserve `more` bytes, phrased to follow its name, or null. Compares memory limits, since
+ * databases grow into them only later.
+ */
+export function whyOverbooked(view: ClusterView, peer: MemberId, more: number): string | null {
+  const { registry } = view;
+  const limits = (registry.members.get(peer)?.engines ?? []).map(({ uuid, engine }) => {
+    const node = registry.nodes.get(uuid);
+    return node === undefined ? 0 : (memoryOf(node.cfg, engine) ?? 0);
+  });
+  const pending = unfinishedTasks(registry, [JOIN_TASK]).map(({ params }) => {
+    const { memory, nodes } = params as JoinTaskParams;
+    return nodes.some((node) => node.peer === peer && !registry.nodes.has(node.uuid)) ? (memory ?? 0) : 0;
+  });
+  const reserved = [...limits, ...pending].reduce((sum, bytes) => sum + bytes, 0);
+  const total = liveReportOf(view, peer)?.facts.static.memory_total ?? Infinity;
+  return reserved > 0 && reserved + more > total
+    ? `has too little memory: its databases already reserve ${Math.ceil(reserved / MIB)} of ${Math.floor(total / MIB)} MiB`
+    : null;
+}
+
+/** Returns a database's memory limit in bytes under these engine options, or null if unlimited. */
+export function memoryOf(cfg: RegisteredNode["cfg"], engine: EngineKind): number | null {
+  const { option, defaultBytes } = ENGINES[engine].memory;
+  return parseMemorySize(cfg[option]) || defaultBytes;
+}
+
+/** Returns the name of a new replica's directory and unit: the database's, with a number if the host uses that. */
+export function replicaNameOn(host: Member | undefined, name: string): string {
+  const taken = new Set(host?.engines?.map((one) => one.name));
+  let candidate = name;
+  for (let number = 2; taken.has(candidate); number += 1) candidate = `${name.slice(0, 58)}.${number}`;
+  return candidate;
+}
+
+/** Orders hosts by their number of primaries, including those of databases that are being created. */
+export function byFewestPrimaries(
+  registry: Readonly<RegistryState>,
+  hosts: readonly Member[],
+): readonly Member[] {
+  const locations = nodeLocationsOf(registry);
+  const existing = [...registry.replicaSets.values()].map(
+    ({ uuid, master }) => locations.get(registry.masters.get(uuid)?.node ?? master)?.peer,
+  );
+  const pending = unfinishedTasks(registry, [JOIN_TASK])
+    .filter(({ params }) => !registry.replicaSets.has(String(params["replicaset"])))
+    .map(({ peer }) => peer);
+  const countOf = ({ peer }: Member): number =>
+    [...existing, ...pending].filter((one) => one === peer).length;
+  return hosts.toSorted((a, b) => countOf(a) - countOf(b));
+}
+
+/** Picks hosts, preferring unused racks, then the fewest databases, then the most free memory. */
+function spread(
+  view: ClusterView,
+  hosts: readonly Member[],
+  count: number,
+  taken: readonly MemberId[],
+): readonly Member[] {
+  const chosen: Member[] = [];
+  const before = taken.flatMap((peer) => view.registry.members.get(peer) ?? []);
+  // Databases that are about to start.
+  const pending = unfinishedTasks(view.registry, [HOST_TASK]).map(({ peer }) => peer);
+  const scoreOf = (host: Member): readonly number[] => [
+    [...before, ...chosen].filter((one) => (one.rack_id ?? one.peer) === (host.rack_id ?? host.peer)).length,
+    (host.engines?.length ?? 0) + pending.filter((peer) => peer === host.peer).length,
+    -(liveReportOf(view, host.peer)?.facts.live.memory_free ?? 0),
+    host.uid,
+  ];
+  while (chosen.length < count) {
+    const left = hosts.filter((host) => !chosen.includes(host));
+    const [best] = left
+      .map((host) => ({ host, score: scoreOf(host) }))
+      .sort((a, b) => compareRanks(a.score, b.score));
+    if (best === undefined) break;
+    chosen.push(best.host);
+  }
+  return chosen;
+}
