@@ -4,7 +4,7 @@ import { liveReportOf, whyUnschedulable, type ClusterView } from "#shared/instan
 import { failedPlan, type InstancePlan } from "#shared/instances/job-steps.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { EngineKind, ENGINES } from "#shared/model/engine-kinds.ts";
+import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
 import { REPLICA_SET_NODES_MAX } from "#shared/registry/limits.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";

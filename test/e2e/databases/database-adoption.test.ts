@@ -143,7 +143,7 @@ test("a TLS-only Redis can be adopted and gets a rediss:// URL", async () => {
   const named = await cli.databases("change", uuid, "--name", "shop-secure", "--memory", "300M");
   expect(named.urls[0]).toMatch(/^rediss:\/\/[^/]+@127\.0\.0\.1:1\d{4}$/);
   const safe = await cli.run("databases", "change", "shop-secure", "--durability", "safe");
-  expect(safe).toMatchObject({ code: 1, err: expect.stringContaining("when Redis uses TLS") });
+  expect(safe).toMatchObject({ code: 1, err: expect.stringContaining("when Redis uses your own TLS files") });
   expect((await cli.databases("show", "shop-secure")).promise).toBe("fast");
   const moved = await cli.databases("switchover", "shop-secure");
   expect(moved.nodes[0]?.host).toBe(named.nodes[1]?.host);

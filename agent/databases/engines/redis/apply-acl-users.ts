@@ -50,15 +50,20 @@ export async function requirePeerAccess(
     );
 }
 
+/** By name, each user as it was last set and as Redis then listed it: every version has a form of its own. */
+export type ListedUsers = Map<string, readonly [set: AclUser, listed: AclUser | undefined]>;
+
 /** Creates or updates the given ACL users, and removes other users that the agent created. */
 export async function setUsers(
   { redis, localState }: RedisContext,
   desired: readonly AclUser[],
+  listed: ListedUsers,
 ): Promise<readonly string[]> {
   const { users, replicationUser, barred: syncBlocked, silenced } = await localState.read();
   const names = desired.map(({ name }) => name);
   await localState.change({ users: [...new Set([...users, ...names])] });
   const before = await redis.users();
+  const targets: AclUser[] = [];
   for (const user of desired) {
     const present = before.find(({ name }) => name === user.name);
     // Redis users blocked from replicating since a restart stay blocked until `admitReplicas` runs.
@@ -71,9 +76,9 @@ export async function setUsers(
     const on = user.name !== replicationUser || present?.on !== false;
     const target = { ...lacking.reduce((one, { right }) => withoutPermission(right, one), user), on };
     const couldWrite = present !== undefined && hasPermission(WRITE_PERMISSION, present);
+    targets.push(target);
     if (couldWrite && !hasPermission(WRITE_PERMISSION, target)) await redis.setUserAndDisconnect(target);
-    // Each Redis version lists rules in a form of its own, so only the result shows whether this changes anything.
-    else await redis.setUser(target);
+    else if (!isDeepStrictEqual(listed.get(user.name), [target, present])) await redis.setUser(target);
   }
   for (const name of users.filter((each) => !names.includes(each))) {
     // Redis's default user cannot be deleted.
@@ -81,7 +86,11 @@ export async function setUsers(
     else await redis.removeUser(name);
   }
   await localState.change({ users: names });
-  return isDeepStrictEqual(await redis.users(), before) ? [] : ["users"];
+  const after = await redis.users();
+  listed.clear();
+  for (const target of targets)
+    listed.set(target.name, [target, after.find(({ name }) => name === target.name)]);
+  return isDeepStrictEqual(after, before) ? [] : ["users"];
 }
 
 /** Disables Redis's default user. It keeps its key and channel rules, in case the operator opens Redis later. */

@@ -41,6 +41,7 @@ import {
   setDefaultUser,
   setReplicationLogin,
   setUsers,
+  type ListedUsers,
   otherWriters,
   redirectOtherWriters,
 } from "./apply-acl-users.ts";
@@ -75,7 +76,7 @@ import type { ClusterTls } from "./cluster-tls.ts";
 import { evictUnauthenticated } from "./evict-unauthenticated.ts";
 import { planStartOptions, type StartOptionPlan } from "./start-options.ts";
 import { DATABASES_OPTION } from "#shared/databases/redis-start-options.ts";
-import { adaptRulesToVersion, usersOf, type AclUser } from "./acl-user-definitions.ts";
+import { adaptRulesToVersion, usersOf } from "./acl-user-definitions.ts";
 
 export { ClusterTls } from "./cluster-tls.ts";
 export { readAccess } from "./connection-credentials.ts";
@@ -144,6 +145,7 @@ export class RedisEngine implements Engine {
   /** The options that wait for a restart of this Redis process. */
   #pending: { readonly runId: string; readonly names: readonly string[] } | null = null;
   #source: string | null = null;
+  readonly #listedUsers: ListedUsers = new Map();
   #warnings: readonly (string | null)[] = [];
   readonly #files: ConfigFilesState = { isDirty: true };
   readonly #dump: DumpState = { started: false };
@@ -244,7 +246,7 @@ export class RedisEngine implements Engine {
       const changed = [...(await setOptions(database, running, this.#appendOnlyFile))];
       await this.#setMembership(database, effective);
       changed.push(
-        ...(await this.#setUsers(database, users)),
+        ...(await setUsers(database, users, this.#listedUsers)),
         ...(await setDefaultUser(database, user, options)),
         ...(await setReplicationLogin(database, replicaSet?.source ? replicaSet.source.login : replUser)),
         ...((await this.#tls?.apply(database, replicaSet)) ?? []),
@@ -429,13 +431,6 @@ export class RedisEngine implements Engine {
     if (!(await localState.read()).configured || (isRepointed && pending.includes(DATABASES_OPTION)))
       throw new RestartRequired(`the replica restarts to apply ${pending.join(", ")}`);
     return running;
-  }
-
-  async #setUsers(database: RedisContext, users: readonly AclUser[]): Promise<readonly string[]> {
-    const { isDirty } = this.#files;
-    const changed = await setUsers(database, users);
-    this.#files.isDirty = isDirty || changed.length > 0;
-    return changed;
   }
 
   /** Persists the replica set settings that determine how Redis's config files are written. */
