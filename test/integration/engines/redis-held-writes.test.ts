@@ -2,7 +2,9 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
 import { APPLICATION } from "#test/support/instances/application-login.ts";
-import { CLOSED, RedisServer } from "./redis-server-fixture.ts";
+import { CLOSED, RedisServer, TESTER } from "./redis-server-fixture.ts";
+import { splitAddress } from "#agent/databases/engines/redis/address.ts";
+import { LeaseEnforcer } from "#agent/databases/engines/redis/watchdog/lease-enforcer.ts";
 
 // Clients such as Celery exit on NOREPLICAS. While the primary changes, their writes wait or their connections close.
 
@@ -50,6 +52,18 @@ beforeEach(async () => {
   await expectReplication(one, two);
 });
 afterEach(() => stack.disposeAsync());
+
+test("the takeover from a released version's script leaves a hold as it is", async () => {
+  await one.engine.fenceWrites();
+  const { host, port } = splitAddress(one.self.address);
+  const access = { login: TESTER, tls: null, renamed: {} };
+  const target = { host, port: Number(port), ...access, runId: null, replicaLag: "7", confirmsWrites: false };
+  await new LeaseEnforcer(target, () => {}).unpause();
+  // Saving the config restores this value, so the pause that goes with it must last too.
+  expect(await one.send(["CONFIG", "GET", LAG])).toEqual([LAG, "0"]);
+  void outcomeOf(one, "SET", "a", "1");
+  await untilBlocked(one, 1);
+});
 
 test("in a switchover, the former primary's clients wait and are then disconnected", async () => {
   const worker = outcomeOf(one, "BRPOP", "jobs", "0");

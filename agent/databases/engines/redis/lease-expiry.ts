@@ -37,6 +37,8 @@ export interface LeaseWatchdog extends AsyncDisposable {
   send(lease: Lease): Promise<void>;
   /** Whether Redis will stop accepting writes without the agent when this lease expires. */
   isArmed(redis: RedisCommands, lease: Lease): Promise<boolean>;
+  /** Resolves once no takeover from a released version's script is changing the fence. */
+  readonly takeover?: Promise<unknown> | null;
   /** Withdraws the lease of a Redis that needs no fence at its expiry. */
   release(): Promise<void>;
   /** Raises `maxclients` briefly. Returns false if this Redis has no watchdog. */
@@ -57,6 +59,7 @@ interface Options {
 /** One database's client of the host's lease watchdog. */
 export class LeaseExpiry implements LeaseWatchdog {
   isReady = false;
+  takeover: Promise<unknown> | null = null;
   /** The operator's credentials as last read, so that no renewal waits for the disk. */
   access: Access = DEFAULT_ACCESS;
   readonly #deps: HostingDeps;
@@ -65,7 +68,6 @@ export class LeaseExpiry implements LeaseWatchdog {
   readonly #stop = new AbortController();
   readonly #pending = new Map<number, (isReady: boolean) => void>();
   #link: Promise<void> | null = null;
-  #takeover: Promise<unknown> | null = null;
   #socket: Socket | null = null;
   /** What a restarted watchdog must be sent first. */
   #standing: Call = { type: "watch" };
@@ -112,7 +114,7 @@ export class LeaseExpiry implements LeaseWatchdog {
     // The first attempt with a raised limit may join a connection that Redis has already refused.
     const isReady =
       (await confirm()) || (await withExtraConnections(redis, async () => (await confirm()) || confirm()));
-    await this.#takeover;
+    await this.takeover;
     return isReady && this.#standing.type === "renew" && uptimeMs() < untilMs;
   }
 
@@ -134,7 +136,7 @@ export class LeaseExpiry implements LeaseWatchdog {
 
   /** Leaves the watchdog running, with the last lease. */
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#takeover;
+    await this.takeover;
     this.#stop.abort();
     await this.#link;
   }
@@ -161,7 +163,7 @@ export class LeaseExpiry implements LeaseWatchdog {
       for await (const line of createInterface({ input: socket, signal })) {
         const { id, isReady } = JSON.parse(line) as WatchdogResponse;
         [this.isReady, this.#missed] = [isReady, 0];
-        if (isReady) this.#takeover ??= this.#takeOver().catch(() => (this.#takeover = null));
+        if (isReady) this.takeover ??= this.#takeOver().catch(() => (this.takeover = null));
         this.#pending.get(id)?.(isReady);
       }
     } finally {

@@ -100,7 +100,12 @@ export class LeaseEnforcer {
     return this.confirm();
   }
 
+  /**
+   * Ends a pause that a released version's script may have left. A fenced Redis stays paused: the agent may be saving
+   * its config, and then restores the options of a hold, which stop no write without the pause.
+   */
   async unpause(): Promise<void> {
+    if ((await this.#role()).isFenced) return;
     const lag = await this.#option(REPLICA_LAG);
     await this.#send(endHold(lag === "0" ? this.target.replicaLag : lag));
   }
