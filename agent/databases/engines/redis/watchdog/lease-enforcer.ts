@@ -101,11 +101,12 @@ export class LeaseEnforcer {
   }
 
   /**
-   * Ends a pause that a released version's script may have left. A fenced Redis stays paused: the agent may be saving
+   * Ends a pause that a released version's script may have left. A fenced primary stays paused: the agent may be saving
    * its config, and then restores the options of a hold, which stop no write without the pause.
    */
   async unpause(): Promise<void> {
-    if ((await this.#role()).isFenced) return;
+    const { isPrimary, isFenced } = await this.#role();
+    if (isPrimary && isFenced) return;
     const lag = await this.#option(REPLICA_LAG);
     await this.#send(endHold(lag === "0" ? this.target.replicaLag : lag));
   }
