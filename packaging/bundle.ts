@@ -222,7 +222,15 @@ export async function bundle(
     "drivers/container/unpack.sh",
   ])
     await copyFile(join(ROOT, "agent/instances", name), join(out, basename(name)));
-  for (const name of ["fence-units.sh", "container.sh", "definition.sh", "volume.sh", "pin.sh", "idmap.pl"])
+  for (const name of [
+    "fence-units.sh",
+    "container.sh",
+    "definition.sh",
+    "volume.sh",
+    "pin.sh",
+    "idmap.pl",
+    "exec.pl",
+  ])
     await copyFile(join(ROOT, "agent/privileged", name), join(out, name));
   // Declare the module type, or Node parses each file twice to detect it.
   await writeFile(join(out, "package.json"), '{"type": "module"}\n');

@@ -62,7 +62,7 @@ async function apply(options: ApplyOptions): Promise<void> {
   // The YAML library is loaded only by the commands that need it.
   const { readManifest } = await import("./manifest-file.ts");
   const source = await readManifest(options.file);
-  const files = new LocalImageFiles(dirname(options.file));
+  await using files = new LocalImageFiles(dirname(options.file));
   const body = {
     manifest: await withChecksums(source, files),
     prune: options.prune,
@@ -107,13 +107,13 @@ async function apply(options: ApplyOptions): Promise<void> {
 }
 
 async function withChecksums({ manifest, locate }: ManifestFile, files: LocalImageFiles): Promise<Manifest> {
-  const described = structuredClone(manifest);
-  for (const [name, image] of Object.entries(described.images ?? {}))
-    for (const field of IMAGE_FILE_FIELDS)
-      image[field] &&= await files.describe(image[field]).catch((error: unknown) => {
-        throw new CliError(locate({ path: ["images", name, field], rule: errorMessage(error) }));
-      });
-  return described;
+  const images = { ...manifest.images };
+  for (const [name, image] of Object.entries(images))
+    images[name] = await files.describeImage(
+      image,
+      (field, error) => new CliError(locate({ path: ["images", name, field], rule: errorMessage(error) })),
+    );
+  return manifest.images === undefined ? manifest : { ...manifest, images };
 }
 
 function formatDiff({ changes, losses, notes }: ManifestDiff): string {

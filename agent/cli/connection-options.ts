@@ -204,3 +204,13 @@ export function requireSize(text: string): number {
   if (mib === null) throw new CliError(`'${text}' is not a valid size; use a value such as 512M or 2G`);
   return mib;
 }
+
+/** Collects a repeatable `NAME=VALUE` option. */
+export function readAssignment(
+  text: string,
+  before: Readonly<Record<string, string>> = {},
+): Record<string, string> {
+  const at = text.indexOf("=");
+  if (at < 1) throw new InvalidArgumentError("Expected NAME=VALUE, such as PORT=8080.");
+  return { ...before, [text.slice(0, at)]: text.slice(at + 1) };
+}

@@ -6,7 +6,9 @@ import { isRecord } from "#shared/lib/json.ts";
 
 import { call, callAndParse, CliError, parserOf, responseError, type Target } from "./api-client.ts";
 import {
+  listOption,
   print,
+  readAssignment,
   requireSize,
   targetOf,
   wholeNumber,
@@ -15,7 +17,14 @@ import {
   defaultCommand,
 } from "./connection-options.ts";
 import { NoWaitExit, waitForJobSuccess } from "./jobs.ts";
-import { reviewLosses } from "./confirm-data-loss.ts";
+import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
+import { patchAsManifest } from "./instance-changes.ts";
+import {
+  policiesWith,
+  withPolicyOptions,
+  type Policies,
+  type PolicyOptions,
+} from "./scaling-group-policies.ts";
 import { keyValueTable, table } from "./format-table.ts";
 
 const PATH = "/muster/v1/elastic-clusters";
@@ -23,16 +32,35 @@ const GROUP_HELP = "scaling group name or ID";
 const size = wholeNumber(0, 1000);
 const pathOf = (group: string): string => `${PATH}/${encodeURIComponent(group)}`;
 
-interface CreateOptions {
-  readonly image: string;
+interface CreateOptions extends TemplateOptions, PolicyOptions {
   readonly size: number;
-  readonly memory?: string;
-  readonly vcpus?: number;
   readonly min?: number;
   readonly max?: number;
 }
 
-/** Registers `muster scaling-groups` and its subcommands. Policies are set by a manifest, receivers by the OpenStack CLI. */
+interface TemplateOptions {
+  readonly image?: string;
+  readonly memory?: string;
+  readonly vcpus?: number;
+  readonly env?: Readonly<Record<string, string>>;
+}
+
+interface UpdateOptions extends TemplateOptions, PolicyOptions {
+  readonly unset?: readonly string[];
+  readonly force?: true;
+}
+
+const IMAGE_HELP = "image that the instances run; see `muster images`";
+const FORCE_HELP = "accept that the instances' disks are replaced with empty ones";
+
+function withGroupOptions(command: Command): Command {
+  return withPolicyOptions(command)
+    .option("--memory <size>", "memory per instance, such as 512M")
+    .option("--vcpus <n>", "vCPUs per instance", wholeNumber(1, 4096))
+    .option("--env <name=value>", "environment variable; repeatable", readAssignment);
+}
+
+/** Registers `muster scaling-groups` and its subcommands. Other policies are set by a manifest, receivers by the OpenStack CLI. */
 export function elasticCommands(program: Command): void {
   const elastic = program.command("scaling-groups").description("manage groups of identical instances");
 
@@ -60,20 +88,53 @@ export function elasticCommands(program: Command): void {
       show(await targetOf(options), group, options),
     );
 
-  clientCommand(elastic, "create", "create a scaling group and an instance profile of the same name")
+  withGroupOptions(
+    clientCommand(elastic, "create", "create a scaling group and an instance profile of the same name"),
+  )
     .argument("<name>")
-    .requiredOption("--image <name>", "image that the instances run; see `muster images`")
+    .requiredOption("--image <name>", IMAGE_HELP)
     .option("--size <n>", "number of instances", size, 1)
-    .option("--memory <size>", "memory per instance, such as 512M")
-    .option("--vcpus <n>", "vCPUs per instance", wholeNumber(1, 4096))
     .option("--min <n>", "minimum number of instances", size)
     .option("--max <n>", "maximum number of instances", size)
     .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
-      const { image, size: count, memory, vcpus, min, max } = options;
+      const { image, size: count, memory, vcpus, env, min, max } = options;
       const target = await targetOf(options);
-      const body = { name, image, size: count, memory: memory && requireSize(memory), vcpus, min, max };
-      await show(target, await run(target, "POST", PATH, body), options);
+      const policies = policiesWith({}, options);
+      const hasPolicies = Object.keys(policies).length > 0;
+      const body = { name, image, size: count, memory: memory && requireSize(memory), vcpus, env, min, max };
+      const id = await run(hasPolicies ? { ...target, waitsForJobs: true } : target, "POST", PATH, body);
+      if (hasPolicies) await patchAsManifest(target, { ...options, yes: true }, pathOf(id), { policies });
+      await show(target, id, options);
     });
+
+  withGroupOptions(
+    clientCommand(elastic, "update", "roll out a change batch by batch, and undo it if it fails"),
+  )
+    .argument("<group>", GROUP_HELP)
+    .option("--image <name>", IMAGE_HELP)
+    .addOption(listOption("--unset <names>", "environment variables to remove"))
+    .option("--force", FORCE_HELP)
+    .action(async (text: string, options: ConnectionOptions & UpdateOptions) => {
+      const { image, memory, vcpus, unset = [] } = options;
+      const target = await targetOf(options);
+      const { id, spec } = await fetchGroup(target, text);
+      const kept = Object.entries(spec["env"] ?? {}).filter(([name]) => !unset.includes(name));
+      await patchAsManifest(target, options, pathOf(id), {
+        image,
+        memory: memory && requireSize(memory),
+        vcpus,
+        env: (options.env ?? options.unset) && { ...Object.fromEntries(kept), ...options.env },
+        policies: policiesWith(spec["policies"] as Policies, options),
+      });
+      await show(target, id, options);
+    });
+
+  clientCommand(elastic, "rollback", "undo the last update, or an unfinished one")
+    .argument("<group>", GROUP_HELP)
+    .option("--force", FORCE_HELP)
+    .action((group: string, options: ConnectionOptions) =>
+      runAction(`${pathOf(group)}/rollback`, {}, options),
+    );
 
   clientCommand(elastic, "resize", "change the number of instances in a scaling group")
     .argument("<group>", GROUP_HELP)
@@ -116,10 +177,19 @@ async function run(target: Target, method: "POST" | "DELETE", path: string, body
   return id;
 }
 
-async function runAction(path: string, body: object, options: ConnectionOptions): Promise<void> {
+async function runAction(
+  path: string,
+  body: object,
+  options: ConnectionOptions & { readonly force?: true },
+): Promise<void> {
   const target = await targetOf(options);
-  await reviewLosses(target, options, { method: "POST", path, body });
-  await show(target, await run(target, "POST", path, body), options);
+  const isAccepted = await reviewLosses(target, options, {
+    method: "POST",
+    path,
+    body,
+    force: options.force,
+  });
+  await show(target, await run(target, "POST", forcedIf(isAccepted, path), body), options);
 }
 
 async function show(target: Target, text: string, options: ConnectionOptions): Promise<void> {

@@ -38,8 +38,10 @@ export async function checkGuestPrerequisites(
   );
   const problems: string[] = [];
   const note = (error: unknown): void => void problems.push(errorMessage(error));
-  if (guests.some(({ command }) => Array.isArray(command))) await findRuntimes(isService).catch(note);
-  if (guests.some(({ command }) => !Array.isArray(command))) {
+  const isContainer = ({ kind, command }: SystemFiles): boolean =>
+    kind === "container" || Array.isArray(command);
+  if (guests.some(isContainer)) await findRuntimes(isService).catch(note);
+  if (!guests.every(isContainer)) {
     await findQemu().catch(note);
     const slow = await whyEmulated(isService);
     if (slow !== null) printLine(`VMs will use software emulation, which is much slower: ${slow}`);

@@ -36,10 +36,15 @@ muster instances start web1
 muster instances stop web1
 muster instances restart web1
 muster instances console web1
+muster instances exec web1 -- ls /etc
 muster instances move web1 --to host2
 muster instances migrate web1 --to host2
 muster instances grow web1 20G
 muster instances export web1 --to host3
+muster instances import web2 --from web1
+muster instances modify web1 --memory 2G --env MODE=live
+muster instances reinstall web1 --dry-run
+muster instances rename web1 www1
 muster instances replica web1 --resync
 muster instances rebuild web1 --to host2 --dry-run
 muster instances allow drbd
@@ -48,6 +53,8 @@ muster instances delete web1 --dry-run
 muster scaling-groups list
 muster scaling-groups create workers --image worker --size 3 --max 10
 muster scaling-groups show workers
+muster scaling-groups update workers --image worker --port 8080 --health-path /health
+muster scaling-groups rollback workers
 muster scaling-groups resize workers 5
 muster scaling-groups recover workers
 muster scaling-groups delete workers --dry-run

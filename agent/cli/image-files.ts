@@ -1,14 +1,20 @@
 import { createHash } from "node:crypto";
 import { createReadStream } from "node:fs";
-import { open, rename, stat } from "node:fs/promises";
-import { basename, resolve } from "node:path";
+import { mkdtemp, open, rename, rm, stat } from "node:fs/promises";
+import { basename, join, resolve } from "node:path";
 
-import { IMAGE_CHUNK_BYTES, ImageChunk, StoredChunk } from "#shared/contract/images-and-secrets.ts";
-import type { FileSource } from "#shared/contract/manifest-fields.ts";
+import {
+  IMAGE_CHUNK_BYTES,
+  IMAGE_FILE_FIELDS,
+  ImageChunk,
+  StoredChunk,
+} from "#shared/contract/images-and-secrets.ts";
+import type { FileSource, ImageSpec } from "#shared/contract/manifest-fields.ts";
 import { validOrNull } from "#shared/contract/schema-validation.ts";
 
 import { call, callAndParse, CliError, parserOf, responseError, type Target } from "./api-client.ts";
 import { withProgress } from "./progress-line.ts";
+import { pinImage, pullImage, referenceOf } from "./pull-image.ts";
 import { unreadable } from "./read-text-file.ts";
 
 const PATH = "/muster/v1/image-files";
@@ -16,9 +22,11 @@ const PATH = "/muster/v1/image-files";
 const CHUNK_TIMEOUT_MS = 150_000;
 
 /** Turns the local files that images name into checksums, and uploads them on request. */
-export class LocalImageFiles {
+export class LocalImageFiles implements AsyncDisposable {
   readonly #directory: string;
   readonly #paths = new Map<string, string>();
+  /** Holds the images that were pulled. */
+  #scratch: string | null = null;
 
   /** @param directory What relative paths start from. */
   constructor(directory: string) {
@@ -27,6 +35,37 @@ export class LocalImageFiles {
 
   get checksums(): readonly string[] {
     return [...this.#paths.keys()];
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    if (this.#scratch !== null) await rm(this.#scratch, { recursive: true, force: true });
+  }
+
+  /** Describes an image's files for the API. A pulled image is a container's. */
+  async describeImage(
+    image: ImageSpec,
+    onError = (_field: string, error: unknown) => error,
+  ): Promise<ImageSpec> {
+    const described = { ...image };
+    for (const field of IMAGE_FILE_FIELDS) {
+      const source = image[field];
+      if (source === undefined) continue;
+      const reference =
+        field === "file" && typeof source === "string" && referenceOf(source, this.#directory);
+      if (reference) described.kind ??= "container";
+      described[field] = await (reference ? this.#pull(reference) : this.describe(source)).catch(
+        (error: unknown) => {
+          throw onError(field, error);
+        },
+      );
+    }
+    return described;
+  }
+
+  async #pull(reference: string): Promise<FileSource> {
+    // An image may be larger than /tmp, which is often in memory.
+    this.#scratch ??= await mkdtemp(join(process.env["TMPDIR"] ?? "/var/tmp", "muster-pull-"));
+    return this.describe({ path: await pullImage(await pinImage(reference), this.#scratch) });
   }
 
   /** Returns a file's description for the API. Rejects with `CliError`. */

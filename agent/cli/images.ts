@@ -1,6 +1,11 @@
 import { Option, type Command } from "commander";
 
-import { Image, IMAGE_FILE_FIELDS, ImageList, RemovedImages } from "#shared/contract/images-and-secrets.ts";
+import {
+  Image,
+  type IMAGE_FILE_FIELDS,
+  ImageList,
+  RemovedImages,
+} from "#shared/contract/images-and-secrets.ts";
 import { ImageSpec, type FileSource } from "#shared/contract/manifest-fields.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
 import { formatNameList } from "#shared/lib/human-readable-format.ts";
@@ -20,7 +25,7 @@ import { LocalImageFiles } from "./image-files.ts";
 const PATH = "/muster/v1/images";
 
 interface AddOptions extends ConnectionOptions, Partial<Record<(typeof IMAGE_FILE_FIELDS)[number], string>> {
-  readonly kind?: string;
+  readonly kind?: ImageSpec["kind"];
   readonly checksum?: string;
   readonly kernelArgs?: string;
 }
@@ -43,31 +48,24 @@ export function imageCommands(program: Command): void {
     )
     .option(
       "--file <file or URL>",
-      "a program or tar archive, a container's root file system, or a VM's disk",
+      "a program or tar archive, a container image such as docker://nginx:1.27, or a VM's disk",
     )
     .option("--checksum <hex>", "SHA-256 or SHA-512 of the file at the URL")
     .option("--kernel <file>", "kernel that a VM boots directly")
     .option("--initrd <file>", "initial RAM disk for the kernel")
     .option("--kernel-args <text>", "arguments for the kernel")
     .action(async (name: string, command: readonly string[], options: AddOptions) => {
-      const files = new LocalImageFiles(".");
-      const sources: Record<string, FileSource> = {};
-      for (const field of IMAGE_FILE_FIELDS) {
-        const given = options[field];
-        if (given !== undefined)
-          sources[field] = await files.describe(
-            sourceOf(given, field === "file" ? options.checksum : undefined),
-          );
-      }
+      await using files = new LocalImageFiles(".");
+      const { kind, file, checksum, kernel, initrd, kernelArgs } = options;
+      const image = await files.describeImage({
+        ...(kind !== undefined && { kind }),
+        ...(file !== undefined && { file: sourceOf(file, checksum) }),
+        ...(kernel !== undefined && { kernel }),
+        ...(initrd !== undefined && { initrd }),
+      });
       const target = await targetOf(options);
       await files.upload(target, files.checksums);
-      const body = {
-        name,
-        kind: options.kind,
-        ...(command.length > 0 && { command }),
-        ...sources,
-        kernel_args: options.kernelArgs,
-      };
+      const body = { name, ...image, ...(command.length > 0 && { command }), kernel_args: kernelArgs };
       const added = await callAndParse(target, "POST", PATH, parserOf(Image), body);
       print(options, added, () => `image ${escapeControls(name)} is at version ${added.version}`);
     });

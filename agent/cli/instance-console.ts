@@ -82,8 +82,10 @@ async function proxyVnc(target: Target, instance: string, port: number): Promise
 async function open(target: Target, instance: string, kind: "serial" | "vnc") {
   const path = `/muster/v1/instances/${encodeURIComponent(instance)}/console`;
   const opened = await callAndParse(target, "POST", path, parserOf(OpenedConsole), { kind });
-  return { path: `/muster/v1/consoles/${opened.session}`, isReadOnly: opened.read_only === true };
+  return { path: sessionPath(opened.session), isReadOnly: opened.read_only === true };
 }
+
+export const sessionPath = (session: string): string => `/muster/v1/consoles/${session}`;
 
 interface RelayStreams {
   readonly input: Readable;
@@ -93,7 +95,7 @@ interface RelayStreams {
 }
 
 /** Relays console I/O until the input ends. Rejects with `CliError` if the console closes first. */
-async function relay(
+export async function relay(
   target: Target,
   path: string,
   { input, output, escapeByte }: RelayStreams,

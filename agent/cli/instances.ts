@@ -1,4 +1,4 @@
-import { type Command, InvalidArgumentError, Option } from "commander";
+import { type Command, Option } from "commander";
 
 import { GanetiInstances } from "#shared/contract/ganeti-responses.ts";
 import { DISK_TEMPLATE_NAMES, type Usage, type UsageOfInstance } from "#shared/contract/instances.ts";
@@ -10,6 +10,7 @@ import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
 import {
   listOption,
   print,
+  readAssignment,
   requireSize,
   targetOf,
   wholeNumber,
@@ -18,6 +19,8 @@ import {
   defaultCommand,
 } from "./connection-options.ts";
 import { consoleCommand } from "./instance-console.ts";
+import { instanceChangeCommands } from "./instance-changes.ts";
+import { execCommand } from "./instance-exec.ts";
 import { readPublicKeys, readUserData } from "./cloud-init-files.ts";
 import { callGaneti } from "./ganeti-client.ts";
 import {
@@ -48,6 +51,7 @@ interface CreateOptions {
   readonly network?: string;
   readonly bridge?: string;
   readonly param?: Readonly<Record<string, string>>;
+  readonly env?: Readonly<Record<string, string>>;
   readonly hvparam?: Readonly<Record<string, string>>;
   readonly sshKey?: string;
   readonly userData?: string;
@@ -99,10 +103,11 @@ export function instanceCommands(program: Command): void {
     .option("--replica-on <host>", "host for the disk replica, with --disk-template drbd")
     .option("--network <name>", "network to allocate the instance's IP address from")
     .option("--bridge <name>", "host bridge to attach a VM or container to")
-    .option("--param <name=value>", "parameter to pass to the image; repeatable", readParam)
+    .option("--param <name=value>", "parameter to pass to the image; repeatable", readAssignment)
+    .option("--env <name=value>", "environment variable; repeatable", readAssignment)
     .option("--ssh-key <file>", "file with the SSH public keys that may log in to a VM")
     .option("--user-data <file>", "file with cloud-init user data for a VM")
-    .option("--hvparam <name=value>", "hypervisor parameter of a VM; repeatable", readParam)
+    .option("--hvparam <name=value>", "hypervisor parameter of a VM; repeatable", readAssignment)
     .addOption(listOption("--tag <tags>", "tags to add to the instance"))
     .option("--stopped", "create the instance without starting it")
     .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
@@ -196,6 +201,8 @@ export function instanceCommands(program: Command): void {
   }
 
   consoleCommand(instances);
+  execCommand(instances);
+  instanceChangeCommands(instances);
   diskCommands(instances);
 }
 
@@ -232,16 +239,11 @@ function toBody(name: string, details: CreateOptions): object {
     host: details.on,
     replica_host: details.replicaOn,
     params: param,
+    env: details.env,
     hvparams: details.hvparam,
     tags: details.tag,
     state: stopped ? "down" : "up",
   };
-}
-
-function readParam(text: string, before: Readonly<Record<string, string>> = {}): Record<string, string> {
-  const at = text.indexOf("=");
-  if (at < 1) throw new InvalidArgumentError("Expected NAME=VALUE, such as PORT=8080.");
-  return { ...before, [text.slice(0, at)]: text.slice(at + 1) };
 }
 
 async function locationText(target: Target, instance: string): Promise<string> {

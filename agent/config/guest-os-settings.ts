@@ -62,7 +62,7 @@ const KINDS: Readonly<
   process: { required: ["name", "command"], forbidden: Object.keys(BOOT_FIELDS), label: "a program" },
   vm: { required: ["name"], forbidden: ["command"], label: "a virtual machine" },
   container: {
-    required: ["name", "image", "command"],
+    required: ["name", "image"],
     forbidden: ["user", "definition", "timeout_ms", "kernel", "initrd", "kernel_args"],
     label: "a container",
   },

@@ -8,8 +8,8 @@ import type { Registry } from "#agent/ports/registry.ts";
 import { jobCommand } from "#shared/jobs/job-spec.ts";
 import { Prng } from "#shared/lib/prng.ts";
 import { nodesToRecover, type RecoveryCandidate } from "#shared/elastic/auto-recovery.ts";
-import { nodeSubject, orderJobSpec } from "#shared/elastic/action-job-specs.ts";
-import { evaluateNodes, type NodeObservation } from "#shared/elastic/node-status.ts";
+import { actionIdOf, nodeSubject, orderJobSpec } from "#shared/elastic/action-job-specs.ts";
+import { evaluateNodes, type NodeObservation, type ProbeBackend } from "#shared/elastic/node-status.ts";
 import { prepareJob } from "#shared/planner/job-planner.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import { ELASTIC_CLUSTER_NODES_MAX } from "#shared/registry/limits.ts";
@@ -27,6 +27,7 @@ interface Deps {
   readonly membership: Pick<Membership, "view" | "onChange">;
   readonly clock: Pick<Clock, "now">;
   readonly log: Log;
+  readonly probe?: ProbeBackend;
 }
 
 /**
@@ -82,8 +83,8 @@ export class ElasticClusterController implements Controller {
   #nextCommands(state: Readonly<RegistryState>, nowMs: number): readonly Command[] {
     const { membership, clock } = this.#deps;
     const clusterView = { registry: state, membership };
-    const live = new Set(liveJobs(state).map(({ ops }) => ops[0]?.params["id"] as string));
-    const all = evaluateNodes(clusterView, this.#seen, { nowMs, live });
+    const live = new Set(liveJobs(state).map(actionIdOf));
+    const all = evaluateNodes(clusterView, this.#seen, { nowMs, live, probe: this.#deps.probe });
     this.#hasPendingTimeout = all.needsRecheck;
     // Elastic cluster nodes that do not fit in one command are picked up by the controller's next run.
     const finished = all.finished.slice(0, ELASTIC_CLUSTER_NODES_MAX);

@@ -21,12 +21,15 @@ const IDLE_MS = 30_000;
 /** Limit on buffered output for a slow client, and on buffered input for a guest that is not reading. */
 const BUFFER_BYTES_MAX = 512 * 1024;
 
+/** Limit on a host's open sessions, since any number of commands may run in one container. */
+const SESSIONS_MAX = 256;
+
 const Session = { session: Type.String({ maxLength: 64 }) };
 const ConsoleRequest = Type.Union([
   Type.Object({
     do: Type.Literal("open"),
     uuid: PlainUuid,
-    kind: Type.Union([ConsoleKindName, Type.Literal("output")]),
+    kind: Type.Union([ConsoleKindName, Type.Enum(["output", "exec"])]),
   }),
   Type.Object({ do: Type.Literal("read"), ...Session, from: Type.Integer({ minimum: 0 }) }),
   Type.Object({ do: Type.Literal("write"), ...Session, ...ConsoleInput.properties }),
@@ -52,8 +55,8 @@ class ConsoleConnection {
     this.#socket = socket;
     socket.on("data", (bytes: Buffer) => {
       this.#buffer = Buffer.concat([this.#buffer, bytes]);
-      // A guest blocks on a full serial port, so old text is dropped. A VNC stream must stay intact and does not block
-      // the guest, so it is paused instead.
+      // A guest blocks on a full serial port, so old text is dropped. A VNC stream and a command's output must stay
+      // intact and do not block the guest, so they are paused instead.
       if (isText) this.#discard(this.#bufferOffset + this.#buffer.length - BUFFER_BYTES_MAX);
       else if (this.#buffer.length > BUFFER_BYTES_MAX) socket.pause();
       this.#wake();
@@ -167,17 +170,20 @@ export class MeshConsoles implements Consoles, Disposable {
 
   /** Opens a console session and closes any earlier one, whose client may have disconnected silently. */
   async #open(uuid: string, kind: ConsoleKind): Promise<string> {
-    const socket = await this.#deps.connect(uuid, kind).catch(() => {
+    if (this.#connections.size >= SESSIONS_MAX) throw new AppError("overloaded", { what: "the console" });
+    const socket = await this.#deps.connect(uuid, kind).catch((error: unknown) => {
+      if (error instanceof AppError) throw error;
       throw new AppError("change_refused", {
-        what: "open the console",
-        reason: "the instance is not running",
+        what: kind === "exec" ? "run the command" : "open the console",
+        reason: `the instance is not running${kind === "exec" ? ", or was started before version 0.4.0" : ""}`,
       });
     });
     const of = `${uuid} ${kind}`;
     for (const connection of this.#connections.values())
-      if (connection.of === of) connection.close("another client opened the console");
+      if (connection.of === of && kind !== "exec") connection.close("another client opened the console");
     const session = randomUUID();
-    this.#connections.set(session, new ConsoleConnection(socket, { of, isText: kind !== "vnc" }));
+    const isText = kind === "serial" || kind === "output";
+    this.#connections.set(session, new ConsoleConnection(socket, { of, isText }));
     this.#idleTimer ??= this.#deps.clock.every(IDLE_MS, () => this.#closeIdle());
     return session;
   }

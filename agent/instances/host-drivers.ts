@@ -1,5 +1,6 @@
 import { createHash } from "node:crypto";
 import { join } from "node:path";
+import type { Duplex } from "node:stream";
 
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Image, SystemSetting } from "#agent/ports/instances.ts";
@@ -11,6 +12,8 @@ import { runTool } from "#agent/host/programs/run-tool.ts";
 import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts";
 import { uptimeMs } from "#agent/host/supervision/uptime.ts";
+import { AppError } from "#shared/errors/app-error.ts";
+import { IMAGES_OPT_IN_FILE } from "#shared/model/images.ts";
 import type { Hypervisor } from "#shared/instances/qemu-config.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
 import { INSTANCE_KINDS, InstanceKind, type HostInstances } from "#shared/model/instance-reports.ts";
@@ -61,6 +64,8 @@ export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, 
   readonly registryImages: HostInstances["registryImages"];
   /** Rereads root's opt-in, and probes again for what was unavailable. Calls must not overlap. */
   probeRegistryImages(): Promise<void>;
+  /** Connects to a container to run a command. That is code of an API user's choice, so it needs root's opt-in. */
+  connectForExec(uuid: string): Promise<Duplex>;
 }
 
 /** Creates the drivers and probes which configured systems this host can run. Touches no instance. */
@@ -165,6 +170,11 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
       if (typeof hypervisor === "string") hypervisor = await findHypervisor(isService, log, "info");
       if (runtime instanceof Error) runtime = await findRuntime("info");
       registryImages = InstanceKind.enum.flatMap((kind) => offerOf(kind) ?? []);
+    },
+    async connectForExec(uuid) {
+      if (!isService || hasRootAllowedImages()) return containers.connectForExec(uuid);
+      const reason = `its host runs only the commands in its settings; as root, create ${IMAGES_OPT_IN_FILE}`;
+      throw new AppError("change_refused", { what: "run a command in the container", reason });
     },
     [Symbol.dispose]: () => cache[Symbol.dispose](),
   };

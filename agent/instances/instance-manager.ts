@@ -209,10 +209,10 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     const runExclusive = <T>(uuid: string, work: () => Promise<T>): Promise<T> =>
       this.#ensureReconciler(uuid).runExclusive(work);
     new ReplicationSecondary({ ...deps, driver, storage: this.#storage, runExclusive }).serve();
-    const connect = async (uuid: string, kind: ConsoleKind) =>
-      kind === "output"
-        ? outputConsole({ runner: hostDrivers.drivers.process, clock }, uuid)
-        : driver.console(uuid, kind);
+    const connect = async (uuid: string, kind: ConsoleKind) => {
+      if (kind === "output") return outputConsole({ runner: hostDrivers.drivers.process, clock }, uuid);
+      return kind === "exec" ? hostDrivers.connectForExec(uuid) : driver.console(uuid, kind);
+    };
     this.consoles = this.#stack.use(new MeshConsoles({ ...deps, connect }));
     this.usages = new MeshUsage({ ...deps, own: () => this.#usage });
     const onExpiring = (uuid: string): void => void this.#requestStop(uuid);

@@ -19,6 +19,8 @@ export interface UnitLimits {
 export interface BridgePort {
   readonly bridge: string;
   readonly vlan: number | null;
+  /** The bridge's MTU. A port with a lower one would lower it for the host too. */
+  readonly mtu?: number;
 }
 
 export interface ContainerNic extends BridgePort {
@@ -41,6 +43,17 @@ export interface Container {
   readonly nameServers: readonly string[];
   /** Deadline for starting the container, in seconds since host boot. */
   readonly untilS: number | null;
+  /** What the container's image asks for. By default, it runs as its root user, in `/`, and stops on SIGTERM. */
+  readonly process?: ContainerProcess;
+}
+
+export interface ContainerProcess {
+  readonly user: { readonly uid: number; readonly gid: number; readonly additionalGids: readonly number[] };
+  readonly cwd: string;
+  /** Defaults for the container's variables. */
+  readonly environment: Readonly<Record<string, string>>;
+  /** A signal's number, or its name without `SIG`. */
+  readonly stopSignal: string;
 }
 
 /** Starts a program isolated from the agent, as a systemd unit with its own user. */

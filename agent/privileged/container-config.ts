@@ -28,6 +28,13 @@ const NETWORK_CAPABILITIES = "NET_ADMIN NET_RAW";
 /** Unprivileged system calls that expose kernel attack surface and that programs can do without. */
 const BLOCKED_SYSCALLS =
   "add_key bpf clone3 io_uring_enter io_uring_register io_uring_setup keyctl perf_event_open request_key userfaultfd";
+/** The variables that describe the instance, which an image cannot override. */
+const INSTANCE_VARIABLE = /^(?:PORT$|(?:MUSTER|INSTANCE|DISK|NIC|OSP)_)/;
+/** As under Docker, any user may bind low ports and send pings in a container's own network. */
+const NETWORK_SYSCTLS = {
+  "net.ipv4.ip_unprivileged_port_start": "0",
+  "net.ipv4.ping_group_range": "0 65535",
+};
 const [EPERM, ENOSYS] = [1, 38];
 const CLONE_NEWUSER = 0x10_00_00_00;
 
@@ -41,7 +48,7 @@ type Run = Pick<StartUnitRequest, "command" | "variables" | "environment" | "sec
  * @param owner The user that must own the disks, or null if the agent itself is root.
  */
 export function containerLaunchCommand(container: Container, inside: Run, owner: number | null): Run {
-  const { runtime, untilS, disks, hostname, nameServers } = container;
+  const { runtime, untilS, disks, hostname, nameServers, process: image } = container;
   const secrets = Object.entries(inside.secretFiles ?? {});
   return {
     command: ["bash", LAUNCHER, String(untilS ?? "-"), runtime, String(owner ?? "-"), ...disks],
@@ -49,22 +56,37 @@ export function containerLaunchCommand(container: Container, inside: Run, owner:
       PATH,
       MUSTER_CONTAINER: JSON.stringify(configOf(container, inside)),
       MUSTER_IDS: `${CONTAINER_IDS.first} ${CONTAINER_IDS.count}`,
-      MUSTER_HOSTS: `127.0.0.1 localhost ${hostname}\n::1 localhost`,
+      MUSTER_HOSTS: hostsFileOf(container),
+      MUSTER_HOSTNAME: hostname,
+      MUSTER_STOP_SIGNAL: image?.stopSignal ?? "TERM",
       MUSTER_RESOLVER: nameServers.map((address) => `nameserver ${address}`).join("\n"),
       ...Object.fromEntries(secrets.map(([name, data]) => [`MUSTER_SECRET_${name}`, data])),
     },
   };
 }
 
+/** The container's name resolves to its fixed addresses or, as in Debian, to a loopback address of its own. */
+function hostsFileOf({ hostname, cards }: Container): string {
+  const names = [...new Set([hostname, hostname.split(".")[0]])].join(" ");
+  const addresses = cards.flatMap(({ address }) => address?.split("/")[0] ?? []);
+  const own = (addresses.length > 0 ? addresses : ["127.0.1.1"]).map((address) => `${address} ${names}`);
+  return ["127.0.0.1 localhost", "::1 localhost ip6-localhost ip6-loopback", ...own].join("\n");
+}
+
 function configOf(container: Container, { command, variables, environment: own }: Run): object {
-  const { hostname, cards } = container;
+  const { hostname, cards, process: image } = container;
+  const { uid = 0, gid = 0, additionalGids = [] } = image?.user ?? {};
   const hasNics = cards.length > 0;
   const capabilities = (hasNics ? `${CAPABILITIES} ${NETWORK_CAPABILITIES}` : CAPABILITIES)
     .split(" ")
     .map((one) => `CAP_${one}`);
   const ids = [{ containerID: 0, hostID: CONTAINER_IDS.first, size: CONTAINER_IDS.count }];
   const namespaces = ["user", "pid", "mount", "ipc", "uts", "cgroup", ...(hasNics ? ["network"] : [])];
-  const environment = { ...variables, PATH, HOME: "/root", container: "muster", ...own };
+  const defaults = { ...variables, PATH, HOME: "/root", HOSTNAME: hostname };
+  const described = Object.fromEntries(
+    Object.entries(variables).filter(([name]) => INSTANCE_VARIABLE.test(name)),
+  );
+  const environment = { ...defaults, ...image?.environment, ...described, container: "muster", ...own };
   const hooks = cards
     .flatMap(nicSetupCommands)
     .map((args) => ({ path: "/usr/bin/env", args: ["env", ...args] }));
@@ -75,15 +97,17 @@ function configOf(container: Container, { command, variables, environment: own }
     process: {
       args: ["/dev/init", "--", ...command],
       env: Object.entries(environment).map(([name, value]) => `${name}=${value}`),
-      cwd: "/",
-      user: { uid: 0, gid: 0, umask: 0o022 },
+      cwd: image?.cwd ?? "/",
+      user: { uid, gid, additionalGids, umask: 0o022 },
       capabilities: { bounding: capabilities, effective: capabilities, permitted: capabilities },
-      noNewPrivileges: true,
+      // Set-user-ID programs and file capabilities work, but grant nothing outside the container's user namespace.
+      noNewPrivileges: false,
     },
     mounts: mountsOf(container),
     hooks: { createRuntime: hooks.map((hook) => ({ ...hook, env: [`PATH=${PATH}`] })) },
     linux: {
       namespaces: namespaces.map((type) => ({ type })),
+      sysctl: hasNics ? NETWORK_SYSCTLS : {},
       uidMappings: ids,
       gidMappings: ids,
       maskedPaths: ["/proc/keys", "/proc/timer_list", "/proc/sched_debug", "/sys/firmware", "/sys/fs"],
@@ -104,7 +128,7 @@ function mountsOf({ disks, cards }: Container): readonly object[] {
     fresh("tmpfs", "/dev", "mode=755", "size=64m"),
     fresh("devpts", "/dev/pts", "noexec", "newinstance", "ptmxmode=0666", "mode=0620"),
     fresh("tmpfs", "/dev/shm", "nodev", "mode=1777"),
-    fresh("tmpfs", "/run", "nodev", "mode=755"),
+    fresh("tmpfs", "/run", "nodev", "mode=755", "tmpcopyup"),
     // Only a container with its own network namespace may mount its own sysfs.
     cards.length > 0
       ? fresh("sysfs", "/sys", "nodev", "noexec", "ro")
@@ -112,6 +136,7 @@ function mountsOf({ disks, cards }: Container): readonly object[] {
     bound(CONTAINER_INIT, "/dev/init", "ro"),
     bound("/run/secrets", SECRETS_MOUNT_POINT, "ro"),
     bound("/run/hosts", "/etc/hosts"),
+    bound("/run/hostname", "/etc/hostname"),
     bound("/run/resolv.conf", "/etc/resolv.conf"),
     ...disks.map((_, index) => bound(`/run/disk${index}`, mountPointOf(index))).slice(1),
   ];
@@ -131,7 +156,7 @@ const ENTER_CONTAINER_NETNS = String.raw`exec nsenter --net --target "$(sed -n '
 
 /** Returns the commands that create a veth pair between the container and the host's network namespace. */
 function nicSetupCommands(nic: ContainerNic, index: number): readonly (readonly string[])[] {
-  const { name, mac, address, gateway } = nic;
+  const { name, mac, address, gateway, mtu = 1500 } = nic;
   const inside = (line: string): string[] => [
     "sh",
     "-c",
@@ -142,7 +167,7 @@ function nicSetupCommands(nic: ContainerNic, index: number): readonly (readonly 
   ];
   const own = `eth${index}`;
   return [
-    inside(`link add ${own} address ${mac} type veth peer name ${name} netns 1`),
+    inside(`link add ${own} address ${mac} mtu ${mtu} type veth peer name ${name} netns 1`),
     ...bridgePortCommands(name, nic),
     inside(`link set ${own} up`),
     ...(address === null ? [] : [inside(`address add ${address} dev ${own}`)]),

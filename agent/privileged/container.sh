@@ -2,10 +2,11 @@
 # Runs a container, as root. See container-config.ts.
 # Arguments: start deadline (whole seconds since boot, or - for none), runtime, required owner of the disks (- for
 # any), disks.
-# MUSTER_CONTAINER holds config.json; MUSTER_HOSTS and MUSTER_RESOLVER hold the files for /etc. MUSTER_IDS holds the
-# first ID used on the disks and the number of IDs. Each MUSTER_SECRET_NAME holds a file for /run/secrets, in base64.
+# MUSTER_CONTAINER holds config.json; MUSTER_HOSTS, MUSTER_HOSTNAME and MUSTER_RESOLVER hold the files for /etc.
+# MUSTER_IDS holds the first ID used on the disks and the number of IDs. Each MUSTER_SECRET_NAME holds a file for
+# /run/secrets, in base64. MUSTER_STOP_SIGNAL names the signal that stops the container's program.
 set -uo pipefail
-childOf() { cat /proc/"$1"/task/*/children 2>/dev/null | cut -d ' ' -f 1; }
+childrenOf() { for pid; do cat /proc/"$pid"/task/*/children 2>/dev/null; done; }
 
 if [ $$ != 1 ]; then
 	asked=
@@ -17,9 +18,13 @@ if [ $$ != 1 ]; then
 	code=$?
 	[ -n "$asked" ] || exit $code
 	trap '' HUP INT TERM
-	# Send one SIGTERM to the container's program. If it has not started yet, killing it is safe.
-	init=$(childOf "$(childOf "$(childOf $isolated)")")
-	if grep -qszx /dev/init "/proc/$init/cmdline" && [ -n "$(childOf "$init")" ]; then kill -TERM "$init"; else kill -KILL $isolated; fi
+	# Send one signal to the container's program. If it has not started yet, killing it is safe.
+	init=
+	# shellcheck disable=SC2046 # lists of process IDs
+	for one in $(childrenOf $(childrenOf $(childrenOf $isolated))); do
+		if grep -qszx /dev/init "/proc/$one/cmdline" && [ -n "$(childrenOf "$one")" ]; then init=$one; fi
+	done
+	if [ -n "$init" ]; then kill "-$MUSTER_STOP_SIGNAL" "$init" || kill -TERM "$init"; else kill -KILL $isolated; fi
 	wait $isolated
 	exit
 fi
@@ -30,10 +35,12 @@ read -r now _ </proc/uptime
 runtime=$2 owner=$3
 shift 3
 umask 022
-resolver=${MUSTER_RESOLVER:-$(cat /etc/resolv.conf 2>/dev/null || true)}
+resolver=$(cat /etc/resolv.conf 2>/dev/null || true)
+[ -z "$MUSTER_RESOLVER" ] || resolver=$(printf '%s\n' "$MUSTER_RESOLVER" && sed -nE '/^(search|domain)\s/p' <<<"$resolver")
 mount -t tmpfs -o mode=755 bundle /run
 cd /run
 printf '%s\n' "$MUSTER_HOSTS" >hosts
+printf '%s\n' "$MUSTER_HOSTNAME" >hostname
 printf '%s\n' "$resolver" >resolv.conf
 config=$MUSTER_CONTAINER
 unset MUSTER_CONTAINER
@@ -54,7 +61,7 @@ for disk; do
 		exit 125
 	fi
 	mkdir "disk$place"
-	mount -w -t ext4 -o loop,nodev,nosuid,discard,errors=remount-ro "$held" "disk$place"
+	mount -w -t ext4 -o loop,nodev,discard,errors=remount-ro "$held" "disk$place"
 	place=$((place + 1))
 done
 
@@ -76,6 +83,9 @@ printf '%s\n' "$config" >config.json
 # Make cgroups read-only, so that the container stays in the ones used to limit and kill it.
 findmnt --noheadings --list --output TARGET --types cgroup,cgroup2 | while read -r groups; do mount -o remount,bind,ro "$groups"; done
 case $runtime in
-runc) runc --root /run/state --rootless=true run --no-new-keyring guest ;;
-crun) crun --root /run/state --cgroup-manager=disabled run --no-new-keyring guest ;;
+runc) run=(runc --root /run/state --rootless=true) ;;
+crun) run=(crun --root /run/state --cgroup-manager=disabled) ;;
 esac
+perl "${0%/*}/exec.pl" "${1%/*}" "${run[@]}" &
+"${run[@]}" run --no-new-keyring guest
+exit

@@ -151,13 +151,14 @@ function readTap({ name, to, unit }: UntrustedFields): TapRequest {
   return { do: "tap", name, to: readPort((to ?? {}) as UntrustedFields), ...owner };
 }
 
-function readPort({ bridge, vlan }: UntrustedFields): BridgePort {
+function readPort({ bridge, vlan, mtu }: UntrustedFields): BridgePort {
   check(typeof bridge === "string" && BRIDGE_NAME.test(bridge), "bad bridge name");
   check(
     vlan === null || (typeof vlan === "number" && Number.isInteger(vlan) && vlan > 0 && vlan < 4095),
     "the VLAN ID must be between 1 and 4094",
   );
-  return { bridge, vlan };
+  check(mtu === undefined || isUint16(mtu), "bad MTU");
+  return { bridge, vlan, ...(mtu !== undefined && { mtu }) };
 }
 
 function checkContainer(container: UntrustedFields, directories: StartUnitRequest["folders"]): void {
@@ -178,6 +179,7 @@ function checkContainer(container: UntrustedFields, directories: StartUnitReques
   );
   check(isStringArray(nameServers) && nameServers.every(isAddress), "bad name server list");
   check(untilS === null || Number.isSafeInteger(untilS), "bad lease deadline");
+  if (container["process"] !== undefined) checkProcess(container["process"] as UntrustedFields);
   check(Array.isArray(cards), "bad NIC list");
   for (const nic of cards as readonly UntrustedFields[]) {
     const { name, mac, address, gateway } = nic;
@@ -186,6 +188,20 @@ function checkContainer(container: UntrustedFields, directories: StartUnitReques
     check(address === null || matches(address, /^[\da-f.:]+\/\d+$/i), "bad IP address");
     check(gateway === null || isAddress(gateway), "bad gateway");
   }
+}
+
+function checkProcess({ user, cwd, environment, stopSignal }: UntrustedFields): void {
+  const { uid, gid, additionalGids } = user as UntrustedFields;
+  check(
+    Array.isArray(additionalGids) && [uid, gid].every(isUint16) && additionalGids.every(isUint16),
+    "bad user",
+  );
+  check(isStringArray([cwd, ...Object.entries(environment as object).flat()]), "bad directory or variable");
+  check(typeof stopSignal === "string" && /^[A-Z\d][A-Z\d+-]{0,11}$/.test(stopSignal), "bad stop signal");
+}
+
+function isUint16(value: unknown): value is number {
+  return typeof value === "number" && Number.isInteger(value) && value >= 0 && value <= 0xff_ff;
 }
 
 function isSharedDirectory({ path, names = [] }: UntrustedFields, pattern: RegExp): boolean {

@@ -27,7 +27,6 @@ export function userOf(unit: string): number {
 
 /** Sandboxing applied to every isolated workload; see systemd.exec(5). */
 const COMMON_PROPERTIES = [
-  "NoNewPrivileges=yes",
   "ProtectSystem=strict",
   "ProtectHome=tmpfs",
   "TemporaryFileSystem=/var/lib/muster:ro /run:ro",
@@ -46,6 +45,7 @@ const COMMON_PROPERTIES = [
 
 /** Additional systemd restrictions for workloads other than containers. */
 const PROGRAM_PROPERTIES = [
+  "NoNewPrivileges=yes",
   "ProtectClock=yes",
   "ProtectKernelLogs=yes",
   "ProtectKernelTunables=yes",

@@ -19,7 +19,7 @@ export function tapCommands(
 /** Returns the commands that attach an existing device to a bridge. */
 export function bridgePortCommands(
   name: string,
-  { bridge, vlan }: BridgePort,
+  { bridge, vlan, mtu }: BridgePort,
 ): readonly (readonly [string, ...string[]])[] {
   // Use a high MAC address. A bridge adopts the lowest address of its ports, and a change would briefly make the host
   // unreachable.
@@ -29,7 +29,18 @@ export function bridgePortCommands(
     ["bridge", "vlan", "add", "dev", name, "vid", String(vlan), "pvid", "untagged"],
   ] as const;
   return [
-    ["ip", "link", "set", "dev", name, "address", address, "master", bridge],
+    [
+      "ip",
+      "link",
+      "set",
+      "dev",
+      name,
+      "address",
+      address,
+      ...(mtu ? ["mtu", String(mtu)] : []),
+      "master",
+      bridge,
+    ],
     // Enabling MAC learning works only on a bridge port, which proves the device did not join a bond or similar.
     ["ip", "link", "set", "dev", name, "type", "bridge_slave", "learning", "on"],
     ...(vlan === null ? [] : tagged),

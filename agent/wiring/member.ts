@@ -41,6 +41,7 @@ import type { RegistryNodeDeps } from "#agent/cluster/registry/dependency-interf
 import type { RegistryNodeOptions } from "#agent/cluster/registry/options-and-defaults.ts";
 import { RegistryNode } from "#agent/cluster/registry/registry-node.ts";
 import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts";
+import { backendProbes } from "#agent/services/backend-probes.ts";
 import { sizesOf, type OwnMemberFacts } from "#shared/cluster/bootstrap/member-record-updates.ts";
 import { isMember, isAttemptInProgress } from "#shared/cluster/bootstrap/state-machine.ts";
 import type { DeclaredEngine } from "#shared/registry/records/member.ts";
@@ -111,7 +112,14 @@ export function buildMemberComponents(
       ),
       controller(
         "elastic_clusters",
-        (registry) => new ElasticClusterController({ registry, membership, clock, log }),
+        (registry) =>
+          new ElasticClusterController({
+            registry,
+            membership,
+            clock,
+            log,
+            probe: backendProbes({ transport, registry, clock }),
+          }),
       ),
       // Instance failover runs before the job planner, so that instances from lost hosts are placed first.
       controller(

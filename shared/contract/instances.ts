@@ -45,6 +45,11 @@ export const ConsoleRequest = Type.Union([
   Type.Object({ kind: Type.Optional(ConsoleKindName) }),
   Type.Null(),
 ]);
+const TerminalCells = Type.Integer({ minimum: 1, maximum: 65_535 });
+export const ExecRequest = Type.Object({
+  command: Type.Array(Type.String({ pattern: "^[^\\u0000]*$" }), { minItems: 1, maxItems: 1024 }),
+  terminal: Type.Optional(Type.Object({ rows: TerminalCells, columns: TerminalCells })),
+});
 export const OpenedConsole = Type.Object({
   session: Type.String(),
   read_only: Type.Optional(Type.Boolean()),

@@ -6,11 +6,12 @@ import { elasticClusterRules } from "#shared/registry/reducers/elastic-cluster.t
 import { elasticNodeRules } from "#shared/registry/reducers/elastic-node.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { Job } from "#shared/registry/records/job.ts";
 import { Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { FreeForm, type Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { effectivePolicies, type ScalingPolicy } from "./effective-policies.ts";
-import { commands, failureSteps, NODE_TIMEOUT_S, type PlanContext } from "./plans/action-steps.ts";
+import { commands, failureSteps, NODE_TIMEOUT_S, orderStep, type PlanContext } from "./plans/action-steps.ts";
 import {
   addNodesPlan,
   checkPlan,
@@ -31,6 +32,7 @@ import {
   recoverNodePlan,
   updateNodePlan,
 } from "./plans/node-actions.ts";
+import { continueRolloutPlan, verifyRolloutPlan } from "./plans/rollout.ts";
 import { attachPlan } from "./plans/attach-policy.ts";
 import { policyInCooldown, resizePlan, scalePlan } from "./plans/resize-actions.ts";
 import { ADJUSTMENTS } from "./resize-calculation.ts";
@@ -79,6 +81,7 @@ const { operation: Operation } = elasticNodeRules["elasticnode.operate"].body.pr
 const { name, metadata, config, timeout_s, profile } =
   elasticClusterRules["elasticcluster.set"].body.properties;
 const { role, tainted } = elasticNodeRules["elasticnode.set"].body.properties;
+const Rollout = { profile: Uuid, spares: Uuids, pauseS: Type.Number() };
 const OwnNode = { role: Type.String(), metadata: FreeForm };
 
 const KINDS = {
@@ -101,6 +104,19 @@ const KINDS = {
     }),
     name: () => "CLUSTER_UPDATE",
     planForCluster: updatePlan,
+  }),
+  continue_rollout: clusterKind({
+    body: Type.Object({ ...Rollout, batches: Type.Array(Uuids) }),
+    name: () => "CLUSTER_UPDATE",
+    isConcurrent: true,
+    planForCluster: continueRolloutPlan,
+  }),
+  verify_rollout: clusterKind({
+    /** `former` maps the nodes of the last batch to their former profiles. */
+    body: Type.Object({ ...Rollout, former: Type.Record(Uuid, Uuid) }),
+    name: () => "CLUSTER_UPDATE",
+    isConcurrent: true,
+    planForCluster: verifyRolloutPlan,
   }),
   scale: clusterKind({
     body: Type.Object({
@@ -291,11 +307,15 @@ export function orderJobSpec(
 }
 
 /** Builds the step for an order that names its cluster itself, in a job that may act on several. */
-export function clusterOrderStep(
-  { id, timeoutS }: Pick<ElasticCluster, "id" | "timeoutS">,
+export const clusterOrderStep: (
+  cluster: Pick<ElasticCluster, "id" | "timeoutS">,
   order: ElasticOrder,
-): StepSpec {
-  return { do: "plan", order: { ...order, cluster: id }, timeout_ms: Math.max(1, timeoutS * 1000) };
+) => StepSpec = orderStep;
+
+/** Returns the ID of the elastic action that a job runs. A job that the Senlin API does not show is named by its own. */
+export function actionIdOf({ id, ops }: Pick<Job, "id" | "ops">): string {
+  const action = ops[0]?.params["id"];
+  return typeof action === "string" ? action : `job-${id}`;
 }
 
 const QUEUE_LOCK_PREFIX = "messages/";
@@ -309,14 +329,14 @@ export function hasQueueLock({ locks = [] }: Pick<JobSpec, "locks">): boolean {
   return locks.some(({ object }) => object.startsWith(QUEUE_LOCK_PREFIX));
 }
 
-/** Returns whether an elastic action can be planned now. Most wait until their cluster has none in progress. */
+/** Returns whether an elastic action, or for null a move, can be planned now. Most wait until their cluster has none in progress. */
 export function isElasticDue(
   { elasticClusters }: State,
-  order: ElasticOrder,
+  order: ElasticOrder | null,
   cluster: string | null,
 ): boolean {
   const { action = null } = elasticClusters.get(cluster ?? "") ?? {};
-  return action === null || kindOf(order).isConcurrent === true;
+  return action === null || (order !== null && kindOf(order).isConcurrent === true);
 }
 
 /** Expands an order for an elastic cluster or node into job steps, based on the current state. */

@@ -38,18 +38,27 @@ function isInZone({ registry }: ClusterView, peer: MemberId, zone: string | null
   return zone === null || groupOf(registry, registry.members.get(peer) ?? {})?.name === zone;
 }
 
-/** Returns a load balancer's backend addresses: routable nodes, unless their hosts report them as not running. */
+/**
+ * Returns a load balancer's backend addresses: routable nodes, unless their hosts report them as not running. If there
+ * is none, nodes whose agents are silent are tried, since instances keep running while their agent restarts.
+ */
 function backendsOf(view: ClusterView, cluster: ElasticCluster): readonly Backend[] {
   const { registry } = view;
-  return nodesOfCluster(registry, cluster.id).flatMap((node) => {
+  const all = nodesOfCluster(registry, cluster.id).flatMap((node) => {
     const { host = null } = registry.instances.get(node.instance) ?? {};
     const member = host === null ? undefined : registry.members.get(host);
-    if (member === undefined || node.port === null || !acceptsRequests(cluster, node)) return [];
+    if (member === undefined || node.port === null || node.work !== null) return [];
     const reports = liveReportOf(view, member.peer)?.instances?.instances;
     const report = reports?.find(({ uuid }) => uuid === node.instance);
     if (report !== undefined && report.state !== "up") return [];
-    return [{ address: member.addr, port: node.port }];
+    return [{ node, isSilent: report === undefined, address: member.addr, port: node.port }];
   });
+  const routable = all.filter(({ node }) => acceptsRequests(cluster, node));
+  const unconfirmed = all.filter(
+    ({ node, isSilent }) =>
+      isSilent && node.status === "error" && acceptsRequests(cluster, { ...node, status: "active" }),
+  );
+  return (routable.length > 0 ? routable : unconfirmed).map(({ address, port }) => ({ address, port }));
 }
 
 /** Returns a load-balancing policy's client-facing address or an error message; null for other policies. */

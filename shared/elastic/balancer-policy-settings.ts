@@ -18,6 +18,8 @@ export interface BalancerSettings {
   readonly cookie: { readonly name: string; readonly isOwn: boolean } | null;
   /** The load balancer's health check settings. Null disables the checks. */
   readonly monitor: HealthMonitor | null;
+  /** How long an updated or moved instance may take to pass its first health check. */
+  readonly startS: number;
   /** The node group whose hosts run the balancer, or null for all hosts. */
   readonly zone: string | null;
 }
@@ -54,6 +56,7 @@ export function parseBalancerSettings(properties: Values): BalancerSettings | nu
     method,
     cookie: isCookie ? { name: isOwn ? COOKIE : textOf(cookie_name), isOwn } : null,
     monitor: monitor["admin_state_up"] === true ? monitorOf(monitor) : null,
+    startS: Number(properties["lb_status_timeout"]),
     zone: textOrNull(properties["availability_zone"]),
   };
 }

@@ -156,3 +156,12 @@ function healthOf({ detection, recovery }: Values): HealthPolicy {
   }[];
   return { gracePeriodS: Number(options["node_update_timeout"]), recovery: action?.name ?? "RECREATE" };
 }
+
+/** Returns the settings of a cluster's load balancer, or null if there is none. */
+export function balancingOf(
+  registry: Pick<RegistryState, "policies" | "elasticClusters">,
+  id: string | null,
+): BalancerSettings | null {
+  const cluster = registry.elasticClusters.get(id ?? "");
+  return cluster === undefined ? null : effectivePolicies(registry, cluster).balancing;
+}

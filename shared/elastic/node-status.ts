@@ -1,7 +1,10 @@
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import { instanceViews, isRunning, type InstanceView } from "#shared/instances/status-views.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { ROLLOUTS_SINCE } from "#shared/registry/records/elastic-cluster.ts";
 import type { CommandOf } from "#shared/registry/command-catalog.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import { balancingOf } from "./effective-policies.ts";
 import { unhealthyResult, healthyResult } from "./plans/cluster-actions.ts";
 
 /** A restarted instance must be seen running for this long, since earlier reports may be of the old process. */
@@ -20,6 +23,23 @@ export interface NodeObservation {
   readonly sinceMs: number;
 }
 
+/** Returns why a running instance fails its load balancer's health check, or null if it passes. Never waits. */
+export type ProbeBackend = (
+  node: ElasticNode,
+  at: { readonly host: MemberId; readonly port: number },
+) => string | null;
+
+/** The actions that stop a serving node next, and so must know that the last one serves. */
+const CHECKED_ACTIONS = ["CLUSTER_UPDATE", "NODE_MOVE"];
+
+interface EvaluationOptions {
+  readonly nowMs: number;
+  /** IDs of the actions in progress. */
+  readonly live: ReadonlySet<string>;
+  /** If omitted, a running instance counts as healthy. */
+  readonly probe?: ProbeBackend | undefined;
+}
+
 interface NodeUpdates {
   /** Whether the elastic nodes must be evaluated again, as elapsed time alone may change the result. */
   readonly needsRecheck: boolean;
@@ -30,13 +50,11 @@ interface NodeUpdates {
 /**
  * Determines which elastic nodes have finished their pending work and which have changed status. The caller retains
  * `observations` between calls.
- *
- * @param live IDs of the actions in progress.
  */
 export function evaluateNodes(
   clusterView: ClusterView,
   observations: Map<string, NodeObservation>,
-  { nowMs, live }: { readonly nowMs: number; readonly live: ReadonlySet<string> },
+  { nowMs, live, probe }: EvaluationOptions,
 ): NodeUpdates {
   const { elasticNodes } = clusterView.registry;
   for (const id of observations.keys()) if (!elasticNodes.has(id)) observations.delete(id);
@@ -54,6 +72,8 @@ export function evaluateNodes(
     if (known?.what !== what) observations.set(node.id, { what, sinceMs: nowMs });
     const forMs = known?.what === what ? nowMs - known.sinceMs : 0;
     if (node.work !== null || node.status !== "active" || observed !== "runs") needsRecheck = true;
+    // A node that failed its health check still runs. It must not count as recovered before the action has seen that.
+    if (node.work === null && node.status === "error" && isChecked(clusterView, node)) continue;
     if (node.work === null) {
       const update = checkResultOf(node, { observed, forMs }, view?.instance.wanted === "up");
       const hasPortChanged = observed === "runs" && port !== undefined && port !== node.port;
@@ -62,7 +82,10 @@ export function evaluateNodes(
       continue;
     }
     const why = view?.report?.why ?? "";
-    const failure = failureOf(node, { observed, forMs, why, isLive: live.has(node.action) });
+    const ended = failureOf(node, { observed, forMs, why, isLive: live.has(node.action) });
+    const isStarted = ended === null && observed === "runs";
+    const failure =
+      isStarted && view && probe ? healthFailureOf(clusterView, node, { view, forMs, probe }) : ended;
     if (failure !== undefined) finished.push({ id: node.id, instance: node.instance, failure, ...portField });
   }
   return { finished, found, needsRecheck };
@@ -90,6 +113,37 @@ function failureOf(
     return why === "" ? "The instance exited unexpectedly." : why;
   if (observed !== "runs" && !isLive && forMs >= ABANDONED_MS) return "The instance is not running.";
   return undefined;
+}
+
+/** Whether the node was last started by one of `CHECKED_ACTIONS` that is still in progress. */
+function isChecked({ registry }: ClusterView, node: ElasticNode): boolean {
+  const { action, actionName = "" } = registry.elasticClusters.get(node.cluster ?? "") ?? {};
+  return registry.level >= ROLLOUTS_SINCE && action === node.action && CHECKED_ACTIONS.includes(actionName);
+}
+
+/** Returns like `failureOf`, for a node whose instance has started. */
+function healthFailureOf(
+  clusterView: ClusterView,
+  node: ElasticNode,
+  {
+    view,
+    forMs,
+    probe,
+  }: { readonly view: InstanceView; readonly forMs: number; readonly probe: ProbeBackend },
+): string | null | undefined {
+  if (!isChecked(clusterView, node)) return null;
+  const { registry } = clusterView;
+  const [balancing, host, port] = [
+    balancingOf(registry, node.cluster),
+    view.instance.host,
+    view.report?.port,
+  ];
+  if (balancing === null || host === null || port === undefined) return null;
+  const failure = probe(node, { host, port });
+  if (failure === null) return null;
+  return forMs < balancing.startS * 1000
+    ? undefined
+    : `The health check did not pass within ${balancing.startS} s: ${failure}`;
 }
 
 interface Observation {

@@ -2,6 +2,7 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import { DISK_TEMPLATES, type DiskTemplate, type InstanceKind } from "#shared/model/instance-reports.ts";
 import { REFUSAL_NAMES_MAX } from "#shared/registry/limits.ts";
 import { volumeGroupUsageOf } from "#shared/registry/queries/instance-disks.ts";
+import { siblingHostsOf } from "#shared/registry/queries/elastic-clusters.ts";
 import { groupOf } from "#shared/registry/queries/host-groups.ts";
 import { policyOf } from "#shared/registry/queries/instance-policy.ts";
 import {
@@ -103,7 +104,8 @@ export function allocate(
         ? null
         : missingReplicaReason(known, peer);
     const without = new Set([...(specs.without ?? []), specs.secondary ?? ""]);
-    const first = choose(view, guest, { ...specs, without, spreadFrom: near, whyNot }, loads);
+    const spreadFrom = [...near, ...siblingHostsOf(view.registry, guest.uuid)];
+    const first = choose(view, guest, { ...specs, without, spreadFrom, whyNot }, loads);
     const isPair = known === undefined && DISK_TEMPLATES[guest.diskTemplate].isMirrored;
     const found = isPair && first.host !== null ? withReplicaHost(view, guest, first, specs, loads) : first;
     if (found.host === null) return found;

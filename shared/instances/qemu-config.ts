@@ -15,6 +15,9 @@ const OVERHEAD_FRACTION = 1 / 64;
 /** The emulator's translation cache. With a quarter of this size, it is flushed 30 times while Debian boots. */
 const TRANSLATION_CACHE_MIB = 256;
 
+/** UEFI firmware without a variable store: it has no state outside guest memory, and boots the disk's default loader. */
+export const UEFI_FIRMWARE = "/usr/share/ovmf/OVMF.fd";
+
 const Word = Type.String({ pattern: String.raw`^\w[\w.-]{0,63}$` });
 const Device = {
   uuid: Type.String({ pattern: PLAIN_UUID.source }),
@@ -42,6 +45,8 @@ export const VmHardware = Type.Object({
   isPadded: Type.Optional(Type.Literal(true)),
   vcpus: Type.Integer({ minimum: 1 }),
   localTime: Type.Boolean(),
+  /** The firmware is a BIOS if omitted. */
+  firmware: Type.Optional(Type.Literal("uefi")),
   disks: Type.Array(Disk),
   cards: Type.Array(Nic),
 });
@@ -76,6 +81,11 @@ export function withMemoryPadding(machine: VmHardware, rulesLevel: number): VmHa
   return machine.accelerator === "tcg" && rulesLevel >= PADDING_LEVEL
     ? { ...machine, isPadded: true }
     : machine;
+}
+
+/** Returns the firmware that a VM's `firmware` parameter selects. */
+export function firmwareOf(params: Readonly<Record<string, string>>): Pick<VmHardware, "firmware"> {
+  return /^u?efi$/i.test(params["firmware"]?.trim() ?? "") ? { firmware: "uefi" } : {};
 }
 
 /** Returns the hardware for a cold start of a VM. Throws if this host cannot run it. */
@@ -257,6 +267,7 @@ export function qemuArguments(machine: VmHardware, environment: VmEnvironment): 
     ["name", `guest=${environment.name}`],
     ...(/^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/.test(uuid) ? [["uuid", uuid] as const] : []),
     ["machine", machine.type],
+    ...(machine.firmware === "uefi" ? [["bios", UEFI_FIRMWARE] as const] : []),
     ["accel", machine.accelerator === "kvm" ? "kvm" : `tcg,tb-size=${TRANSLATION_CACHE_MIB}`],
     ["cpu", machine.cpu],
     ["smp", String(machine.vcpus)],

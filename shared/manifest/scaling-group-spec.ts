@@ -209,7 +209,10 @@ export function ownedId(cluster: string, { name, spec }: Pick<Profile, "name" | 
   return deterministicId("spec", canonicalJson([cluster, name, spec]), 0);
 }
 
-export function profileCreation({ id, name, by }: Owner, group: ScalingGroup): CommandOf<"profile.create"> {
+export function profileCreation(
+  { id, name, by }: Owner,
+  group: ScalingGroup | ScalingGroupSpec,
+): CommandOf<"profile.create"> {
   const spec = { ...profileSpecOf(group) };
   return {
     type: "profile.create",
@@ -220,6 +223,14 @@ export function profileCreation({ id, name, by }: Owner, group: ScalingGroup): C
     metadata: {},
     by,
   };
+}
+
+/** Returns the command that restores the profile that a group had before its last update. */
+export function previousProfileCreation(
+  owner: Owner,
+  previous: Pick<Profile, "type" | "spec">,
+): CommandOf<"profile.create"> {
+  return profileCreation(owner, { profile: typedSpecOf(previous) });
 }
 
 export function policyCreation(

@@ -2,12 +2,14 @@ import type { TObject } from "typebox";
 import { Value } from "typebox/value";
 
 import {
+  actionIdOf,
   ELASTIC_ORDERS,
   elasticSteps,
   isElasticDue,
   hasQueueLock,
   type ElasticOrder,
 } from "#shared/elastic/action-job-specs.ts";
+import { movePlan } from "#shared/elastic/plans/move-backend.ts";
 import { DATABASE_ORDERS, databaseSteps, type DatabaseOrder } from "#shared/databases/plans/plan-dispatch.ts";
 import {
   INSTANCE_ORDERS,
@@ -46,6 +48,8 @@ export interface PlanningContext {
 interface Operation {
   readonly params: JobOp["params"];
   readonly stages: readonly Stage[];
+  /** The job's elastic action. Omitted while a job is only simulated. */
+  readonly action?: string;
 }
 
 interface Plan {
@@ -75,7 +79,8 @@ export function plansFor(planning: PlanningContext): Plans | null {
       if (due === undefined || order === null) break;
       const { id, turn } = due;
       const { stages = [] } = registry.jobStages.get(String(id)) ?? {};
-      const { steps, log } = planOf(dryRunContext, { params: currentOpOf(due)?.params ?? {}, stages }, order);
+      const operation = { params: currentOpOf(due)?.params ?? {}, stages, action: actionIdOf(due) };
+      const { steps, log } = planOf(dryRunContext, operation, order);
       const plan = { id, turn, steps: steps as Plans["plans"][number]["steps"], log: [...log] };
       plans.push(plan);
       chars += JSON.stringify(plan).length;
@@ -150,7 +155,8 @@ function dueOrderOf(registry: Readonly<RegistryState>, job: Job): unknown {
   const step = awaitedStep(job);
   if (step?.do !== "plan") return null;
   const order = parseOrder(step.order);
-  const isDue = order === null || !isElastic(order) || isElasticDue(registry, order, elasticClusterIdOf(job));
+  const isQueued = order !== null && (isElastic(order) || order.what === "move_instance");
+  const isDue = !isQueued || isElasticDue(registry, isElastic(order) ? order : null, elasticClusterIdOf(job));
   return isDue ? step.order : null;
 }
 
@@ -172,11 +178,13 @@ function failedPlan(reason: string): Plan {
 
 function planFor(
   { clusterView, random, at }: PlanningContext,
-  { params, stages }: Operation,
+  { params, stages, action }: Operation,
   order: Order,
 ): Plan {
   if (order.what === "stage") return stagePlan(stages, order);
   if (isDatabaseOrder(order)) return databaseSteps(clusterView, order);
+  if (order.what === "move_instance" && action !== undefined)
+    return movePlan({ clusterView, action, random }, order);
   if (!isElastic(order)) return instanceSteps(clusterView, order);
   const { id, cluster } = { ...params, ...clusterOf(order) };
   const elasticContext = { clusterView, action: String(id), random };

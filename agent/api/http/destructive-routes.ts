@@ -36,6 +36,7 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /muster/v1/instances/:instance/rebuild", "requested"],
   ["POST /muster/v1/instances/:instance/replica", "requested"],
   ["PATCH /muster/v1/elastic-clusters/:id", "guarded"],
+  ["POST /muster/v1/elastic-clusters/:id/rollback", "guarded"],
   ["DELETE /muster/v1/elastic-clusters/:id", "requested"],
   ["POST /muster/v1/elastic-clusters/:id/resize", "requested"],
   ["POST /muster/v1/elastic-clusters/:id/recover", "requested"],

@@ -2,8 +2,16 @@ import type { FastifyContextConfig } from "fastify";
 import { Type } from "typebox";
 
 import { NO_CONTENT } from "#agent/api/openapi/operation.ts";
-import { ConsoleInput, ConsolePiece, ConsoleRequest, OpenedConsole } from "#shared/contract/instances.ts";
+import {
+  ConsoleInput,
+  ConsolePiece,
+  ConsoleRequest,
+  ExecRequest,
+  CONSOLE_INPUT_BYTES_MAX,
+  OpenedConsole,
+} from "#shared/contract/instances.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { startFrame } from "#shared/contract/exec-frames.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 
 import { InstanceParams, requireInstance } from "./instances.ts";
@@ -46,6 +54,28 @@ export const consoleRoutes = defineRoutes("Instances", (route, { queries, consol
       app.accessAudit.record(request, "console.open", `instances/${name}`);
       reply.code(201);
       return { session: `${host}.${session}`, read_only: !isVm };
+    });
+
+  const exec = { params: InstanceParams, body: ExecRequest, response: { 201: OpenedConsole } };
+  route("POST /instances/:instance/exec", CONSOLE_ACCESS, exec)
+    .describe("execInContainer", "Run a command in a container")
+    .about(
+      "Opens a console session that carries frames: a type byte, the data's length in four bytes, and the data. The client sends 0 (input; empty at its end) and 4 (rows and columns, two bytes each). It receives 1 (output), 2 (error output) and 3 (the exit code, one byte), and then closes the session.",
+    )
+    .handle(async (request, reply) => {
+      const { name, uuid, kind, host } = requireInstance(queries, request.params.instance);
+      const refusal = (reason: string) =>
+        new AppError("change_refused", { what: `run a command in ${name}`, reason });
+      if (kind !== "container") throw refusal("it is not a container");
+      if (host === null) throw refusal("the instance is not running");
+      const start = Buffer.from(startFrame(request.body.command, request.body.terminal));
+      if (start.length > CONSOLE_INPUT_BYTES_MAX)
+        throw refusal(`the command exceeds ${CONSOLE_INPUT_BYTES_MAX / 1024} KiB`);
+      const session = await consoles.open(host, uuid, "exec");
+      app.accessAudit.record(request, "instance.exec", `instances/${name}`);
+      await consoles.write(host, session, start.toString("base64"));
+      reply.code(201);
+      return { session: `${host}.${session}` };
     });
 
   const read = { params: Session, querystring: From, response: { 200: ConsolePiece } };

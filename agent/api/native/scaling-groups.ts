@@ -26,14 +26,16 @@ import {
   defineScalingGroup,
   describeScalingGroup,
   groupCreation,
+  maskedScalingGroup,
   namedBindings,
+  previousProfileCreation,
 } from "#shared/manifest/scaling-group-spec.ts";
 import { stepsOf } from "#shared/manifest/section.ts";
 import { requireReferences } from "#shared/manifest/workload-references.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
@@ -116,6 +118,36 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       return applyManifest(deps, request, {
         manifest: { scaling_groups: { [group.name]: { ...current, ...request.body } } },
       });
+    });
+
+  route("POST /elastic-clusters/:id/rollback", WRITE, { ...started, querystring: ForceQuery })
+    .describe("rollBackScalingGroup", "Undo the last update, or an unfinished one", GROUP_PATH)
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const { registry } = queries;
+      const group = requireGroup(queries, request.params.id);
+      const update = (profile: string) =>
+        ({ what: "update", changes: { profile }, profileOnly: false, rolling: true }) as const;
+      requireRulesLevel(registry, ROLLOUTS_SINCE, "rollbacks");
+      if (group.action !== null)
+        throw new AppError("elastic_cluster_locked", { cluster: group.name, action: group.actionName });
+      if (nodesOfCluster(registry, group.id).some(({ profile }) => profile !== group.profile))
+        return submit(request, reply, group, update(group.profile));
+      if (group.previous === undefined)
+        throw new AppError("elastic_refused", {
+          reason: `scaling group ${group.name} has no earlier version`,
+        });
+      const creation = previousProfileCreation(
+        { ...group, by: writeContext(request).by.name },
+        group.previous,
+      );
+      return submit(
+        request,
+        reply,
+        group,
+        update(creation.id),
+        stepsOf(registry.profiles.has(creation.id) ? [] : [creation]),
+      );
     });
 
   route("POST /elastic-clusters/:id/resize", OPERATE, { ...started, body: ResizeRequest })
@@ -205,5 +237,6 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
     type: policy.type,
     enabled,
   }));
-  return { ...toSummary(group, instances.length), instances, policies };
+  const spec = maskedScalingGroup(describeScalingGroup(queries, group));
+  return { ...toSummary(group, instances.length), instances, policies, spec };
 }

@@ -123,7 +123,7 @@ export interface Driver extends AsyncDisposable {
   remove(uuid: string): Promise<void>;
   /** Installs the instance's system on new disks. If a driver omits this, the disks stay empty. */
   install?(
-    desired: Pick<DesiredInstance, "system">,
+    desired: Pick<DesiredInstance, "system" | "params">,
     paths: InstancePaths,
     signal: AbortSignal,
   ): Promise<void>;

@@ -57,6 +57,23 @@ export function pauseSteps(seconds: number): readonly StepSpec[] {
   return seconds > 0 ? [{ do: "pause", ms: seconds * 1000 }] : [];
 }
 
+/** Returns a step that the leader plans when it is due, for a cluster that the job's operation need not name. */
+export function orderStep(
+  { id, timeoutS }: Pick<ElasticCluster, "id" | "timeoutS">,
+  order: object,
+): StepSpec {
+  return { do: "plan", order: { ...order, cluster: id }, timeout_ms: Math.max(1, timeoutS * 1000) };
+}
+
+/** Waits until the nodes have finished the work of the cluster's action. */
+export function idleStep({ id, timeoutS }: Pick<ElasticCluster, "id" | "timeoutS">): StepSpec {
+  return {
+    do: "until",
+    conditions: [{ topic: "elasticClusters", id, is: { field: "working", in: [0], or_gone: true } }],
+    timeout_ms: Math.max(1, timeoutS * 1000),
+  };
+}
+
 /**
  * Returns steps that lock the cluster for the action and apply each batch in turn, waiting for its nodes. `before`
  * supplies the steps preceding each batch after the first.
@@ -68,11 +85,7 @@ export function clusterSteps(
   batches: readonly (readonly Command[])[],
   before: (index: number) => readonly StepSpec[] = () => [],
 ): readonly StepSpec[] {
-  const done: StepSpec = {
-    do: "until",
-    conditions: [{ topic: "elasticClusters", id, is: { field: "working", in: [0], or_gone: true } }],
-    timeout_ms: Math.max(1, timeoutS * 1000),
-  };
+  const done = idleStep({ id, timeoutS });
   return [
     commands({ type: "elasticcluster.begin", id, action, ...begin }, ...(batches[0] ?? [])),
     done,

@@ -4,9 +4,8 @@ import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import type { Command, CommandOf } from "#shared/registry/command-catalog.ts";
 import { JOBS_RUNNING_MAX } from "#shared/registry/limits.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
-import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import { effectivePolicies, type HealthPolicy } from "#shared/elastic/effective-policies.ts";
 import { batchesOf } from "#shared/elastic/update-batches.ts";
 import {
@@ -19,14 +18,9 @@ import {
   type ActionStart,
 } from "./action-steps.ts";
 import { withDraining } from "./load-balancer-drain.ts";
-import {
-  STANDALONE_PLACEMENT,
-  growCommand,
-  planInPlace,
-  planNewInstances,
-  assignPlacements,
-  planReplacementInstances,
-} from "./new-node-instances.ts";
+import { STANDALONE_PLACEMENT, growCommand, planNewInstances } from "./new-node-instances.ts";
+import { recreateCommands } from "./recreate-nodes.ts";
+import { rolloutSteps } from "./rollout.ts";
 import { namedRemovalSteps, policyFailure } from "./resize-actions.ts";
 
 /** Time limit for updated nodes to be active again before the next batch is updated. */
@@ -73,7 +67,10 @@ interface Update {
   readonly rolling?: true;
 }
 
-/** Plans `CLUSTER_UPDATE`. A new profile recreates the nodes' instances, in batches if a policy requires. */
+/**
+ * Plans `CLUSTER_UPDATE`. A new profile recreates the nodes' instances, in batches if a policy requires. That is a
+ * rollout, unless a Senlin client updates a cluster without a load balancer.
+ */
 export function updatePlan(
   context: PlanContext,
   cluster: ElasticCluster,
@@ -85,18 +82,30 @@ export function updatePlan(
   const begin: ActionStart = { name, status: "updating", reason: "Update in progress" };
   const { profile: desired, ...others } = changes;
   const profile = desired === undefined ? undefined : registry.profiles.get(desired);
-  const nodes = nodesOfCluster(registry, id).filter((node) => !rolling || node.profile !== desired);
+  const skipsUpdated = rolling || desired === cluster.profile;
+  const nodes = nodesOfCluster(registry, id).filter((node) => !skipsUpdated || node.profile !== desired);
   if (profile === undefined || profileOnly || nodes.length === 0) {
     const set: Command = { type: "elasticcluster.set", id, ...changes };
     return clusterSteps(context, cluster, begin, [[set]]);
   }
   const maxSize = Math.ceil(nodes.length / ROLLING_BATCHES);
+  const policies = effectivePolicies(registry, cluster);
+  const isRollout = registry.level >= ROLLOUTS_SINCE && (rolling || policies.balancing !== null);
   const batches =
-    effectivePolicies(registry, cluster).batches ??
-    (rolling ? { minInService: 0, maxSize, pauseS: ROLLING_PAUSE_S } : null);
+    policies.batches ?? (isRollout ? { minInService: 0, maxSize, pauseS: ROLLING_PAUSE_S } : null);
   const groups = batches === null ? [nodes] : batchesOf(nodes, batches);
+  const set: Command = { type: "elasticcluster.set", id, ...others };
+  if (isRollout) {
+    const start = [{ type: "elasticcluster.begin", id, action: context.action, ...begin } as const, set];
+    return rolloutSteps(context, cluster, {
+      profile,
+      batches: groups,
+      pauseS: batches?.pauseS ?? 0,
+      begin: start,
+    });
+  }
   const [first = [], ...later] = recreateCommands(context, groups, { profile, work: "update" });
-  const all = [[{ type: "elasticcluster.set", id, ...others } as const, ...first], ...later];
+  const all = [[set, ...first], ...later];
   // If updated nodes fail, or are no longer running after the pause, the remaining nodes are not updated.
   const steps = clusterSteps(context, cluster, begin, all, (index) => [
     commands({ type: "elasticcluster.conclude", id }),
@@ -118,42 +127,6 @@ function stillActive(nodes: readonly ElasticNode[]): StepSpec {
     return { topic: "elasticNodes", id, is };
   });
   return { do: "until", conditions, timeout_ms: STILL_ACTIVE_MS_MAX };
-}
-
-/**
- * Returns the commands that recreate the instances of each batch from a profile. An update keeps a node on its host if
- * there is capacity, which preserves the cluster's spread. The other nodes of all batches are placed together, in their
- * current region and zone if possible: placed batch by batch, all would get the same host.
- */
-export function recreateCommands(
-  { clusterView, action }: PlanContext,
-  batches: readonly (readonly ElasticNode[])[],
-  { profile, work }: { readonly profile: Profile; readonly work: "update" | "recover" },
-): readonly (readonly Command[])[] {
-  const placements = new Map(
-    work === "update" ? batches.flatMap((batch) => planInPlace(clusterView, profile, batch)) : [],
-  );
-  const moving = batches.flat().filter(({ id }) => !placements.has(id));
-  for (const group of Map.groupBy(moving, ({ region, zone }) => `${region} ${zone}`).values()) {
-    const growth = planReplacementInstances(clusterView, profile, group);
-    if (typeof growth !== "string")
-      for (const [id, placement] of assignPlacements(growth, group)) placements.set(id, placement);
-  }
-  return batches.map((batch) => {
-    const placed = batch.flatMap(({ id }) => {
-      const placement = placements.get(id);
-      return placement === undefined ? [] : [{ id, ...placement }];
-    });
-    const [first] = placed;
-    if (first === undefined) return [];
-    const nodes = [...Map.groupBy(placed, ({ place }) => place)].map(([place, same]) => ({
-      ids: same.map(({ id }) => id),
-      place,
-    }));
-    return [
-      { type: "elasticnode.recreate", nodes, action, work, template: first.template, profile: profile.id },
-    ];
-  });
 }
 
 /** Plans `CLUSTER_ADD_NODES`: adds nodes that belong to no cluster. */

@@ -1,5 +1,6 @@
 import type { ClusterView } from "#shared/instances/cluster-view.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode, NodeTemplate } from "#shared/registry/records/elastic-node.ts";
 import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
@@ -69,10 +70,11 @@ export function planReplacementInstances(
   nodes: readonly ElasticNode[],
 ): Growth | string {
   const [spot] = nodes;
-  const placement = spot === undefined ? STANDALONE_PLACEMENT : { ...STANDALONE_PLACEMENT, spot };
-  const near = planNewInstances(view, profile, nodes.length, placement);
+  const siblings = spot?.cluster ? nodesOfCluster(view.registry, spot.cluster) : [];
+  const anywhere = { ...STANDALONE_PLACEMENT, nodes: siblings.filter((node) => !nodes.includes(node)) };
+  const near = planNewInstances(view, profile, nodes.length, { ...anywhere, ...(spot && { spot }) });
   const hasCapacity = typeof near !== "string" && near.nodes.every(({ place }) => place.host !== null);
-  return hasCapacity ? near : planNewInstances(view, profile, nodes.length, STANDALONE_PLACEMENT);
+  return hasCapacity ? near : planNewInstances(view, profile, nodes.length, anywhere);
 }
 
 function unplaceable(count: number, failure: string): Growth {

@@ -15,7 +15,8 @@ import {
   commands,
   type PlanContext,
 } from "./action-steps.ts";
-import { checkResultCommand, operateCommand, recoveryCommands, recreateCommands } from "./cluster-actions.ts";
+import { checkResultCommand, operateCommand, recoveryCommands } from "./cluster-actions.ts";
+import { recreateCommands } from "./recreate-nodes.ts";
 import { STANDALONE_PLACEMENT, growCommand, planNewInstances } from "./new-node-instances.ts";
 import { namedRemovalSteps, policyFailure } from "./resize-actions.ts";
 

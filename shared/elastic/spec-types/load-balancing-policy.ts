@@ -102,7 +102,7 @@ const FIELDS: Fields = {
   health_monitor: { type: "Map", description: "Health checks of the nodes.", schema: MONITOR },
   lb_status_timeout: {
     type: "Integer",
-    description: "Timeout in seconds. Stored but not used.",
+    description: "Seconds in which an updated or moved node must pass its health check.",
     default: 300,
   },
 };

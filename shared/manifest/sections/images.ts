@@ -54,10 +54,9 @@ function parseDefinition(path: DocumentPath, spec: ImageSpec): ImageDefinition {
   );
   const isProgram = kind === "process" && file !== undefined && !isArchive(file);
   const { command = isProgram ? [`${IMAGE_MOUNT_POINT}/${file.name}`] : undefined } = spec;
-  if ((kind === "process" || kind === "container") && command === undefined)
-    throw invalid(path, "needs a command");
+  if (kind === "process" && command === undefined) throw invalid(path, "needs a command");
   if (kind === "container" && file === undefined)
-    throw invalid(path, "needs a file: an archive of the root file system");
+    throw invalid(path, "needs a file: an image, or an archive of the root file system");
   if (kind === "vm" && command !== undefined) throw invalid([...path, "command"], "a VM has no command");
   if (kind === "vm" && (file ?? kernel) === undefined) throw invalid(path, "needs a file or a kernel");
   if (kind !== "vm" && kernel !== undefined) throw invalid([...path, "kernel"], "only a VM has a kernel");

@@ -1,10 +1,11 @@
 import { Prng } from "#shared/lib/prng.ts";
 import { fnv1a52, fnv1a64 } from "#shared/registry/fnv-hash.ts";
 import { ELASTIC_NAME_CHARS_MAX } from "#shared/registry/limits.ts";
-import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { Binding, ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { assignedHostOf } from "./instances.ts";
 
 export function nodesOfCluster(
   { elasticNodes }: Pick<RegistryState, "elasticNodes">,
@@ -75,4 +76,29 @@ export function isReplaced(
 ): boolean {
   const node = elasticNodes.get(metadata["elastic_node"] ?? "");
   return node !== undefined && node.instance !== uuid;
+}
+
+/** Returns the node that an instance was created for, while it still backs that node. */
+export function elasticNodeOf(
+  { elasticNodes, instances }: Pick<RegistryState, "elasticNodes" | "instances">,
+  uuid: string,
+): ElasticNode | undefined {
+  const node = elasticNodes.get(instances.get(uuid)?.metadata["elastic_node"] ?? "");
+  return node?.instance === uuid ? node : undefined;
+}
+
+/** Returns the hosts of the other instances in an instance's cluster, unless an affinity policy keeps them together. */
+export function siblingHostsOf(state: Readonly<RegistryState>, uuid: string): readonly string[] {
+  const cluster = state.elasticClusters.get(elasticNodeOf(state, uuid)?.cluster ?? "");
+  const keepsTogether = ({ policy, enabled }: Binding): boolean => {
+    const { servergroup } = (state.policies.get(policy)?.spec["properties"] ?? {}) as {
+      readonly servergroup?: { readonly policies?: string } | null;
+    };
+    return enabled && ["affinity", "soft-affinity"].includes(servergroup?.policies ?? "");
+  };
+  if (cluster === undefined || cluster.policies.some(keepsTogether)) return [];
+  return nodesOfCluster(state, cluster.id).flatMap(({ instance }) => {
+    const sibling = instance === uuid ? undefined : state.instances.get(instance);
+    return (sibling && assignedHostOf(sibling)) ?? [];
+  });
 }

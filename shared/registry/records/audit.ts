@@ -8,7 +8,13 @@ export const VIA_CHARS_MAX = 160;
 
 /** The first rules level at which the audit includes events that change no record. */
 export const AUDIT_EVENTS_SINCE = 4;
-export const AUDIT_EVENTS = ["console.open", "leader.transfer", "secret.read", "login.refused"] as const;
+export const AUDIT_EVENTS = [
+  "console.open",
+  "instance.exec",
+  "leader.transfer",
+  "secret.read",
+  "login.refused",
+] as const;
 export type AuditEvent = (typeof AUDIT_EVENTS)[number];
 export const AUDIT_OBJECTS_MAX = 4;
 export const AUDIT_NAME_CHARS_MAX = 80;

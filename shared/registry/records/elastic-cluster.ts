@@ -4,6 +4,9 @@ import { Address, Timestamp, Count, Id } from "./shared-field-schemas.ts";
 import { FreeForm } from "./elastic-profile-and-policy.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 
+/** The first rules level at which updates wait for health checks and can be rolled back. */
+export const ROLLOUTS_SINCE = 4;
+
 const IN_PROGRESS = [
   "creating",
   "updating",
@@ -35,6 +38,8 @@ export const ElasticCluster = Type.Object({
   id: Id,
   name: Type.String(),
   profile: Id,
+  /** The profile before the last update. It is a copy, so that it keeps no profile or image from being removed. */
+  previous: Type.Optional(Type.Object({ type: Type.String(), spec: FreeForm })),
   minSize: Count,
   /** Maximum number of nodes in the elastic cluster; -1 means unlimited. */
   maxSize: Type.Integer({ minimum: -1 }),

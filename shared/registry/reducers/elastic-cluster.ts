@@ -8,7 +8,11 @@ import {
   ELASTIC_TIMEOUT_S_MAX,
 } from "#shared/registry/limits.ts";
 import { deterministicId, nodeName } from "#shared/registry/queries/elastic-clusters.ts";
-import { ElasticClusterStatus, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import {
+  ElasticClusterStatus,
+  ROLLOUTS_SINCE,
+  type ElasticCluster,
+} from "#shared/registry/records/elastic-cluster.ts";
 import { NodeTemplate, type ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { Address, Count, UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { FreeForm } from "#shared/registry/records/elastic-profile-and-policy.ts";
@@ -134,8 +138,11 @@ const set = ruleSince(
     if (existing === undefined) return clusterNotFound(id);
     if (profile !== undefined && !state.profiles.has(profile))
       return refuse("not_found", { what: `the profile ${profile}` });
+    const isUpdate = state.level >= ROLLOUTS_SINCE && profile !== undefined && profile !== existing.profile;
+    const replaced = isUpdate ? state.profiles.get(existing.profile) : undefined;
     const next: ElasticCluster = {
       ...existing,
+      ...(replaced && { previous: { type: replaced.type, spec: replaced.spec } }),
       name: name ?? existing.name,
       profile: profile ?? existing.profile,
       metadata: metadata ?? existing.metadata,

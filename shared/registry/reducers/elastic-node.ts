@@ -8,6 +8,7 @@ import {
   NodeWork,
   type ElasticNode,
 } from "#shared/registry/records/elastic-node.ts";
+import { ROLLOUTS_SINCE } from "#shared/registry/records/elastic-cluster.ts";
 import { UserName, Uuid } from "#shared/registry/records/shared-field-schemas.ts";
 import { FreeForm } from "#shared/registry/records/elastic-profile-and-policy.ts";
 import {
@@ -229,6 +230,8 @@ const finished = ruleSince(
         ...node,
         work: null,
         port,
+        // A node that was drained for this work serves again at once, while the action goes on to the next.
+        ...(state.level >= ROLLOUTS_SINCE && node.leaving === node.action && { leaving: null }),
         status: "active",
         reason: `${what} succeeded`,
         createdAt: node.createdAt ?? entry.at,

@@ -23,7 +23,7 @@ const HARMLESS = [
      POST /users, PATCH /users/:name, DELETE /users/:name, POST /manifest/diff, POST /elastic-clusters,
      POST /images, DELETE /images/:image, PUT /image-files/:checksum, PUT /secrets/:name, DELETE /secrets/:name,
      POST /instances, POST /instances/:instance/start, POST /instances/:instance/grow,
-     POST /instances/:instance/console, POST /consoles/:session, DELETE /consoles/:session`,
+     POST /instances/:instance/console, POST /instances/:instance/exec, POST /consoles/:session, DELETE /consoles/:session`,
   ),
   ...prefixRoutes(
     ["/v1/bootstrap", "/v1/boostrap", "/bootstrap"],

@@ -136,7 +136,14 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
         systemOf("slow", { image: `${url}/slow`, checksum: "2".repeat(64) }),
         systemOf("part", { image: join(directory, "part.qcow2") }),
         systemOf("packed", { image: join(directory, "image.raw.gz") }),
+        ...["vmdk", "vhdx", "vpc", "vdi"].map((format) => {
+          const image = join(directory, `image.${format}`);
+          execFileSync("qemu-img", ["create", "-q", "-f", format, image, "8M"]);
+          return systemOf(format, { image });
+        }),
+        parseSystem({ name: "uefi", image: join(directory, "uefi.raw") }, 1) as SystemSetting,
       ];
+      await writeFile(join(directory, "uefi.raw"), `${"\0".repeat(512)}EFI PART`.padEnd(4096, "\0"));
       host = await SingleHostCluster.create({ systems, level: 3, jobTimeoutMs: SLOW.timeout });
       const hvparams = { kernel_args: "told=yes" };
       expect(await create(1, { params: PARAMS, hvparams })).toMatchObject({ status: "success" });
@@ -315,6 +322,11 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "virtual machines", (
       [{ system: "gone" }, "the server responded with HTTP 404"],
       [{ system: "part" }, "depends on a backing or data file"],
       [{ system: "packed" }, "is compressed with gzip"],
+      [{ system: "vmdk" }, "is a VMDK image; convert it"],
+      [{ system: "vhdx" }, "is a VHDX image"],
+      [{ system: "vpc" }, "is a VHD image"],
+      [{ system: "vdi" }, "is a VDI image"],
+      [{ system: "uefi" }, "boots only with UEFI"],
       [{ disks: [{ ...DISK, size: 4 }] }, "needs a first disk of at least 8 MiB"],
       [{ disks: [], disk_template: "diskless" }, "small needs a disk"],
       [{ hvparams: { machine_version: "pc-i440fx-99.0" } }, "does not support machine type pc-i440fx-99.0"],

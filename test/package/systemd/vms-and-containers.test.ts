@@ -1,4 +1,5 @@
-import { mkdtemp, rm } from "node:fs/promises";
+import { execFileSync } from "node:child_process";
+import { mkdtemp, mkdtempDisposable, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 
@@ -15,6 +16,7 @@ import { commandsOf, mentioned, printed, documentedSetting } from "#test/support
 import { SystemdHosts } from "./hosts.ts";
 import { untilAlive } from "./wait-for-members.ts";
 import { uncompressedPackage } from "./package-setup.ts";
+import { makeOciLayout, OCI_SKIP_REASON, REGISTRY_PROGRAM } from "#test/support/instances/oci-images.ts";
 
 // Tests VMs and containers under the installed package, as systemd units that root attaches to a bridge.
 
@@ -472,4 +474,47 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     for (const name of Object.keys(manifest.instances)) await hosts.run("h1", forceDelete(name));
     expect(await inSrv(printed("IMAGES", "muster images remove"))).toBe("removed nothing\n");
   });
+
+  test.skipIf(OCI_SKIP_REASON !== null)(
+    OCI_SKIP_REASON ?? "a registry's image runs with runc and crun, and exec enters it",
+    async () => {
+      await using directory = await mkdtempDisposable(join(tmpdir(), "muster-oci-"));
+      const archive = join(directory.path, "shop.tar");
+      execFileSync("tar", ["-cf", archive, "-C", makeOciLayout(directory.path), "."]);
+      for (const file of [archive, REGISTRY_PROGRAM]) await hosts.put("h1", file, "/srv");
+      const registry = { version: 0.1, http: { addr: "127.0.0.1:5000" }, storage: { inmemory: {} } };
+      const script = printed("CONTAINERS", "muster images add", { "registry.example.com": "localhost:5000" });
+      const [add, create, exec] = commandsOf(script, 3);
+      await hosts.run(
+        "h1",
+        `cd /srv; echo '${JSON.stringify(registry)}' >registry.yml; chmod +x docker-registry
+       systemd-run --quiet --unit=registry /srv/docker-registry serve /srv/registry.yml
+       curl -s --retry 20 --retry-all-errors --retry-delay 1 localhost:5000/v2/
+       skopeo copy --dest-tls-verify=false oci-archive:shop.tar docker://localhost:5000/team/shop:1
+       ${add}; ${add}; systemctl stop registry; ${printed("IMAGES", "touch")}
+       timeout 60 sh -c 'while muster images | grep -q "do not run"; do sleep 0.2; done'; ${create} --on h1`,
+      );
+      expect((await hosts.run("h2", "muster images")).match(/^shop\+.*/gm)).toEqual([
+        expect.stringContaining("shop:1@sha256:"),
+      ]);
+      const expectRunning = async (): Promise<void> => {
+        await hosts.run(
+          "h1",
+          `timeout 60 sh -c 'until muster logs shop1 | grep -q "runs serve as 1000.* production"; do sleep 0.2; done'`,
+        );
+        expect(await hosts.run("h1", `${exec} </dev/null`)).toBe("shop1\n");
+        expect(
+          await hosts.run("h2", "echo /etc/private | muster instances exec shop1 -- xargs /opt/cat"),
+        ).toBe("secret\n");
+        expect(await hosts.run("h1", "script -qec 'muster instances exec shop1 -- tty' /dev/null")).toContain(
+          "/dev/pts/",
+        );
+      };
+      await expectRunning();
+      await hosts.run("h1", "muster instances move shop1 --to h2");
+      await expectRunning();
+      await hosts.run("h2", "rm /etc/muster/allow-images");
+      await expect(hosts.run("h1", exec)).rejects.toThrow("create /etc/muster/allow-images");
+    },
+  );
 });

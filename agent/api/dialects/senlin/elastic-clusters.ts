@@ -55,6 +55,7 @@ import {
   returnsOne,
   startsAction,
 } from "./operation-docs.ts";
+import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 
 const TIMEOUT_S = 3600;
 /** The microversion that allows changing a cluster's profile without updating its nodes. */
@@ -165,7 +166,14 @@ export const clusterRoutes = defineRoutes("Clusters", (route, deps, app) => {
       if (cluster.status === "error")
         throw senlinError("FeatureNotSupported", "Updating a cluster in error state is not supported.");
       const profile = newProfileId(queries.registry, given, "cluster", cluster.profile);
-      const { timeoutS: timeout_s, ...others } = requireChanges(cluster, { ...requested, profile });
+      // The cluster's own profile is a change too if a failed update has left nodes on another.
+      const isMixed = nodesOfCluster(queries.registry, cluster.id).some(
+        (node) => node.profile !== cluster.profile,
+      );
+      const { timeoutS: timeout_s, ...others } = requireChanges(
+        isMixed ? { ...cluster, profile: null } : cluster,
+        { ...requested, profile },
+      );
       const changes = { ...others, ...(timeout_s === undefined ? {} : { timeout_s }) };
       const before = toCluster(queries.registry, cluster);
       const { action } = await submitAction(deps, request, { inputs: given }, (desired) => {

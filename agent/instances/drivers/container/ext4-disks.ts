@@ -1,17 +1,14 @@
-// oxlint-disable-next-line no-restricted-imports -- reads /sys, and unpacks in a private directory
-import { copyFile, lstat, mkdir, readdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
-import { basename, dirname, join } from "node:path";
+// oxlint-disable-next-line no-restricted-imports -- reads /sys
+import { readdir, readFile } from "node:fs/promises";
+import { basename } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
 
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { CONTAINER_IDS } from "#agent/privileged/container-config.ts";
 import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
-import { runInSandbox, type SandboxOptions } from "#agent/host/supervision/sandbox.ts";
 
 // A container disk is an ext4 image file, so it has a fixed size and is moved and exported like any disk.
 
-const UNPACK_FILE = fileURLToPath(new URL("./unpack.sh", import.meta.url));
 /** How much of a disk is read to decide whether it is blank. The Btrfs superblock starts at 64 KiB. */
 const HEAD_BYTES = 68 * 1024;
 /** Minimum unused space on a disk that makes its file system grow. A smaller remainder may be unusable. */
@@ -20,60 +17,6 @@ const E2FSCK_ERRORS_CORRECTED = 1;
 /** Time limit for the kernel to flush a stopped container's writes. */
 const RELEASE_TIMEOUT_MS = 60_000;
 const RELEASE_POLL_MS = 20;
-
-/** Unpacks an archive onto an empty disk. Creates and removes the temporary directory `scratch`. */
-export async function unpackImage(
-  archive: string,
-  disk: string,
-  {
-    scratch,
-    signal,
-    isUntrusted = false,
-  }: { readonly scratch: string; readonly signal: AbortSignal; readonly isUntrusted?: boolean },
-): Promise<void> {
-  const tree = join(scratch, "tree");
-  await rm(scratch, { recursive: true, force: true });
-  await mkdir(dirname(scratch), { recursive: true, mode: 0o700 });
-  await mkdir(scratch, { mode: 0o700 });
-  try {
-    await mkdir(tree);
-    if (isUntrusted) await unpackInSandbox(archive, disk, { cwd: scratch, signal });
-    else await runTool(unpackCommand(archive, tree, disk), { signal });
-  } catch (error) {
-    const reason = toolErrorMessage(error);
-    const isDiskTooSmall = /Could not allocate|Not enough space/.test(reason);
-    const problem = isDiskTooSmall
-      ? "needs a larger first disk"
-      : `cannot be unpacked: ${reason.split("\n")[0]}`;
-    throw new Error(`the image ${problem}`, { cause: error });
-  } finally {
-    await rm(scratch, { recursive: true, force: true, maxRetries: 3 });
-  }
-}
-
-function unpackCommand(archive: string, tree: string, disk: string): readonly [string, ...string[]] {
-  const ids = [String(CONTAINER_IDS.first), String(CONTAINER_IDS.count)];
-  return ["env", "FAKEROOTDONTTRYCHOWN=1", "fakeroot", "bash", UNPACK_FILE, archive, tree, disk, ...ids];
-}
-
-/** Builds the file system in a file of the sandbox's, and copies that to the disk. */
-async function unpackInSandbox(archive: string, disk: string, options: SandboxOptions): Promise<void> {
-  const built = join(options.cwd, "disk");
-  const { size } = await lstat(disk);
-  await copyFile(archive, join(options.cwd, "archive"));
-  await writeFile(built, "");
-  await truncate(built, size);
-  // The sandbox removes the tree, or the root helper would have to return each of its files to the agent.
-  const script = '"$@"; code=$?; { chmod -R u+rwx tree; rm -rf tree; } 2>/dev/null; exit $code';
-  const { succeeded, output } = await runInSandbox(
-    ["sh", "-c", script, "sh", ...unpackCommand("archive", "tree", "../disk")],
-    options,
-  );
-  const result = await lstat(built);
-  if (!succeeded || !result.isFile() || result.size !== size) throw new Error(output.trim());
-  await runTool(["cp", "--sparse=always", built, disk], options);
-  await WorkloadPath.entry(disk).syncFiles();
-}
 
 /** Formats a blank disk, or grows its ext4 file system to fill it. Other content, even if damaged, is preserved. */
 export async function prepareFileSystem(disk: string): Promise<void> {

@@ -26,13 +26,18 @@ export class TapDevices {
     return `muster${createHash("sha256").update(`${this.#host} ${nic.uuid}`).digest("hex").slice(0, 9)}`;
   }
 
-  async bridgeOf({ mode, link: bridge, vlan }: ResolvedNic): Promise<BridgePort> {
+  async bridgeOf({ mode, link: bridge, vlan }: ResolvedNic): Promise<Required<BridgePort>> {
     if (mode !== "bridged")
       throw new Error(`the NIC mode of a VM or container must be bridged; ${mode} was requested`);
     if (!/^(?:\.?\d{1,4})?$/.test(vlan))
       throw new Error(`a NIC can have only one VLAN; ${vlan} was requested`);
     if (!(await hasDevice(bridge))) throw new Error(`this host has no bridge ${bridge}`);
-    return { bridge, vlan: vlan === "" ? null : Number(vlan.replace(".", "")) };
+    const { mtu, linkinfo } = await describeDevice(bridge);
+    if (vlan !== "" && linkinfo?.info_data?.vlan_filtering !== 1)
+      throw new Error(
+        `bridge ${bridge} would not separate VLAN ${vlan}; run \`ip link set ${bridge} type bridge vlan_filtering 1\``,
+      );
+    return { bridge, vlan: vlan === "" ? null : Number(vlan.replace(".", "")), mtu };
   }
 
   async create(nic: ResolvedNic, owner: Owner): Promise<void> {
@@ -86,4 +91,15 @@ async function devices(): Promise<ReadonlyMap<string, readonly number[]>> {
 
 async function hasDevice(name: string): Promise<boolean> {
   return (await devices()).has(name);
+}
+
+interface DeviceDetails {
+  readonly mtu: number;
+  readonly linkinfo?: { readonly info_data?: { readonly vlan_filtering?: number } };
+}
+
+async function describeDevice(name: string): Promise<DeviceDetails> {
+  const command = ["ip", "-json", "-details", "link", "show", "dev", name] as const;
+  const { stdout } = await runTool(command, { timeout: COMMAND_TIMEOUT_MS });
+  return (JSON.parse(stdout) as [DeviceDetails])[0];
 }

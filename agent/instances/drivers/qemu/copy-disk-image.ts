@@ -18,8 +18,25 @@ const COMPRESSION_MAGIC = {
   "425a68": "bzip2",
 };
 
+/** Disk formats that would be mistaken for raw, by the offset and text of their signature. Some can name host files. */
+const OTHER_FORMATS = [
+  [0, "KDMV", "VMDK"],
+  [0, "# Disk DescriptorFile", "VMDK"],
+  [0, "vhdxfile", "VHDX"],
+  [0, "conectix", "VHD"],
+  [0, "QED\0", "QED"],
+  [0, "WithouFreSpacExt", "Parallels"],
+  [0, "WithoutFreeSpace", "Parallels"],
+  [64, "\u007F\u0010\u00DA\u00BE", "VDI"],
+] as const;
+const TAR_SIGNATURE = { offset: 257, text: "ustar" };
+
+/** A disk's first sector starts with the code that a BIOS runs. A GPT follows it (UEFI Specification, chapter 5). */
+const SECTOR_BYTES = 512;
+const BOOT_CODE_BYTES = 440;
+
 /** Offsets in a qcow2 header (QEMU's docs/interop/qcow2), and the feature bit of an external data file. */
-const QCOW2 = { version: 4, backingFile: 8, incompatibleFeatures: 72, bytes: 80 };
+const QCOW2 = { version: 4, backingFile: 8, incompatibleFeatures: 72 };
 const EXTERNAL_DATA_FILE = 0b100n;
 
 const Info = Type.Object({ "virtual-size": Type.Integer() });
@@ -40,14 +57,30 @@ export async function copyImage(
   await WorkloadPath.entry(disk.path).syncFiles();
 }
 
+/** Whether a raw disk has a GPT and no code for a BIOS. */
+export async function bootsOnlyWithUefi(disk: string): Promise<boolean> {
+  await using file = await WorkloadPath.entry(disk).open();
+  const { buffer } = await file.read(Buffer.alloc(2 * SECTOR_BYTES), { position: 0 });
+  const hasGpt = buffer.toString("latin1", SECTOR_BYTES).startsWith("EFI PART");
+  return hasGpt && buffer.subarray(0, BOOT_CODE_BYTES).every((byte) => byte === 0);
+}
+
 async function formatOf(path: string, source: string): Promise<"qcow2" | "raw"> {
   await using file = await open(path);
-  const { buffer: header } = await file.read(Buffer.alloc(QCOW2.bytes), { position: 0 });
+  const { buffer: header } = await file.read(Buffer.alloc(SECTOR_BYTES), { position: 0 });
   const head = header.toString("hex");
   const [, compression] = Object.entries(COMPRESSION_MAGIC).find(([magic]) => head.startsWith(magic)) ?? [];
   if (compression !== undefined)
     throw new Error(
       `${redactImageSource(source)} is compressed with ${compression}; decompress it to a raw or qcow2 image`,
+    );
+  const has = (offset: number, text: string): boolean => header.toString("latin1", offset).startsWith(text);
+  if (has(TAR_SIGNATURE.offset, TAR_SIGNATURE.text))
+    throw new Error(`${redactImageSource(source)} is a tar or OVA archive; extract the disk image from it`);
+  const [, , other] = OTHER_FORMATS.find(([offset, text]) => has(offset, text)) ?? [];
+  if (other !== undefined)
+    throw new Error(
+      `${redactImageSource(source)} is a ${other} image; convert it with \`qemu-img convert -O qcow2\``,
     );
   if (!head.startsWith("514649fb")) return "raw";
   // This is checked before qemu-img sees the image, because even `qemu-img info` may open the files that it names.

@@ -17,6 +17,7 @@ import type { TapDevices } from "#agent/instances/drivers/guest/tap-devices.ts";
 import type { InstanceUsage } from "#agent/ports/instances.ts";
 import type { ResolvedNic } from "#shared/instances/nics.ts";
 import {
+  firmwareOf,
   nicModelOf,
   diffDevices,
   requireHypervisorSupport,
@@ -28,11 +29,12 @@ import {
 } from "#shared/instances/qemu-config.ts";
 import type { MigrationRole } from "#shared/instances/migration-outcome.ts";
 import { parametersOf } from "#shared/model/hypervisor-parameters.ts";
-import { copyImage } from "./copy-disk-image.ts";
+import { bootsOnlyWithUefi, copyImage } from "./copy-disk-image.ts";
 import { QemuWorkDir } from "./working-directory.ts";
 import { changeDevices } from "./hot-plug.ts";
 import {
   beginReceiving,
+  DH_PARAMETERS,
   KEY_USER,
   migrateOut,
   statusOf,
@@ -93,14 +95,16 @@ export class QemuDriver implements Driver {
   }
 
   async install(
-    { system }: Pick<LaunchSpec, "system">,
+    { system, params }: Pick<LaunchSpec, "system" | "params">,
     { disks: [first] }: InstancePaths,
     signal: AbortSignal,
   ): Promise<void> {
-    const { image } = this.#launcher.systemOf(system);
+    const { image, kernel } = this.#launcher.systemOf(system);
     if (image === null) return;
     if (first === undefined) throw new Error(`image ${system} needs a disk`);
     await copyImage({ ...image, path: await this.#deps.images.find(image, signal) }, first, signal);
+    if (kernel === null && firmwareOf(params).firmware === undefined && (await bootsOnlyWithUefi(first.path)))
+      throw new Error(`image ${system} boots only with UEFI; give the instance the parameter firmware=uefi`);
   }
 
   async start(launch: LaunchSpec): Promise<RunningStatus> {
@@ -110,7 +114,7 @@ export class QemuDriver implements Driver {
       parametersOf(hvparams),
       this.#launcher.hypervisor,
     );
-    const machine = withMemoryPadding(hardware, this.#deps.rulesLevel());
+    const machine = withMemoryPadding({ ...hardware, ...firmwareOf(launch.params) }, this.#deps.rulesLevel());
     return this.#launcher.run(launch, { machine, home: launch.home });
   }
 
@@ -320,7 +324,7 @@ export class QemuDriver implements Driver {
 }
 
 async function writeKey(home: QemuWorkDir, name: string, key: string): Promise<string> {
-  await home.write(`${name}/keys.psk`, `${KEY_USER}:${key}\n`);
+  await home.writeDirectory(name, { "keys.psk": `${KEY_USER}:${key}\n`, "dh-params.pem": DH_PARAMETERS });
   return name;
 }
 

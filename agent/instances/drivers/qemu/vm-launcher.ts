@@ -9,15 +9,18 @@ import type {
   RunningStatus,
   DesiredInstance,
 } from "#agent/instances/drivers/driver-interface.ts";
+import { exists } from "#agent/instances/drivers/file-exists.ts";
+import { hostNameServers } from "#agent/instances/drivers/guest/host-name-servers.ts";
 import type { TapDevices } from "#agent/instances/drivers/guest/tap-devices.ts";
 import type { SystemSetting } from "#agent/ports/instances.ts";
 import { QEMU } from "#agent/host/programs/qemu-detection.ts";
-import { seedFiles } from "#shared/instances/cloud-init.ts";
+import { seedFiles, type HostNetwork } from "#shared/instances/cloud-init.ts";
 import {
   qemuArguments,
   newVmHardware,
   processLimitsOf,
   replicaQemuArguments,
+  UEFI_FIRMWARE,
   type NicConnection,
   type Devices,
   type Hypervisor,
@@ -95,10 +98,13 @@ export class VmLauncher {
     const { uuid, name, system, params, isMirrored } = launch;
     const { machine } = vmState;
     const { user, ...boot } = this.systemOf(system);
+    if (machine.firmware === "uefi" && !(await exists(UEFI_FIRMWARE)))
+      throw new Error("UEFI needs firmware on this host; run `apt-get install ovmf`");
     await this.#vms.put(uuid, { ...vmState, ...(isMirrored && { isMirrored }) });
     const home = new QemuWorkDir(launch.home);
     for (const file of Object.values(this.#vms.files)) await home.remove(file);
-    const seed = await seedDisk(seedFiles(launch), join(this.#options.directory, uuid, "seed"));
+    const network = await this.#hostNetworkOf(launch);
+    const seed = await seedDisk(seedFiles(launch, network), join(this.#options.directory, uuid, "seed"));
     await home.write(this.#vms.files.seed, seed);
     for (const nic of machine.cards) await this.connect(launch, nic);
     const { root_path: root, kernel_args: extraArgs } = parametersOf(launch.hvparams);
@@ -148,6 +154,13 @@ export class VmLauncher {
 
   connectionOf(nic: VmNic, forward: readonly [number, number] | null): NicConnection {
     return nic.link === "" ? { forward } : { tap: this.#deps.taps.nameOf(nic) };
+  }
+
+  async #hostNetworkOf({ cards }: LaunchSpec): Promise<HostNetwork> {
+    const mtus = new Map<string, number>();
+    for (const nic of cards.filter(({ link }) => link !== ""))
+      mtus.set(nic.uuid, (await this.#deps.taps.bridgeOf(nic)).mtu);
+    return { nameServers: await hostNameServers(), mtus };
   }
 
   async #waitForMonitor(uuid: string): Promise<void> {

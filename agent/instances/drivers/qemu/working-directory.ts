@@ -1,7 +1,6 @@
 import { once } from "node:events";
 import type { FileHandle } from "node:fs/promises";
 import { connect, type Socket } from "node:net";
-import { dirname } from "node:path";
 
 import { pathOf, WorkloadPath } from "#agent/lib/files/workload-path.ts";
 
@@ -28,14 +27,18 @@ export class QemuWorkDir {
     return this.#path.below(name).openSocket();
   }
 
-  /** Writes a file in QEMU's working directory. Its name may include one subdirectory, which is replaced. */
   async write(name: string, content: string | Uint8Array): Promise<void> {
-    const isNested = name.includes("/");
-    await this.remove(isNested ? dirname(name) : name);
-    if (isNested) await this.#path.below(dirname(name)).makeDirectory(0o755);
+    await this.remove(name);
     await using file = await this.#path.below(name).open("create");
     await file.writeFile(content);
     await file.chmod(0o644);
+  }
+
+  /** Replaces a subdirectory with one that holds these files. */
+  async writeDirectory(name: string, files: Readonly<Record<string, string>>): Promise<void> {
+    await this.remove(name);
+    await this.#path.below(name).makeDirectory(0o755);
+    for (const [file, content] of Object.entries(files)) await this.write(`${name}/${file}`, content);
   }
 
   /** Lets QEMU write to a file that the agent has created beside this directory since QEMU started. */

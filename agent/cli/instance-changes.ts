@@ -1,0 +1,170 @@
+import type { Command } from "commander";
+
+import { AppliedManifest } from "#shared/contract/manifest.ts";
+import type { InstanceDetail } from "#shared/contract/workloads.ts";
+import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+
+import { callAndParse, CliError, parserOf, type Target } from "./api-client.ts";
+import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
+import {
+  clientCommand,
+  listOption,
+  print,
+  readAssignment,
+  requireSize,
+  targetOf,
+  wholeNumber,
+  type ConnectionOptions,
+} from "./connection-options.ts";
+import { runGanetiJob } from "./ganeti-client.ts";
+import { fetchInstance, INSTANCE_HELP, instancePath } from "./instances-client.ts";
+import { waitForJobSuccess } from "./jobs.ts";
+
+type Assignments = Readonly<Record<string, string>>;
+
+interface ModifyOptions extends ConnectionOptions {
+  readonly memory?: string;
+  readonly vcpus?: number;
+  readonly env?: Assignments;
+  readonly param?: Assignments;
+  readonly hvparam?: Assignments;
+  readonly unset?: readonly string[];
+}
+
+const ganetiPath = (uuid: string, operation: string): string => `/2/instances/${uuid}/${operation}`;
+
+export function instanceChangeCommands(instances: Command): void {
+  clientCommand(
+    instances,
+    "modify",
+    "change an instance; it restarts if it would not see the change otherwise",
+  )
+    .argument("<instance>", INSTANCE_HELP)
+    .option("--memory <size>", "memory limit, such as 512M")
+    .option("--vcpus <n>", "number of vCPUs", wholeNumber(1, 4096))
+    .option("--env <name=value>", "set an environment variable; repeatable", readAssignment)
+    .option("--param <name=value>", "set a parameter; repeatable", readAssignment)
+    .option("--hvparam <name=value>", "set a hypervisor parameter of a VM; repeatable", readAssignment)
+    .addOption(listOption("--unset <names>", "remove variables, parameters or hypervisor parameters"))
+    .action(async (text: string, options: ModifyOptions) => {
+      const target = await targetOf(options);
+      const instance = await fetchInstance(target, text);
+      const applied = await patchAsManifest(
+        target,
+        options,
+        instancePath(instance.uuid),
+        changesOf(instance, options),
+      );
+      const outcome = applied.job === null ? "nothing to change" : `changed instance ${instance.name}`;
+      print(options, applied, () => escapeControls(outcome));
+    });
+
+  clientCommand(instances, "reinstall", "replace an instance's first disk with a fresh copy of an image")
+    .argument("<instance>", INSTANCE_HELP)
+    .option("--image <name>", "another image than the current one")
+    .option("--force", "confirm the operation without a prompt")
+    .action(
+      async (
+        text: string,
+        options: ConnectionOptions & { readonly image?: string; readonly force?: true },
+      ) => {
+        const target = await targetOf(options);
+        const { uuid, name, state } = await fetchInstance(target, text);
+        const [path, body] = [ganetiPath(uuid, "reinstall"), { os: options.image, start: state === "up" }];
+        if (
+          !(await reviewLosses(target, options, {
+            method: "POST",
+            path,
+            body,
+            force: options.force ?? options.yes,
+          }))
+        )
+          throw new CliError(
+            `this would erase the first disk and the files of ${name}; use --force to confirm`,
+          );
+        const job = await runGanetiJob(target, "POST", forcedIf(true, path), body);
+        print(options, job, () => `reinstalled instance ${escapeControls(name)}`);
+      },
+    );
+
+  clientCommand(instances, "rename", "rename a stopped instance")
+    .argument("<instance>", INSTANCE_HELP)
+    .argument("<name>", "the new name")
+    .action(async (text: string, name: string, options: ConnectionOptions) => {
+      const target = await targetOf(options);
+      const { uuid } = await fetchInstance(target, text);
+      const job = await runGanetiJob(target, "PUT", ganetiPath(uuid, "rename"), { new_name: name });
+      print(options, job, () => escapeControls(`renamed instance ${text} to ${name}`));
+    });
+
+  clientCommand(instances, "import", "create an instance from an export")
+    .argument("<name>", "name of the new instance")
+    .option("--from <export>", "name of the exported instance (default: the new name)")
+    .option("--on <host>", "host to run the instance on (default: the host with the most free capacity)")
+    .option("--stopped", "create the instance without starting it")
+    .action(
+      async (
+        name: string,
+        options: ConnectionOptions & {
+          readonly from?: string;
+          readonly on?: string;
+          readonly stopped?: true;
+        },
+      ) => {
+        const { from, on, stopped } = options;
+        const body = {
+          __version__: 1,
+          disks: [],
+          nics: [],
+          mode: "import",
+          instance_name: name,
+          src_path: from,
+          pnode: on,
+          start: !stopped,
+        };
+        const job = await runGanetiJob(await targetOf(options), "POST", "/2/instances", body);
+        print(options, job, () => `imported instance ${escapeControls(name)}`);
+      },
+    );
+}
+
+function changesOf(instance: InstanceDetail, options: ModifyOptions): object {
+  const { memory, vcpus, unset = [] } = options;
+  const maps = [
+    ["env", options.env],
+    ["params", options.param],
+    ["hvparams", options.hvparam],
+  ] as const;
+  const unknown = unset.find((name) => !maps.some(([field]) => Object.hasOwn(instance[field], name)));
+  if (unknown !== undefined) throw new CliError(`${instance.name} has no variable or parameter ${unknown}`);
+  const changed = maps.map(([field, given]) => {
+    const kept = Object.entries(instance[field]).filter(([name]) => !unset.includes(name));
+    return [field, { ...Object.fromEntries(kept), ...given }] as const;
+  });
+  const size = memory && requireSize(memory);
+  return { memory: size, min_memory: size, vcpus, ...Object.fromEntries(changed) };
+}
+
+/** Changes fields of an instance or a scaling group after a review of the losses, and waits for the job. */
+export async function patchAsManifest(
+  target: Target,
+  options: ConnectionOptions & { readonly force?: true },
+  path: string,
+  body: object,
+): Promise<AppliedManifest> {
+  const isAccepted = await reviewLosses(target, options, {
+    method: "PATCH",
+    path,
+    body,
+    force: options.force,
+  });
+  const applied = await callAndParse(
+    target,
+    "PATCH",
+    forcedIf(isAccepted, path),
+    parserOf(AppliedManifest),
+    body,
+  );
+  if (applied.job !== null) await waitForJobSuccess(target, applied.job);
+  return applied;
+}

@@ -1,0 +1,119 @@
+#!/usr/bin/perl
+# Runs further commands in a container for the agent, as root, beside the container's runtime. It stays resident, which
+# Node is too large for. shared/contract/exec-frames.ts describes the frames.
+#
+#   exec.pl DIRECTORY RUNTIME...     listens on DIRECTORY/exec.sock, for root and the directory's owner only
+use strict;
+use warnings;
+use Socket;
+
+my ($directory, @runtime) = @ARGV;
+my ($STDIN, $STDOUT, $STDERR, $EXIT, $SIZE, $START) = 0 .. 5;
+# The numbers of these requests are the same on amd64 and arm64.
+my ($TIOCSPTLCK, $TIOCGPTN, $TIOCSWINSZ) = (0x40045431, 0x80045430, 0x5414);
+my $FRAME_BYTES_MAX = 1 << 20;
+
+chdir $directory or die "muster: $directory: $!\n";
+my $owner = (stat '.')[4];
+my $umask = umask 0;
+socket(my $listener, AF_UNIX, SOCK_STREAM, 0) or die "muster: socket: $!\n";
+bind($listener, pack_sockaddr_un('exec.sock')) && listen($listener, 16) or die "muster: exec is unavailable: $!\n";
+umask $umask;
+chdir '/';
+$SIG{CHLD} = 'IGNORE';
+while (1) {
+	accept(my $client, $listener) or sleep(1), next;
+	my (undef, $peer) = unpack 'iI', getsockopt($client, SOL_SOCKET, SO_PEERCRED);
+	next if $peer != 0 && $peer != $owner || (fork // 1);
+	$SIG{CHLD} = 'DEFAULT';
+	close $listener;
+	serve($client);
+	exit;
+}
+
+sub readFrame {
+	my ($client) = @_;
+	read($client, my $head, 5) == 5 or return;
+	my ($type, $length) = unpack 'CN', $head;
+	my $data = '';
+	$length <= $FRAME_BYTES_MAX && read($client, $data, $length) == $length or return;
+	return ($type, $data);
+}
+
+sub writeAll {
+	my ($handle, $data) = @_;
+	while (length $data) { substr($data, 0, syswrite($handle, $data) // return) = '' }
+	return 1;
+}
+
+# Returns the two ends of a new terminal. SIZE holds the rows and columns.
+sub openTerminal {
+	my ($size) = @_;
+	my ($unlock, $number) = (pack('i', 0), pack('I', 0));
+	open(my $master, '+<', '/dev/ptmx') or die "muster: /dev/ptmx: $!\n";
+	ioctl($master, $TIOCSPTLCK, $unlock) && ioctl($master, $TIOCGPTN, $number) or die "muster: /dev/ptmx: $!\n";
+	resize($master, $size);
+	return ($master, '/dev/pts/' . unpack('I', $number));
+}
+
+sub resize {
+	my ($terminal, $size) = @_;
+	my $window = pack 'S4', unpack('n2', $size), 0, 0;
+	ioctl($terminal, $TIOCSWINSZ, $window);
+}
+
+sub serve {
+	my ($client) = @_;
+	my ($type, $start) = readFrame($client) or return;
+	return if $type != $START;
+	my ($size, $words) = unpack 'a4 a*', $start;
+	my $isTerminal = $size ne "\0" x 4;
+	my ($input, %outputs, @ends);
+	if ($isTerminal) {
+		($input, my $path) = openTerminal($size);
+		open(my $slave, '+<', $path) or die "muster: $path: $!\n";
+		%outputs = ($STDOUT => $input);
+		@ends = ($slave) x 3;
+	} else {
+		pipe($ends[0], $input) && pipe($outputs{$STDOUT}, $ends[1]) && pipe($outputs{$STDERR}, $ends[2]) or return;
+	}
+	my $command = fork // return;
+	if (!$command) {
+		open(STDIN, '<&', $ends[0]) && open(STDOUT, '>&', $ends[1]) && open(STDERR, '>&', $ends[2]) or exit 125;
+		# The runtime reads no option after the container's name.
+		exec(@runtime, 'exec', $isTerminal ? '--tty' : (), 'guest', split(/\0/, $words, -1)) or exit 125;
+	}
+	close $_ for @ends;
+	$SIG{PIPE} = 'IGNORE';
+	my $reader = fork // return;
+	if (!$reader) {
+		close $_ for $isTerminal ? () : values %outputs;
+		# Input is read to its end even after the command's: a closed socket would make the agent drop unread output.
+		while (my ($type, $data) = readFrame($client)) {
+			if ($type == $SIZE) { resize($input, $data) && kill('WINCH', $command) if $isTerminal }
+			elsif (length $data) { writeAll($input, $data) if defined fileno $input }
+			elsif (!$isTerminal) { close $input }
+		}
+		kill 'HUP', $command if parentOf($command) == getppid;
+		exit;
+	}
+	close $input if !$isTerminal;
+	while (%outputs) {
+		my $ready = '';
+		vec($ready, fileno $_, 1) = 1 for values %outputs;
+		select($ready, undef, undef, undef);
+		for my $channel (grep { vec($ready, fileno $outputs{$_}, 1) } keys %outputs) {
+			my $data;
+			sysread($outputs{$channel}, $data, 65536) && writeAll($client, pack('CN/a*', $channel, $data)) or delete $outputs{$channel};
+		}
+	}
+	waitpid $command, 0;
+	writeAll($client, pack('CN/a*', $EXIT, chr($? & 127 ? 128 + ($? & 127) : $? >> 8)));
+	waitpid $reader, 0;
+}
+
+# A command's process ID may be reused once it has exited.
+sub parentOf {
+	open(my $status, '<', "/proc/$_[0]/status") or return -1;
+	return (map { /^PPid:\s*(\d+)/ } <$status>)[0] // -1;
+}

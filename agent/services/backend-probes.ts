@@ -1,0 +1,93 @@
+import { Type, type Static } from "typebox";
+
+import { defineRpc } from "#agent/lib/rpc.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import type { BalancerSettings } from "#shared/elastic/balancer-policy-settings.ts";
+import { balancingOf } from "#shared/elastic/effective-policies.ts";
+import type { ProbeBackend } from "#shared/elastic/node-status.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+import { hostInUrl } from "#shared/lib/host-in-url.ts";
+import { Nullable } from "#shared/model/nullable.ts";
+import type { Check } from "./checks/check-interface.ts";
+import { httpCheck } from "./checks/http.ts";
+import { tcpCheck } from "./checks/tcp.ts";
+
+const PROBE_EVERY_MS = 250;
+const DEFAULT_TIMEOUT_S = 5;
+const REQUEST_TIMEOUT_MS = 60_000;
+/** A result that was not asked for this long is dropped. */
+const FORGET_MS = 5000;
+const FAILURE_CHARS_MAX = 200;
+const NOT_CHECKED = "no answer yet";
+
+const ProbeRequest = Type.Object({
+  node: Type.String(),
+  port: Type.Integer({ minimum: 1, maximum: 65_535 }),
+});
+type ProbeRequest = Static<typeof ProbeRequest>;
+const PROBE = defineRpc("elastic.probe", "bulk", {
+  request: ProbeRequest,
+  response: Type.Object({ failure: Nullable(Type.String({ maxLength: FAILURE_CHARS_MAX })) }),
+});
+
+interface Deps {
+  readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
+  readonly registry: Pick<Registry, "state">;
+  readonly clock: Pick<Clock, "monotonicMs">;
+}
+
+/**
+ * Lets the leader run a load balancer's health check on a new instance before the instance gets requests. The
+ * instance's own host runs the check, since a firewall may keep the leader out.
+ */
+export function backendProbes(deps: Deps): ProbeBackend {
+  const { transport, clock } = deps;
+  const results = new Map<string, { failure: string | null; askedMs: number; dueMs: number }>();
+  PROBE.handle(transport, (request) => probeLocally(deps, request));
+  return ({ id: node, instance, action }, { host, port }) => {
+    const nowMs = clock.monotonicMs();
+    for (const [key, { askedMs }] of results) if (nowMs - askedMs > FORGET_MS) results.delete(key);
+    const key = `${instance} ${action} ${host} ${port}`;
+    const result = results.get(key) ?? { failure: NOT_CHECKED, askedMs: nowMs, dueMs: nowMs };
+    results.set(key, Object.assign(result, { askedMs: nowMs }));
+    if (nowMs < result.dueMs) return result.failure;
+    result.dueMs = Infinity;
+    const answer =
+      host === transport.self
+        ? probeLocally(deps, { node, port })
+        : PROBE.call(transport, host, { node, port }, { timeoutMs: REQUEST_TIMEOUT_MS });
+    void answer
+      .catch((error: unknown) => ({ failure: errorMessage(error) }))
+      .then(({ failure }) => Object.assign(result, { failure, dueMs: clock.monotonicMs() + PROBE_EVERY_MS }));
+    return result.failure;
+  };
+}
+
+async function probeLocally({ registry: { state }, transport }: Deps, { node, port }: ProbeRequest) {
+  const balancing = balancingOf(state, state.elasticNodes.get(node)?.cluster ?? null);
+  const host = state.members.get(transport.self)?.addr;
+  if (balancing === null || host === undefined) return { failure: NOT_CHECKED };
+  const signal = AbortSignal.timeout((balancing.monitor?.timeoutS ?? DEFAULT_TIMEOUT_S) * 1000);
+  const failure = await checkOf(
+    balancing,
+    host,
+    port,
+  )({ signal, begin: () => {} }).then(
+    (verdict) => (verdict.state === "pass" ? null : verdict.output),
+    (error: unknown) => (signal.aborted ? "timed out" : errorMessage(error)),
+  );
+  return { failure: failure?.slice(0, FAILURE_CHARS_MAX) ?? null };
+}
+
+function checkOf({ monitor }: BalancerSettings, host: string, port: number): Check {
+  if (!monitor?.http) return tcpCheck({ host, port });
+  const { method, path, codes } = monitor.http;
+  const expected = codes.split(",").flatMap((range) => {
+    const [first = 0, last = first] = range.split("-").map(Number);
+    return Array.from({ length: Math.max(0, last - first + 1) }, (_, i) => first + i);
+  });
+  const url = `${monitor.isTls ? "https" : "http"}://${hostInUrl(host)}:${port}${path}`;
+  return httpCheck({ url, insecure: true, method, headers: {}, body: null, expected });
+}

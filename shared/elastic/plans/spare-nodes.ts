@@ -1,0 +1,74 @@
+import type { ClusterView } from "#shared/instances/cluster-view.ts";
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import type { Command } from "#shared/registry/command-catalog.ts";
+import { deterministicId, nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { Profile } from "#shared/registry/records/elastic-profile-and-policy.ts";
+import { elasticClusterRules } from "#shared/registry/reducers/elastic-cluster.ts";
+import { beginTransaction } from "#shared/registry/state-transaction.ts";
+import { effectivePolicies } from "#shared/elastic/effective-policies.ts";
+import { commands, idleStep, type PlanContext } from "./action-steps.ts";
+import { drainSteps } from "./load-balancer-drain.ts";
+import { growCommand, planNewInstances } from "./new-node-instances.ts";
+
+// A spare is a temporary node that serves a load-balanced cluster's requests while others are replaced or moved.
+
+interface Spares<T> {
+  readonly ids: readonly string[];
+  readonly creation: readonly Command[];
+  /** What was planned with the spares' capacity taken. */
+  readonly rest: T;
+}
+
+/**
+ * Plans up to `count` spares, and then the rest of the action. Returns null if no spare fits, or if `planRest` returns
+ * null because the spares leave too little capacity.
+ */
+export function planSpares<T>(
+  { clusterView, action }: PlanContext,
+  cluster: ElasticCluster,
+  { profile, count }: { readonly profile: Profile; readonly count: number },
+  planRest: (view: ClusterView) => T | null,
+): Spares<T> | null {
+  const { registry } = clusterView;
+  const policies = effectivePolicies(registry, cluster);
+  const nodes = nodesOfCluster(registry, cluster.id);
+  const place = (affinity: typeof policies.affinity) =>
+    planNewInstances(clusterView, profile, count, { nodes, policies: { ...policies, affinity } });
+  const first = place(policies.affinity);
+  // Instances with a fixed port cannot share a host.
+  const hasFixedPort = typeof first !== "string" && first.template.params["port"] !== undefined;
+  const growth = hasFixedPort ? place({ zone: null, ...policies.affinity, rule: "anti-affinity" }) : first;
+  if (typeof growth === "string") return null;
+  const placed = growth.nodes.filter((one) => one.place.host !== null);
+  const creation = growCommand(cluster, { ...growth, nodes: placed }, { action, profile: profile.id });
+  const [grow] = creation;
+  if (grow?.type !== "elasticcluster.grow") return null;
+  const transaction = beginTransaction(registry);
+  try {
+    const entry = { index: registry.index + 1, at: cluster.initAt, by: "agent" };
+    if (!elasticClusterRules["elasticcluster.grow"].reduce(transaction.state, grow, entry).ok) return null;
+    const rest = planRest({ ...clusterView, registry: transaction.state });
+    const length = placed.reduce((sum, one) => sum + one.count, 0);
+    const ids = Array.from({ length }, (_, i) => deterministicId("node", cluster.id, cluster.nextIndex + i));
+    return rest === null ? null : { ids, creation, rest };
+  } finally {
+    transaction.rollback();
+  }
+}
+
+/** Drains and deletes the spares. They are deleted too if the job fails or is canceled before that. */
+export function spareRemovalSteps(
+  { action }: PlanContext,
+  cluster: ElasticCluster,
+  ids: readonly string[],
+): readonly StepSpec[] {
+  if (ids.length === 0) return [];
+  const deletion: Command = { type: "elasticnode.delete", nodes: [...ids], action };
+  return [
+    ...drainSteps(ids, action),
+    { do: "commands", commands: [deletion], only: "rollback" },
+    commands(deletion),
+    idleStep(cluster),
+  ];
+}

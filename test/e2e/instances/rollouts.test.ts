@@ -1,0 +1,144 @@
+import { get } from "node:http";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { afterAll, beforeAll, expect, test, vi } from "vitest";
+
+import type { ScalingGroupDetail } from "#shared/contract/workloads.ts";
+import { MusterCommand } from "#test/support/clients/muster-command.ts";
+import {
+  formCluster,
+  TestFleet,
+  untilSupportedLevel,
+  type AgentProcess,
+} from "#test/support/fleet/agent-processes.ts";
+import { runShellOn } from "#test/support/host-shell.ts";
+import { printed } from "#test/support/manual/doc-commands.ts";
+
+// Sends requests through a real HAProxy while a scaling group is updated, rolled back and moved. None may fail.
+
+const LONG = { timeout: 60_000, interval: 200 };
+const CLIENTS = 4;
+/** Answers with its release, but with 500 during its first second. The release `broken` never recovers. */
+const SERVER = `
+import os, time, http.server as web
+release, start = os.environ.get("OSP_RELEASE", "first"), time.time()
+assert release != "crashing"
+class Answer(web.BaseHTTPRequestHandler):
+    def do_GET(self):
+        time.sleep(0.02)
+        self.send_response(500 if release == "broken" or time.time() - start < 1 else 200)
+        self.end_headers()
+        self.wfile.write(release.encode())
+    def log_message(self, *all):
+        pass
+web.ThreadingHTTPServer(("", int(os.environ["PORT"])), Answer).serve_forever()
+`;
+
+const stack = new AsyncDisposableStack();
+let agents: AgentProcess[];
+let balancer: AgentProcess;
+let cli: MusterCommand;
+
+const group = async () =>
+  (await balancer.get("/muster/v1/elastic-clusters/farm")).json as unknown as ScalingGroupDetail;
+const hosts = async () => (await group()).instances.map(({ host }) => host);
+
+function request(): Promise<string> {
+  return new Promise((resolve) => {
+    get({ host: balancer.address, port: 8080, agent: false, timeout: 20_000 }, (response) => {
+      let body = "";
+      response.on("data", (chunk: Buffer) => (body += String(chunk)));
+      response.on("close", () => resolve(response.statusCode === 200 ? body : `HTTP ${response.statusCode}`));
+    }).on("error", (error) => resolve(error.message));
+  });
+}
+
+/** Returns the distinct answers that clients got during `work`, in the order of their first appearance. */
+async function answersDuring(work: () => Promise<unknown>): Promise<string[]> {
+  const answers = new Set([await request()]);
+  const done = new AbortController();
+  const client = async (): Promise<void> => {
+    while (!done.signal.aborted) {
+      answers.add(await request());
+      await sleep(10);
+    }
+  };
+  const clients = Array.from({ length: CLIENTS }, client);
+  await work().finally(() => done.abort());
+  await Promise.all(clients);
+  return [...answers];
+}
+
+const update = (release: string, ...more: string[]) =>
+  cli.run("scaling-groups", "update", "farm", "--env", `OSP_RELEASE=${release}`, ...more);
+const succeeds = async (command: ReturnType<typeof update>) =>
+  expect(await command).toMatchObject({ code: 0 });
+
+beforeAll(async () => {
+  const images = [{ name: "web", command: ["/usr/bin/python3", "-c", SERVER] }];
+  const fleet = stack.use(await TestFleet.create({ env: { MUSTER_IMAGES: JSON.stringify(images) } }));
+  agents = [await fleet.add(), await fleet.add(), await fleet.add()];
+  [balancer] = agents as [AgentProcess];
+  balancer.env["MUSTER_BALANCER_LISTEN"] = balancer.address;
+  await Promise.all(agents.map((agent) => agent.start()));
+  await formCluster(agents);
+  await untilSupportedLevel(...agents);
+  cli = new MusterCommand(balancer);
+  await succeeds(
+    cli.run("scaling-groups", "create", "farm", "--image", "web", "--size", "2", "--memory", "64M", "--heal"),
+  );
+  await runShellOn(
+    balancer,
+    `${printed("INSTANCES", "muster scaling-groups update farm --port")} --start-timeout 8`,
+  );
+  await vi.waitFor(async () => expect([await request(), await request()]).toEqual(["first", "first"]), LONG);
+});
+afterAll(() => stack.disposeAsync());
+
+test("an update and its rollback drop no request, and keep the instances on different hosts", async () => {
+  const before = await hosts();
+  expect(new Set(before).size).toBe(2);
+  expect(await answersDuring(() => succeeds(update("second")))).toEqual(["first", "second"]);
+  // The image is unchanged, so the manual's update does nothing.
+  const rollback = () =>
+    runShellOn(balancer, printed("INSTANCES", "muster scaling-groups update farm --image"));
+  expect(await answersDuring(rollback)).toEqual(["second", "first"]);
+  expect([await request(), await request(), await hosts()]).toEqual(["first", "first", before]);
+});
+
+test.each([
+  ["broken", "The health check did not pass within 8 s: HTTP 500"],
+  ["crashing", "AssertionError"],
+])("a %s release gets no request, and no instance is stopped for it", async (release, reason) => {
+  const { instances } = await group();
+  const fails = async () => {
+    const { code, err } = await update(release);
+    expect([code, err]).toEqual([1, expect.stringMatching(`was rolled back.*${reason}`)]);
+  };
+  expect(await answersDuring(fails)).toEqual(["first"]);
+  expect(await group()).toMatchObject({ status: "active", instances });
+});
+
+test("a drain drops no request, even of a group's only instance", async () => {
+  await succeeds(cli.run("scaling-groups", "resize", "farm", "1"));
+  const [host] = (await hosts()) as [string];
+  expect(await answersDuring(() => succeeds(cli.run("drain", host)))).toEqual(["first"]);
+  expect(await hosts()).toEqual([expect.not.stringMatching(`^${host}$`)]);
+  await succeeds(cli.run("undrain", host));
+});
+
+test("restarting the agents one by one, as a package upgrade does, drops no request", async () => {
+  const restartAll = async () => {
+    for (const agent of agents) {
+      await agent.stop();
+      const other = agents.find((one) => one !== agent) as AgentProcess;
+      await other.until("the agent is missed", async () => {
+        const { json } = await other.get(`/muster/v1/hosts/${agent.name}`);
+        return json.liveness !== "alive";
+      });
+      await agent.start();
+      await vi.waitFor(async () => expect(await group()).toMatchObject({ status: "active" }), LONG);
+    }
+  };
+  expect(await answersDuring(restartAll)).toEqual(["first"]);
+});
