@@ -32,7 +32,7 @@ export function withPolicyOptions(command: Command): Command {
       "serve the group over HTTP on this port of the load balancer hosts",
       wholeNumber(1, 65_535),
     )
-    .option("--health-path <path>", "path that a healthy instance answers with 2xx or 3xx, such as /health")
+    .option("--health-path <path>", "path at which a healthy instance returns 2xx or 3xx, such as /health")
     .option(
       "--start-timeout <s>",
       `seconds in which an updated instance must become healthy (default: ${DEFAULT_START_TIMEOUT_S})`,

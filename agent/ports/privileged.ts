@@ -47,7 +47,7 @@ export interface Container {
   readonly process?: ContainerProcess;
 }
 
-export interface ContainerProcess {
+interface ContainerProcess {
   readonly user: { readonly uid: number; readonly gid: number; readonly additionalGids: readonly number[] };
   readonly cwd: string;
   /** Defaults for the container's variables. */

@@ -20,7 +20,7 @@ const REQUEST_TIMEOUT_MS = 60_000;
 /** A result that was not asked for this long is dropped. */
 const FORGET_MS = 5000;
 const FAILURE_CHARS_MAX = 200;
-const NOT_CHECKED = "no answer yet";
+const NOT_CHECKED = "no response yet";
 
 const ProbeRequest = Type.Object({
   node: Type.String(),
@@ -54,11 +54,11 @@ export function backendProbes(deps: Deps): ProbeBackend {
     results.set(key, Object.assign(result, { askedMs: nowMs }));
     if (nowMs < result.dueMs) return result.failure;
     result.dueMs = Infinity;
-    const answer =
+    const response =
       host === transport.self
         ? probeLocally(deps, { node, port })
         : PROBE.call(transport, host, { node, port }, { timeoutMs: REQUEST_TIMEOUT_MS });
-    void answer
+    void response
       .catch((error: unknown) => ({ failure: errorMessage(error) }))
       .then(({ failure }) => Object.assign(result, { failure, dueMs: clock.monotonicMs() + PROBE_EVERY_MS }));
     return result.failure;

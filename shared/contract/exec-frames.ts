@@ -3,7 +3,7 @@
 
 /** Empty `stdin` data ends the input. `exit` holds one byte. `size` holds rows and columns, two bytes each. */
 export const FRAME = { stdin: 0, stdout: 1, stderr: 2, exit: 3, size: 4, start: 5 } as const;
-export const FRAME_HEAD_BYTES = 5;
+const FRAME_HEAD_BYTES = 5;
 
 export interface Frame {
   readonly type: number;

@@ -120,7 +120,7 @@ export const ScalingGroupDetail = Type.Object({
     }),
   ),
   policies: Type.Array(Type.Object({ name: Text, type: Text, enabled: Type.Boolean() })),
-  /** The group as a manifest describes it, with secrets masked. */
+  /** The group's `env` and `policies` as in a manifest, with secrets masked. */
   spec: Type.Record(Type.String(), Type.Unknown()),
 });
 export type ScalingGroupDetail = Static<typeof ScalingGroupDetail>;

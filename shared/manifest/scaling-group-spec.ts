@@ -111,10 +111,6 @@ export function namedBindings({ registry }: ClusterView, { policies }: ElasticCl
 
 export function describeScalingGroup(view: ClusterView, cluster: ElasticCluster): ScalingGroup {
   const profile = view.registry.profiles.get(cluster.profile);
-  const policies = [...namedBindings(view, cluster)].map(
-    ([name, { policy, enabled }]) =>
-      [name, { ...typedSpecOf(policy), ...(!enabled && { enabled }) }] as const,
-  );
   return {
     ...(profile && describeProfile(view, typedSpecOf(profile))),
     size: cluster.desired,
@@ -123,12 +119,34 @@ export function describeScalingGroup(view: ClusterView, cluster: ElasticCluster)
     timeout_s: cluster.timeoutS,
     metadata: cluster.metadata,
     config: cluster.config,
-    policies: sortedMap(policies),
+    policies: describePolicies(view, cluster),
   };
 }
 
+function describePolicies(view: ClusterView, cluster: ElasticCluster): ScalingGroup["policies"] {
+  const policies = [...namedBindings(view, cluster)].map(
+    ([name, { policy, enabled }]) =>
+      [name, { ...typedSpecOf(policy), ...(!enabled && { enabled }) }] as const,
+  );
+  return sortedMap(policies);
+}
+
+/** Returns the maps of a group that a client must send whole to change one entry, with secrets masked. */
+export function editableMapsOf(
+  view: ClusterView,
+  cluster: ElasticCluster,
+): Pick<ScalingGroup, "env" | "policies"> {
+  const profile = view.registry.profiles.get(cluster.profile);
+  const env = (profile && typedSpecOf(profile).properties["env"]) ?? {};
+  return maskedScalingGroup({ env: env as Environment, policies: describePolicies(view, cluster) });
+}
+
 /** A webhook's URL is usually its only credential. */
-export function maskedScalingGroup({ env, policies, ...rest }: ScalingGroup): ScalingGroup {
+export function maskedScalingGroup({
+  env,
+  policies,
+  ...rest
+}: Partial<ScalingGroup> & Pick<ScalingGroup, "policies">) {
   const { params, profile } = rest;
   return {
     ...rest,
@@ -137,7 +155,7 @@ export function maskedScalingGroup({ env, policies, ...rest }: ScalingGroup): Sc
     policies: withoutSecrets(
       policies,
       (name) => name === "url" || (isSecret(name) && !Object.hasOwn(policies, name)),
-    ) as never,
+    ) as ScalingGroup["policies"],
   };
 }
 

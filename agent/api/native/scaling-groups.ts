@@ -25,8 +25,8 @@ import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import {
   defineScalingGroup,
   describeScalingGroup,
+  editableMapsOf,
   groupCreation,
-  maskedScalingGroup,
   namedBindings,
   previousProfileCreation,
 } from "#shared/manifest/scaling-group-spec.ts";
@@ -237,6 +237,6 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
     type: policy.type,
     enabled,
   }));
-  const spec = maskedScalingGroup(describeScalingGroup(queries, group));
+  const spec = editableMapsOf(queries, group);
   return { ...toSummary(group, instances.length), instances, policies, spec };
 }

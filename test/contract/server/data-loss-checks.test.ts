@@ -228,7 +228,7 @@ describe("a dry run", () => {
       const end = await muster.run(...words, ...own, "--dry-run").catch((error: unknown) => error);
       if (!(end instanceof DryRunExit)) refused.push(words.join(" "));
     }
-    // These commands fail because the test cluster has no login, source, backup, second host or mirrored disks.
+    // These commands fail because the test cluster has no login, source, backup, second host, mirrored disks or earlier release.
     expect(refused).toEqual([
       "databases logins rotate",
       "databases logins remove",
@@ -237,6 +237,7 @@ describe("a dry run", () => {
       "instances move",
       "instances migrate",
       "instances replica",
+      "scaling-groups rollback",
     ]);
     expect([api.registry.state.index, api.removals, api.leaves]).toEqual([index, [], []]);
   });

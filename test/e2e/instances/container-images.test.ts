@@ -82,7 +82,7 @@ describe.skipIf(SKIP_REASON !== null)(SKIP_REASON ?? "OCI images", () => {
   });
 
   test("a container runs as its image says, and a command replaces only CMD", async () => {
-    await untilPrinted("shop1", "runs serve as 1000:1001 50 in /opt/shop for live at /home/app");
+    await untilPrinted("shop1", "runs serve as 1000:1001 50 in /opt/shop for live at /srv/app");
     await typed("muster instances create job --image saved --disk 1G");
     await untilPrinted("job", "runs migrate up as 1000:");
     await typed("muster instances stop job");

@@ -18,7 +18,7 @@ import { printed } from "#test/support/manual/doc-commands.ts";
 
 const LONG = { timeout: 60_000, interval: 200 };
 const CLIENTS = 4;
-/** Answers with its release, but with 500 during its first second. The release `broken` never recovers. */
+/** Responds with its release, but with 500 during its first second. The release `broken` never recovers. */
 const SERVER = `
 import os, time, http.server as web
 release, start = os.environ.get("OSP_RELEASE", "first"), time.time()
@@ -53,20 +53,20 @@ function request(): Promise<string> {
   });
 }
 
-/** Returns the distinct answers that clients got during `work`, in the order of their first appearance. */
-async function answersDuring(work: () => Promise<unknown>): Promise<string[]> {
-  const answers = new Set([await request()]);
+/** Returns the distinct responses that clients got during `work`, in the order of their first appearance. */
+async function responsesDuring(work: () => Promise<unknown>): Promise<string[]> {
+  const responses = new Set([await request()]);
   const done = new AbortController();
   const client = async (): Promise<void> => {
     while (!done.signal.aborted) {
-      answers.add(await request());
+      responses.add(await request());
       await sleep(10);
     }
   };
   const clients = Array.from({ length: CLIENTS }, client);
   await work().finally(() => done.abort());
   await Promise.all(clients);
-  return [...answers];
+  return [...responses];
 }
 
 const update = (release: string, ...more: string[]) =>
@@ -98,11 +98,11 @@ afterAll(() => stack.disposeAsync());
 test("an update and its rollback drop no request, and keep the instances on different hosts", async () => {
   const before = await hosts();
   expect(new Set(before).size).toBe(2);
-  expect(await answersDuring(() => succeeds(update("second")))).toEqual(["first", "second"]);
+  expect(await responsesDuring(() => succeeds(update("second")))).toEqual(["first", "second"]);
   // The image is unchanged, so the manual's update does nothing.
   const rollback = () =>
     runShellOn(balancer, printed("INSTANCES", "muster scaling-groups update farm --image"));
-  expect(await answersDuring(rollback)).toEqual(["second", "first"]);
+  expect(await responsesDuring(rollback)).toEqual(["second", "first"]);
   expect([await request(), await request(), await hosts()]).toEqual(["first", "first", before]);
 });
 
@@ -115,14 +115,14 @@ test.each([
     const { code, err } = await update(release);
     expect([code, err]).toEqual([1, expect.stringMatching(`was rolled back.*${reason}`)]);
   };
-  expect(await answersDuring(fails)).toEqual(["first"]);
+  expect(await responsesDuring(fails)).toEqual(["first"]);
   expect(await group()).toMatchObject({ status: "active", instances });
 });
 
 test("a drain drops no request, even of a group's only instance", async () => {
   await succeeds(cli.run("scaling-groups", "resize", "farm", "1"));
   const [host] = (await hosts()) as [string];
-  expect(await answersDuring(() => succeeds(cli.run("drain", host)))).toEqual(["first"]);
+  expect(await responsesDuring(() => succeeds(cli.run("drain", host)))).toEqual(["first"]);
   expect(await hosts()).toEqual([expect.not.stringMatching(`^${host}$`)]);
   await succeeds(cli.run("undrain", host));
 });
@@ -140,5 +140,5 @@ test("restarting the agents one by one, as a package upgrade does, drops no requ
       await vi.waitFor(async () => expect(await group()).toMatchObject({ status: "active" }), LONG);
     }
   };
-  expect(await answersDuring(restartAll)).toEqual(["first"]);
+  expect(await responsesDuring(restartAll)).toEqual(["first"]);
 });

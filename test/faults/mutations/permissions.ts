@@ -69,12 +69,12 @@ export const PERMISSIONS: MutationGroup = {
       edits: [{ file: "agent/privileged/systemd-units.ts", find: '["NoNewPrivileges=yes", ', put: "[" }],
     },
     {
-      name: "container processes may gain privileges",
+      name: "containers share the host's user namespace",
       edits: [
         {
           file: "agent/privileged/container-config.ts",
-          find: "noNewPrivileges: true",
-          put: "noNewPrivileges: false",
+          find: '["user", "pid",',
+          put: '["pid",',
         },
       ],
     },

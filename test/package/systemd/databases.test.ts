@@ -187,6 +187,20 @@ END
     for (const host of HOSTS) expect(await hosts.run(host, "ls /var/lib/muster")).not.toContain("escaped");
   });
 
+  test("is created from an RDB file, serves TLS, and is exported again", async () => {
+    const output = await hosts.run(
+      "h1",
+      `cd /srv; redis-server --port 0 --unixsocket own.sock --daemonize yes >&2
+       until redis-cli -s own.sock set brought yes >&2; do sleep 0.1; done; redis-cli -s own.sock shutdown save
+       muster databases create moved --engine redis --replicas 2 --from dump.rdb --tls required >&2
+       muster ca >ca.pem; field() { muster databases show moved | awk -v name=$1 '$1 == name {print $2; exit}'; }
+       redis-cli --tls --cacert ca.pem --no-auth-warning -h 10.88.0.1 -p $(field port) -a $(field password) get brought
+       muster databases export moved out.rdb >&2; grep -c brought out.rdb
+       muster databases delete moved --force >&2`,
+    );
+    expect(output).toBe("yes\n1\n");
+  });
+
   test("exceeds its memory limit without affecting the agent or other databases", async () => {
     // Use the replica, so that no failover is in progress during the next test.
     const host = await replicaHost("tarantool");

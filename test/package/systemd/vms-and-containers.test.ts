@@ -485,16 +485,17 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
       const registry = { version: 0.1, http: { addr: "127.0.0.1:5000" }, storage: { inmemory: {} } };
       const script = printed("CONTAINERS", "muster images add", { "registry.example.com": "localhost:5000" });
       const [add, create, exec] = commandsOf(script, 3);
+      for (const host of HOSTS) await hosts.run(host, printed("IMAGES", "touch"));
       await hosts.run(
         "h1",
         `cd /srv; echo '${JSON.stringify(registry)}' >registry.yml; chmod +x docker-registry
        systemd-run --quiet --unit=registry /srv/docker-registry serve /srv/registry.yml
        curl -s --retry 20 --retry-all-errors --retry-delay 1 localhost:5000/v2/
        skopeo copy --dest-tls-verify=false oci-archive:shop.tar docker://localhost:5000/team/shop:1
-       ${add}; ${add}; systemctl stop registry; ${printed("IMAGES", "touch")}
+       ${add}; ${add}; systemctl stop registry
        timeout 60 sh -c 'while muster images | grep -q "do not run"; do sleep 0.2; done'; ${create} --on h1`,
       );
-      expect((await hosts.run("h2", "muster images")).match(/^shop\+.*/gm)).toEqual([
+      expect((await hosts.run("h2", mentioned("muster images"))).match(/^shop\+.*/gm)).toEqual([
         expect.stringContaining("shop:1@sha256:"),
       ]);
       const expectRunning = async (): Promise<void> => {

@@ -707,9 +707,9 @@ describe("images", () => {
       "entry 1 (web): `command` does not apply to a virtual machine",
     ],
     [
-      "a container without a command",
-      [{ name: "a", kind: "container", image: "/a" }],
-      "entry 1 (a): `command` is missing",
+      "a container without an image",
+      [{ name: "a", kind: "container", command: ["a"] }],
+      "entry 1 (a): `image` is missing",
     ],
     [
       "a container with a kernel",

@@ -49,7 +49,8 @@ test.each([DATABASE, BALANCER, MACHINE, SANDBOX, CONTAINER])(
   "$unit cannot gain privileges, change the system or read the agent's files",
   (order) => {
     expect(unitOf(order)).toMatchObject({
-      NoNewPrivileges: "yes",
+      // A container's user namespace confines its set-user-ID programs instead.
+      ...(order !== CONTAINER && { NoNewPrivileges: "yes" }),
       ProtectSystem: "strict",
       ProtectHome: "tmpfs",
       TemporaryFileSystem: "/var/lib/muster:ro /run:ro",
@@ -98,9 +99,9 @@ test("a container's launcher may open only loop devices", () => {
   });
 });
 
-test("a container's processes run in a user namespace and cannot gain privileges", () => {
+test("a container's processes run in a user namespace, with a bounded set of capabilities", () => {
   const config = JSON.parse(unitCommandOf(CONTAINER).variables["MUSTER_CONTAINER"] ?? "");
-  expect(config.process.noNewPrivileges).toBe(true);
+  expect(config.process.capabilities.bounding).not.toContain("CAP_SYS_ADMIN");
   expect(config.linux.namespaces).toContainEqual({ type: "user" });
   expect(config.linux.uidMappings).toEqual([{ containerID: 0, hostID: 0x6f_ff_00_00, size: 65_536 }]);
 });

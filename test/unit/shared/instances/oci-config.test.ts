@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 
 import { imageProcessOf } from "#shared/instances/oci-config.ts";
 
-const passwd = "root:x:0:0::/root:/bin/sh\r\napp:x:1000:1001::/home/app:/bin/sh\n";
+const passwd = "root:x:0:0::/root:/bin/sh\r\napp:x:1000:1001::/srv/app:/bin/sh\n";
 const group = "app:x:1001:\nstaff:x:50:other,app\n";
 const processOf = (config: object | null, architecture = "amd64") =>
   imageProcessOf({ config: JSON.stringify({ architecture, config }), passwd, group }, "amd64");
@@ -19,9 +19,9 @@ test("an image without settings runs as root in /", () => {
 });
 
 test.each([
-  ["app", 1000, 1001, [50], "/home/app"],
-  ["1000", 1000, 1001, [50], "/home/app"],
-  ["app:staff", 1000, 50, [], "/home/app"],
+  ["app", 1000, 1001, [50], "/srv/app"],
+  ["1000", 1000, 1001, [50], "/srv/app"],
+  ["app:staff", 1000, 50, [], "/srv/app"],
   ["65532", 65_532, 0, [], "/"],
   ["7:8", 7, 8, [], "/"],
 ])("USER %s", (User, uid, gid, additionalGids, HOME) => {
