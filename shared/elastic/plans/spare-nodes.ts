@@ -39,7 +39,8 @@ export function planSpares<T>(
   // Instances with a fixed port cannot share a host.
   const hasFixedPort = typeof first !== "string" && first.template.params["port"] !== undefined;
   const growth = hasFixedPort ? place({ zone: null, ...policies.affinity, rule: "anti-affinity" }) : first;
-  if (typeof growth === "string") return null;
+  // A spare would serve from empty disks, and whatever clients wrote to them would be deleted with it.
+  if (typeof growth === "string" || growth.template.disks.length > 0) return null;
   const placed = growth.nodes.filter((one) => one.place.host !== null);
   const creation = growCommand(cluster, { ...growth, nodes: placed }, { action, profile: profile.id });
   const [grow] = creation;

@@ -90,3 +90,23 @@ test("a canceled update leaves no spare, and an update to the cluster's own prof
   await update("old");
   expect([lastJob()?.status, profileNames()]).toEqual(["success", Array(SIZE).fill("old")]);
 });
+
+test("nodes with disks get no spares, whose data would be deleted with them", async () => {
+  const spec = {
+    type: "muster.instance",
+    version: "1.0",
+    properties: { system: "i", memory: 16, disks: [16] },
+  };
+  for (const name of ["stateful", "stateful-new"])
+    await api.requestOk("POST", "/v1/profiles", { profile: { name, spec } });
+  await api.requestOk("POST", "/v1/clusters/farm/actions", { policy_detach: { policy_id: "balance" } });
+  await api.requestOk("POST", "/v1/clusters", {
+    cluster: { name: "store", profile_id: "stateful", desired_capacity: 2 },
+  });
+  await api.requestOk("POST", "/v1/clusters/store/actions", { policy_attach: { policy_id: "balance" } });
+  let most = 0;
+  api.registry.onChange(() => void (most = Math.max(most, nodes().length)));
+  await api.requestOk("PATCH", "/v1/clusters/store", { cluster: { profile_id: "stateful-new" } });
+  await api.settle(30);
+  expect([lastJob()?.status, most]).toEqual(["success", SIZE + 2]);
+});
