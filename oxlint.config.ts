@@ -11,6 +11,7 @@ const PROGRAMS = "#agent/host/programs/**";
 const SUPERVISION = "#agent/host/supervision/**";
 const ADMISSION = "#agent/lib/fair-scheduling/**";
 const OUTBOUND = "#agent/lib/outbound/**";
+const BACKUP_STORE = "#agent/lib/backup-store/**";
 const AUDIT = "#agent/telemetry/audit/**";
 const LIB = ["#agent/lib/*.ts", "#agent/lib/clock/debounce.ts"];
 /** Imports allowed to an agent component in addition to its libraries. Only agent/wiring imports other components. */
@@ -21,6 +22,7 @@ const INSTANCES = [
   ...TYPEBOX,
   SUPERVISION,
   OUTBOUND,
+  BACKUP_STORE,
   "p-queue",
   "#agent/privileged/tap-devices.ts",
   "#agent/privileged/container-config.ts",
@@ -109,6 +111,7 @@ export const WALLS: Walls = {
   "agent/cluster/backup": PART,
   "agent/lib/clock": PART,
   "agent/lib/outbound": PART,
+  "agent/lib/backup-store": [...PART, ...TYPEBOX, "aws4"],
   "agent/jobs": [...PART, ...TYPEBOX, OUTBOUND],
   "agent/config": [...PART, ...TYPEBOX, "ipaddr.js"],
   "agent/cluster/membership": [...PART, ...TYPEBOX],
@@ -129,7 +132,7 @@ export const WALLS: Walls = {
   "agent/host/supervision/output-log.ts": PART,
   "agent/telemetry/issues/workload-output.ts": [...PART, SUPERVISION],
   "agent/instances/balancers/haproxy.ts": [...PART, SUPERVISION],
-  "agent/databases": [...PART, ...TYPEBOX, SUPERVISION],
+  "agent/databases": [...PART, ...TYPEBOX, SUPERVISION, BACKUP_STORE],
   "agent/databases/discovery": [...PART, ADMISSION, AUDIT],
   "agent/databases/proxy": [...PART, ...TYPEBOX, SUPERVISION],
   "agent/databases/backups": [
@@ -140,7 +143,7 @@ export const WALLS: Walls = {
     "#agent/databases/engines/engine-interface.ts",
     "#agent/databases/engines/untrusted-paths.ts",
     "#agent/databases/engines/supported-engines.ts",
-    "aws4",
+    BACKUP_STORE,
   ],
   "agent/databases/engines": [...PART, ...TYPEBOX, SUPERVISION, OUTBOUND, "redis"],
   ...inOrder(

@@ -5,7 +5,7 @@ import { isMistypedAddress } from "#shared/lib/mistyped-ip-address.ts";
 
 import { Value } from "typebox/value";
 
-import type { BucketSetting } from "#agent/ports/database-backups.ts";
+import type { BucketSetting } from "#agent/ports/backup-store.ts";
 import type { SocketAddress } from "#agent/ports/listen-address.ts";
 
 import {

@@ -4,16 +4,15 @@ import { Value } from "typebox/value";
 
 import { BackupDirectory } from "#agent/lib/files/mount-checked-backup-directory.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import type { BucketSetting, DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
+import type { DatabaseBackupSetting } from "#agent/ports/database-backups.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import type { MeshDatabaseBackups } from "./backups/peer-transfer.ts";
-import { DirectoryStore } from "./backups/directory-store.ts";
+import { DATABASE_BACKUPS, type MeshDatabaseBackups } from "./backups/peer-transfer.ts";
 import { BackupScheduler } from "./backups/scheduler.ts";
-import type { BackupStore } from "./backups/store-interface.ts";
+import type { BackupStore } from "#agent/lib/backup-store/store-interface.ts";
 import type { Database } from "./local-database-runtime.ts";
 import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
@@ -22,6 +21,8 @@ import type { ImageFiles } from "#agent/ports/images.ts";
 import type { RestoreSources } from "#agent/databases/tasks/restore-backup.ts";
 import { ExportParams } from "#shared/databases/plans/backup-restore-reinitialize.ts";
 import { DumpTransfer } from "./backups/dump-transfer.ts";
+import { openStore } from "#agent/lib/backup-store/open-store.ts";
+import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 
 const LIST_MS_MAX = 4000;
 
@@ -37,6 +38,7 @@ interface Deps {
   readonly neighbours: Pick<PeerDatabases, "statusOf">;
 }
 
+type Store = BackupStore<DatabaseBackup>;
 type Setting = DatabaseBackupSetting & { readonly dataDir: string };
 
 /** Schedules this host's database backups and gives access to the backup store. */
@@ -45,7 +47,7 @@ export class BackupManager implements Disposable {
   /** The database backup settings. Null if backups are disabled. */
   #setting: Setting | null;
   #scheduler: BackupScheduler | null = null;
-  #store: Promise<BackupStore> | null = null;
+  #store: Promise<Store> | null = null;
   readonly #dumps: DumpTransfer;
   readonly #stack = new DisposableStack();
 
@@ -61,11 +63,11 @@ export class BackupManager implements Disposable {
     const setting = this.#setting;
     if (setting === null || backups === undefined) return;
     recordMount(setting);
-    const store = (): Promise<BackupStore> => this.#storeOf(this.#setting ?? setting);
+    const store = (): Promise<Store> => this.#storeOf(this.#setting ?? setting);
     const list = async () =>
       this.#scheduler?.list() ?? (await store()).list(AbortSignal.timeout(LIST_MS_MAX));
     const source = {
-      readChunk: async (...args: Parameters<BackupStore["readChunk"]>) => (await store()).readChunk(...args),
+      readChunk: async (...args: Parameters<Store["readChunk"]>) => (await store()).readChunk(...args),
     };
     const statuses = () => this.#scheduler?.setStatuses ?? new Map<string, never>();
     // Peers can list an S3 bucket themselves, so a host without databases does not list it for them.
@@ -128,11 +130,8 @@ export class BackupManager implements Disposable {
     this.#stack.dispose();
   }
 
-  #storeOf({ place: directory, bucket, dataDir }: Setting): Promise<BackupStore> {
-    this.#store ??=
-      bucket === undefined
-        ? Promise.resolve(new DirectoryStore({ directory, dataDir }))
-        : openBucket(this.#deps, bucket);
+  #storeOf(setting: Setting): Promise<Store> {
+    this.#store ??= openStore(this.#deps, setting, DATABASE_BACKUPS);
     return this.#store;
   }
 }
@@ -151,10 +150,4 @@ async function refusingOnError<T>(what: string, signal: AbortSignal, work: () =>
 /** Records the backup directory's mount, which may be gone by the first backup. That backup reports failures. */
 function recordMount({ bucket, place: path, dataDir }: Setting): void {
   if (bucket === undefined) void new BackupDirectory({ path, dataDir }).requireMounted().catch(() => {});
-}
-
-/** Imports the S3 client lazily, so that only hosts with a bucket load it. */
-async function openBucket(deps: { readonly clock: Clock }, bucket: BucketSetting): Promise<BackupStore> {
-  const { S3Store } = await import("./backups/s3-store.ts");
-  return new S3Store(deps, bucket);
 }

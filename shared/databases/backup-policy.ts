@@ -118,20 +118,3 @@ export function parseMemorySize(value: unknown): number | null {
   const factor = UNITS[unit.toLowerCase()];
   return number === undefined || factor === undefined ? null : Number(number) * factor;
 }
-
-/** Selects backups to delete: those before `beforeMs`, and the oldest while space is short. Never the newest. */
-export function backupsToRemove(
-  backups: readonly Pick<DatabaseBackup, "id" | "at" | "bytes">[],
-  { beforeMs, lacksBytes }: { readonly beforeMs: number; readonly lacksBytes: number },
-): readonly string[] {
-  let missingBytes = lacksBytes;
-  return backups
-    .toSorted((a, b) => a.at - b.at)
-    .slice(0, -1)
-    .filter(({ at, bytes }) => {
-      const isRemoved = at < beforeMs || missingBytes > 0;
-      if (isRemoved) missingBytes -= bytes;
-      return isRemoved;
-    })
-    .map(({ id }) => id);
-}

@@ -19,7 +19,7 @@ import { AppError } from "#shared/errors/app-error.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import { requireRulesLevel, requireRulesLevelFor } from "#shared/registry/rules-level-requirements.ts";
-import { isOwnBackup } from "#shared/databases/backup-ids.ts";
+import { isOwnBackup } from "#shared/registry/queries/backup-ids.ts";
 import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
 import {
   backupJobSpec,

@@ -1,6 +1,5 @@
 import { join, normalize } from "node:path";
 
-import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Registry } from "#agent/ports/registry.ts";
@@ -13,20 +12,16 @@ import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
-import { isAbandonedBackup, isOwnBackup, newBackupId } from "#shared/databases/backup-ids.ts";
+import { isOwnBackup, newBackupId } from "#shared/registry/queries/backup-ids.ts";
 import { settingsOf } from "#shared/databases/settings-recorded-in-backups.ts";
-import {
-  backupDelayMs,
-  backupsToRemove,
-  isBackupLate,
-  type BackupCandidate,
-} from "#shared/databases/backup-policy.ts";
+import { backupDelayMs, isBackupLate, type BackupCandidate } from "#shared/databases/backup-policy.ts";
 import { hasCaughtUp } from "#shared/databases/ha/promotion-candidates.ts";
 import { errorMessage } from "#shared/lib/error-message.ts";
-import { encrypt, readKeys } from "./encryption.ts";
+import { encrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
 import { verifyDump } from "./verify-dump.ts";
 import { chooseStagingDirectory, stageDump, type StagingSource } from "./dump-staging.ts";
-import type { BackupStore } from "./store-interface.ts";
+import type { BackupStore, NewBackup } from "#agent/lib/backup-store/store-interface.ts";
+import { saveAndPrune } from "#agent/lib/backup-store/retention.ts";
 
 // Backups prefer replicas: nodes with `replica-priority` 0 first, the primary last. If the chosen host fails, another
 // takes over 15 minutes later.
@@ -48,8 +43,6 @@ const DUMP_POLL_INTERVAL_MS = 200;
 const DUMP_MS_MAX = 3_600_000;
 /** Time allowed for a replica to reach the position its primary had when the backup started. */
 const CATCH_UP_MS_MAX = 60_000;
-/** Timeout for deleting unfinished backups; the next backup continues the cleanup. */
-const SWEEP_MS_MAX = 60_000;
 /** How long agent shutdown waits for a running backup to abort. */
 const STOP_MS_MAX = 500;
 
@@ -65,7 +58,7 @@ interface Deps {
   readonly self: string;
   readonly clock: Clock;
   readonly log: Log;
-  readonly store: BackupStore;
+  readonly store: BackupStore<DatabaseBackup>;
   /** Returns a node's status from its host's agent, or null if the agent does not respond. */
   readonly statusOf: (uuid: string) => Promise<EngineStatus | null>;
 }
@@ -114,7 +107,7 @@ export class BackupScheduler implements AsyncDisposable {
   }
 
   /** Switches to other settings after the backups that are already queued, so that none mixes the two. */
-  configure(opening: Promise<BackupStore>, options: Options): void {
+  configure(opening: Promise<Deps["store"]>, options: Options): void {
     const apply = async (): Promise<void> => {
       [this.#deps, this.#options] = [{ ...this.#deps, store: await opening }, options];
       [this.#cachedBackups, this.#listedMs] = [[], -Infinity];
@@ -283,15 +276,13 @@ export class BackupScheduler implements AsyncDisposable {
       const origin = { version: 1, id, node: name, host, engine: kind, engineVersion, at, position } as const;
       const settings = settingsOf(registry.state, uuid, kind);
       const manifest = { ...origin, ...of, memoryBytes, checked, ...(settings && { settings }) };
-      const plain = { directory, files, manifest };
+      const plain: NewBackup<DatabaseBackup> = { directory, files, manifest };
       const final =
         keys === null ? plain : await encrypt(plain, { keys, into: join(directory, "encrypted") }, signal);
-      await this.#sweep(signal);
-      await this.#prune(of.replicaset, await bytesOf(final.directory, final.files));
-      const backup = await store.save(final, signal);
+      const list = async () => this.#ownBackups(await this.list(), of.replicaset);
+      const backup = await saveAndPrune(this.#deps, final, { list, keepMs: this.#options.keepMs }, signal);
       const tookMs = clock.monotonicMs() - fromMs;
       log.info({ id, bytes: backup.bytes, place: store.location, tookMs }, "backed up a replica set");
-      await this.#prune(of.replicaset, 0);
       if (this.#statuses.has(uuid))
         this.#statuses.set(uuid, { newestMs: at, ownMs: at, isLate: false, error: null });
       return backup;
@@ -354,15 +345,6 @@ export class BackupScheduler implements AsyncDisposable {
     );
   }
 
-  /** Deletes abandoned partial backups. Never rejects: a failed cleanup must not prevent a backup. */
-  async #sweep(signal: AbortSignal): Promise<void> {
-    const { registry, store, clock, log } = this.#deps;
-    const deadline = AbortSignal.any([signal, AbortSignal.timeout(SWEEP_MS_MAX)]);
-    await store
-      .sweep((id) => isAbandonedBackup(registry.state, id, clock.now()), deadline)
-      .catch((err: unknown) => log.warn({ err }, "failed to delete unfinished backups"));
-  }
-
   async #dump(engine: BackupDatabase["engine"], signal: AbortSignal): Promise<EngineDump> {
     const { clock } = this.#deps;
     const deadlineMs = clock.monotonicMs() + DUMP_MS_MAX;
@@ -374,35 +356,9 @@ export class BackupScheduler implements AsyncDisposable {
       await clock.sleep(DUMP_POLL_INTERVAL_MS, signal);
     }
   }
-
-  /** Deletes expired backups, and more if needed to fit `bytes`. Rejects if space is still short. */
-  async #prune(replicaset: string, bytes: number): Promise<void> {
-    const { store, clock, log } = this.#deps;
-    const backups = this.#ownBackups(await this.list(), replicaset);
-    const lacksBytes = bytes === 0 ? 0 : await store.missingBytesFor(bytes);
-    const beforeMs = clock.now() - this.#options.keepMs;
-    for (const id of backupsToRemove(backups, { beforeMs, lacksBytes })) {
-      // Failing to delete an old, locked backup must not prevent new ones.
-      await store.remove(id, this.#stop.signal).then(
-        () => log.info({ id }, "deleted an old backup"),
-        (err: unknown) => log.warn({ err, id }, "failed to delete an old backup"),
-      );
-    }
-    await this.list();
-    const missingBytes = bytes === 0 ? 0 : await store.missingBytesFor(bytes);
-    if (missingBytes > 0)
-      throw new Error(
-        `${store.location} needs another ${Math.ceil(missingBytes / 2 ** 20)} MiB of free space`,
-      );
-  }
 }
 
 function newestOf(backups: readonly { readonly at: number | null }[]): number | null {
   const known = backups.flatMap(({ at }) => at ?? []);
   return known.length === 0 ? null : Math.max(...known);
-}
-
-async function bytesOf(directory: string, files: readonly string[]): Promise<number> {
-  const found = await Promise.all(files.map((name) => new WorkloadPath(directory).below(name).stat()));
-  return found.reduce((sum, file) => sum + (file?.size ?? 0), 0);
 }

@@ -2,8 +2,6 @@
 import { open } from "node:fs/promises";
 import { join } from "node:path";
 
-import { Value } from "typebox/value";
-
 import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Clock } from "#agent/ports/clock.ts";
 import type { HostTask } from "#agent/ports/jobs.ts";
@@ -11,16 +9,17 @@ import type { Registry } from "#agent/ports/registry.ts";
 import type { EngineKind } from "#shared/model/engine-kinds.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { ENGINE_LEASE_MS } from "#shared/lib/limits.ts";
-import { DatabaseBackup, ENCRYPTED_VERSION } from "#shared/model/database-backups.ts";
+import type { DatabaseBackup } from "#shared/model/database-backups.ts";
+import { ENCRYPTED_VERSION } from "#shared/model/stored-backups.ts";
 import type { EngineReport } from "#shared/model/engine-status.ts";
 import { appliedConfiguration, appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import { settingDifferences, settingsOf } from "#shared/databases/settings-recorded-in-backups.ts";
 import { whyNotRestorable } from "#shared/databases/backup-policy.ts";
 import type { DumpLocation, RestoreParams } from "#shared/databases/plans/backup-restore-reinitialize.ts";
-import { decrypt, readKeys } from "#agent/databases/backups/encryption.ts";
-import { fetchBackup } from "#agent/databases/backups/download.ts";
+import { decrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
+import { fetchBackup, fetchManifest } from "#agent/lib/backup-store/download.ts";
 import { memoryBytesToLoad, verifyDump } from "#agent/databases/backups/verify-dump.ts";
-import { MANIFEST_FILE, type BackupSource } from "#agent/databases/backups/store-interface.ts";
+import type { BackupSource } from "#agent/lib/backup-store/store-interface.ts";
 import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
 import type { DataFiles } from "#agent/databases/engines/data-files.ts";
 import type { DatabaseLoop } from "#agent/databases/ha/database-loop.ts";
@@ -29,10 +28,10 @@ import { errorMessage } from "#shared/lib/error-message.ts";
 import type { DumpTransfer } from "#agent/databases/backups/dump-transfer.ts";
 import { memoryOfDump } from "#agent/databases/engines/redis/rdb-header.ts";
 import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
+import { DATABASE_BACKUPS } from "#agent/databases/backups/peer-transfer.ts";
 
 const SUBMIT_MS = 10_000;
 const POLL_INTERVAL_MS = 500;
-const MANIFEST_BYTES_MAX = 64 * 2 ** 20;
 const VERIFY_DIRECTORY = "open";
 const IMPORTED_FILE = "dump.rdb";
 const SPACE_CHECK_BYTES = 32 * 2 ** 20;
@@ -147,7 +146,7 @@ async function fetchStored(
   { kind, source, reinitializer, report, encryptionKeyFile }: Parts,
 ): Promise<Fetched> {
   const { backup: id } = params as unknown as RestoreParams;
-  const backup = await readManifest(source, id, signal);
+  const backup = await fetchManifest(DATABASE_BACKUPS, source, id, signal);
   const version = (await report())?.version ?? null;
   const incompatibility = whyNotRestorable(backup, { engine: kind, version, cfg });
   if (incompatibility !== null) throw new Error(incompatibility);
@@ -186,19 +185,4 @@ async function fetchDump(
   const incompatibility = whyNotRestorable(origin, { engine: kind, version: null, cfg }, "the file");
   if (incompatibility !== null) throw new Error(incompatibility);
   return { directory, files: [IMPORTED_FILE], memoryBytes };
-}
-
-async function readManifest(source: BackupSource, id: string, signal: AbortSignal): Promise<DatabaseBackup> {
-  const chunks: Uint8Array[] = [];
-  for (let at = 0; at < MANIFEST_BYTES_MAX;) {
-    const chunk = await source.readChunk(id, MANIFEST_FILE, at, signal);
-    if (chunk.length === 0) break;
-    chunks.push(chunk);
-    at += chunk.length;
-  }
-  try {
-    return Value.Parse(DatabaseBackup, JSON.parse(Buffer.concat(chunks).toString("utf8")));
-  } catch (error) {
-    throw new Error(`${id} is not a backup that this version of muster can read`, { cause: error });
-  }
 }

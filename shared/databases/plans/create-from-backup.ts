@@ -6,7 +6,7 @@ import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
 import { ROLLBACK_SINCE } from "#shared/registry/records/job.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
-import { isOwnBackup } from "#shared/databases/backup-ids.ts";
+import { isOwnBackup } from "#shared/registry/queries/backup-ids.ts";
 import { whyNotRestorable } from "#shared/databases/backup-policy.ts";
 import { majorityOf } from "#shared/databases/ha/write-quorum.ts";
 import { databaseJobSpec, orderStep } from "./plan-dispatch.ts";

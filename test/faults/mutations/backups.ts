@@ -13,8 +13,8 @@ export const BACKUPS: MutationGroup = {
       edits: [
         {
           file: "agent/databases/backups/scheduler.ts",
-          find: "backups = this.#ownBackups(await this.list(), replicaset)",
-          put: "backups = (await this.list()).filter((one) => isOwnBackup(this.#deps.registry.state, one))",
+          find: "this.#ownBackups(await this.list(), of.replicaset)",
+          put: "(await this.list()).filter((one) => isOwnBackup(this.#deps.registry.state, one))",
         },
       ],
     },
@@ -40,7 +40,7 @@ export const BACKUPS: MutationGroup = {
     },
     {
       name: "retention deletes the newest backup",
-      edits: [{ file: "shared/databases/backup-policy.ts", find: ".slice(0, -1)", put: "" }],
+      edits: [{ file: "shared/model/stored-backups.ts", find: ".slice(0, -1)", put: "" }],
     },
     {
       name: "daily backups come weekly",

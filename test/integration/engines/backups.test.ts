@@ -9,8 +9,8 @@ import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 
 
 import { AdminConsole } from "#agent/databases/engines/tarantool/admin-console.ts";
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import { fetchBackup } from "#agent/databases/backups/download.ts";
-import { DirectoryStore } from "#agent/databases/backups/directory-store.ts";
+import { fetchBackup } from "#agent/lib/backup-store/download.ts";
+import { DirectoryStore } from "#agent/lib/backup-store/directory-store.ts";
 import { verifyDump } from "#agent/databases/backups/verify-dump.ts";
 import { runEngine } from "#agent/databases/engines/run-sandboxed.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
@@ -18,6 +18,7 @@ import { BACKUP_TASK } from "#shared/databases/plans/backup-restore-reinitialize
 import { APPLICATION } from "#test/support/instances/application-login.ts";
 import { TarantoolClient, RedisClient, type TestClient } from "./database-clients.ts";
 import { SET, TestHosts, type TestHost } from "./database-hosts-fixture.ts";
+import { DATABASE_BACKUPS } from "#agent/databases/backups/peer-transfer.ts";
 
 const LONG = { timeout: 40_000, interval: 100 };
 const { signal } = new AbortController();
@@ -31,7 +32,7 @@ describe.each([
   let client: TestClient;
   let [a, b] = [] as unknown as [TestHost, TestHost];
   const storeOf = (host: TestHost) =>
-    new DirectoryStore({ directory: host.backups, dataDir: host.setting.workDir });
+    new DirectoryStore(DATABASE_BACKUPS, { directory: host.backups, dataDir: host.setting.workDir });
   /** The replica's only backup, and the result of the task that made it. */
   let first: DatabaseBackup;
   let firstResult: unknown;

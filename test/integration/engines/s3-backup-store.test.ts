@@ -13,14 +13,16 @@ import S3rver from "@20minutes/s3rver";
 import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
 
 import { SystemClock } from "#agent/lib/clock/system-clock.ts";
-import type { BucketSetting } from "#agent/ports/database-backups.ts";
+import type { BucketSetting } from "#agent/ports/backup-store.ts";
 import type { Clock } from "#agent/ports/clock.ts";
-import { BucketClient, xmlTexts } from "#agent/databases/backups/s3-client.ts";
-import { S3Store } from "#agent/databases/backups/s3-store.ts";
-import { fetchBackup } from "#agent/databases/backups/download.ts";
-import type { NewBackup } from "#agent/databases/backups/store-interface.ts";
+import { BucketClient, xmlTexts } from "#agent/lib/backup-store/s3-client.ts";
+import { S3Store } from "#agent/lib/backup-store/s3-store.ts";
+import { fetchBackup } from "#agent/lib/backup-store/download.ts";
+import type { NewBackup } from "#agent/lib/backup-store/store-interface.ts";
 import { epochMs } from "#shared/lib/time.ts";
 import { HAS_SEAWEED, startSeaweed } from "#test/support/seaweedfs-server.ts";
+import { DATABASE_BACKUPS } from "#agent/databases/backups/peer-transfer.ts";
+import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 
 // Tests backups against S3 servers that verify request signatures with an independent implementation.
 
@@ -31,7 +33,7 @@ const { signal } = new AbortController();
 const stack = new AsyncDisposableStack();
 let directory: string;
 let setting: BucketSetting;
-let store: S3Store;
+let store: S3Store<DatabaseBackup>;
 
 beforeAll(async () => {
   directory = await mkdtemp(join(tmpdir(), "muster-bucket-"));
@@ -57,10 +59,13 @@ beforeAll(async () => {
 });
 afterAll(() => stack.disposeAsync());
 beforeEach(() => {
-  store = new S3Store({ clock }, setting);
+  store = new S3Store(DATABASE_BACKUPS, { clock }, setting);
 });
 
-async function createBackup(id: string, files: Readonly<Record<string, Uint8Array>>): Promise<NewBackup> {
+async function createBackup(
+  id: string,
+  files: Readonly<Record<string, Uint8Array>>,
+): Promise<NewBackup<DatabaseBackup>> {
   const source = join(directory, id);
   for (const [name, data] of Object.entries(files)) {
     await mkdir(join(source, name, ".."), { recursive: true });
@@ -93,7 +98,7 @@ test("saves, fetches and removes a backup with empty, small and multipart files"
   const backup = await store.save(await createBackup("first", files), signal);
   expect(await store.list(signal)).toEqual([backup]);
   const fetched = join(directory, "fetched");
-  await fetchBackup(new S3Store({ clock }, setting), backup, fetched, signal);
+  await fetchBackup(new S3Store(DATABASE_BACKUPS, { clock }, setting), backup, fetched, signal);
   expect((await readdir(fetched, { recursive: true })).toSorted()).toEqual([
     "1.snap",
     "512",
@@ -102,7 +107,7 @@ test("saves, fetches and removes a backup with empty, small and multipart files"
     "empty.vylog",
   ]);
   await store.remove("first", signal);
-  expect(await new S3Store({ clock }, setting).list(signal)).toEqual([]);
+  expect(await new S3Store(DATABASE_BACKUPS, { clock }, setting).list(signal)).toEqual([]);
 }, 60_000);
 
 /** Starts a proxy in front of the S3 server that alters requests and responses as `change` specifies. */
@@ -145,7 +150,7 @@ test("a backup corrupted during upload fails and is not listed", async () => {
   const flipped = (body: Buffer) => Buffer.from(body.map((byte, at) => (at === 3 ? byte ^ 1 : byte)));
   await using changed = await startFaultProxy({ sent: flipped });
   const backup = await createBackup("spoilt", { "1.snap": randomBytes(100) });
-  await expect(new S3Store({ clock }, changed).save(backup, signal)).rejects.toThrow(
+  await expect(new S3Store(DATABASE_BACKUPS, { clock }, changed).save(backup, signal)).rejects.toThrow(
     "differs from what was uploaded",
   );
   expect(await store.list(signal)).toEqual([]);
@@ -153,7 +158,7 @@ test("a backup corrupted during upload fails and is not listed", async () => {
 
 test("verifies an upload by reading it back when the ETag is not a checksum", async () => {
   await using encrypting = await startFaultProxy({ etag: '"of what is stored"' });
-  const backup = await new S3Store({ clock }, encrypting).save(
+  const backup = await new S3Store(DATABASE_BACKUPS, { clock }, encrypting).save(
     await createBackup("sealed", { "1.snap": randomBytes(5 * 2 ** 20) }),
     signal,
   );
@@ -164,13 +169,15 @@ test("verifies an upload by reading it back when the ETag is not a checksum", as
 test("reports a wrong key without leaking it", async () => {
   const keyFile = join(directory, "wrong");
   await writeFile(keyFile, "S3RVER:not-the-Secret");
-  const failure = await new S3Store({ clock }, { ...setting, keyFile }).list(signal).catch(String);
+  const failure = await new S3Store(DATABASE_BACKUPS, { clock }, { ...setting, keyFile })
+    .list(signal)
+    .catch(String);
   expect(failure).toMatch(/bucket backups at 127\.0\.0\.1:\d+ returned SignatureDoesNotMatch/);
   expect(failure).not.toContain("not-the-Secret");
   await writeFile(keyFile, "not-the-Secret");
-  await expect(new S3Store({ clock }, { ...setting, keyFile }).list(signal)).rejects.toThrow(
-    `${keyFile} must contain ACCESS_KEY:SECRET_KEY`,
-  );
+  await expect(
+    new S3Store(DATABASE_BACKUPS, { clock }, { ...setting, keyFile }).list(signal),
+  ).rejects.toThrow(`${keyFile} must contain ACCESS_KEY:SECRET_KEY`);
 });
 
 test.each([
@@ -198,7 +205,7 @@ test("uploads carry the checksum for Object Lock, and a 404 for a delete is no f
       );
     },
   });
-  const locked = new S3Store({ clock }, { ...strict, prefix: "locked" });
+  const locked = new S3Store(DATABASE_BACKUPS, { clock }, { ...strict, prefix: "locked" });
   await locked.save(await createBackup("locked", { "1.snap": randomBytes(9) }), signal);
   await expect(locked.remove("missing", signal)).resolves.toBeUndefined();
 });
@@ -209,9 +216,9 @@ test("an archived backup is skipped and kept, but a new backup has to be readabl
       method === "GET" && url.includes("/archived") && [403, "InvalidObjectState"],
   });
   const files = { "1.snap": randomBytes(9) };
-  const direct = new S3Store({ clock }, { ...setting, prefix: "cold" });
+  const direct = new S3Store(DATABASE_BACKUPS, { clock }, { ...setting, prefix: "cold" });
   const archived = await direct.save(await createBackup("archived", files), signal);
-  const tiered = new S3Store({ clock: later }, { ...cold, prefix: "cold" });
+  const tiered = new S3Store(DATABASE_BACKUPS, { clock: later }, { ...cold, prefix: "cold" });
   const fresh = await tiered.save(await createBackup("fresh", files), signal);
   await expect(tiered.save(await createBackup("archived-at-once", files), signal)).rejects.toThrow(
     "InvalidObjectState",
@@ -229,7 +236,9 @@ test("a session token is sent and signed", async () => {
       (headers["x-amz-security-token"] !== "FwoG/token+1==" ||
         !String(headers.authorization).includes("security-token")) && [403, "InvalidToken"],
   });
-  expect(await new S3Store({ clock }, { ...sts, keyFile, prefix: "none" }).list(signal)).toEqual([]);
+  expect(
+    await new S3Store(DATABASE_BACKUPS, { clock }, { ...sts, keyFile, prefix: "none" }).list(signal),
+  ).toEqual([]);
 });
 
 describe.runIf(HAS_SEAWEED)("SeaweedFS", () => {
@@ -254,7 +263,7 @@ describe.runIf(HAS_SEAWEED)("SeaweedFS", () => {
     const rule = "<Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule>";
     const body = `<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>${rule}</ObjectLockConfiguration>`;
     await admin.request("PUT", "", { query: { "object-lock": "" }, body }, signal);
-    const locked = new S3Store({ clock }, bucket);
+    const locked = new S3Store(DATABASE_BACKUPS, { clock }, bucket);
     const files = {
       "1.snap": randomBytes(17 * 2 ** 20),
       "512/0/1 (copy)+.run": randomBytes(9),
@@ -280,7 +289,10 @@ describe.runIf(HAS_SEAWEED)("SeaweedFS", () => {
       const left = async (query: Readonly<Record<string, string>>) =>
         [...new Set(all).intersection(new Set(await keys(query)))].toSorted();
       const sweep = (at: Clock) =>
-        new S3Store({ clock: at }, { ...real, prefix }).sweep((id) => id === "ours", signal);
+        new S3Store(DATABASE_BACKUPS, { clock: at }, { ...real, prefix }).sweep(
+          (id) => id === "ours",
+          signal,
+        );
       await sweep(clock);
       expect(await left({ "list-type": "2" }), "recent objects stay").toEqual(all.toSorted());
       await sweep(later);
@@ -309,13 +321,13 @@ test("follows a paginated listing to the end", async () => {
   await once(pages, "listening");
   const { port } = pages.address() as AddressInfo;
   const endpoint = new URL(`http://127.0.0.1:${port}`);
-  expect(await new S3Store({ clock }, { ...setting, endpoint }).list(signal)).toEqual([]);
+  expect(await new S3Store(DATABASE_BACKUPS, { clock }, { ...setting, endpoint }).list(signal)).toEqual([]);
   expect(requestedTokens).toEqual(["null", "a+b/c= &"]);
   pages.close();
 });
 
 test("the S3 client loads in plain Node, whose module interop is stricter than the test runner's", async () => {
-  const module = JSON.stringify(new URL("../../../agent/databases/backups/s3-store.ts", import.meta.url));
+  const module = JSON.stringify(new URL("../../../agent/lib/backup-store/s3-store.ts", import.meta.url));
   const program = `console.log(typeof (await import(${module})).S3Store)`;
   const run = promisify(execFile)(process.execPath, ["--input-type=module", "-e", program]);
   expect((await run).stdout).toBe("function\n");

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { isAbandonedBackup, isOwnBackup, newBackupId } from "#shared/databases/backup-ids.ts";
+import { isAbandonedBackup, isOwnBackup, newBackupId } from "#shared/registry/queries/backup-ids.ts";
 import { withHosts } from "#test/support/instances/instance-builders.ts";
 
 const { state } = withHosts(1);

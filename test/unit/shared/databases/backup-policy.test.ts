@@ -3,11 +3,11 @@ import { expect, test } from "vitest";
 import {
   backupDelayMs,
   mergeBackupStatuses,
-  backupsToRemove,
   isBackupLate,
   whyNotRestorable,
   type BackupCandidate,
 } from "#shared/databases/backup-policy.ts";
+import { backupsToRemove } from "#shared/model/stored-backups.ts";
 
 const MINUTE = 60_000;
 const setMember = (node: string, more: Partial<BackupCandidate> = {}): BackupCandidate => {

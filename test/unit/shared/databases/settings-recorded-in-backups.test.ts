@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 
-import { newBackupId } from "#shared/databases/backup-ids.ts";
+import { newBackupId } from "#shared/registry/queries/backup-ids.ts";
 import { settingDifferences, settingsOf } from "#shared/databases/settings-recorded-in-backups.ts";
 import { createFromBackup } from "#shared/databases/plans/create-from-backup.ts";
 import type { SetSpec } from "#shared/databases/plans/provision-replica-set.ts";

@@ -5,9 +5,9 @@ import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 
 import { BackupScheduler } from "#agent/databases/backups/scheduler.ts";
-import { completeManifest, type BackupStore } from "#agent/databases/backups/store-interface.ts";
+import { completeManifest, type BackupStore } from "#agent/lib/backup-store/store-interface.ts";
 import { DRIVERS } from "#agent/databases/engines/supported-engines.ts";
-import { newBackupId } from "#shared/databases/backup-ids.ts";
+import { newBackupId } from "#shared/registry/queries/backup-ids.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
@@ -35,11 +35,11 @@ async function setUp({ intervalMs = DAY, nodes = ["a"], capacity = Infinity } = 
   const clock = new FakeClock(START);
 
   const stored = new Map<string, DatabaseBackup>();
-  const store: BackupStore = {
+  const store: BackupStore<DatabaseBackup> = {
     location: "memory",
     list: async () => [...stored.values()],
     save: async ({ manifest }) => {
-      const backup = completeManifest(manifest, [{ name: "1.snap", bytes: 1, sha256: "" }]);
+      const backup = completeManifest<DatabaseBackup>(manifest, [{ name: "1.snap", bytes: 1, sha256: "" }]);
       stored.set(backup.id, backup);
       return backup;
     },

@@ -4,12 +4,13 @@ import { expect, test } from "vitest";
 
 import { permissiveLocator } from "#test/support/database-path-locator.ts";
 import { BackupScheduler } from "#agent/databases/backups/scheduler.ts";
-import type { BackupStore } from "#agent/databases/backups/store-interface.ts";
+import type { BackupStore } from "#agent/lib/backup-store/store-interface.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import { FakeClock } from "#test/support/fakes/fake-clock.ts";
 import { LocalRegistry } from "#test/support/fakes/in-memory-registry.ts";
 import { RecordingLog } from "#test/support/fakes/recording-log.ts";
 import { SET, withReplicaSet } from "#test/support/fleet/replica-set-builder.ts";
+import type { DatabaseBackup } from "#shared/model/database-backups.ts";
 
 test("shutdown does not wait for a hung backup store", async () => {
   const clock = new FakeClock();
@@ -23,7 +24,7 @@ test("shutdown does not wait for a hung backup store", async () => {
     self: "peer-1",
     clock,
     log: new RecordingLog(),
-    store: { place: "/mnt", list } as unknown as BackupStore,
+    store: { place: "/mnt", list } as unknown as BackupStore<DatabaseBackup>,
     statusOf: async () => null,
   };
   const source = {
@@ -65,7 +66,7 @@ test("a backup on a replica waits for the primary's position at request time", a
     dump: () => Promise.reject(new Error(`written with ${replicaChanges} changes`)),
   } as never;
   const statusOf = async () => ({ report: at(5) }) as EngineStatus;
-  const store = { place: "/mnt", list: async () => [] } as unknown as BackupStore;
+  const store = { place: "/mnt", list: async () => [] } as unknown as BackupStore<DatabaseBackup>;
   const deps = { registry, self: "peer-2", clock, log: new RecordingLog(), store, statusOf };
   const source = {
     uuid: "b",

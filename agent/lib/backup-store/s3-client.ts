@@ -1,6 +1,5 @@
 import { createHash } from "node:crypto";
 import { once } from "node:events";
-// oxlint-disable-next-line no-restricted-imports -- reads the operator's key file
 import { readFile } from "node:fs/promises";
 import { request as requestHttp, type IncomingHttpHeaders, type IncomingMessage } from "node:http";
 import { request as requestHttps } from "node:https";
@@ -8,7 +7,7 @@ import { request as requestHttps } from "node:https";
 import aws4 from "aws4";
 
 import type { Clock } from "#agent/ports/clock.ts";
-import type { BucketSetting } from "#agent/ports/database-backups.ts";
+import type { BucketSetting } from "#agent/ports/backup-store.ts";
 import { parseS3Credentials, type S3Credentials } from "#shared/lib/s3-credentials.ts";
 
 const REQUEST_MS_MAX = 900_000;

@@ -1,14 +1,24 @@
 import { createHash } from "node:crypto";
 
+import type { TSchema } from "typebox";
 import { Value } from "typebox/value";
 
-import { DatabaseBackup } from "#shared/model/database-backups.ts";
+import type { StoredBackup } from "#shared/model/stored-backups.ts";
 
-export interface NewBackup {
+/** A kind of backup, with manifests of type `M`. Each kind has its own directory in the store. */
+export interface BackupKind<M extends StoredBackup> {
+  /** The directory's name, or "" for the store's top directory. */
+  readonly directory: string;
+  /** The mesh method that lists such backups. */
+  readonly method: string;
+  readonly manifest: TSchema & { readonly properties: Readonly<Record<keyof M, TSchema>> };
+}
+
+export interface NewBackup<M extends StoredBackup> {
   readonly directory: string;
   /** File paths relative to the backup's directory. */
   readonly files: readonly string[];
-  readonly manifest: Omit<DatabaseBackup, "files" | "bytes" | "sha256">;
+  readonly manifest: Omit<M, "files" | "bytes" | "sha256"> & Pick<StoredBackup, "id">;
 }
 
 /** The file that describes a backup. It is written last. */
@@ -19,13 +29,13 @@ export interface BackupSource {
   readChunk(id: string, file: string, at: number, signal: AbortSignal): Promise<Uint8Array>;
 }
 
-/** Storage for database backups. A backup is visible either completely or not at all. */
-export interface BackupStore extends BackupSource {
+/** Storage for backups of one kind. A backup is visible either completely or not at all. */
+export interface BackupStore<M extends StoredBackup> extends BackupSource {
   /** The backup store's path or URL, for messages. */
   readonly location: string;
-  list(signal: AbortSignal): Promise<readonly DatabaseBackup[]>;
+  list(signal: AbortSignal): Promise<readonly M[]>;
   /** Uploads a backup and resolves once it is durable. Rejects if the store is full. */
-  save(backup: NewBackup, signal: AbortSignal): Promise<DatabaseBackup>;
+  save(backup: NewBackup<M>, signal: AbortSignal): Promise<M>;
   remove(id: string, signal: AbortSignal): Promise<void>;
   /** Deletes the files of unfinished backups whose ids `isAbandoned` accepts, and nothing else. */
   sweep(isAbandoned: (id: string) => boolean, signal: AbortSignal): Promise<void>;
@@ -33,19 +43,19 @@ export interface BackupStore extends BackupSource {
   missingBytesFor(bytes: number): Promise<number>;
 }
 
-export function completeManifest(
-  manifest: NewBackup["manifest"],
-  files: DatabaseBackup["files"],
-): DatabaseBackup {
+export function completeManifest<M extends StoredBackup>(
+  manifest: NewBackup<M>["manifest"],
+  files: StoredBackup["files"],
+): M {
   const bytes = files.reduce((sum, file) => sum + file.bytes, 0);
   const sha256 = createHash("sha256").update(JSON.stringify(files)).digest("hex");
-  return { ...manifest, bytes, sha256, files };
+  return { ...manifest, bytes, sha256, files } as M;
 }
 
 /** Parses a backup manifest. Returns null if it is invalid or has a newer format version. */
-export function parseManifest(text: string): DatabaseBackup | null {
+export function parseManifest<M extends StoredBackup>(kind: BackupKind<M>, text: string): M | null {
   try {
-    return Value.Parse(DatabaseBackup, JSON.parse(text));
+    return Value.Parse(kind.manifest, JSON.parse(text)) as M;
   } catch {
     return null;
   }

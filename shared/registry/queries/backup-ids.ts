@@ -24,10 +24,13 @@ export function newBackupId(state: State, origin: Origin, taken: ReadonlySet<str
 
 /** Whether this cluster made the backup. Ids from before 0.4 have no tag: such a backup counts if a member made it during the cluster's lifetime. */
 export function isOwnBackup(state: State, backup: Origin & Pick<DatabaseBackup, "id">): boolean {
-  const tag = TAGGED.exec(backup.id)?.[4];
-  if (tag !== undefined && backup.id !== stemOf(backup)) return tag === tagOf(state);
+  if (TAGGED.test(backup.id) && backup.id !== stemOf(backup)) return hasClusterTag(state, backup.id);
   const isByMember = state.members.values().some(({ name }) => name === backup.host);
   return isByMember && backup.at >= (state.cluster?.createdAt ?? Infinity);
+}
+
+export function hasClusterTag(state: State, id: string): boolean {
+  return TAGGED.exec(id)?.[4] === tagOf(state);
 }
 
 /** Whether an unfinished backup may be deleted: this cluster started it, more than UNFINISHED_MS_MAX ago. */

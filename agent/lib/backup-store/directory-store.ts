@@ -1,7 +1,5 @@
 import { createHash } from "node:crypto";
-// oxlint-disable-next-line no-restricted-imports -- reads a private directory, and writes the store
 import { createReadStream } from "node:fs";
-// oxlint-disable-next-line no-restricted-imports -- reads a private directory, and writes the store
 import { open, readFile, readdir, rename, rm, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
@@ -9,14 +7,15 @@ import { BackupDirectory } from "#agent/lib/files/mount-checked-backup-directory
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
 import { syncDirectory, writeFileAtomic } from "#agent/lib/files/atomic-write.ts";
-import { UNFINISHED_MS_MAX } from "#shared/databases/backup-ids.ts";
+import { UNFINISHED_MS_MAX } from "#shared/registry/queries/backup-ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
-import type { DatabaseBackup } from "#shared/model/database-backups.ts";
+import type { StoredBackup } from "#shared/model/stored-backups.ts";
 import {
   MANIFEST_FILE,
   parseManifest,
   completeManifest,
+  type BackupKind,
   type BackupStore,
   type NewBackup,
 } from "./store-interface.ts";
@@ -27,16 +26,21 @@ const CHUNK_BYTES = 1024 * 1024;
 const RESERVE_FRACTION = 0.1;
 
 /** Stores each backup as a subdirectory of a local directory, which may be a shared mount. */
-export class DirectoryStore implements BackupStore {
+export class DirectoryStore<M extends StoredBackup> implements BackupStore<M> {
   readonly location: string;
+  readonly #kind: BackupKind<M>;
   readonly #directory: BackupDirectory;
 
-  constructor({ directory, dataDir }: { readonly directory: string; readonly dataDir: string }) {
-    this.location = directory;
+  constructor(
+    kind: BackupKind<M>,
+    { directory, dataDir }: { readonly directory: string; readonly dataDir: string },
+  ) {
+    this.#kind = kind;
+    this.location = kind.directory === "" ? directory : join(directory, kind.directory);
     this.#directory = new BackupDirectory({ path: directory, dataDir });
   }
 
-  async list(): Promise<readonly DatabaseBackup[]> {
+  async list(): Promise<readonly M[]> {
     const names = await readdir(this.location).catch((error: unknown) => {
       if (errorCode(error) === "ENOENT") return [];
       throw error;
@@ -45,7 +49,7 @@ export class DirectoryStore implements BackupStore {
       names.map(async (name) => {
         if (name.endsWith(UNFINISHED_SUFFIX)) return null;
         const text = await readFile(join(this.location, name, MANIFEST_FILE), "utf8").catch(() => null);
-        const manifest = text === null ? null : parseManifest(text);
+        const manifest = text === null ? null : parseManifest(this.#kind, text);
         // Skip a backup copied under another name: it cannot be read by its id, and retention would count it twice.
         return manifest?.id === name ? manifest : null;
       }),
@@ -53,7 +57,7 @@ export class DirectoryStore implements BackupStore {
     return found.flatMap((one) => one ?? []);
   }
 
-  async save({ directory, files, manifest }: NewBackup, signal: AbortSignal): Promise<DatabaseBackup> {
+  async save({ directory, files, manifest }: NewBackup<M>, signal: AbortSignal): Promise<M> {
     await this.#directory.requireMounted();
     const unfinished = join(this.location, `${manifest.id}${UNFINISHED_SUFFIX}`);
     await makeDirectory(unfinished, 0o700);
@@ -68,7 +72,7 @@ export class DirectoryStore implements BackupStore {
       for (const { name, sha256 } of saved)
         if ((await hashOf(join(unfinished, name), signal)) !== sha256)
           throw new Error(`a backup file read back from ${this.location} differs from what was written`);
-      const backup = completeManifest(manifest, saved);
+      const backup = completeManifest<M>(manifest, saved);
       await writeFileAtomic(join(unfinished, MANIFEST_FILE), `${JSON.stringify(backup, null, 2)}\n`, 0o600);
       await rename(unfinished, join(this.location, manifest.id));
       await syncDirectory(this.location);

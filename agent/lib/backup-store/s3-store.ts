@@ -1,18 +1,18 @@
 import { createHash } from "node:crypto";
-// oxlint-disable-next-line no-restricted-imports -- reads a private directory
 import { open, type FileHandle } from "node:fs/promises";
 import { join } from "node:path";
 
 import type { Clock } from "#agent/ports/clock.ts";
-import type { BucketSetting } from "#agent/ports/database-backups.ts";
-import { UNFINISHED_MS_MAX } from "#shared/databases/backup-ids.ts";
+import type { BucketSetting } from "#agent/ports/backup-store.ts";
+import { UNFINISHED_MS_MAX } from "#shared/registry/queries/backup-ids.ts";
 import { AppError } from "#shared/errors/app-error.ts";
-import type { DatabaseBackup } from "#shared/model/database-backups.ts";
+import type { StoredBackup } from "#shared/model/stored-backups.ts";
 import { BucketClient, BucketError, xmlTexts, type Method, type RequestOptions } from "./s3-client.ts";
 import {
   MANIFEST_FILE,
   parseManifest,
   completeManifest,
+  type BackupKind,
   type BackupStore,
   type NewBackup,
 } from "./store-interface.ts";
@@ -37,24 +37,26 @@ interface Upload {
 }
 
 /** Stores backups in an S3-compatible bucket, each under its id. */
-export class S3Store implements BackupStore {
+export class S3Store<M extends StoredBackup> implements BackupStore<M> {
   readonly location: string;
+  readonly #kind: BackupKind<M>;
   readonly #clock: Clock;
   readonly #client: BucketClient;
   readonly #prefix: string;
   /** Manifests by backup id. Safe to cache because they are immutable. */
-  readonly #manifestCache = new Map<string, DatabaseBackup>();
+  readonly #manifestCache = new Map<string, M>();
 
-  constructor(deps: { readonly clock: Clock }, setting: BucketSetting) {
+  constructor(kind: BackupKind<M>, deps: { readonly clock: Clock }, setting: BucketSetting) {
+    this.#kind = kind;
     this.#clock = deps.clock;
     this.#client = new BucketClient(deps, setting);
     const prefix = setting.prefix.replaceAll(/^\/+|\/+$/g, "");
-    this.#prefix = prefix === "" ? "" : `${prefix}/`;
+    this.#prefix = [prefix, kind.directory].map((part) => part && `${part}/`).join("");
     this.location = `s3://${setting.bucket}/${this.#prefix}`;
   }
 
-  async list(signal: AbortSignal): Promise<readonly DatabaseBackup[]> {
-    const found: DatabaseBackup[] = [];
+  async list(signal: AbortSignal): Promise<readonly M[]> {
+    const found: M[] = [];
     const ids = await this.#listIds(signal);
     for (let from = 0; from < ids.length; from += CONCURRENT_READS_MAX) {
       const batch = await Promise.all(
@@ -66,7 +68,7 @@ export class S3Store implements BackupStore {
     return found;
   }
 
-  async save({ directory, files, manifest }: NewBackup, signal: AbortSignal): Promise<DatabaseBackup> {
+  async save({ directory, files, manifest }: NewBackup<M>, signal: AbortSignal): Promise<M> {
     try {
       const saved = [];
       for (const name of files)
@@ -74,7 +76,7 @@ export class S3Store implements BackupStore {
           name,
           ...(await this.#upload(join(directory, name), `${manifest.id}/${name}`, signal)),
         });
-      const backup = completeManifest(manifest, saved);
+      const backup = completeManifest<M>(manifest, saved);
       const text = `${JSON.stringify(backup, null, 2)}\n`;
       await this.#request("PUT", `${manifest.id}/${MANIFEST_FILE}`, { body: text }, signal);
       // Read the manifest back: listing skips forbidden objects, so an S3 key that cannot read must fail here.
@@ -115,7 +117,7 @@ export class S3Store implements BackupStore {
     return this.#client.request(method, this.#prefix + name, options, signal);
   }
 
-  async #readManifest(id: string, signal: AbortSignal): Promise<DatabaseBackup | null> {
+  async #readManifest(id: string, signal: AbortSignal): Promise<M | null> {
     const cached = this.#manifestCache.get(id);
     if (cached !== undefined) return cached;
     const chunks: Uint8Array[] = [];
@@ -131,7 +133,7 @@ export class S3Store implements BackupStore {
       if (error instanceof BucketError && error.status === 403) return null;
       throw error;
     }
-    const manifest = parseManifest(Buffer.concat(chunks).toString("utf8"));
+    const manifest = parseManifest(this.#kind, Buffer.concat(chunks).toString("utf8"));
     if (manifest?.id !== id) return null;
     this.#manifestCache.set(id, manifest);
     return manifest;

@@ -1,16 +1,35 @@
 import { createHash } from "node:crypto";
-// oxlint-disable-next-line no-restricted-imports -- works in a private directory
 import { open } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
-import type { DatabaseBackup } from "#shared/model/database-backups.ts";
-import type { BackupSource } from "./store-interface.ts";
+import type { StoredBackup } from "#shared/model/stored-backups.ts";
+import { MANIFEST_FILE, parseManifest, type BackupKind, type BackupSource } from "./store-interface.ts";
+
+const MANIFEST_BYTES_MAX = 64 * 2 ** 20;
+
+export async function fetchManifest<M extends StoredBackup>(
+  kind: BackupKind<M>,
+  source: BackupSource,
+  id: string,
+  signal: AbortSignal,
+): Promise<M> {
+  const chunks: Uint8Array[] = [];
+  for (let at = 0; at < MANIFEST_BYTES_MAX;) {
+    const chunk = await source.readChunk(id, MANIFEST_FILE, at, signal);
+    if (chunk.length === 0) break;
+    chunks.push(chunk);
+    at += chunk.length;
+  }
+  const manifest = parseManifest(kind, Buffer.concat(chunks).toString("utf8"));
+  if (manifest === null) throw new Error(`${id} is not a backup that this version of muster can read`);
+  return manifest;
+}
 
 /** Downloads a backup's files into a directory and syncs them. Rejects on a checksum mismatch. */
 export async function fetchBackup(
   source: BackupSource,
-  { id, files }: DatabaseBackup,
+  { id, files }: StoredBackup,
   directory: string,
   signal: AbortSignal,
 ): Promise<void> {

@@ -1,4 +1,3 @@
-// oxlint-disable-next-line no-restricted-imports -- works in a private directory
 import { readFile, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 
@@ -6,7 +5,7 @@ import { makeDirectory } from "#agent/lib/files/make-directory.ts";
 import { runTool, toolErrorMessage } from "#agent/host/programs/run-tool.ts";
 import { parseBackupKeys } from "#shared/lib/backup-encryption-keys.ts";
 import { errorCode } from "#shared/lib/system-error-code.ts";
-import { ENCRYPTED_VERSION, type DatabaseBackup } from "#shared/model/database-backups.ts";
+import { ENCRYPTED_VERSION, type StoredBackup } from "#shared/model/stored-backups.ts";
 import type { NewBackup } from "./store-interface.ts";
 
 // Each data file is encrypted by age (https://age-encryption.org), so that an operator can decrypt it without muster. backup.json stays readable:
@@ -28,11 +27,11 @@ export async function readKeys(keyFile: string | undefined): Promise<readonly st
 }
 
 /** Encrypts a backup's files with the last key of the key file, into a private directory of the agent's. */
-export async function encrypt(
-  { directory, files, manifest }: NewBackup,
+export async function encrypt<M extends StoredBackup>(
+  { directory, files, manifest }: NewBackup<M>,
   { keys, into }: { readonly keys: readonly string[]; readonly into: string },
   signal: AbortSignal,
-): Promise<NewBackup> {
+): Promise<NewBackup<M>> {
   for (const name of files) {
     const to = join(into, name + SUFFIX);
     await makeDirectory(dirname(to), 0o700);
@@ -47,7 +46,7 @@ export async function encrypt(
 
 /** Replaces the fetched files of an encrypted backup by their contents, and returns the new names. */
 export async function decrypt(
-  { files }: DatabaseBackup,
+  { files }: StoredBackup,
   { keys, directory }: { readonly keys: readonly string[]; readonly directory: string },
   signal: AbortSignal,
 ): Promise<string[]> {

@@ -6,8 +6,9 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { checkBackupPath } from "#agent/cli/backup-path-check.ts";
-import { DirectoryStore } from "#agent/databases/backups/directory-store.ts";
+import { DirectoryStore } from "#agent/lib/backup-store/directory-store.ts";
 import { BackupDirectory } from "#agent/lib/files/mount-checked-backup-directory.ts";
+import { DATABASE_BACKUPS } from "#agent/databases/backups/peer-transfer.ts";
 
 let [root, dataDir, share, path] = ["", "", "", ""];
 
@@ -33,7 +34,7 @@ test("a share in fstab has to be mounted, also behind a link", async () => {
 
 test("a share that was mounted before has to be mounted, until its record is deleted", async ({ skip }) => {
   if (spawnSync("mount", ["-t", "tmpfs", "tmpfs", share]).status !== 0) skip();
-  const use = () => new DirectoryStore({ directory: path, dataDir }).missingBytesFor(1);
+  const use = () => new DirectoryStore(DATABASE_BACKUPS, { directory: path, dataDir }).missingBytesFor(1);
   await use()
     .then(use)
     .finally(() => spawnSync("umount", [share]));
@@ -68,6 +69,6 @@ test("a sweep deletes only its own unfinished backups", async () => {
     await mkdir(join(share, name));
     await utimes(join(share, name), 1, 1);
   }
-  await new DirectoryStore({ directory: share, dataDir }).sweep((id) => id === "ours");
+  await new DirectoryStore(DATABASE_BACKUPS, { directory: share, dataDir }).sweep((id) => id === "ours");
   expect(await readdir(share)).toEqual(["ours", "theirs.unfinished"]);
 });

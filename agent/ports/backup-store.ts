@@ -1,0 +1,36 @@
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { StoredBackup } from "#shared/model/stored-backups.ts";
+
+/** A bucket in an S3-compatible store. */
+export interface BucketSetting {
+  readonly endpoint: URL;
+  readonly region: string;
+  readonly bucket: string;
+  readonly prefix: string;
+  /** Whether to use virtual-hosted-style instead of path-style S3 URLs. */
+  readonly inHostName: boolean;
+  /** File containing the S3 credentials as `ACCESS_KEY:SECRET_KEY`. */
+  readonly keyFile: string;
+}
+
+/** Where, and for how long, a host stores the backups of databases and instances. */
+export interface BackupStoreSetting {
+  /** Backup directory, which may be a mount. */
+  readonly place: string;
+  /** If set, backups go to this bucket instead of the directory. */
+  readonly bucket?: BucketSetting;
+  /** File with the backup encryption keys. If absent, backups are not encrypted. */
+  readonly encryptionKeyFile?: string;
+  readonly keepMs: number;
+}
+
+/** A backup and a host that can reach it. */
+export type Found<M extends StoredBackup> = Omit<M, "files"> & { readonly peer: MemberId };
+
+/** Queries hosts for the backups that they can access. */
+export interface BackupListing<M extends StoredBackup> {
+  /** Lists the hosts' backups, deduplicated and newest first, and the hosts that timed out or cannot read their store. */
+  survey(
+    peers: readonly MemberId[],
+  ): Promise<{ readonly backups: readonly Found<M>[]; readonly silent: readonly MemberId[] }>;
+}
