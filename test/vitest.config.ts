@@ -70,6 +70,7 @@ const MACHINES = [
   "test/integration/engines/virtual-machines.test.ts",
   "test/e2e/instances/virtual-machines.test.ts",
   "test/e2e/instances/vm-disk-replication.test.ts",
+  "test/e2e/instances/vm-backups.test.ts",
 ];
 const CLUSTER = "test/e2e/cluster/cluster.test.ts";
 

@@ -28,6 +28,8 @@ export const RISKY_COMMANDS: readonly (readonly string[])[] = [
       "export",
       "modify",
       "reinstall",
+      "restore",
+      "delete-backup",
       "delete",
     ],
     "scaling-groups": ["update", "rollback", "resize", "recover", "delete"],

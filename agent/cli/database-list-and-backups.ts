@@ -235,7 +235,9 @@ function selectBackup(
   );
 }
 
-function unreachableHostWarnings({ not_reached: hosts = [] }: BackupList): string[] {
+export function unreachableHostWarnings({
+  not_reached: hosts = [],
+}: Pick<BackupList, "not_reached">): string[] {
   return hosts.length === 0
     ? []
     : [`no response from ${formatNameList(hosts)}: backups stored only there are not included`];

@@ -44,6 +44,10 @@ muster instances export web1 --to host3
 muster instances import web2 --from web1
 muster instances modify web1 --memory 2G --env MODE=live
 muster instances reinstall web1 --dry-run
+muster instances snapshot vm1
+muster instances backups vm1
+muster instances restore vm1 --dry-run
+muster instances delete-backup 2026-03-01T120000Z-host1-vm1.0a1b2c3d4e
 muster instances rename web1 www1
 muster instances replica web1 --resync
 muster instances rebuild web1 --to host2 --dry-run

@@ -19,6 +19,7 @@ import {
 import { runGanetiJob } from "./ganeti-client.ts";
 import { fetchInstance, INSTANCE_HELP, instancePath } from "./instances-client.ts";
 import { waitForJobSuccess } from "./jobs.ts";
+import { backupIntervalOption } from "./instance-backups.ts";
 
 type Assignments = Readonly<Record<string, string>>;
 
@@ -28,6 +29,7 @@ interface ModifyOptions extends ConnectionOptions {
   readonly env?: Assignments;
   readonly param?: Assignments;
   readonly hvparam?: Assignments;
+  readonly backupEvery?: number;
   readonly unset?: readonly string[];
 }
 
@@ -45,6 +47,7 @@ export function instanceChangeCommands(instances: Command): void {
     .option("--env <name=value>", "set an environment variable; repeatable", readAssignment)
     .option("--param <name=value>", "set a parameter; repeatable", readAssignment)
     .option("--hvparam <name=value>", "set a hypervisor parameter of a VM; repeatable", readAssignment)
+    .addOption(backupIntervalOption())
     .addOption(listOption("--unset <names>", "remove variables, parameters or hypervisor parameters"))
     .action(async (text: string, options: ModifyOptions) => {
       const target = await targetOf(options);
@@ -142,7 +145,13 @@ function changesOf(instance: InstanceDetail, options: ModifyOptions): object {
     return [field, { ...Object.fromEntries(kept), ...given }] as const;
   });
   const size = memory && requireSize(memory);
-  return { memory: size, min_memory: size, vcpus, ...Object.fromEntries(changed) };
+  return {
+    memory: size,
+    min_memory: size,
+    vcpus,
+    backup_interval_h: options.backupEvery,
+    ...Object.fromEntries(changed),
+  };
 }
 
 /** Changes fields of an instance or a scaling group after a review of the losses, and waits for the job. */

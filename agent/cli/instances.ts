@@ -36,11 +36,14 @@ import { USAGE_HEAD, usageCells, fetchAllUsage, fetchInstanceUsage, usageRows } 
 import { forcedIf, reviewLosses } from "./confirm-data-loss.ts";
 import { bytes, table, keyValueTable } from "./format-table.ts";
 import { printError } from "./terminal-output.ts";
+import { backupIntervalOption, instanceBackupCommands } from "./instance-backups.ts";
 
 const MIB = 1024 * 1024;
 
 interface CreateOptions {
-  readonly image: string;
+  readonly image?: string;
+  readonly from?: string;
+  readonly backupEvery?: number;
   readonly memory?: string;
   readonly vcpus?: number;
   readonly disk?: readonly string[];
@@ -91,7 +94,8 @@ export function instanceCommands(program: Command): void {
 
   clientCommand(instances, "create", "create and start an instance")
     .argument("<name>")
-    .requiredOption("--image <name>", "image to run; see `muster images`")
+    .option("--image <name>", "image to run; see `muster images`")
+    .option("--from <backup>", "restore a VM's backup, by ID, or by the VM's name for its latest")
     .option("--memory <size>", "memory limit, such as 512M")
     .option("--vcpus <n>", "number of vCPUs", wholeNumber(1, 4096))
     .addOption(listOption("--disk <sizes>", "size of each disk, such as 2G"))
@@ -109,8 +113,11 @@ export function instanceCommands(program: Command): void {
     .option("--user-data <file>", "file with cloud-init user data for a VM")
     .option("--hvparam <name=value>", "hypervisor parameter of a VM; repeatable", readAssignment)
     .addOption(listOption("--tag <tags>", "tags to add to the instance"))
+    .addOption(backupIntervalOption())
     .option("--stopped", "create the instance without starting it")
     .action(async (name: string, options: ConnectionOptions & CreateOptions) => {
+      if ((options.image ?? options.from) === undefined)
+        instances.error("error: required option '--image <name>' not specified");
       const target = await targetOf(options);
       if (options.diskTemplate !== undefined) await requireAllowedTemplate(target, options.diskTemplate);
       const body = toBody(name, { ...options, param: await readOsParams(options) });
@@ -203,6 +210,7 @@ export function instanceCommands(program: Command): void {
   consoleCommand(instances);
   execCommand(instances);
   instanceChangeCommands(instances);
+  instanceBackupCommands(instances);
   diskCommands(instances);
 }
 
@@ -226,14 +234,15 @@ async function readOsParams({ param, sshKey, userData }: CreateOptions): Promise
 }
 
 function toBody(name: string, details: CreateOptions): object {
-  const { image, memory, vcpus, disk = [], network, bridge, param, stopped } = details;
+  const { image, memory, vcpus, disk, network, bridge, param, stopped } = details;
   return {
     name,
     image,
+    from: details.from,
     memory: memory && requireSize(memory),
     vcpus,
-    disks: disk.map(requireSize),
-    nics: [{ network, link: bridge }],
+    disks: disk?.map(requireSize),
+    nics: (network ?? bridge) === undefined ? undefined : [{ network, link: bridge }],
     disk_template: details.diskTemplate,
     disk_format: details.diskFormat,
     host: details.on,
@@ -241,6 +250,7 @@ function toBody(name: string, details: CreateOptions): object {
     params: param,
     env: details.env,
     hvparams: details.hvparam,
+    backup_interval_h: details.backupEvery,
     tags: details.tag,
     state: stopped ? "down" : "up",
   };
@@ -301,6 +311,7 @@ function instanceTable(one: InstanceDetail, usageReport: UsageOfInstance | null)
     ["image", one.image],
     ["memory", bytes(one.memory_mb * MIB)],
     ["vcpus", String(one.vcpus)],
+    ...ifSet("CPU model", one.cpu_model),
     ["disks", one.disks_mb.map((size) => bytes(size * MIB)).join(", ") || "-"],
     ["disk template", one.disk_template],
     ...ifSet(
@@ -308,6 +319,7 @@ function instanceTable(one: InstanceDetail, usageReport: UsageOfInstance | null)
       replica &&
         `on ${replica.host ?? "a host that has left"}, ${replica.is_current ? "up to date" : "behind"}`,
     ),
+    ...ifSet("backups", one.backup_interval_h && `every ${one.backup_interval_h} h`),
     ["NICs", one.nics.map(({ mac, ip }) => `${mac} ${ip ?? ""}`.trim()).join(", ") || "-"],
     ["parameters", assignments(one.params) || "-"],
     ...ifSet("variables", assignments(one.env)),

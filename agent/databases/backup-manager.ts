@@ -15,7 +15,6 @@ import { BackupScheduler } from "./backups/scheduler.ts";
 import type { BackupStore } from "#agent/lib/backup-store/store-interface.ts";
 import type { Database } from "./local-database-runtime.ts";
 import type { PeerDatabases } from "#agent/databases/ha/peer-status.ts";
-import { errorMessage } from "#shared/lib/error-message.ts";
 import type { Secrets } from "#agent/ports/database-logins.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import type { RestoreSources } from "#agent/databases/tasks/restore-backup.ts";
@@ -23,6 +22,7 @@ import { ExportParams } from "#shared/databases/plans/backup-restore-reinitializ
 import { DumpTransfer } from "./backups/dump-transfer.ts";
 import { openStore } from "#agent/lib/backup-store/open-store.ts";
 import type { DatabaseBackup } from "#shared/model/database-backups.ts";
+import { refusingOnError } from "#agent/lib/task-errors.ts";
 
 const LIST_MS_MAX = 4000;
 
@@ -133,17 +133,6 @@ export class BackupManager implements Disposable {
   #storeOf(setting: Setting): Promise<Store> {
     this.#store ??= openStore(this.#deps, setting, DATABASE_BACKUPS);
     return this.#store;
-  }
-}
-
-async function refusingOnError<T>(what: string, signal: AbortSignal, work: () => Promise<T>): Promise<T> {
-  try {
-    return await work();
-  } catch (error) {
-    signal.throwIfAborted();
-    throw error instanceof AppError
-      ? error
-      : new AppError("change_refused", { what, reason: errorMessage(error) });
   }
 }
 

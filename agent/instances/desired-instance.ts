@@ -5,6 +5,7 @@ import { DISK_TEMPLATES } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import type { DesiredInstance } from "./drivers/driver-interface.ts";
+import { hvparamsInEffect } from "#shared/model/hypervisor-parameters.ts";
 
 /** Builds the instance description that is passed to a driver on this host. */
 export function desiredInstanceOf(
@@ -12,7 +13,7 @@ export function desiredInstanceOf(
   self: MemberId,
   instance: Instance,
 ): DesiredInstance {
-  const { uuid, name, system, memory, vcpus, nics, installed, hvparams } = instance;
+  const { uuid, name, system, memory, vcpus, nics, installed } = instance;
   const host = state.members.get(self) ?? null;
   return {
     uuid,
@@ -26,6 +27,6 @@ export function desiredInstanceOf(
     params: paramsOf(state, instance),
     installed,
     ...(DISK_TEMPLATES[instance.diskTemplate].isMirrored && { isMirrored: true }),
-    ...(hvparams && { hvparams }),
+    hvparams: hvparamsInEffect(instance),
   };
 }

@@ -7,7 +7,7 @@ import type { Image, SystemSetting } from "#agent/ports/instances.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Timings } from "#agent/ports/metrics.ts";
 import { findRuntimes } from "#agent/host/programs/container-runtimes.ts";
-import { findQemu, whyEmulated } from "#agent/host/programs/qemu-detection.ts";
+import { findQemu, readCpuFlags, whyEmulated } from "#agent/host/programs/qemu-detection.ts";
 import { runTool } from "#agent/host/programs/run-tool.ts";
 import { findPrivileged } from "#agent/host/supervision/root-helper-client.ts";
 import { timedCalls } from "#agent/host/supervision/measure-method-durations.ts";
@@ -34,8 +34,11 @@ import { hasRootAllowedImages } from "./images/image-opt-in.ts";
 import type { RegistryImages } from "./images/registry-images.ts";
 import type { Container } from "#agent/ports/privileged.ts";
 import { makeDirectory } from "#agent/lib/files/make-directory.ts";
+import { cpuModelsFor, EMULATED_CPU_MODELS } from "#shared/model/cpu-models.ts";
 
 const KILL_TIMEOUT_MS = 10_000;
+
+type HostHypervisor = Hypervisor & Required<Pick<HostInstances, "cpu">>;
 
 interface Deps {
   readonly clock: Clock;
@@ -62,6 +65,7 @@ export interface HostDrivers extends Pick<HostInstances, "systems" | "limits">, 
   readonly definitions: { readonly variants: ReadonlyMap<string, OsVariant>; readonly isService: boolean };
   /** The kinds of images from the registry that this host runs. Undefined unless root has allowed them. */
   readonly registryImages: HostInstances["registryImages"];
+  readonly cpu: HostInstances["cpu"];
   /** Rereads root's opt-in, and probes again for what was unavailable. Calls must not overlap. */
   probeRegistryImages(): Promise<void>;
   /** Connects to a container to run a command. That is code of an API user's choice, so it needs root's opt-in. */
@@ -86,7 +90,7 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
   };
   const ports = new InstancePortAllocator();
   let registryImages: HostInstances["registryImages"];
-  let hypervisor: Hypervisor | string = "this host offers no virtual machines";
+  let hypervisor: HostHypervisor | string = "this host offers no virtual machines";
   let runtime: Container["runtime"] | Error = new Error("this host offers no containers");
   const tag = createHash("sha256").update(self).digest("hex").slice(0, 8);
   // The drivers read these at each use, because root may opt in and images may be added while the agent runs.
@@ -161,6 +165,9 @@ export async function openDrivers(deps: Deps, options: Options): Promise<HostDri
     get registryImages() {
       return registryImages;
     },
+    get cpu() {
+      return typeof hypervisor === "string" ? undefined : hypervisor.cpu;
+    },
     async probeRegistryImages() {
       if (!isService || !hasRootAllowedImages()) {
         registryImages = undefined;
@@ -185,12 +192,12 @@ async function findHypervisor(
   isIsolated: boolean,
   log: Log,
   level: "info" | "warn",
-): Promise<Hypervisor | string> {
+): Promise<HostHypervisor | string> {
   try {
     const found = { ...(await findQemu()), whyEmulated: await whyEmulated(isIsolated) };
-    if (found.whyEmulated !== null)
-      log[level]({ reason: found.whyEmulated }, "VMs on this host are emulated and will be slow");
-    return found;
+    if (found.whyEmulated === null) return { ...found, cpu: { models: cpuModelsFor(await readCpuFlags()) } };
+    log[level]({ reason: found.whyEmulated }, "VMs on this host are emulated and will be slow");
+    return { ...found, cpu: { models: EMULATED_CPU_MODELS, emulated: true } };
   } catch (error) {
     const message = errorMessage(error);
     log[level]({ reason: message }, "VMs are unavailable on this host");

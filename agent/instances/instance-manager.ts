@@ -63,6 +63,8 @@ import type { EnvironmentResolver } from "./environment-resolver.ts";
 import { watchOptIns } from "./images/image-opt-in.ts";
 import type { RegistryImages } from "./images/registry-images.ts";
 import { provisioningOf, type Provisioning } from "./provisioning.ts";
+import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
+import { InstanceBackups } from "./backups/instance-backups.ts";
 
 const InstanceTaskParams = Type.Object({ uuid: PlainUuid });
 const RecreateDisksParams = Type.Object({
@@ -108,6 +110,7 @@ interface Options {
   readonly secretPath: string | null;
   /** Listen address for elastic cluster load balancers. Omitted if this host runs none. */
   readonly balancer?: string;
+  readonly backups: BackupStoreSetting;
 }
 
 /** The part of a host's instance report that is constant while the agent runs. */
@@ -117,6 +120,7 @@ type HostCapabilities = Pick<HostInstances, "systems" | "shared" | "limits" | "b
 export class InstanceManager implements LocalInstances, AsyncDisposable {
   readonly consoles: Consoles;
   readonly usages: Usages;
+  readonly backups: InstanceBackups;
   readonly #deps: Deps;
   readonly #migrations: Migrations;
   readonly #hostDrivers: HostDrivers;
@@ -171,7 +175,10 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     this.#cleaner = new LeftoverCleaner({ ...deps, storage: this.#storage, hasReconciler }, directory);
     const disks = {
       directoryOf: (uuid: string): string => this.#storage.directoryOf(stored(uuid)),
-      pack: (uuid: string, signal: AbortSignal) => this.#storage.pack(stored(uuid), signal),
+      pack: async (uuid: string, signal: AbortSignal) => {
+        await this.backups.schedule.interrupt(uuid, signal);
+        return this.#storage.pack(stored(uuid), signal);
+      },
       hold: (uuid: string, signal: AbortSignal) => this.#ensureReconciler(uuid).hold(signal),
       ownerOf: (system: string) => {
         const user = systems.find(({ name }) => name === system)?.user ?? null;
@@ -206,6 +213,12 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       reconcilerOf,
       provide,
     });
+    this.backups = this.#stack.use(
+      new InstanceBackups(
+        { ...deps, ...replacing, driver, storage: this.#storage, onChange: () => this.#changes.schedule() },
+        { ...options.backups, dataDir },
+      ),
+    );
     const runExclusive = <T>(uuid: string, work: () => Promise<T>): Promise<T> =>
       this.#ensureReconciler(uuid).runExclusive(work);
     new ReplicationSecondary({ ...deps, driver, storage: this.#storage, runExclusive }).serve();
@@ -281,6 +294,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
     );
     for (const uuid of known.flat().filter(isPlainUuid)) this.#ensureReconciler(uuid);
     this.#wakeAll();
+    this.backups.start();
     await this.#measure();
     await this.#watchDisks();
   }
@@ -302,7 +316,11 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
       ...this.#volumes?.offer,
       output: this.#outputDirectory,
       exports: [...this.#exported],
-      instances: reports.slice(0, INSTANCES_PER_HOST_MAX),
+      ...(this.#hostDrivers.cpu && { cpu: this.#hostDrivers.cpu }),
+      instances: reports.slice(0, INSTANCES_PER_HOST_MAX).map((report) => {
+        const backupError = this.backups.schedule.errorOf(report.uuid);
+        return backupError === undefined ? report : { ...report, backupError };
+      }),
     };
   }
 
@@ -339,6 +357,7 @@ export class InstanceManager implements LocalInstances, AsyncDisposable {
           return untilCaughtUp(this.#deps, this.#ensureReconciler(uuid), task);
         },
       },
+      ...this.backups.taskHandlers,
       { name: VERIFY_OS_TASK, execute: (task) => this.#osInstaller.verify(task) },
       { name: MIGRATE_TASK, execute: (task) => this.#migrations.send(task) },
       { name: RECREATE_DISKS_TASK, execute: (task) => this.#recreateDisks(task) },

@@ -19,7 +19,6 @@ import { buildBootstrap, buildDeparture } from "./member.ts";
 import { AgentMetrics } from "#agent/telemetry/metrics/agent-metrics.ts";
 import { workloadMetrics } from "#agent/telemetry/metrics/workload-metrics.ts";
 import { openIssues, type LocalWorkloads } from "./issues-and-diagnostics.ts";
-import type { Consoles, Usages } from "#agent/ports/instances.ts";
 import type {
   AgentLogs,
   Diagnostics,
@@ -31,6 +30,7 @@ import type { Services } from "#agent/services/service-manager.ts";
 import { AppError } from "#shared/errors/app-error.ts";
 import { SOFTWARE_VERSION } from "#shared/lib/version-constants.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
+import type { InstanceManager } from "#agent/instances/instance-manager.ts";
 
 /** The REST API's listeners and the components behind them. */
 export interface ApiComponents {
@@ -211,7 +211,7 @@ interface ServerDeps extends BootstrapComponents {
   readonly diagnostics: Diagnostics;
   readonly agentLogs: AgentLogs;
   readonly metricHistory: RecentHistory;
-  readonly instances: { readonly consoles: Consoles; readonly usages: Usages };
+  readonly instances: Pick<InstanceManager, "consoles" | "usages" | "backups">;
   readonly imageFiles: ImageFiles;
   readonly inventory: Host["inventory"];
   readonly certificate: CertificateRenewer;
@@ -251,6 +251,7 @@ function buildServer(
       metricHistory: served.metricHistory,
       consoles: instances.consoles,
       usages: instances.usages,
+      instanceBackups: instances.backups.mesh,
       imageFiles: served.imageFiles,
       secrets: logins.secrets,
       authorities: served.authority,

@@ -103,13 +103,18 @@ export async function openInstances(
     }),
   };
   const balancer = balancers === null ? {} : { balancer: balancers.listen };
-  const options = settings.options(({ dataDir, instances, ganeti }) => ({
+  const options = settings.options(({ dataDir, instances, ganeti, database }) => ({
     dataDir,
+    backups: database.backups,
     ...instances,
     secretPath: ganeti.domainSecret,
     ...balancer,
   }));
   const opened = await InstanceManager.open(deps, options);
+  settings.watch(
+    ({ database }) => database.backups,
+    (backups) => opened.backups.configure(backups),
+  );
   timings.add(instanceMetrics(() => opened.usage));
   return { instances: opened, imageFiles: deps.images.files };
 }

@@ -11,6 +11,7 @@ import { DiskTemplate, InstanceKind } from "#shared/model/instance-reports.ts";
 import * as limits from "#shared/registry/limits.ts";
 import { INSTANCE_FIELDS, InstanceNic, InstanceTexts } from "#shared/registry/records/instance.ts";
 import { Tags } from "#shared/registry/records/shared-field-schemas.ts";
+import { BackupInterval } from "#shared/model/instance-backups.ts";
 
 // The descriptions of images, instances and scaling groups. A manifest and the native API share them.
 
@@ -116,6 +117,7 @@ const INSTANCE_SPEC = {
     },
   ),
   hvparams: about(InstanceTexts, "Hypervisor parameters of a VM."),
+  backup_interval_h: about(BackupInterval, "Hours between a VM's scheduled backups. Default: 0, for none."),
   tags: Tags,
   auto_balance: Type.Boolean({
     description: "Whether it restarts elsewhere if its host fails. Default: true.",

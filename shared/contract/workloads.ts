@@ -11,6 +11,7 @@ import {
   ScalingGroupSpec,
   Size,
 } from "./manifest-fields.ts";
+import { GuestState } from "#shared/model/instance-backups.ts";
 
 // Instances and scaling groups in the native API (docs/api/native.md).
 
@@ -50,13 +51,46 @@ export const InstanceDetail = Type.Object({
   env: Type.Record(Type.String(), Type.Unknown()),
   params: Texts,
   hvparams: Texts,
+  /** A VM's CPU model from its next start on. */
+  cpu_model: Nullable(Text),
+  backup_interval_h: Nullable(Type.Integer()),
   tags: Type.Array(Text),
   /** The last unexpected exit, with the end of the output. */
   last_exit: Nullable(Type.Object({ reason: Text, at_ms: Type.Number(), output: Type.Array(Text) })),
 });
 export type InstanceDetail = Static<typeof InstanceDetail>;
 
-export const NewInstance = Type.Object({ name: Text, ...InstanceSpec.properties }, closed);
+const BackupReference = Type.String({
+  minLength: 1,
+  maxLength: 512,
+  description: "A backup's id, or a VM's name for its newest backup.",
+});
+export const NewInstance = Type.Object(
+  { name: Text, from: Type.Optional(BackupReference), ...InstanceSpec.properties },
+  closed,
+);
+export const InstanceRestoreRequest = Type.Object({ backup: BackupReference }, closed);
+
+export const InstanceBackupList = Type.Object({
+  backups: Type.Array(
+    Type.Object({
+      id: Text,
+      instance: Text,
+      instance_uuid: Text,
+      /** A snapshot stays until it is deleted. */
+      kind: Type.Enum(["snapshot", "scheduled"]),
+      at_ms: Type.Number(),
+      bytes: Type.Number(),
+      guest: GuestState,
+      encrypted: Type.Boolean(),
+      /** A host that can read the backup. */
+      found_at: Text,
+    }),
+  ),
+  /** Hosts that did not list their backups. */
+  not_reached: Type.Array(Text),
+});
+export type InstanceBackupList = Static<typeof InstanceBackupList>;
 
 const optionalBody = <T extends Parameters<typeof fields>[0]>(properties: T) =>
   Type.Union([fields(properties), Type.Null()]);

@@ -10,13 +10,14 @@ const KEY = "database.backup_keep_days";
 
 /** Warns of a shorter backup retention, which unsetting or rolling back a setting can cause too. */
 export function retentionLosses(state: Readonly<RegistryState>, changes: readonly SettingChange[]): Loss[] {
-  if (state.replicaSets.size === 0 || !changes.some(({ key }) => key === KEY)) return [];
+  if (!changes.some(({ key }) => key === KEY)) return [];
+  if (state.replicaSets.size === 0 && !state.instances.values().some((one) => one.backupIntervalH)) return [];
   const daysOf = (member: Member, applied: readonly SettingChange[]): number =>
     Number(assignedSettings(state, member, applied)[KEY]?.value ?? BACKUP_KEEP_DAYS_DEFAULT);
   const shortened = membersByUid(state).filter((member) => daysOf(member, changes) < daysOf(member, []));
   return [...Map.groupBy(shortened, (member) => daysOf(member, changes))].map(([days, members]) =>
     sideEffectLoss(
-      `The next database backup on ${formatNameList(members.map(({ name }) => name))} deletes the backups that are older than ${days === 1 ? "a day" : `${days} days`}.`,
+      `The next backup on ${formatNameList(members.map(({ name }) => name))} deletes the backups that are older than ${days === 1 ? "a day" : `${days} days`}.`,
     ),
   );
 }

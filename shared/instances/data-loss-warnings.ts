@@ -11,6 +11,7 @@ import type { RegistryState } from "#shared/registry/state.ts";
 import { findExport } from "./export-lookup.ts";
 import type { ClusterView } from "./cluster-view.ts";
 import { EXPORT_TASK, RECREATE_DISKS_TASK } from "./operation-plans.ts";
+import { DELETE_BACKUP_TASK, RESTORE_TASK } from "./backup-plans.ts";
 
 const MIB = 2 ** 20;
 
@@ -44,12 +45,20 @@ export function instanceTaskLosses(
   { work, tasks }: Extract<StepSpec, { do: "hosts" }>,
 ): Loss[] {
   return tasks.flatMap(({ peer, params }) => {
+    if (work === DELETE_BACKUP_TASK) return dataLoss(`Backup ${String(params["backup"])} is deleted.`);
     const instance = view.registry.instances.get(String(params["uuid"]));
     const host = view.registry.members.get(peer);
     if (instance === undefined || host === undefined) return [];
     const { name, wanted: desired } = instance;
     if (work === RECREATE_DISKS_TASK)
       return dataLoss(`Missing disks of instance ${name} are replaced by empty ones.`);
+    if (work === RESTORE_TASK)
+      return [
+        dataLoss(
+          `Backup ${String(params["backup"])} replaces the disks of instance ${name}. ${retention(view.registry, instance)}`,
+        ),
+        ...(desired === "up" ? [uptimeLoss(`Instance ${name} restarts.`)] : []),
+      ];
     if (work !== EXPORT_TASK) return [];
     const overwrites = findExport(view, name, [host]) !== null;
     return [

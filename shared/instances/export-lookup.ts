@@ -2,6 +2,7 @@ import type { InstanceExport } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { liveReportOf, type ClusterView } from "./cluster-view.ts";
+import { firmwareOf } from "./qemu-config.ts";
 
 /** Returns the summary of an instance export that is reported to other hosts. */
 export function exportOf(instance: Instance): InstanceExport {
@@ -9,7 +10,8 @@ export function exportOf(instance: Instance): InstanceExport {
   const sizes = disks.map(({ size }) => size);
   const networks = nics.map(({ network }) => network);
   const format = instance.diskFormat && { diskFormat: instance.diskFormat };
-  return { name, system, kind, diskTemplate, ...format, memory, vcpus, spindles, disks: sizes, networks };
+  const hardware = { memory, vcpus, spindles, disks: sizes, networks, ...firmwareOf(instance.params) };
+  return { name, system, kind, diskTemplate, ...format, ...hardware };
 }
 
 /** Returns the instance exports stored on a host, or none if it is unresponsive. */

@@ -21,13 +21,17 @@ import type { Member } from "#shared/registry/records/member.ts";
 import { utilization, hostCapacityOf, type HostCapacity } from "./host-capacity.ts";
 import { liveReportOf, whyUnschedulable, type ClusterView } from "./cluster-view.ts";
 import { offerFor } from "./image-offers.ts";
+import { lacksCpuModel } from "./cpu-selection.ts";
 
 /** The instance fields that determine where it can be placed. */
 export type AllocationRequest = Pick<
   Instance,
   "uuid" | "name" | "kind" | "system" | "memory" | "vcpus" | "spindles" | "disks" | "nics" | "wanted"
 > &
-  Pick<Instance, "hvparams" | "env"> & { readonly kind: InstanceKind; readonly diskTemplate: DiskTemplate };
+  Pick<Instance, "hvparams" | "env" | "cpuModel"> & {
+    readonly kind: InstanceKind;
+    readonly diskTemplate: DiskTemplate;
+  };
 
 export interface PlacementConstraints {
   /** Restricts placement to these hosts. */
@@ -213,6 +217,8 @@ function evaluateHost(
   if (typeof offered === "string") return offered;
   const kvm = guest.hvparams?.["kvm_flag"];
   if (offered.emulated && kvm === "enabled") return "has no KVM";
+  if (lacksCpuModel(offer ?? {}, guest))
+    return `does not have the CPU model ${guest.cpuModel} (set the hvparam cpu_type to an older one)`;
   if (DISK_TEMPLATES[guest.diskTemplate].isShared && !sharesDisks(view, guest, offer?.shared ?? null))
     return "does not have the shared storage directory for the instance's disks";
   const capacity = hostCapacityOf(view, host);

@@ -46,7 +46,11 @@ export function instancePlan(
   steps: readonly StepSpec[],
   log: readonly string[] = [],
 ): InstancePlan {
-  return { steps, locks: [{ object: `instances/${uuid}` }], log, host };
+  return { steps, locks: [lockOf(uuid)], log, host };
+}
+
+export function lockOf(uuid: string): { readonly object: string } {
+  return { object: `instances/${uuid}` };
 }
 
 export function commands(...all: readonly Command[]): StepSpec {
@@ -63,7 +67,7 @@ export function catchUpStep(uuid: string, host: Member): StepSpec {
 
 export function hostTaskStep(
   work: string,
-  { peer }: Member,
+  { peer }: Pick<Member, "peer">,
   params: Readonly<Record<string, unknown>>,
   timeoutMs: number,
 ): StepSpec {

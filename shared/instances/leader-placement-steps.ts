@@ -12,7 +12,7 @@ import { moveInstance } from "./move-plans.ts";
 import { receiveInstance } from "./cross-cluster-moves.ts";
 import { replaceDisks, REPLACE_DISKS_MODES } from "./rebuild-disk-mirror.ts";
 import type { ClusterView } from "./cluster-view.ts";
-import { failedPlan, PLAN_MS_MAX, type InstancePlan } from "./job-steps.ts";
+import { failedPlan, lockOf, PLAN_MS_MAX, type InstancePlan } from "./job-steps.ts";
 import { createInstance, importInstance, recreateDisks, type NewInstance } from "./operation-plans.ts";
 
 // Instance orders that need a host. The leader chooses it when the order is due, so that capacity is never allocated
@@ -40,6 +40,7 @@ const {
   host: _host,
   memory_room: _room,
   secondary: _secondary,
+  cpu_model: _cpuModel,
   nics: _nics,
   ...createFields
 } = instanceRules["instance.create"].body.properties;
@@ -69,7 +70,10 @@ const KINDS = {
     plan: (view, { wish: spec }, constraints) => createInstance(view, spec, constraints),
   }),
   import_instance: kind({
-    body: Type.Object({ ...NewInstanceFields, from: Type.Object({ peer: Peer, name: Type.String() }) }),
+    body: Type.Object({
+      ...NewInstanceFields,
+      from: Type.Object({ peer: Peer, name: Type.String(), isBackup: Type.Optional(Type.Boolean()) }),
+    }),
     plan: (view, { wish: spec, from }, constraints) => importInstance(view, spec, from, constraints),
   }),
   /** Receives an instance from another cluster. */
@@ -123,7 +127,7 @@ export const INSTANCE_ORDERS: Readonly<Record<OrderKindName, TObject>> = Object.
 export function planOnLeader(order: InstanceOrder): Omit<InstancePlan, "host"> {
   const uuid = "instance" in order ? order.instance : order.wish.uuid;
   const steps = [{ do: "plan", order, timeout_ms: PLAN_MS_MAX }] as const;
-  return { steps, locks: [{ object: `instances/${uuid}` }], log: [] };
+  return { steps, locks: [lockOf(uuid)], log: [] };
 }
 
 /** Expands an instance operation into job steps for the current state, with log lines on the choice of host. */

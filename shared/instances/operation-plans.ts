@@ -35,13 +35,16 @@ import {
   instancePlan,
   type InstancePlan,
 } from "./job-steps.ts";
+import { RESTORE_TASK } from "./backup-plans.ts";
+import { sharedCpuModel } from "./cpu-selection.ts";
+import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 
 // Plans every instance operation. All dialects use these plans and add their own operation names and parameters.
 
 /** A request for a new instance, with all UUIDs already generated. */
 export type NewInstance = Omit<
   CommandOf<"instance.create">,
-  "type" | "host" | "memory_room" | "secondary" | "nics" | "disks"
+  "type" | "host" | "memory_room" | "secondary" | "cpu_model" | "nics" | "disks"
 > & { readonly nics: readonly NicRequest[]; readonly disks: Instance["disks"] };
 
 export const EXPORT_TASK = "instances.export";
@@ -103,12 +106,14 @@ export function placeNewInstances(
     if (found.host === null) return found;
     const { host, secondary, memoryCapacity, log } = found;
     const { nics } = guests[i] as AllocationRequest;
+    const spec = specs[i] as NewInstance;
+    const cpuModel = INSTANCE_KINDS[spec.kind].isVm ? sharedCpuModel(view, host, spec) : undefined;
     const place = {
+      ...(cpuModel !== undefined && { cpu_model: cpuModel }),
       host: host.peer,
       memory_room: memoryCapacity,
       ...(secondary && { secondary: secondary.peer }),
     };
-    const spec = specs[i] as NewInstance;
     return { host, log, create: { type: "instance.create", ...spec, nics: [...nics], ...place } };
   });
 }
@@ -221,11 +226,11 @@ export function exportInstance(view: ClusterView, instance: Instance, to: Member
   ]);
 }
 
-/** Plans creating an instance from an export's disks. */
+/** Plans creating an instance from the disks of an export or a backup. */
 export function importInstance(
   view: ClusterView,
   spec: NewInstance,
-  from: { readonly peer: MemberId; readonly name: string },
+  from: { readonly peer: MemberId; readonly name: string; readonly isBackup?: boolean },
   constraints: PlacementConstraints = {},
 ): InstancePlan {
   const isUp = spec.wanted === "up";
@@ -233,8 +238,11 @@ export function importInstance(
   const { host, steps } = plan;
   if (host === null) return plan;
   const { uuid } = spec;
-  const params = { uuid, export: from.name, from: from.peer };
-  const fetch = hostTaskStep(IMPORT_TASK, host, params, DISK_TASK_TIMEOUT_MS);
+  const [task, params] =
+    from.isBackup === true
+      ? [RESTORE_TASK, { backup: from.name, isNew: true }]
+      : [IMPORT_TASK, { export: from.name }];
+  const fetch = hostTaskStep(task, host, { uuid, ...params, from: from.peer }, DISK_TASK_TIMEOUT_MS);
   const start = [commands({ type: "instance.start", uuid }), settleStep(uuid, host, START_MS_MAX)];
   // A failed import deletes the instance. It has not run before its disks arrive, so nothing is lost.
   const rollback: StepSpec[] =

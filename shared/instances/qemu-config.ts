@@ -43,6 +43,8 @@ export const VmHardware = Type.Object({
   memory: Type.Integer({ minimum: 1 }),
   /** Set if the guest has `PADDING_KIB` of extra memory. */
   isPadded: Type.Optional(Type.Literal(true)),
+  /** Set if the guest has a virtio serial port for qemu-guest-agent. */
+  hasAgentChannel: Type.Optional(Type.Literal(true)),
   vcpus: Type.Integer({ minimum: 1 }),
   localTime: Type.Boolean(),
   /** The firmware is a BIOS if omitted. */
@@ -73,14 +75,16 @@ export interface Hypervisor {
  * corrupts the guest. It tracks any other size correctly.
  */
 const PADDING_KIB = 8;
-/** The first rules level at which every host can receive a VM with padded memory. */
-const PADDING_LEVEL = 4;
+/** The first rules level at which every host can receive a VM with padded memory or a guest agent's channel. */
+const NEW_HARDWARE_LEVEL = 4;
 
-/** Makes an emulated VM safe to live-migrate. */
-export function withMemoryPadding(machine: VmHardware, rulesLevel: number): VmHardware {
-  return machine.accelerator === "tcg" && rulesLevel >= PADDING_LEVEL
-    ? { ...machine, isPadded: true }
-    : machine;
+/** The QEMU ID of the guest agent's channel. */
+export const GUEST_AGENT_CHANNEL = "agent";
+
+/** Adds the guest agent's channel, and the padding that makes an emulated VM safe to live-migrate. */
+export function withNewHardware(machine: VmHardware, rulesLevel: number): VmHardware {
+  if (rulesLevel < NEW_HARDWARE_LEVEL) return machine;
+  return { ...machine, hasAgentChannel: true, ...(machine.accelerator === "tcg" && { isPadded: true }) };
 }
 
 /** Returns the firmware that a VM's `firmware` parameter selects. */
@@ -239,7 +243,7 @@ export interface VmEnvironment {
   readonly form?: DiskForm | undefined;
   readonly connectionOf: (nic: VmNic) => NicConnection;
   /** File names in QEMU's working directory. */
-  readonly files: Readonly<Record<"monitor" | "mirror" | "serial" | "vnc" | "seed", string>>;
+  readonly files: Readonly<Record<"monitor" | "mirror" | "serial" | "vnc" | "seed" | "agent", string>>;
   /** The kernel for direct boot, or null to boot from the first disk. */
   readonly kernel: { readonly path: string; readonly initrd: string | null; readonly append: string } | null;
   /** Files that the guest's systemd imports as system credentials. */
@@ -262,6 +266,7 @@ const socket = (path: string): string => `socket,path=${path},server=on,wait=off
 export function qemuArguments(machine: VmHardware, environment: VmEnvironment): readonly string[] {
   const { files, kernel, uuid } = environment;
   const seed = { driver: "file", filename: files.seed, locking: "off", "read-only": true };
+  const seedDevice = { driver: "virtio-blk-pci", ...pciAddressOf({ slot: SEED_SLOT }), drive: "seed" };
   return toArguments([
     ...COMMON_OPTIONS,
     ["name", `guest=${environment.name}`],
@@ -291,7 +296,9 @@ export function qemuArguments(machine: VmHardware, environment: VmEnvironment): 
       ["device", { ...diskDevice(disk), ...(index === 0 && { bootindex: 1 }) }] as const,
     ]),
     ["blockdev", { ...seed, "node-name": "seed" }],
-    ["device", { driver: "virtio-blk-pci", ...pciAddressOf({ slot: SEED_SLOT }), drive: "seed" }],
+    ...(machine.hasAgentChannel
+      ? [["device", { ...seedDevice, multifunction: true }] as const, ...agentChannelAt(files.agent)]
+      : [["device", seedDevice] as const]),
     ...(kernel === null ? [] : [["kernel", kernel.path] as const, ["append", kernel.append] as const]),
     ...(kernel?.initrd ? [["initrd", kernel.initrd] as const] : []),
     ...(environment.credentials ?? []).map(
@@ -315,6 +322,15 @@ export function replicaQemuArguments(
     ...monitorAt("monitor", environment.files.monitor),
     ...disks.map((disk) => ["blockdev", diskBackend(disk, environment.fileOf(disk))] as const),
   ]);
+}
+
+/** The serial controller shares the cloud-init disk's PCI slot, because all others may be in use. */
+function agentChannelAt(path: string): readonly Option[] {
+  return [
+    ["chardev", `${socket(path)},id=${GUEST_AGENT_CHANNEL}`],
+    ["device", { driver: "virtio-serial-pci", addr: `${SEED_SLOT.toString(16)}.1`, max_ports: 2 }],
+    ["device", { driver: "virtserialport", chardev: GUEST_AGENT_CHANNEL, name: "org.qemu.guest_agent.0" }],
+  ];
 }
 
 function monitorAt(id: string, path: string): readonly Option[] {

@@ -29,6 +29,7 @@ export const ISSUE_KINDS = {
   database_port_closed: "warning",
   database_not_backed_up: "warning",
   instance_unmirrored: "warning",
+  instance_backup_failed: "warning",
   elastic_degraded: "warning",
   service_failing: "warning",
   host_behind: "warning",

@@ -12,7 +12,11 @@ export function workloadIssues(context: IssueContext): DetectedIssue[] {
     isAliveOrSuspect(context.membership.view(peer)),
   );
   return [
-    ...members.flatMap((member) => [...instanceIssues(context, member), ...serviceIssues(context, member)]),
+    ...members.flatMap((member) => [
+      ...instanceIssues(context, member),
+      ...backupIssues(context, member),
+      ...serviceIssues(context, member),
+    ]),
     ...unmirroredIssues(context),
     ...elasticClusters(context),
     ...disabledServices(context),
@@ -62,6 +66,27 @@ function instanceIssues(context: IssueContext, { peer, name: host }: Member): De
             "The instance is unavailable. Its host keeps restarting it, with a backoff of up to one minute.",
           remedy: `See \`muster logs ${cliName}\`. Fix the cause, then restart the instance:`,
           ...restart(instance),
+        },
+      ];
+    },
+  );
+}
+
+function backupIssues({ registry, membership }: IssueContext, { peer, name: host }: Member): DetectedIssue[] {
+  return (membership.view(peer).report?.instances?.instances ?? []).flatMap(
+    ({ uuid, backupError }): DetectedIssue[] => {
+      const instance = registry.instances.get(uuid);
+      if (backupError === undefined || instance?.host !== peer) return [];
+      return [
+        {
+          kind: "instance_backup_failed",
+          subject: instance.name,
+          hosts: [host],
+          since: null,
+          summary: `The scheduled backup of VM ${instance.name} on ${host} failed: ${backupError}`,
+          meaning: "The VM's latest data is not backed up. Its host tries again every 15 minutes.",
+          remedy: "Fix the cause. To see the backups that exist:",
+          command: `muster instances backups ${cliNameOrId(instance.name, uuid)}`,
         },
       ];
     },

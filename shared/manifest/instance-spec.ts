@@ -17,6 +17,7 @@ import { invalid } from "./draft.ts";
 import { compact, formatSize, mibOf, unmask } from "./section.ts";
 import { findGroup, findHost } from "./sections/cluster-and-hosts.ts";
 import { findNetwork } from "./sections/networks.ts";
+import { whyNoBackups } from "#shared/instances/backup-plans.ts";
 
 // Converts between an instance's record and its description, for manifests and for the native API.
 
@@ -36,12 +37,13 @@ export type DefinedInstance = Pick<
   | "params"
   | "hvparams"
   | "env"
+  | "backupIntervalH"
   | "tags"
   | "autoBalance"
   | "wanted"
 > & { readonly nics: readonly NicRequest[] };
 
-export function describeInstance({ registry }: ClusterView, instance: DefinedInstance) {
+export function describeInstance({ registry }: Pick<ClusterView, "registry">, instance: DefinedInstance) {
   const { system, memory, vcpus, spindles, disks, nics, params, hvparams = {}, env = {}, tags } = instance;
   return {
     image: system,
@@ -60,6 +62,7 @@ export function describeInstance({ registry }: ClusterView, instance: DefinedIns
     env,
     params,
     hvparams,
+    backup_interval_h: instance.backupIntervalH ?? null,
     tags,
     auto_balance: instance.autoBalance,
     state: instance.wanted,
@@ -119,6 +122,9 @@ export function defineInstance(
   if (diskRule !== null) throw invalid([...path, "disk_template"], diskRule);
   const hvparams = parseHvparams(kind, spec.hvparams ?? {});
   if (typeof hvparams === "string") throw invalid([...path, "hvparams"], hvparams);
+  const backupIntervalH = spec.backup_interval_h || undefined;
+  const backupRule = backupIntervalH === undefined ? null : whyNoBackups({ kind, disks });
+  if (backupRule !== null) throw invalid([...path, "backup_interval_h"], backupRule);
   const stored = { env: existing?.env ?? {}, params: existing?.params ?? {} };
   const { env, params } = unmask(
     path,
@@ -139,7 +145,7 @@ export function defineInstance(
     ...format,
     nics: (spec.nics ?? [{}]).map((nic, index) => defineNic(context, index, nic, existing?.nics[index])),
     params,
-    ...compact({ hvparams, env }),
+    ...compact({ hvparams, env, backupIntervalH }),
     tags: sortedTags(spec.tags ?? []),
     autoBalance: spec.auto_balance ?? true,
     wanted: spec.state ?? existing?.wanted ?? "up",
@@ -179,14 +185,15 @@ export function creationOrder(
   { view, path }: Context,
   instance: DefinedInstance,
   spec: InstanceSpec,
-): InstanceOrder {
-  const { diskTemplate, diskFormat, autoBalance, ...same } = instance;
+): Extract<InstanceOrder, { what: "create_instance" }> {
+  const { diskTemplate, diskFormat, autoBalance, backupIntervalH, ...same } = instance;
   const created: NewInstance = {
     ...same,
     metadata: {},
     disk_template: diskTemplate,
     ...(diskFormat && { disk_format: diskFormat }),
     auto_balance: autoBalance,
+    ...(backupIntervalH && { backup_interval_h: backupIntervalH }),
   };
   const idOf = (field: "host" | "replica_host" | "group"): string | undefined => {
     const name = spec[field];

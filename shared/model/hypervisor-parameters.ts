@@ -33,7 +33,7 @@ const flag = (defaultValue: boolean): Parameter => ({
 const PARAMETERS = {
   /** Whether the VM uses KVM. Empty means KVM where it works, else emulation. */
   kvm_flag: oneOf("", "enabled", "disabled"),
-  /** The default CPU model works on all hosts, so guests can migrate. `host` is faster. */
+  /** This default works on all hosts. It applies to VMs without a model of their own; see `hvparamsInEffect`. */
   cpu_type: {
     defaultValue: "Nehalem",
     pattern: /^\w[\w.-]{0,63}$/,
@@ -101,6 +101,17 @@ export function parametersOf(given: Texts = {}): HypervisorParameters {
     return [name, text !== undefined && pattern.test(text) ? text : String(defaultValue)];
   });
   return Object.fromEntries(all) as HypervisorParameters;
+}
+
+/** Returns a VM's hypervisor parameters, with the CPU model chosen at its creation unless they name one. */
+export function hvparamsInEffect({
+  cpuModel,
+  hvparams,
+}: {
+  readonly cpuModel?: string;
+  readonly hvparams?: Texts;
+}): Texts {
+  return { ...(cpuModel !== undefined && { cpu_type: cpuModel }), ...hvparams };
 }
 
 export function typedParameters(texts: Texts): Record<string, Value> {

@@ -112,6 +112,8 @@ export const InstanceReport = Type.Object({
   end: Type.Optional(InstanceExit),
   /** Uuids of disks that have gone missing. Absent if there are none. */
   lost: Type.Optional(Type.Array(Text, { maxItems: 64 })),
+  /** Why the VM's last scheduled backup failed. Absent if it did not. */
+  backupError: Type.Optional(Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX })),
 });
 export type InstanceReport = Readonly<Static<typeof InstanceReport>>;
 
@@ -128,6 +130,8 @@ export const InstanceExport = Type.Object({
   spindles: Count,
   /** Sizes of the exported instance's disks, in MiB. */
   disks: Type.Array(Count, { maxItems: 64 }),
+  /** Absent for a BIOS, and in exports from before 0.4. */
+  firmware: Type.Optional(Type.Literal("uefi")),
   /** Network uuid of each NIC, or null for a NIC without a network. */
   networks: Type.Array(Type.Union([Text, Type.Null()]), { maxItems: 64 }),
 });
@@ -138,6 +142,10 @@ export const HostInstances = Type.Object({
   /** The kinds of images from the registry that the host runs. Absent unless root has allowed such images. */
   registryImages: Type.Optional(
     Type.Array(Type.Pick(OfferedSystem, ["kind", "emulated"]), { maxItems: InstanceKind.enum.length }),
+  ),
+  /** The CPU models that the host provides to VMs. Absent if it runs none. */
+  cpu: Type.Optional(
+    Type.Object({ models: Type.Array(Text, { maxItems: 64 }), emulated: Type.Optional(Type.Literal(true)) }),
   ),
   /** Name of the shared disk directory, equal on all hosts that share it. Null if this host shares none. */
   shared: Type.Union([Text, Type.Null()]),

@@ -86,7 +86,15 @@ export class SingleHostCluster implements AsyncDisposable {
     const deps = { registry, leaseManager, clock: this.#clock, log: this.#log, transport };
     const { directory = join(root, "disks") } = this.#options;
     const exports = join(root, "exports");
-    const options = { dataDir: root, systems, directory, exports, shared: null, secretPath };
+    const options = {
+      dataDir: root,
+      systems,
+      directory,
+      exports,
+      backups: { place: join(root, "backups"), keepMs: 1 },
+      shared: null,
+      secretPath,
+    };
     this.instances = await InstanceManager.open(deps, options);
     await this.instances.start();
     this.#tasks = new HostTasks(deps, { self: SELF, handlers: this.instances.taskHandlers });

@@ -33,6 +33,8 @@ export const RISKS: ReadonlyMap<string, Risk> = new Map([
   ["POST /muster/v1/instances/:instance/move", "requested"],
   ["POST /muster/v1/instances/:instance/migrate", "requested"],
   ["POST /muster/v1/instances/:instance/export", "requested"],
+  ["POST /muster/v1/instances/:instance/restore", "requested"],
+  ["DELETE /muster/v1/instance-backups/:backup", "requested"],
   ["POST /muster/v1/instances/:instance/rebuild", "requested"],
   ["POST /muster/v1/instances/:instance/replica", "requested"],
   ["PATCH /muster/v1/elastic-clusters/:id", "guarded"],

@@ -5,7 +5,6 @@ import type { Queries } from "#agent/api/ports.ts";
 import type { FoundBackup } from "#agent/ports/database-backups.ts";
 import type { JobSpec } from "#shared/jobs/job-spec.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
-import { formatNameList } from "#shared/lib/human-readable-format.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import { writeContext } from "#agent/api/http/caller-context.ts";
 import {
@@ -34,6 +33,7 @@ import { READ_CLUSTER, WRITE, defineRoutes, OPERATE } from "./route-access.ts";
 import { JOB_NOTE } from "./jobs.ts";
 import type { ImageFiles } from "#agent/ports/images.ts";
 import { DATABASE_ACCESS_SINCE } from "#shared/registry/records/replica-set.ts";
+import { listAllBackups, pickBackup } from "./backup-lookup.ts";
 
 /** Route config for reads that include live data reported by hosts, which is not in the registry. */
 const READ_LIVE: FastifyContextConfig = {
@@ -127,7 +127,7 @@ export const databaseRoutes = defineRoutes("Databases", (route, { jobs, queries,
     .handle(async () => {
       const { registry, engines } = queries;
       const [{ backups, unreached }, statuses] = await Promise.all([
-        listAllBackups(queries),
+        listAllBackups(queries, queries.databaseBackups),
         engines?.of(aliveDatabaseHosts(queries)),
       ]);
       return {
@@ -146,7 +146,8 @@ async function storedBackup(
 ): Promise<Omit<RestoreParams, "node">> {
   const pick = (found: readonly FoundBackup[] = []) => found.find(({ id }) => id === backup);
   const { peer: from } =
-    pick(await queries.databaseBackups?.of([peer])) ?? (await pickBackup(queries, backup, pick));
+    pick(await queries.databaseBackups?.of([peer])) ??
+    (await pickBackup(queries, queries.databaseBackups, backup, pick));
   return { backup, from };
 }
 
@@ -189,6 +190,7 @@ export function requireBackup(queries: Queries, text: string): Promise<FoundBack
   const isNamed = ({ settings, node }: FoundBackup): boolean => (settings?.name ?? node) === text;
   return pickBackup(
     queries,
+    queries.databaseBackups,
     text,
     (newestFirst) =>
       newestFirst.find(({ id }) => id === text) ??
@@ -198,28 +200,6 @@ export function requireBackup(queries: Queries, text: string): Promise<FoundBack
       newestFirst.find(isNamed) ??
       newestFirst.find(({ node }) => node === text),
   );
-}
-
-/** Selects a backup from all hosts. The `not_found` error lists unreachable hosts, which may have it. */
-async function pickBackup(
-  queries: Queries,
-  text: string,
-  pick: (newestFirst: readonly FoundBackup[]) => FoundBackup | undefined,
-): Promise<FoundBackup> {
-  const { backups, unreached } = await listAllBackups(queries);
-  const found = pick(backups);
-  if (found !== undefined) return found;
-  const suffix = unreached.length === 0 ? "" : ` (no response from ${formatNameList(unreached)})`;
-  throw new AppError("not_found", { what: `the backup ${text}${suffix}` });
-}
-
-/** Lists backups and the unreachable hosts. Queries all hosts, since backups stay behind when a database moves. */
-async function listAllBackups(queries: Queries) {
-  const queried = aliveHosts(queries);
-  const { backups = [], silent = [] } = (await queries.databaseBackups?.survey(queried)) ?? {};
-  const reported = new Set(queried).difference(new Set(silent));
-  const unreached = membersByUid(queries.registry).filter(({ peer }) => !reported.has(peer));
-  return { backups, unreached: unreached.map(({ name }) => name) };
 }
 
 function setOf(registry: Queries["registry"], text: string) {
@@ -259,10 +239,6 @@ function toWire(registry: Queries["registry"], found: FoundBackup): BackupList["
     position,
   };
   return { ...what, bytes, sha256, checked, found_at: nameOf(registry, peer) };
-}
-
-function aliveHosts({ registry, membership }: Queries): readonly MemberId[] {
-  return [...registry.members.keys()].filter((peer) => membership.isAlive(peer));
 }
 
 function aliveDatabaseHosts({ registry, membership }: Queries): readonly MemberId[] {

@@ -53,6 +53,9 @@ import { manifestRoutes } from "./manifest.ts";
 import { instanceRoutes } from "./instances.ts";
 import { instanceOperationRoutes } from "./instance-operations.ts";
 import { scalingGroupRoutes } from "./scaling-groups.ts";
+import { instanceBackupRoutes } from "./instance-backups.ts";
+import type { BackupListing } from "#agent/ports/backup-store.ts";
+import type { InstanceBackup } from "#shared/model/instance-backups.ts";
 
 const PREFIX = "/muster/v1";
 
@@ -72,6 +75,8 @@ export interface NativeDeps extends ApiDeps {
   readonly authorities?: Authorities;
   /** Source of instance resource usage. If absent, the usage routes are disabled. */
   readonly usages?: Usages;
+  /** Lists the hosts' backups of VMs. If absent, none are listed. */
+  readonly instanceBackups?: BackupListing<InstanceBackup>;
   /** Source of recent metrics. If absent, the metric history routes are disabled. */
   readonly metricHistory?: RecentHistory;
   /** Reads the agents' logs. If absent, the API returns them empty. */
@@ -118,6 +123,7 @@ export const nativeApi: FastifyPluginAsync<NativeDeps & { readonly jobs: Jobs }>
   await app.register(manifestRoutes, options);
   await app.register(instanceRoutes, options);
   await app.register(instanceOperationRoutes, options);
+  await app.register(instanceBackupRoutes, options);
   await app.register(scalingGroupRoutes, options);
   await app.register(consoleRoutes, options);
   await app.register(usageRoutes, options);

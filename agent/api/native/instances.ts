@@ -37,6 +37,14 @@ import { JOB_NOTE } from "./jobs.ts";
 import { applyManifest } from "./manifest-applier.ts";
 import { requireInstanceHost } from "./name-lookup.ts";
 import { defineRoutes, READ_CLUSTER, WRITE } from "./route-access.ts";
+import { pickBackup } from "./backup-lookup.ts";
+import type { BackupListing, Found } from "#agent/ports/backup-store.ts";
+import { whyDisksDiffer, whyNoBackups } from "#shared/instances/backup-plans.ts";
+import { specFromBackup } from "#shared/manifest/backed-up-spec.ts";
+import { hvparamsInEffect, parametersOf } from "#shared/model/hypervisor-parameters.ts";
+import { INSTANCE_BACKUPS_SINCE, type InstanceBackup } from "#shared/model/instance-backups.ts";
+import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
+import { hasClusterTag } from "#shared/registry/queries/backup-ids.ts";
 
 const READ_INSTANCES: FastifyContextConfig = {
   ...READ_CLUSTER,
@@ -65,17 +73,31 @@ export const instanceRoutes = defineRoutes("Instances", (route, deps) => {
     .describe("createInstance", "Create an instance, with the fields of a manifest")
     .about(JOB_NOTE)
     .handle(async (request, reply) => {
-      const { name, ...spec } = request.body;
+      const { name, from, ...given } = request.body;
+      const backup = from === undefined ? null : await requireInstanceBackup(deps, from);
+      const spec = backup === null ? given : specFromBackup(queries.registry, savedSpecOf(backup), given);
       if (!Value.Check(InstanceName, name))
         throw new AppError("bad_request", { field: "name", rule: `must be ${INSTANCE_NAME_RULE}` });
       for (const field of ["host", "replica_host"] as const)
         spec[field] &&= requireInstanceHost(queries, spec[field]).name;
       if (Object.keys(spec.env ?? {}).length > 0)
         requireRulesLevel(queries.registry, SECRETS_SINCE, "variables");
+      if (spec.backup_interval_h)
+        requireRulesLevel(queries.registry, INSTANCE_BACKUPS_SINCE, "backups of VMs");
       requireReferences(queries, [], spec.env);
       const context = { view: queries, path: [], newUuid: () => randomUUID() };
+      const instance = defineInstance(context, name, spec);
+      const order = creationOrder(context, instance, spec);
+      const rule = backup && (whyNoBackups(instance) ?? whyDisksDiffer(backup, instance));
+      if (rule !== null) throw new AppError("change_refused", { what: `create ${name}`, reason: rule });
       const { steps, locks } = planOnLeader(
-        creationOrder(context, defineInstance(context, name, spec), spec),
+        backup === null
+          ? order
+          : {
+              ...order,
+              what: "import_instance",
+              from: { peer: backup.peer, name: backup.id, isBackup: true },
+            },
       );
       const params = { instance_name: name, os_type: spec.image };
       const job = await jobs.submit(
@@ -106,6 +128,35 @@ export function requireInstance({ registry }: Queries, text: string): Instance {
   const instance = resolveInstance(registry, text);
   if (instance === undefined) throw new AppError("instance_not_found", { instance: text });
   return instance;
+}
+
+/** Finds a backup by id, or this cluster's newest one of a named, possibly deleted, VM. Rejects with `not_found`. */
+export function requireInstanceBackup(
+  {
+    queries,
+    instanceBackups,
+  }: { readonly queries: Queries; readonly instanceBackups?: BackupListing<InstanceBackup> },
+  text: string,
+): Promise<Found<InstanceBackup>> {
+  const { registry } = queries;
+  requireRulesLevel(registry, INSTANCE_BACKUPS_SINCE, "backups of VMs");
+  const uuid = resolveInstance(registry, text)?.uuid;
+  return pickBackup(queries, instanceBackups, text, (newestFirst) => {
+    const own = newestFirst.filter(({ id }) => hasClusterTag(registry, id));
+    return (
+      newestFirst.find(({ id }) => id === text) ??
+      own.find(({ instance }) => instance === uuid) ??
+      own.find(({ name }) => name.toLowerCase() === text.toLowerCase())
+    );
+  });
+}
+
+function savedSpecOf({ id, spec }: Found<InstanceBackup>): InstanceSpec {
+  if (Value.Check(InstanceSpec, spec)) return spec;
+  throw new AppError("bad_request", {
+    field: "from",
+    rule: `must be a backup that this version can read, unlike ${id}`,
+  });
 }
 
 function toSummary({ instance, host, status, report }: InstanceView): InstanceSummary {
@@ -145,6 +196,8 @@ function toDetail(queries: Queries, instance: Instance, showsSecrets: boolean): 
     env: showsSecrets ? env : maskedEnvironment(env),
     params: visibleParamsOf(instance, showsSecrets),
     hvparams,
+    cpu_model: INSTANCE_KINDS[instance.kind].isVm ? parametersOf(hvparamsInEffect(instance)).cpu_type : null,
+    backup_interval_h: instance.backupIntervalH ?? null,
     tags,
     last_exit: end
       ? { reason: end.why, at_ms: end.at, output: end.said === "" ? [] : end.said.split("\n") }

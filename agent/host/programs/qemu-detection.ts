@@ -45,8 +45,7 @@ export async function findQemu(): Promise<{
  * @param hasRootHelper Whether root grants each guest the device, so that the caller needs no access to it.
  */
 export async function whyEmulated(hasRootHelper: boolean): Promise<string | null> {
-  const processors = await readFile("/proc/cpuinfo", "utf8").catch(() => "");
-  if (!/^flags\b.*\b(?:vmx|svm)\b/m.test(processors))
+  if (!(await readCpuFlags()).some((flag) => flag === "vmx" || flag === "svm"))
     return "hardware virtualization is not available on this host; enable it in the firmware, or enable nested virtualization if the host is a VM";
   const canAccess = (path: string, mode: number): Promise<boolean> =>
     access(path, mode).then(
@@ -57,4 +56,9 @@ export async function whyEmulated(hasRootHelper: boolean): Promise<string | null
     return "KVM is not loaded; run `modprobe kvm_intel` or `modprobe kvm_amd`";
   const isOpen = hasRootHelper || (await canAccess("/dev/kvm", constants.R_OK | constants.W_OK));
   return isOpen ? null : "the agent has no permission to open /dev/kvm; add its user to the group kvm";
+}
+
+export async function readCpuFlags(): Promise<readonly string[]> {
+  const processors = await readFile("/proc/cpuinfo", "utf8").catch(() => "");
+  return /^flags\s*: (.*)/m.exec(processors)?.[1]?.split(" ") ?? [];
 }

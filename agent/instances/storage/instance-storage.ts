@@ -151,9 +151,8 @@ export class InstanceStorage {
 
   /** Streams an instance's directory as an archive with raw disk files. The disks must not be written meanwhile. */
   async pack(instance: InstanceRef, signal: AbortSignal): Promise<ArchiveStream> {
-    const [store, owner] = [this.#storeOf(instance), this.#ownerOf(instance)];
-    const { directory } = owner;
-    if (store.raw === undefined) return pack(directory);
+    const directory = this.directoryOf(instance);
+    if (this.#storeOf(instance).raw === undefined) return pack(directory);
     const copy = await mkdtemp(join(directory, SCRATCH_PREFIX));
     const remove = (): Promise<void> =>
       WorkloadPath.entry(copy)
@@ -163,11 +162,7 @@ export class InstanceStorage {
       await mkdir(join(copy, HOME));
       if ((await readMarker(directory)) !== null)
         await new WorkloadPath(directory).below(INSTALL_MARKER).copyTo(join(copy, INSTALL_MARKER));
-      const arrived = await RAW_FILES.list(owner);
-      for (const disk of arrived.keys())
-        await WorkloadPath.entry(rawFileOf(directory, disk)).linkTo(rawFileOf(copy, disk));
-      for (const disk of (await store.list(owner)).keys())
-        if (!arrived.has(disk)) await store.raw.write(owner, disk, rawFileOf(copy, disk), signal);
+      await this.linkRawDisks(instance, copy, signal);
       signal.throwIfAborted();
     } catch (error) {
       await remove();
@@ -175,6 +170,16 @@ export class InstanceStorage {
     }
     const packing = pack(copy);
     return { ...packing, isComplete: packing.isComplete.then((isWhole) => remove().then(() => isWhole)) };
+  }
+
+  /** Puts each disk into a private directory as a raw file: a hard link if it is one, or else a copy. */
+  async linkRawDisks(instance: InstanceRef, into: string, signal: AbortSignal): Promise<void> {
+    const [store, owner] = [this.#storeOf(instance), this.#ownerOf(instance)];
+    const raw = await RAW_FILES.list(owner);
+    for (const disk of raw.keys())
+      await WorkloadPath.entry(rawFileOf(owner.directory, disk)).linkTo(rawFileOf(into, disk));
+    for (const disk of (await store.list(owner)).keys())
+      if (!raw.has(disk)) await store.raw?.write(owner, disk, rawFileOf(into, disk), signal);
   }
 
   /** Recreates lost disks as empty ones, either all or those in `only`, and returns their UUIDs. */

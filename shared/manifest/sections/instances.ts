@@ -35,6 +35,7 @@ import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { instanceNamed, instancesByName } from "#shared/registry/queries/instances.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
+import { lockOf } from "#shared/instances/job-steps.ts";
 
 const isStandalone = ({ metadata }: Instance): boolean => metadata["elastic_node"] === undefined;
 const standaloneInstances = (state: Readonly<RegistryState>): readonly Instance[] =>
@@ -77,7 +78,7 @@ function planInstance(draft: Draft, name: string, spec: InstanceSpec): void {
     throw invalid([...path, "image"], `must be of the kind ${existing.kind}, like the instance`);
   requireUnchanged([...path, "disk_template"], existing.diskTemplate, desired.diskTemplate);
   requireUnchanged([...path, "disk_format"], existing.diskFormat ?? "raw", desired.diskFormat ?? "raw");
-  const locks = [{ object: `instances/${existing.uuid}` }];
+  const locks = [lockOf(existing.uuid)];
   const steps = changeSteps(draft, existing, desired);
   draft.add({ ...change, action: "change", steps, locks, needsForce: needsReinstall(existing, desired) });
 }
@@ -111,6 +112,7 @@ function changeSteps({ view }: Draft, before: Instance, desired: DefinedInstance
     ...(differs("nics") && { nics }),
     ...(differs("hvparams") && { hvparams }),
     ...(differs("env") && { env }),
+    ...(differs("backupIntervalH") && { backup_interval_h: desired.backupIntervalH ?? 0 }),
     memory,
     vcpus,
     spindles,

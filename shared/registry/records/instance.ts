@@ -14,6 +14,7 @@ import { Timestamp, Count, Id, Uuid } from "./shared-field-schemas.ts";
 import { longerSince, valuesSince } from "#shared/registry/reducers/level-gated-values.ts";
 import { Nullable } from "#shared/model/nullable.ts";
 import { Environment } from "#shared/model/instance-environment.ts";
+import { BackupInterval } from "#shared/model/instance-backups.ts";
 
 // All sizes in MiB, as in Ganeti's remote API.
 
@@ -65,6 +66,10 @@ export const INSTANCE_FIELDS = {
 export const GatedInstanceKind = valuesSince({ vm: 3, container: 3 }, Type.Enum([...InstanceKind.enum]));
 export const GatedDiskTemplate = valuesSince({ drbd: 3, plain: 3 }, Type.Enum([...DiskTemplate.enum]));
 
+/** The first rules level at which a new VM gets the best CPU model of its host group. */
+export const CPU_MODELS_SINCE = 4;
+export const CpuModel = Type.String({ pattern: String.raw`^\w[\w.-]{0,63}$` });
+
 const Host = Nullable(Id);
 
 /** The mirror of an instance's disks on a second host; see shared/registry/reducers/instance-disk-replica.ts. */
@@ -99,6 +104,10 @@ export const Instance = Type.Object({
   diskFormat: Type.Optional(DiskFormat),
   /** VM hypervisor parameters, if any were set; see hypervisor-parameters.ts. */
   hvparams: Type.Optional(InstanceTexts),
+  /** The CPU model that was chosen for a new VM. The hypervisor parameter `cpu_type` overrides it. */
+  cpuModel: Type.Optional(CpuModel),
+  /** Hours between a VM's scheduled backups. Absent if it has none. */
+  backupIntervalH: Type.Optional(BackupInterval),
   env: Type.Optional(Environment),
   /** Whether the instance is restarted elsewhere when its host fails. */
   autoBalance: Type.Boolean(),

@@ -23,6 +23,8 @@ import {
   sortedTags,
 } from "#shared/registry/records/shared-field-schemas.ts";
 import {
+  CPU_MODELS_SINCE,
+  CpuModel,
   INSTANCE_FIELDS,
   InstanceTexts,
   GatedInstanceKind,
@@ -35,6 +37,7 @@ import { newSince, ruleSince, type EntryContext } from "./define-command.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 import { Environment } from "#shared/model/instance-environment.ts";
 import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
+import { BackupInterval, INSTANCE_BACKUPS_SINCE } from "#shared/model/instance-backups.ts";
 
 const Name = Type.String({ pattern: `^[\\w-][\\w.-]{0,${INSTANCE_NAME_CHARS_MAX - 1}}$` });
 const GraceS = Type.Integer({ minimum: 0, maximum: INSTANCE_GRACE_S_MAX });
@@ -42,6 +45,8 @@ const GRACE_S_DEFAULT = 120;
 const { system, memory, vcpus, spindles, disks, nics, params, metadata } = INSTANCE_FIELDS;
 const hvparams = () => newSince(3, Type.Optional(InstanceTexts));
 const env = () => newSince(SECRETS_SINCE, Type.Optional(Environment));
+/** 0 turns scheduled backups off. */
+const backupInterval = () => newSince(INSTANCE_BACKUPS_SINCE, Type.Optional(BackupInterval));
 const InstanceTerm = { uuid: Uuid, term: Count };
 
 /** Creates an instance. If `host` is null, the leader chooses one later. */
@@ -52,6 +57,8 @@ const create = ruleSince(
     name: Name,
     kind: GatedInstanceKind,
     hvparams: hvparams(),
+    cpu_model: newSince(CPU_MODELS_SINCE, Type.Optional(CpuModel)),
+    backup_interval_h: backupInterval(),
     env: env(),
     ...INSTANCE_FIELDS,
     disk_template: GatedDiskTemplate,
@@ -96,6 +103,8 @@ const create = ruleSince(
       name,
       kind,
       ...spec,
+      ...(command.cpu_model !== undefined && { cpuModel: command.cpu_model }),
+      ...(command.backup_interval_h && { backupIntervalH: command.backup_interval_h }),
       autoBalance: auto_balance,
       tags: sortedTags(command.tags),
       wanted: desired,
@@ -133,6 +142,7 @@ const change = ruleSince(
     metadata: Type.Optional(metadata),
     hvparams: hvparams(),
     env: env(),
+    backup_interval_h: backupInterval(),
     auto_balance: Type.Optional(Type.Boolean()),
   },
   (state, command, entry) => {
@@ -140,7 +150,10 @@ const change = ruleSince(
     const existing = state.instances.get(uuid);
     if (existing === undefined) return instanceNotFound(uuid);
     const autoBalance = auto_balance ?? existing.autoBalance;
-    const next: Instance = withRoundedDiskSizes({ ...existing, ...fieldsOf(command), autoBalance });
+    const { backupIntervalH: before, ...unscheduled } = existing;
+    const backupIntervalH = command.backup_interval_h ?? before;
+    const changed = { ...fieldsOf(command), autoBalance, ...(backupIntervalH && { backupIntervalH }) };
+    const next: Instance = withRoundedDiskSizes({ ...unscheduled, ...changed });
     const error =
       validateInstance(state, next) ?? (command.nics === undefined ? null : checkAddresses(state, next));
     if (error !== null) return error;

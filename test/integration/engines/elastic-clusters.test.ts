@@ -55,6 +55,7 @@ beforeEach(async () => {
     systems,
     directory: join(root, "disks"),
     exports: join(root, "exports"),
+    backups: { place: join(root, "backups"), keepMs: 1 },
     shared: null,
     secretPath: null,
   };

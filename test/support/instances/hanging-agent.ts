@@ -30,6 +30,7 @@ const instances = await InstanceManager.open(
     systems: [{ name: "web", kind: "process", command: ["sleep", "1000"], user: null }],
     directory: `${root}/disks`,
     exports: `${root}/exports`,
+    backups: { place: `${root}/backups`, keepMs: 1 },
     shared: null,
     secretPath: null,
   },

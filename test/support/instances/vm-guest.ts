@@ -1,16 +1,18 @@
 import { execFileSync } from "node:child_process";
 import { existsSync } from "node:fs";
-import { copyFile, mkdir, readFile, rm } from "node:fs/promises";
+import { copyFile, cp, mkdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 
 import type { ConsoleOutput } from "#agent/ports/instances.ts";
 
 /** Debian's cloud kernel and some of its modules, installed by .ci/setup. */
 const KERNEL_DIRECTORY = "/opt/muster-tests/guest";
+const GUEST_AGENT = "/opt/muster-tests/qemu-ga";
 const MODULES = [
   "virtio_pci",
   "virtio_blk",
   "virtio_net",
+  "virtio_console",
   "button",
   "evdev",
   "vfat",
@@ -32,12 +34,18 @@ export const GUEST_MIB = 128;
 /** Builds a minimal Linux guest in the directory and returns its fields for the `systems` setting. */
 export async function makeGuest(
   directory: string,
+  { withGuestAgent = false } = {},
 ): Promise<{ kernel: string; initrd: string; kernel_args: string }> {
   const tree = join(directory, "tree");
   for (const name of ["bin", "dev", "modules", "proc", "sys"])
     await mkdir(join(tree, name), { recursive: true });
   await copyFile("/bin/busybox", join(tree, "bin/busybox"));
   await copyFile(new URL("guest-init.sh", import.meta.url), join(tree, "init"));
+  if (withGuestAgent) {
+    await copyFile(GUEST_AGENT, join(tree, "bin/qemu-ga"));
+    for (const library of execFileSync("ldd", [GUEST_AGENT], { encoding: "utf8" }).match(/\/\S+/g) ?? [])
+      await cp(library, join(tree, library), { dereference: true });
+  }
   const ordered = new Set<string>();
   const add = async (name: string): Promise<void> => {
     // The module file is missing if the kernel has it built in.

@@ -1,6 +1,6 @@
 import type { Queries } from "#agent/api/ports.ts";
 import { availableImages } from "#shared/instances/image-offers.ts";
-import { parametersOf, typedParameters } from "#shared/model/hypervisor-parameters.ts";
+import { hvparamsInEffect, parametersOf, typedParameters } from "#shared/model/hypervisor-parameters.ts";
 import { INSTANCE_KINDS, type InstanceKind } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
 
@@ -18,6 +18,6 @@ export function availableHypervisors(queries: Pick<Queries, "registry" | "member
   return known.length === 0 ? [HYPERVISORS.fake] : known;
 }
 
-export function hvparamsOf({ kind, hvparams }: Pick<Instance, "kind" | "hvparams">) {
-  return INSTANCE_KINDS[kind].isVm ? typedParameters(parametersOf(hvparams)) : {};
+export function hvparamsOf(instance: Pick<Instance, "kind" | "hvparams" | "cpuModel">) {
+  return INSTANCE_KINDS[instance.kind].isVm ? typedParameters(parametersOf(hvparamsInEffect(instance))) : {};
 }

@@ -63,7 +63,7 @@ export function resolveImportSource(queries: Queries, params: OpcodeParams): OrF
 }
 
 function withExportDefaults(found: InstanceExport, params: OpcodeParams): OpcodeParams {
-  const { memory, vcpus, spindles, networks } = found;
+  const { memory, vcpus, spindles, networks, firmware } = found;
   const nics = params["nics"] as readonly unknown[];
   // The exported instance's addresses may have been reassigned, so draw new ones from the pool.
   const defaultNics = networks.map((network) => (network === null ? {} : { network, ip: "pool" }));
@@ -78,6 +78,8 @@ function withExportDefaults(found: InstanceExport, params: OpcodeParams): Opcode
     ...(keepsFormat && { file_driver: found.diskFormat }),
     ...params,
     mode: "create",
+    // The other parameters arrive with the disks, but the image is installed before that.
+    ...(firmware && { osparams: { firmware, ...(params["osparams"] as OpcodeParams | undefined) } }),
     beparams: { ...sizes, vcpus, spindle_use: spindles, ...overrides },
     nics: nics.length === 0 ? defaultNics : nics,
   };

@@ -24,7 +24,7 @@ import {
   isUnchanged,
   type VmHardware,
   newVmHardware,
-  withMemoryPadding,
+  withNewHardware,
   type Devices,
 } from "#shared/instances/qemu-config.ts";
 import type { MigrationRole } from "#shared/instances/migration-outcome.ts";
@@ -49,6 +49,7 @@ import { QmpClient } from "./qmp-client.ts";
 import { queryDiskIo } from "./disk-io-stats.ts";
 import { sizesOf, VmLauncher, type QemuOptions } from "./vm-launcher.ts";
 import { runningStatusOf, VmStore } from "./vm-store.ts";
+import { DiskSnapshots } from "./disk-snapshots.ts";
 
 interface Deps {
   /** Runs QEMU like any program: adopts it after a restart, applies limits, and kills it when its lease expires. */
@@ -70,6 +71,7 @@ export interface MigrationSession {
 /** Runs virtual machines with QEMU. */
 export class QemuDriver implements Driver {
   readonly kind = "vm";
+  readonly snapshots: DiskSnapshots;
   readonly #deps: Deps;
   readonly #launcher: VmLauncher;
   readonly #vms: VmStore;
@@ -78,6 +80,7 @@ export class QemuDriver implements Driver {
   constructor(deps: Deps, options: QemuOptions) {
     this.#deps = deps;
     this.#vms = new VmStore(options.directory, options.tag);
+    this.snapshots = new DiskSnapshots(this.#vms);
     this.#launcher = new VmLauncher(deps, this.#vms, options);
   }
 
@@ -114,7 +117,7 @@ export class QemuDriver implements Driver {
       parametersOf(hvparams),
       this.#launcher.hypervisor,
     );
-    const machine = withMemoryPadding({ ...hardware, ...firmwareOf(launch.params) }, this.#deps.rulesLevel());
+    const machine = withNewHardware({ ...hardware, ...firmwareOf(launch.params) }, this.#deps.rulesLevel());
     return this.#launcher.run(launch, { machine, home: launch.home });
   }
 
@@ -124,6 +127,8 @@ export class QemuDriver implements Driver {
     const vmState = await this.#vms.require(uuid);
     if (vmState.migration !== undefined) return;
     const devices = { disks: sizesOf(disks), cards: nicsOf(desired) };
+    if (isUnchanged(diffDevices(vmState.machine, devices))) await this.snapshots.recover(uuid);
+    else await this.snapshots.interrupt(uuid, "the VM's disks or NICs are changing");
     await this.#vms.withMonitor(uuid, async (monitor, home) => {
       await this.#recoverPausedGuest(uuid, monitor);
       const cards = await this.#deps.taps.trafficOf(vmState.machine.cards.filter(({ link }) => link !== ""));
@@ -185,6 +190,7 @@ export class QemuDriver implements Driver {
     session: MigrationSession,
     options: MigrationOptions,
   ): Promise<number> {
+    await this.snapshots.interrupt(uuid, "the VM is migrating");
     return this.#vms.withMonitor(uuid, async (monitor, home) => {
       const vmState = await this.#vms.require(uuid);
       await this.#vms.put(uuid, { ...vmState, migration: session.part });
@@ -269,6 +275,7 @@ export class QemuDriver implements Driver {
   async kill(uuid: string): Promise<void> {
     await this.#deps.runner.kill(uuid);
     this.#traffic.delete(uuid);
+    this.snapshots.forget(uuid);
     const vmState = await this.#vms.get(uuid);
     if (vmState === null) return;
     for (const nic of vmState.machine.cards) await this.#deps.taps.remove(nic);

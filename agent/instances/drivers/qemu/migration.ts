@@ -34,7 +34,7 @@ const Migration = Type.Object({
     Type.Object({ transferred: Type.Number(), remaining: Type.Number(), total: Type.Number() }),
   ),
 });
-const Jobs = Type.Array(
+export const Jobs = Type.Array(
   Type.Object({
     id: Type.String(),
     status: Type.String(),
@@ -43,7 +43,7 @@ const Jobs = Type.Array(
     error: Type.Optional(Type.String()),
   }),
 );
-const Nodes = Type.Array(Type.Object({ "node-name": Type.String() }));
+export const Nodes = Type.Array(Type.Object({ "node-name": Type.String() }));
 
 type TlsRole = "client" | "server";
 

@@ -8,7 +8,17 @@ import { QemuWorkDir } from "./working-directory.ts";
 import { QmpClient } from "./qmp-client.ts";
 
 /** Sockets and files in QEMU's working directory. */
-const FILES = ["monitor", "mirror", "changes", "serial", "vnc", "seed", "key", "replica-key"] as const;
+const FILES = [
+  "monitor",
+  "mirror",
+  "changes",
+  "serial",
+  "vnc",
+  "seed",
+  "agent",
+  "key",
+  "replica-key",
+] as const;
 
 const VmState = Type.Object({
   machine: VmHardware,

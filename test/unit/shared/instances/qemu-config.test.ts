@@ -6,7 +6,7 @@ import { seedFiles } from "#shared/instances/cloud-init.ts";
 import {
   diffDevices,
   newVmHardware,
-  withMemoryPadding,
+  withNewHardware,
   type Hypervisor,
 } from "#shared/instances/qemu-config.ts";
 import { normalizeParameter, parameterError, parametersOf } from "#shared/model/hypervisor-parameters.ts";
@@ -37,9 +37,9 @@ describe("a new VM", () => {
   });
 
   test("has padded memory only if it is emulated and no host runs an older version", () => {
-    expect(withMemoryPadding(build({}, WITHOUT), 4).isPadded).toBe(true);
-    expect(withMemoryPadding(build({}, WITHOUT), 3).isPadded).toBeUndefined();
-    expect(withMemoryPadding(build({}), 4).isPadded).toBeUndefined();
+    expect(withNewHardware(build({}, WITHOUT), 4).isPadded).toBe(true);
+    expect(withNewHardware(build({}, WITHOUT), 3).isPadded).toBeUndefined();
+    expect(withNewHardware(build({}), 4).isPadded).toBeUndefined();
   });
 
   test("has a versioned machine type", () => {

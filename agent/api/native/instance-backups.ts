@@ -1,0 +1,87 @@
+import type { FastifyReply, FastifyRequest } from "fastify";
+import { Type } from "typebox";
+
+import { writeContext } from "#agent/api/http/caller-context.ts";
+import { StartedJob } from "#shared/contract/databases.ts";
+import { InstanceBackupList, InstanceRestoreRequest } from "#shared/contract/workloads.ts";
+import { deleteBackupStep, restoreInstance, snapshotInstance } from "#shared/instances/backup-plans.ts";
+import type { InstancePlan } from "#shared/instances/job-steps.ts";
+import { INSTANCE_BACKUPS_SINCE, InstanceBackup } from "#shared/model/instance-backups.ts";
+import { ENCRYPTED_VERSION } from "#shared/model/stored-backups.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
+
+import { listAllBackups, pickBackup } from "./backup-lookup.ts";
+import { InstanceParams, requireInstance, requireInstanceBackup } from "./instances.ts";
+import { JOB_NOTE } from "./jobs.ts";
+import { defineRoutes, OPERATE, READ_CLUSTER, WRITE } from "./route-access.ts";
+
+/** Routes that take, list, restore and delete the backups of VMs. */
+export const instanceBackupRoutes = defineRoutes("Instances", (route, deps) => {
+  const { queries, jobs, instanceBackups } = deps;
+  const submit = async (
+    request: FastifyRequest,
+    reply: Pick<FastifyReply, "code">,
+    op: { readonly name: string; readonly params: Readonly<Record<string, string>> },
+    { steps, locks }: Pick<InstancePlan, "steps" | "locks">,
+  ) => {
+    requireRulesLevel(queries.registry, INSTANCE_BACKUPS_SINCE, "backups of VMs");
+    const job = await jobs.submit({ ops: [{ ...op, steps }], locks }, writeContext(request));
+    reply.code(202);
+    return { job };
+  };
+  const started = { params: InstanceParams, response: { 202: StartedJob } };
+
+  route("GET /instance-backups", READ_CLUSTER, { response: { 200: InstanceBackupList } })
+    .describe("listInstanceBackups", "List the snapshots and scheduled backups of VMs, newest first")
+    .handle(async () => {
+      const { registry } = queries;
+      const { backups, unreached } = await listAllBackups(queries, instanceBackups);
+      return {
+        backups: backups.map(({ id, instance, name, at, bytes, guest, job, version, peer }) => ({
+          id,
+          instance: registry.instances.get(instance)?.name ?? name,
+          instance_uuid: instance,
+          kind: job === null ? ("scheduled" as const) : ("snapshot" as const),
+          at_ms: at,
+          bytes,
+          guest,
+          encrypted: version === ENCRYPTED_VERSION,
+          found_at: nameOf(registry, peer),
+        })),
+        not_reached: unreached,
+      };
+    });
+
+  route("POST /instances/:instance/snapshot", OPERATE, started)
+    .describe("snapshotInstance", "Save a VM's disks to the backup store, without stopping it")
+    .about(JOB_NOTE)
+    .handle((request, reply) => {
+      const instance = requireInstance(queries, request.params.instance);
+      const op = { name: "INSTANCE_SNAPSHOT", params: { instance_name: instance.name } };
+      return submit(request, reply, op, snapshotInstance(queries, instance));
+    });
+
+  route("POST /instances/:instance/restore", WRITE, { ...started, body: InstanceRestoreRequest })
+    .describe("restoreInstance", "Replace a VM's disks with those of a backup")
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const backup = await requireInstanceBackup(deps, request.body.backup);
+      const instance = requireInstance(queries, request.params.instance);
+      const op = { name: "INSTANCE_RESTORE", params: { instance_name: instance.name, backup: backup.id } };
+      return submit(request, reply, op, restoreInstance(queries, instance, backup));
+    });
+
+  const params = Type.Object({ backup: InstanceBackup.properties.id });
+  route("DELETE /instance-backups/:backup", WRITE, { ...started, params })
+    .describe("deleteInstanceBackup", "Delete a VM's backup")
+    .about(JOB_NOTE)
+    .handle(async (request, reply) => {
+      const { backup: id } = request.params;
+      const backup = await pickBackup(queries, instanceBackups, id, (all) =>
+        all.find((one) => one.id === id),
+      );
+      const op = { name: "INSTANCE_BACKUP_DELETE", params: { instance_name: backup.name, backup: id } };
+      return submit(request, reply, op, { steps: [deleteBackupStep(backup)], locks: [] });
+    });
+});

@@ -1,0 +1,71 @@
+import { randomUUID } from "node:crypto";
+import { readdir } from "node:fs/promises";
+import { join } from "node:path";
+
+import { Type, type Static } from "typebox";
+
+import type { BackupKind } from "#agent/lib/backup-store/store-interface.ts";
+import { readDiskSpace } from "#agent/lib/files/disk-space.ts";
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { isLowOnSpace } from "#shared/instances/disk-space-reserve.ts";
+import { InstanceBackup } from "#shared/model/instance-backups.ts";
+import { Environment } from "#shared/model/instance-environment.ts";
+
+// A VM's backup has a compressed qcow2 file per disk, which any QEMU can boot, and a file with the settings that may be
+// secret.
+
+export const INSTANCE_BACKUPS: BackupKind<InstanceBackup> = {
+  directory: "instances",
+  method: "instances.backups",
+  manifest: InstanceBackup,
+};
+
+export const diskFileOf = (index: number): string => `disk${index}.qcow2`;
+
+export const SETTINGS_FILE = "settings.json";
+export const Settings = Type.Object({ params: Type.Record(Type.String(), Type.String()), env: Environment });
+export type Settings = Static<typeof Settings>;
+
+const STAGING_PREFIX = "backup-staging-";
+const SPACE_CHECK_MS = 200;
+
+/** Creates a temporary directory beside a VM's disks. With mode 0o711, QEMU can open the files whose names it is given. */
+export async function makeStaging(
+  directory: string,
+  mode: 0o700 | 0o711,
+): Promise<AsyncDisposable & { readonly path: string }> {
+  const staging = new WorkloadPath(directory).below(`${STAGING_PREFIX}${randomUUID()}`);
+  await staging.makeDirectory(mode);
+  return { path: staging.text, [Symbol.asyncDispose]: () => staging.remove() };
+}
+
+/** Deletes what an interrupted backup has left beside a VM's disks. */
+export async function removeStaging(directory: string): Promise<void> {
+  for (const name of await readdir(directory).catch(() => []))
+    if (name.startsWith(STAGING_PREFIX)) await WorkloadPath.entry(join(directory, name)).remove();
+}
+
+/** Runs `work`, and aborts it before it takes the disk space that instances and the agent need. */
+export async function whileSpaceLasts<T>(
+  directory: string,
+  signal: AbortSignal,
+  work: (signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  const low = new AbortController();
+  const check = async (): Promise<void> => {
+    const space = await readDiskSpace(directory).catch(() => null);
+    if (space !== null && isLowOnSpace(space))
+      low.abort(new Error(`${directory} lacks the free space for temporary copies of the disks`));
+  };
+  await check();
+  const both = AbortSignal.any([signal, low.signal]);
+  const timer = setInterval(() => void check(), SPACE_CHECK_MS);
+  try {
+    both.throwIfAborted();
+    return await work(both);
+  } catch (error) {
+    throw both.aborted ? both.reason : error;
+  } finally {
+    clearInterval(timer);
+  }
+}

@@ -1,0 +1,234 @@
+import { join } from "node:path";
+
+import PQueue from "p-queue";
+import { Type } from "typebox";
+
+import { parseOrBadRequest, PlainUuid, requireInstance } from "#agent/instances/path-component-validation.ts";
+import { encrypt, readKeys } from "#agent/lib/backup-store/encryption.ts";
+import { MeshBackups } from "#agent/lib/backup-store/mesh-backups.ts";
+import { openStore } from "#agent/lib/backup-store/open-store.ts";
+import { prune, saveAndPrune } from "#agent/lib/backup-store/retention.ts";
+import type { BackupStore, NewBackup } from "#agent/lib/backup-store/store-interface.ts";
+import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
+import { refusingOnError } from "#agent/lib/task-errors.ts";
+import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
+import type { Clock } from "#agent/ports/clock.ts";
+import type { HostTask, TaskHandler } from "#agent/ports/jobs.ts";
+import type { Log } from "#agent/ports/log.ts";
+import type { Transport } from "#agent/ports/mesh-transport.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import {
+  DELETE_BACKUP_TASK,
+  RESTORE_TASK,
+  scheduledBackups,
+  SNAPSHOT_TASK,
+  whyNoBackups,
+} from "#shared/instances/backup-plans.ts";
+import { specForBackup } from "#shared/manifest/backed-up-spec.ts";
+import { InstanceBackup } from "#shared/model/instance-backups.ts";
+import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
+import { hasClusterTag, newBackupId } from "#shared/registry/queries/backup-ids.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import {
+  diskFileOf,
+  INSTANCE_BACKUPS,
+  makeStaging,
+  removeStaging,
+  SETTINGS_FILE,
+  whileSpaceLasts,
+  type Settings,
+} from "./backup-files.ts";
+import { BackupSchedule } from "./backup-schedule.ts";
+import { captureDisks, type CaptureDeps } from "./capture-disks.ts";
+import { restoreDisks, type RestoreDeps } from "./restore-disks.ts";
+
+/** The schedule takes one backup at a time, so a requested snapshot need not wait for it. */
+const CONCURRENT_BACKUPS_MAX = 2;
+const LIST_MS_MAX = 4000;
+const PROGRESS_INTERVAL_MS = 5000;
+
+const InstanceParams = Type.Object({ uuid: PlainUuid });
+const BackupParams = Type.Object({ backup: InstanceBackup.properties.id });
+
+type Deps = CaptureDeps &
+  RestoreDeps & {
+    readonly registry: Registry;
+    readonly transport: Pick<Transport, "self" | "request" | "onRequest">;
+    readonly clock: Clock;
+    readonly log: Log;
+    readonly onChange: () => void;
+  };
+
+type Setting = BackupStoreSetting & { readonly dataDir: string };
+type Store = BackupStore<InstanceBackup>;
+type Request = Pick<HostTask, "signal" | "appendLog"> & Pick<InstanceBackup, "job">;
+
+/** Backs up this host's VMs to the backup store, and restores them. */
+export class InstanceBackups implements AsyncDisposable {
+  readonly mesh: MeshBackups<InstanceBackup>;
+  readonly schedule: BackupSchedule;
+  readonly #deps: Deps;
+  readonly #queue = new PQueue({ concurrency: CONCURRENT_BACKUPS_MAX });
+  /** By VM, the removal of what the previous agent run has left. */
+  readonly #cleanups = new Map<string, Promise<void>>();
+  #setting: Setting;
+  #opened: Promise<Store> | null = null;
+
+  constructor(deps: Deps, setting: Setting) {
+    this.#deps = deps;
+    this.#setting = setting;
+    this.mesh = new MeshBackups(INSTANCE_BACKUPS, deps);
+    this.mesh.serve({
+      list: async () => (await this.#store).list(AbortSignal.timeout(LIST_MS_MAX)),
+      source: { readChunk: async (...args) => (await this.#store).readChunk(...args) },
+      // Peers can list an S3 bucket themselves, so a host without VMs does not list it for them.
+      listsForPeers: () => this.#setting.bucket === undefined || this.#localVms.length > 0,
+    });
+    this.schedule = new BackupSchedule({
+      ...deps,
+      self: deps.transport.self,
+      newestOf: async (uuid, signal) => {
+        const backups = (await this.#scheduled(await this.#store, signal)).get(uuid);
+        return backups === undefined ? null : Math.max(...backups.map(({ at }) => at));
+      },
+      backUp: (instance, signal) => this.#backUp(instance, { job: null, signal, appendLog: () => undefined }),
+      prune: (signal) => this.#pruneOwn(signal),
+    });
+  }
+
+  /** Removes the remains of interrupted backups, then starts the schedule. Shared storage may hang, so this is not awaited. */
+  start(): void {
+    const { storage } = this.#deps;
+    const cleanUp = async (vm: Instance) => removeStaging(storage.directoryOf(vm));
+    for (const vm of this.#localVms)
+      this.#cleanups.set(
+        vm.uuid,
+        cleanUp(vm).catch(() => undefined),
+      );
+    this.schedule.start();
+  }
+
+  configure(setting: BackupStoreSetting): void {
+    [this.#setting, this.#opened] = [{ ...setting, dataDir: this.#setting.dataDir }, null];
+    this.schedule.refresh();
+  }
+
+  get taskHandlers(): readonly TaskHandler[] {
+    const handler = (name: string, what: string, run: (task: HostTask) => Promise<unknown>): TaskHandler => ({
+      name,
+      execute: (task) => refusingOnError(what, task.signal, async () => (await run(task)) ?? null),
+    });
+    return [
+      handler(SNAPSHOT_TASK, "take the snapshot", (task) => this.#snapshot(task)),
+      handler(RESTORE_TASK, "restore the backup", (task) => this.#restore(task)),
+      handler(DELETE_BACKUP_TASK, "delete the backup", (task) => this.#delete(task)),
+    ];
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.schedule[Symbol.asyncDispose]();
+  }
+
+  get #store(): Promise<Store> {
+    this.#opened ??= openStore(this.#deps, this.#setting, INSTANCE_BACKUPS);
+    return this.#opened;
+  }
+
+  get #localVms(): readonly Instance[] {
+    const { registry, transport } = this.#deps;
+    const all = [...registry.state.instances.values()];
+    return all.filter(({ host, kind }) => host === transport.self && INSTANCE_KINDS[kind].isVm);
+  }
+
+  async #scheduled(store: Store, signal: AbortSignal) {
+    return scheduledBackups(this.#deps.registry.state, await store.list(signal));
+  }
+
+  async #snapshot({ params, job, signal, appendLog }: HostTask) {
+    const { registry } = this.#deps;
+    const { uuid } = parseOrBadRequest(InstanceParams, params);
+    await this.schedule.interrupt(uuid, signal);
+    const stored = await (await this.#store).list(signal);
+    const { id, bytes, guest } =
+      stored.find(
+        (one) => one.job === job && one.instance === uuid && hasClusterTag(registry.state, one.id),
+      ) ?? (await this.#backUp(requireInstance(registry, uuid), { job, signal, appendLog }));
+    this.schedule.refresh(uuid);
+    return { id, bytes, guest };
+  }
+
+  async #restore(task: HostTask): Promise<void> {
+    await this.schedule.interrupt(parseOrBadRequest(InstanceParams, task.params).uuid, task.signal);
+    const { encryptionKeyFile } = this.#setting;
+    await restoreDisks(this.#deps, { sourceAt: (peer) => this.mesh.sourceAt(peer), encryptionKeyFile }, task);
+  }
+
+  async #delete({ params, signal }: HostTask): Promise<void> {
+    const { backup: id } = parseOrBadRequest(BackupParams, params);
+    if (!hasClusterTag(this.#deps.registry.state, id)) throw new Error("another cluster made it");
+    await (await this.#store).remove(id, signal);
+  }
+
+  /** Deletes the expired backups that this host made. */
+  async #pruneOwn(signal: AbortSignal): Promise<void> {
+    const { registry, transport } = this.#deps;
+    const [store, host] = [await this.#store, nameOf(registry.state, transport.self)];
+    for (const backups of (await this.#scheduled(store, signal)).values())
+      if (backups.some((one) => one.host === host))
+        await prune({ ...this.#deps, store }, { ...this.#setting, list: async () => backups }, 0, signal);
+  }
+
+  #backUp(instance: Instance, request: Request): Promise<InstanceBackup> {
+    const { registry, transport, clock, log, storage } = this.#deps;
+    const { uuid, name, disks, params, env = {} } = instance;
+    const { job, appendLog } = request;
+    return this.#queue.add(async () => {
+      request.signal.throwIfAborted();
+      const reason =
+        instance.host === transport.self ? whyNoBackups(instance) : "the VM has moved to another host";
+      if (reason !== null) throw new Error(reason);
+      const [store, { encryptionKeyFile, keepMs }] = [await this.#store, this.#setting];
+      const keys = encryptionKeyFile === undefined ? null : await readKeys(encryptionKeyFile);
+      const taken = new Set((await store.list(request.signal)).map(({ id }) => id));
+      const [at, host] = [clock.now(), nameOf(registry.state, transport.self)];
+      const id = newBackupId(registry.state, { at, host, node: name }, taken);
+      await this.#cleanups.get(uuid);
+      await removeStaging(storage.directoryOf(instance));
+      await using staging = await makeStaging(storage.directoryOf(instance), 0o700);
+      const directory = staging.path;
+      const staged = await whileSpaceLasts(storage.directoryOf(instance), request.signal, async (signal) => {
+        const onProgress = progressLogger(clock, appendLog);
+        const guest = await captureDisks(this.#deps, instance, directory, { signal, appendLog, onProgress });
+        await new WorkloadPath(directory)
+          .below(SETTINGS_FILE)
+          .write(JSON.stringify({ params, env } satisfies Settings));
+        const contents = {
+          guest,
+          disks: disks.map(({ size }) => size),
+          spec: specForBackup(registry.state, instance),
+        };
+        const plain: NewBackup<InstanceBackup> = {
+          directory,
+          files: [...disks.map((_, index) => diskFileOf(index)), SETTINGS_FILE],
+          manifest: { version: 1, id, instance: uuid, name, host, at, job, ...contents },
+        };
+        return keys === null ? plain : encrypt(plain, { keys, into: join(directory, "encrypted") }, signal);
+      });
+      appendLog(`saving to ${store.location}`);
+      const list = async () => (await this.#scheduled(store, request.signal)).get(uuid) ?? [];
+      const backup = await saveAndPrune({ ...this.#deps, store }, staged, { list, keepMs }, request.signal);
+      log.info({ id, bytes: backup.bytes, guest: backup.guest, place: store.location }, "backed up a VM");
+      return backup;
+    });
+  }
+}
+
+function progressLogger(clock: Clock, appendLog: HostTask["appendLog"]): (done: number) => void {
+  let loggedMs = clock.monotonicMs();
+  return (done) => {
+    if (clock.monotonicMs() - loggedMs < PROGRESS_INTERVAL_MS) return;
+    loggedMs = clock.monotonicMs();
+    appendLog(`copying the disks: ${Math.floor(done * 100)} %`);
+  };
+}

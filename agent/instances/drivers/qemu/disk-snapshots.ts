@@ -1,0 +1,199 @@
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Type } from "typebox";
+
+import type { InstancePaths } from "#agent/instances/drivers/driver-interface.ts";
+import { backendName, GUEST_AGENT_CHANNEL, type VmDisk } from "#shared/instances/qemu-config.ts";
+import { errorMessage } from "#shared/lib/error-message.ts";
+import type { GuestState } from "#shared/model/instance-backups.ts";
+import { GuestAgent, GuestAgentRefusal } from "./guest-agent.ts";
+import { Jobs, Nodes } from "./migration.ts";
+import type { QmpClient } from "./qmp-client.ts";
+import type { VmStore } from "./vm-store.ts";
+
+// QEMU's backup jobs copy all disks as they were at one instant: a block that the guest overwrites is copied first. The
+// jobs' target nodes exist from before the freeze until after the thaw, so they show a restarted agent what to undo.
+
+const PREFIX = "snapshot";
+const POLL_INTERVAL_MS = 200;
+const PING_MS_MAX = 5000;
+/** A freeze runs the guest's hooks and flushes its caches. */
+const FREEZE_MS_MAX = 60_000;
+const THAW_MS_MAX = 20_000;
+const CANCEL_MS_MAX = 30_000;
+
+const Channels = Type.Array(Type.Object({ label: Type.String(), "frontend-open": Type.Boolean() }));
+
+const nameOf = ({ slot }: VmDisk): string => `${PREFIX}${slot}`;
+
+export interface SnapshotOptions {
+  readonly signal: AbortSignal;
+  readonly appendLog: (line: string) => void;
+  /** Called repeatedly with the progress from 0 to 1. */
+  readonly onProgress: (done: number) => void;
+}
+
+/** A snapshot gave way to an operation on the VM. */
+export class SnapshotInterrupted extends Error {}
+
+/** Copies the disks of running VMs to raw files. */
+export class DiskSnapshots {
+  readonly #vms: VmStore;
+  readonly #active = new Map<string, { readonly stop: AbortController; readonly ended: Promise<void> }>();
+  /** VMs that are known to have no remains of a snapshot. */
+  readonly #clean = new Set<string>();
+
+  constructor(vms: VmStore) {
+    this.#vms = vms;
+  }
+
+  /** Copies each disk to its target, an empty file of the disk's size. Calls for one VM must not overlap. */
+  async take(uuid: string, targets: InstancePaths["disks"], options: SnapshotOptions): Promise<GuestState> {
+    const stop = new AbortController();
+    const signal = AbortSignal.any([stop.signal, options.signal]);
+    const ended = Promise.withResolvers<void>();
+    this.#active.set(uuid, { stop, ended: ended.promise });
+    try {
+      return await this.#copy(uuid, targets, { ...options, signal });
+    } finally {
+      await this.#cleanUp(uuid, false).catch(() => undefined); // `recover` tries again.
+      this.#active.delete(uuid);
+      ended.resolve();
+    }
+  }
+
+  /** Ends a VM's snapshot, whose block jobs would conflict with a migration or a change of devices. */
+  async interrupt(uuid: string, reason: string): Promise<void> {
+    const active = this.#active.get(uuid);
+    active?.stop.abort(new SnapshotInterrupted(reason));
+    await active?.ended;
+    await this.recover(uuid);
+  }
+
+  /** Thaws the guest and ends the block jobs of a snapshot that an agent's crash has cut short. */
+  async recover(uuid: string): Promise<void> {
+    if (!this.#active.has(uuid) && !this.#clean.has(uuid)) await this.#cleanUp(uuid, true);
+  }
+
+  forget(uuid: string): void {
+    this.#clean.delete(uuid);
+  }
+
+  async #copy(uuid: string, targets: InstancePaths["disks"], options: SnapshotOptions): Promise<GuestState> {
+    const { signal, appendLog, onProgress } = options;
+    await this.#cleanUp(uuid, true);
+    this.#clean.delete(uuid);
+    const disks = await this.#addTargets(uuid, targets);
+    const actions = disks.map((disk) => {
+      const [device, target] = [backendName(disk), nameOf(disk)];
+      const data = { "job-id": target, device, target, sync: "full", "auto-dismiss": false };
+      return { type: "blockdev-backup", data };
+    });
+    const state = await this.#whileFrozen(uuid, appendLog, async () => {
+      signal.throwIfAborted();
+      await this.#vms.withMonitor(uuid, (monitor) => monitor.execute("transaction", { actions }));
+    });
+    for (; ; await sleep(POLL_INTERVAL_MS)) {
+      signal.throwIfAborted();
+      const jobs = await this.#vms.withMonitor(uuid, jobsOf).catch((error: unknown) => {
+        throw new Error(`the VM has stopped, or does not respond (${errorMessage(error)})`);
+      });
+      if (jobs.length < disks.length) throw new SnapshotInterrupted("the VM has restarted");
+      const failure = jobs.find(({ error }) => error !== undefined)?.error;
+      if (failure !== undefined) throw new Error(`a disk could not be copied: ${failure}`);
+      if (jobs.every(({ status }) => status === "concluded")) return state;
+      const sum = (of: "current-progress" | "total-progress") => jobs.reduce((all, job) => all + job[of], 0);
+      onProgress(sum("current-progress") / Math.max(1, sum("total-progress")));
+    }
+  }
+
+  #addTargets(uuid: string, targets: InstancePaths["disks"]): Promise<readonly VmDisk[]> {
+    return this.#vms.withMonitor(uuid, async (monitor, home) => {
+      const { machine, migration } = await this.#vms.require(uuid);
+      if (migration !== undefined) throw new SnapshotInterrupted("the VM is migrating");
+      const disks = [];
+      for (const { uuid: id, size, path } of targets) {
+        const disk = machine.disks.find((one) => one.uuid === id && one.size === size);
+        if (disk === undefined) throw new Error("the VM has pending disk changes; restart it");
+        await home.share(path);
+        const file = { driver: "file", filename: path, discard: "unmap", locking: "off" };
+        const sparse = { discard: "unmap", "detect-zeroes": "unmap" };
+        await monitor.execute("blockdev-add", { driver: "raw", "node-name": nameOf(disk), file, ...sparse });
+        disks.push(disk);
+      }
+      return disks;
+    });
+  }
+
+  /** Runs `work` with the guest's file systems frozen, if it has a guest agent that can freeze them. */
+  async #whileFrozen(
+    uuid: string,
+    appendLog: SnapshotOptions["appendLog"],
+    work: () => Promise<void>,
+  ): Promise<GuestState> {
+    using agent = await this.#connectToAgent(uuid);
+    let mayBeFrozen = false;
+    let state: GuestState = "running";
+    try {
+      if (agent === null) throw new Error("no guest agent is running");
+      await agent.execute("guest-ping", PING_MS_MAX);
+      mayBeFrozen = true;
+      await agent.execute("guest-fsfreeze-freeze", FREEZE_MS_MAX);
+      state = "frozen";
+    } catch (error) {
+      // A guest agent undoes a failed freeze itself, and refuses one that the guest has made.
+      if (error instanceof GuestAgentRefusal) mayBeFrozen = false;
+      appendLog(
+        `the file systems are not frozen, so they are saved as after a power cut: ${errorMessage(error)}`,
+      );
+    }
+    try {
+      await work();
+    } finally {
+      if (mayBeFrozen) await agent?.execute("guest-fsfreeze-thaw", THAW_MS_MAX).catch(throwStillFrozen);
+    }
+    return state;
+  }
+
+  async #connectToAgent(uuid: string): Promise<GuestAgent | null> {
+    return this.#vms.withMonitor(uuid, async (monitor, home) => {
+      const channels = await monitor.query("query-chardev", Channels);
+      const isOpen = channels.some((one) => one.label === GUEST_AGENT_CHANNEL && one["frontend-open"]);
+      return isOpen ? new GuestAgent(await home.connect(this.#vms.files.agent)) : null;
+    });
+  }
+
+  async #cleanUp(uuid: string, thaws: boolean): Promise<void> {
+    const targets = await this.#vms.withMonitor(uuid, async (monitor) => {
+      const nodes = await monitor.query("query-named-block-nodes", Nodes, { flat: true });
+      return nodes.map((node) => node["node-name"]).filter((name) => name.startsWith(PREFIX));
+    });
+    if (targets.length > 0) {
+      using agent = thaws ? await this.#connectToAgent(uuid) : null;
+      // The thaw is queued in the guest even if its response is late.
+      await agent?.execute("guest-fsfreeze-thaw", THAW_MS_MAX).catch(() => undefined);
+      await this.#vms.withMonitor(uuid, (monitor) => removeTargets(monitor, targets));
+    }
+    this.#clean.add(uuid);
+  }
+}
+
+function throwStillFrozen(error: unknown): never {
+  throw new Error(`the guest's file systems may still be frozen: ${errorMessage(error)}`);
+}
+
+async function jobsOf(monitor: QmpClient) {
+  return (await monitor.query("query-jobs", Jobs)).filter(({ id }) => id.startsWith(PREFIX));
+}
+
+async function removeTargets(monitor: QmpClient, targets: readonly string[]): Promise<void> {
+  const deadlineMs = performance.now() + CANCEL_MS_MAX;
+  await monitor.pollUntil(async () => {
+    const jobs = await jobsOf(monitor);
+    if (performance.now() > deadlineMs) throw new Error("QEMU did not end a snapshot's block jobs");
+    for (const { id, status } of jobs)
+      await monitor.tryExecute(status === "concluded" ? "job-dismiss" : "job-cancel", { id });
+    return jobs.every(({ status }) => status === "concluded") ? true : null;
+  }, POLL_INTERVAL_MS);
+  for (const name of targets) await monitor.execute("blockdev-del", { "node-name": name });
+}

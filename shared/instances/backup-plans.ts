@@ -1,0 +1,113 @@
+import type { StepSpec } from "#shared/jobs/job-spec.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { InstanceBackup } from "#shared/model/instance-backups.ts";
+import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
+import { hasClusterTag } from "#shared/registry/queries/backup-ids.ts";
+import { liveJobs } from "#shared/registry/queries/jobs.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import type { Member } from "#shared/registry/records/member.ts";
+import type { RegistryState } from "#shared/registry/state.ts";
+import type { ClusterView } from "./cluster-view.ts";
+import {
+  catchUpStep,
+  DISK_TASK_TIMEOUT_MS,
+  hostOf,
+  hostTaskStep,
+  instancePlan,
+  isHostResponsive,
+  lockOf,
+  noHostFailure,
+  refusedPlan,
+  settleStep,
+  START_MS_MAX,
+  unreachableFailure,
+  type InstancePlan,
+} from "./job-steps.ts";
+
+// Plans snapshots and restores of VMs, and decides when a scheduled backup is due.
+
+export const SNAPSHOT_TASK = "instances.snapshot";
+export const RESTORE_TASK = "instances.restore";
+export const DELETE_BACKUP_TASK = "instances.delete-backup";
+
+const HOUR_MS = 3_600_000;
+
+type State = Readonly<RegistryState>;
+/** A backup and a host that can read it. */
+type Located = Pick<InstanceBackup, "id" | "disks"> & { readonly peer: MemberId };
+
+/** Returns why an instance can have no backups, or null if it can. */
+export function whyNoBackups({ kind, disks }: Pick<Instance, "kind" | "disks">): string | null {
+  if (!INSTANCE_KINDS[kind].isVm) return "only VMs have backups; use `muster instances export`";
+  return disks.length === 0 ? "the VM has no disks" : null;
+}
+
+export function snapshotInstance(view: ClusterView, instance: Instance): InstancePlan {
+  const { uuid, name } = instance;
+  const reason = whyNoBackups(instance);
+  if (reason !== null) return refusedPlan(`take a snapshot of ${name}`, reason);
+  return onItsHost(view, instance, (host) => [
+    hostTaskStep(SNAPSHOT_TASK, host, { uuid }, DISK_TASK_TIMEOUT_MS),
+  ]);
+}
+
+/** Plans replacing a VM's disks. A running VM restarts once the backup has been fetched and verified. */
+export function restoreInstance(view: ClusterView, instance: Instance, backup: Located): InstancePlan {
+  const { uuid, name, replica } = instance;
+  const reason = whyNoBackups(instance) ?? whyDisksDiffer(backup, instance);
+  if (reason !== null) return refusedPlan(`restore ${name}`, reason);
+  return onItsHost(view, instance, (host) => [
+    hostTaskStep(RESTORE_TASK, host, { uuid, backup: backup.id, from: backup.peer }, DISK_TASK_TIMEOUT_MS),
+    settleStep(uuid, host, DISK_TASK_TIMEOUT_MS),
+    ...(replica === undefined ? [] : [catchUpStep(uuid, host)]),
+  ]);
+}
+
+/** Returns why a backup does not fit a VM's disks, or null if it does. Disks are matched by position. */
+export function whyDisksDiffer(
+  { id, disks }: Pick<InstanceBackup, "id" | "disks">,
+  instance: Pick<Instance, "disks">,
+): string | null {
+  const sizes = instance.disks.map(({ size }) => size);
+  if (sizes.length === disks.length && disks.every((size, i) => size <= (sizes[i] ?? 0))) return null;
+  return `backup ${id} has disks of ${disks.join(", ")} MiB, and needs as many, at least that large; \`muster instances create NAME --from ${id}\` restores it as a new VM`;
+}
+
+export function deleteBackupStep({ id, peer }: Pick<Located, "id" | "peer">): StepSpec {
+  return hostTaskStep(DELETE_BACKUP_TASK, { peer }, { backup: id }, START_MS_MAX);
+}
+
+function onItsHost(
+  view: ClusterView,
+  instance: Instance,
+  stepsOn: (host: Member) => readonly StepSpec[],
+): InstancePlan {
+  const host = hostOf(view, instance);
+  if (host === null) return noHostFailure(instance);
+  return isHostResponsive(view, host)
+    ? instancePlan(instance.uuid, host, stepsOn(host))
+    : unreachableFailure(host);
+}
+
+/** Groups the backups that expire by VM: the scheduled ones that this cluster made. */
+export function scheduledBackups(
+  state: State,
+  backups: readonly InstanceBackup[],
+): ReadonlyMap<string, readonly InstanceBackup[]> {
+  const own = backups.filter(({ id, job }) => job === null && hasClusterTag(state, id));
+  return Map.groupBy(own, ({ instance }) => instance);
+}
+
+/** Whether a VM's scheduled backup is due. It waits for the VM's jobs, which may be replacing the disks. */
+export function isBackupDue(
+  state: State,
+  instance: Instance,
+  newestMs: number | null,
+  nowMs: number,
+): boolean {
+  const { uuid, backupIntervalH, made, deleting, source, migration } = instance;
+  if (backupIntervalH === undefined || nowMs < (newestMs ?? -Infinity) + backupIntervalH * HOUR_MS)
+    return false;
+  if (!made || deleting || source !== null || migration !== undefined) return false;
+  return !liveJobs(state).some(({ locks }) => locks.some(({ object }) => object === lockOf(uuid).object));
+}
