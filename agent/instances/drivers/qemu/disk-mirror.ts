@@ -115,8 +115,10 @@ export class DiskMirror implements AsyncDisposable {
       const [both, near] = [`both${disk.slot}`, `near${disk.slot}`];
       const image = { driver: "nbd", server, export: disk.uuid, "tls-creds": KEY };
       // The disk replica may be stale, so a failed local read must not fall back to it.
-      const unreadable = { "inject-error": [{ event: "read_aio", iotype: "read", errno: EIO }] };
-      const file = { driver: "blkdebug", image, ...unreadable };
+      const unreadable = { event: "read_aio", iotype: "read", errno: EIO };
+      // A snapshot would otherwise ask the replica about each MiB, which takes 40 ms over TLS.
+      const unmapped = { event: "none", iotype: "block-status", errno: EIO };
+      const file = { driver: "blkdebug", image, "inject-error": [unreadable, unmapped] };
       await monitor.execute("blockdev-add", raw(far, file));
       // A quorum node cannot share a child with another writer, so it starts on a placeholder and takes over the file
       // and the guest in one step.
