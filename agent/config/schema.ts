@@ -80,7 +80,7 @@ const TABLE = {
   bigstore_path: path("directory on flash storage for large data", "none"),
   engines: jsonList("databases on this host, as a JSON list; see docs/DATABASES.md", ENGINES_PER_HOST_MAX),
   "database.backup_path": path(
-    "directory for database backups, which may be on a mounted file system",
+    "directory for backups of databases and VMs, which may be on a mounted file system",
     "databases/ in persistent_path",
   ),
   "database.backup_s3_endpoint": optionalText(
@@ -123,7 +123,7 @@ const TABLE = {
     24,
   ),
   "database.backup_keep_days": integer(
-    "days after which a database backup is deleted, unless it is the newest",
+    "days after which a database backup or a scheduled VM backup is deleted, unless it is the newest",
     1,
     36_500,
     BACKUP_KEEP_DAYS_DEFAULT,

@@ -170,6 +170,6 @@ test("--timeout stops waiting for a running job", async () => {
 });
 
 test("bash completion completes subcommands", () => {
-  const script = `${bashCompletion(musterCommand())}\nCOMP_WORDS=(muster instances res) COMP_CWORD=2; _muster; echo "\${COMPREPLY[@]}"`;
+  const script = `${bashCompletion(musterCommand())}\nCOMP_WORDS=(muster instances resta) COMP_CWORD=2; _muster; echo "\${COMPREPLY[@]}"`;
   expect(execFileSync("bash", ["-c", script], { encoding: "utf8" })).toBe("restart\n");
 });

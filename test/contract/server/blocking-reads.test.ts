@@ -210,6 +210,7 @@ const ALIASES = /^\/(?:volume\/v3|v3\/:project)\/./;
  * and the backup download.
  */
 const NON_REGISTRY_ROUTES = [
+  "/muster/v1/instance-backups",
   "/muster/v1/image-files/:checksum",
   "/muster/v1/manifest",
   "/muster/v1/manifest/schema",

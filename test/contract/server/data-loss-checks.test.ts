@@ -237,6 +237,8 @@ describe("a dry run", () => {
       "instances move",
       "instances migrate",
       "instances replica",
+      "instances restore",
+      "instances delete-backup",
       "scaling-groups rollback",
     ]);
     expect([api.registry.state.index, api.removals, api.leaves]).toEqual([index, [], []]);

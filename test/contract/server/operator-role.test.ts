@@ -19,6 +19,7 @@ const OPERATOR_ROUTES = [
   "DELETE /muster/v1/jobs/:id",
   "PATCH /muster/v1/service-clusters/:id",
   "POST /muster/v1/databases/:node/backup",
+  "POST /muster/v1/instances/:instance/snapshot",
   "POST /muster/v1/databases/:node/renew",
   "POST /muster/v1/databases/sets/:set/scale",
   "POST /muster/v1/databases/sets/:set/switch",

@@ -17,6 +17,7 @@ const HARMLESS = [
     `PATCH /members/:name, POST /groups, PATCH /groups/:name, DELETE /groups/:name, PATCH /cluster, POST /leader,
      POST /tokens, DELETE /tokens/:id, POST /login-tokens, DELETE /login-tokens/:id, POST /users/:name/revoke,
      PUT /authority, PATCH /authority, DELETE /jobs/:id, POST /databases, POST /databases/:node/backup,
+     POST /instances/:instance/snapshot,
      POST /databases/:node/export, POST /databases/sets/:set/logins,
      PATCH /service-clusters/:id, PUT /local/services/:name, PUT /local/services/:name/heartbeat, DELETE /local/services/:name,
      POST /session, DELETE /session, PUT /live/:id, POST /restart,

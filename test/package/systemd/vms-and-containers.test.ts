@@ -183,6 +183,14 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     );
   }
 
+  /** Takes a snapshot of a running VM, overwrites its first disk, and restores it. */
+  async function snapshotAndRestore(name: string): Promise<void> {
+    const write = (text: string) => inGuest(`echo ${text} | dd of=/dev/vda conv=fsync`, name);
+    await hosts.run("h1", `${write("saved")}; muster instances snapshot ${name}; ${write("later")}`);
+    await hosts.run("h1", `muster instances restore ${name} --force`);
+    expect(await hosts.run("h1", inGuest("head -c 5 /dev/vda", name))).toContain("said:saved:");
+  }
+
   async function expectPowerButtonOnUnitStop(): Promise<void> {
     await hosts.run("h2", "systemctl stop muster 'muster-instance-*'; journalctl --sync");
     const output = await hosts.run("h2", "journalctl --output=cat --all --identifier=sh");
@@ -192,9 +200,10 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
     await untilOffered("small");
   }
 
-  test("a bridged VM runs as its own user, live-migrates with a new disk and shuts down with its unit", async () => {
+  test("a bridged VM runs as its own user, live-migrates with a new disk, is restored and shuts down with its unit", async () => {
     await createBridgedVm();
     await addDiskAndMigrate();
+    await snapshotAndRestore("vm");
     await expectPowerButtonOnUnitStop();
     await hosts.run("h1", forceDelete("vm"));
   });
@@ -231,14 +240,21 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
   async function deleteFromSharedStorage(): Promise<void> {
     await hosts.run(
       "h1",
-      `muster jobs wait $(${curl("/2/instances/other/shutdown", { timeout: 0 })}); muster instances delete other`,
+      `muster jobs wait $(${curl("/2/instances/other/shutdown", { timeout: 0 })})
+       muster instances snapshot other; muster instances delete other`,
     );
-    expect(await hosts.run("h1", "ls /var/lib/muster/shared")).toBe("");
+    expect(
+      await hosts.run(
+        "h1",
+        "find /var/lib/muster/shared -mindepth 1 ! -name .muster-folder ! -name muster-retired",
+      ),
+    ).toBe("");
   }
 
   test("a VM on shared storage runs as its own user, cannot reach the host's loopback and leaves no files", async () => {
     await createAndRestartOnSharedStorage();
     await expectHostAddressButNoLoopback();
+    await snapshotAndRestore("other");
     await deleteFromSharedStorage();
   });
 

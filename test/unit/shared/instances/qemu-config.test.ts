@@ -42,6 +42,13 @@ describe("a new VM", () => {
     expect(withNewHardware(build({}), 4).isPadded).toBeUndefined();
   });
 
+  test("has a channel for the guest agent only if no host runs an older version", () => {
+    expect([3, 4].map((level) => withNewHardware(build({}), level).hasAgentChannel)).toEqual([
+      undefined,
+      true,
+    ]);
+  });
+
   test("has a versioned machine type", () => {
     expect([build({}).type, build({ machine_version: "pc-i440fx-7.2" }).type]).toEqual(WITH_KVM.types);
   });

@@ -1,0 +1,78 @@
+import { mkdtempDisposable } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { basename, join } from "node:path";
+
+import { expect, test } from "vitest";
+
+import { SystemdHosts } from "./hosts.ts";
+import { packReleased } from "./old-package.ts";
+import { uncompressedPackage } from "./package-setup.ts";
+import { NAMES, untilAlive } from "./wait-for-members.ts";
+
+// Upgrades the package on three hosts while clients send requests through each host's HAProxy. None may fail.
+
+const deb = uncompressedPackage();
+const SETTINGS = {
+  systems: [
+    {
+      name: "web",
+      command: ["sh", "-c", "exec python3 -m http.server --directory /srv/www $PORT 2>/dev/null"],
+    },
+  ],
+  balancer_listen: "0.0.0.0",
+};
+const POLICY = {
+  name: "balance",
+  spec: { type: "senlin.policy.loadbalance", version: "1.3", properties: { vip: { protocol_port: 8080 } } },
+};
+const senlin = (path: string, body: object): string =>
+  `curl -sf --unix-socket /run/muster/muster.sock -H Content-Type:application/json http://muster/clustering/v1/${path} -d '${JSON.stringify(body)}'`;
+/** Records the HTTP status of each request to a load balancer. */
+const client = (host: string): string =>
+  `systemd-run --quiet --unit client-${host} sh -c 'while :; do curl -s -m 20 -o /dev/null -w "%{http_code}\\n" ${host}:8080; sleep 0.02; done >>/srv/statuses'`;
+const UNTIL_MORE_REQUESTS =
+  "n=$(wc -l </srv/statuses); while [ $(wc -l </srv/statuses) -lt $((n + 100)) ]; do sleep 0.1; done";
+
+test.skipIf(deb === "")(
+  "an upgrade from 0.3.0, and then of the current package, drops no request",
+  async () => {
+    await using directory = await mkdtempDisposable(join(tmpdir(), "muster-old-"));
+    const old = await packReleased(directory.path, "0.3.0");
+    await using hosts = await SystemdHosts.boot(NAMES.length);
+    const install = (file: string): string =>
+      `apt-get install -y --reinstall -o Dpkg::Options::=--force-confold /srv/${basename(file)}`;
+    await Promise.all(
+      NAMES.map(async (host) => {
+        for (const file of [old, deb]) await hosts.put(host, file, "/srv");
+        await hosts.run(
+          host,
+          `mkdir -p /etc/muster /srv/www; echo '${JSON.stringify(SETTINGS)}' >/etc/muster/muster.json; ${install(old)}`,
+        );
+      }),
+    );
+    await hosts.run("h1", "muster up");
+    for (const host of NAMES.slice(1)) {
+      const [token] = /muster1\.\S+/.exec(await hosts.run("h1", "muster token create")) ?? [];
+      await hosts.run(host, `muster join ${token}`);
+    }
+    await untilAlive(hosts, NAMES.length);
+    await hosts.run(
+      "h1",
+      `muster elastic create farm --system web --size 2 --memory 128M
+     ${senlin("policies", { policy: POLICY })}
+     ${senlin("clusters/farm/actions", { policy_attach: { policy_id: POLICY.name } })}
+     for host in ${NAMES.join(" ")}; do curl -sf --retry 60 --retry-all-errors --retry-delay 1 $host:8080; done
+     touch /srv/statuses; ${NAMES.map(client).join("; ")}`,
+    );
+
+    for (const host of [...NAMES, ...NAMES]) {
+      const agentPid = () => hosts.run(host, "systemctl show --value --property=MainPID muster");
+      const before = await agentPid();
+      await hosts.run(host, install(deb));
+      await untilAlive(hosts, NAMES.length);
+      expect(await agentPid()).not.toBe(before);
+      await hosts.run("h1", UNTIL_MORE_REQUESTS);
+    }
+    expect(await hosts.run("h1", "sort /srv/statuses | uniq -c")).toMatch(/^ *\d+ 200\n$/);
+  },
+);
