@@ -253,8 +253,8 @@ describe.skipIf(deb === "" || VM_SKIP_REASON !== null)("guests under systemd", (
 
   test("a VM on shared storage runs as its own user, cannot reach the host's loopback and leaves no files", async () => {
     await createAndRestartOnSharedStorage();
-    await expectHostAddressButNoLoopback();
     await snapshotAndRestore("other");
+    await expectHostAddressButNoLoopback();
     await deleteFromSharedStorage();
   });
 
