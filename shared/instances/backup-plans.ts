@@ -70,7 +70,7 @@ export function whyDisksDiffer(
 ): string | null {
   const sizes = instance.disks.map(({ size }) => size);
   if (sizes.length === disks.length && disks.every((size, i) => size <= (sizes[i] ?? 0))) return null;
-  return `backup ${id} has disks of ${disks.join(", ")} MiB, and needs as many, at least that large; \`muster instances create NAME --from ${id}\` restores it as a new VM`;
+  return `backup ${id} has disks of ${disks.join(", ")} MiB, and needs as many, at least that large`;
 }
 
 export function deleteBackupStep({ id, peer }: Pick<Located, "id" | "peer">): StepSpec {

@@ -13,6 +13,7 @@ import { INSTANCE_WHY_CHARS_MAX } from "#shared/model/instance-reports.ts";
 
 const CHECK_INTERVAL_MS = 10_000;
 const RETRY_MS = 900_000;
+const INTERRUPTIONS_MAX = 4;
 const PRUNE_INTERVAL_MS = 6 * 3_600_000;
 const PRUNE_MS_MAX = 600_000;
 /** How long agent shutdown waits for a running backup to thaw its guest and end. */
@@ -36,7 +37,8 @@ interface Deps {
 export class BackupSchedule implements AsyncDisposable {
   readonly #deps: Deps;
   readonly #loop: Loop;
-  readonly #newestMs = new Map<string, number | null>();
+  /** By VM, the time of its newest scheduled backup, and how many attempts have been cut short since. */
+  readonly #known = new Map<string, { readonly newestMs: number | null; readonly interruptions: number }>();
   readonly #failures = new Map<string, { readonly error: string; readonly retryMs: number }>();
   #current: { readonly uuid: string; readonly stop: AbortController; readonly ended: Promise<void> } | null =
     null;
@@ -64,9 +66,9 @@ export class BackupSchedule implements AsyncDisposable {
 
   /** Forgets what is known about one VM's backups, or about all, and checks them again without delay. */
   refresh(uuid?: string): void {
-    for (const known of [this.#newestMs, this.#failures])
-      if (uuid === undefined) known.clear();
-      else known.delete(uuid);
+    for (const byVm of [this.#known, this.#failures])
+      if (uuid === undefined) byVm.clear();
+      else byVm.delete(uuid);
     this.#deps.onChange();
     this.#loop.wake();
   }
@@ -93,14 +95,14 @@ export class BackupSchedule implements AsyncDisposable {
   async #runDue(stopped: AbortSignal): Promise<number> {
     const { registry, clock, log, prune, onChange } = this.#deps;
     const scheduled = [...registry.state.instances.keys()].filter((uuid) => this.#isScheduled(uuid));
-    for (const uuid of this.#newestMs.keys()) if (!scheduled.includes(uuid)) this.#newestMs.delete(uuid);
+    for (const uuid of this.#known.keys()) if (!scheduled.includes(uuid)) this.#known.delete(uuid);
     for (const uuid of this.#failures.keys())
       if (!scheduled.includes(uuid) && this.#failures.delete(uuid)) onChange();
     for (const uuid of scheduled) {
       if (stopped.aborted) break;
       if (clock.monotonicMs() < (this.#failures.get(uuid)?.retryMs ?? -Infinity)) continue;
       const stop = new AbortController();
-      this.#current = { uuid, stop, ended: this.#backUpIfDue(uuid, AbortSignal.any([stopped, stop.signal])) };
+      this.#current = { uuid, stop, ended: this.#attempt(uuid, AbortSignal.any([stopped, stop.signal])) };
       await this.#current.ended;
       this.#current = null;
     }
@@ -113,30 +115,13 @@ export class BackupSchedule implements AsyncDisposable {
     return scheduled.length > 0 ? CHECK_INTERVAL_MS : PRUNE_INTERVAL_MS;
   }
 
-  async #backUpIfDue(uuid: string, stopped: AbortSignal): Promise<void> {
-    const { registry, self, clock, log, newestOf, backUp, onChange } = this.#deps;
-    const run = async (signal: AbortSignal): Promise<void> => {
-      if (!this.#newestMs.has(uuid)) this.#newestMs.set(uuid, await newestOf(uuid, signal));
-      const instance = registry.state.instances.get(uuid);
-      const newestMs = this.#newestMs.get(uuid) ?? null;
-      if (instance?.host !== self || !isBackupDue(registry.state, instance, newestMs, clock.now())) return;
-      try {
-        this.#newestMs.set(uuid, (await backUp(instance, signal)).at);
-      } catch (error) {
-        // A backup that a stop, restart or move of the VM has cut short is repeated without a warning.
-        if (error instanceof SnapshotInterrupted || registry.state.instances.get(uuid) !== instance) return;
-        throw error;
-      }
-    };
+  /** Takes a VM's backup if it is due, and records a failure. Never rejects. */
+  async #attempt(uuid: string, stopped: AbortSignal): Promise<void> {
+    const { clock, log, onChange } = this.#deps;
+    const work = (late: AbortSignal) => this.#backUpIfDue(uuid, AbortSignal.any([stopped, late]));
     try {
       // The deadline also ends the wait for a store that hangs, which no signal interrupts.
-      await raceTimeout(
-        clock,
-        DISK_TASK_TIMEOUT_MS,
-        (late) => run(AbortSignal.any([stopped, late])),
-        tooLong,
-      );
-      if (this.#failures.delete(uuid)) onChange();
+      await raceTimeout(clock, DISK_TASK_TIMEOUT_MS, work, tooLong);
     } catch (err) {
       if (stopped.aborted) return;
       log.warn({ err, instance: uuid }, "failed to back up a VM");
@@ -144,6 +129,25 @@ export class BackupSchedule implements AsyncDisposable {
       this.#failures.set(uuid, { error, retryMs: clock.monotonicMs() + RETRY_MS });
       onChange();
     }
+  }
+
+  async #backUpIfDue(uuid: string, signal: AbortSignal): Promise<void> {
+    const { registry, self, clock, newestOf, backUp, onChange } = this.#deps;
+    const known = this.#known.get(uuid) ?? { newestMs: await newestOf(uuid, signal), interruptions: 0 };
+    this.#known.set(uuid, known);
+    const instance = registry.state.instances.get(uuid);
+    if (instance?.host === self && isBackupDue(registry.state, instance, known.newestMs, clock.now()))
+      try {
+        this.#known.set(uuid, { newestMs: (await backUp(instance, signal)).at, interruptions: 0 });
+      } catch (error) {
+        // A backup that a stop, restart or move of the VM has cut short is at first repeated without a warning.
+        const isInterrupted =
+          error instanceof SnapshotInterrupted || registry.state.instances.get(uuid) !== instance;
+        this.#known.set(uuid, { ...known, interruptions: known.interruptions + 1 });
+        if (isInterrupted && known.interruptions < INTERRUPTIONS_MAX) return;
+        throw error;
+      }
+    if (this.#failures.delete(uuid)) onChange();
   }
 }
 

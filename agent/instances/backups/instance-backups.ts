@@ -9,7 +9,6 @@ import { MeshBackups } from "#agent/lib/backup-store/mesh-backups.ts";
 import { openStore } from "#agent/lib/backup-store/open-store.ts";
 import { prune, saveAndPrune } from "#agent/lib/backup-store/retention.ts";
 import type { BackupStore, NewBackup } from "#agent/lib/backup-store/store-interface.ts";
-import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import { refusingOnError } from "#agent/lib/task-errors.ts";
 import type { BackupStoreSetting } from "#agent/ports/backup-store.ts";
 import type { Clock } from "#agent/ports/clock.ts";
@@ -24,23 +23,14 @@ import {
   SNAPSHOT_TASK,
   whyNoBackups,
 } from "#shared/instances/backup-plans.ts";
-import { specForBackup } from "#shared/manifest/backed-up-spec.ts";
 import { InstanceBackup } from "#shared/model/instance-backups.ts";
 import { INSTANCE_KINDS } from "#shared/model/instance-reports.ts";
 import { hasClusterTag, newBackupId } from "#shared/registry/queries/backup-ids.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import {
-  diskFileOf,
-  INSTANCE_BACKUPS,
-  makeStaging,
-  removeStaging,
-  SETTINGS_FILE,
-  whileSpaceLasts,
-  type Settings,
-} from "./backup-files.ts";
+import { INSTANCE_BACKUPS, makeStaging, removeStaging, whileSpaceLasts } from "./backup-files.ts";
 import { BackupSchedule } from "./backup-schedule.ts";
-import { captureDisks, type CaptureDeps } from "./capture-disks.ts";
+import { captureVm, type CaptureDeps } from "./capture-vm.ts";
 import { restoreDisks, type RestoreDeps } from "./restore-disks.ts";
 
 /** The schedule takes one backup at a time, so a requested snapshot need not wait for it. */
@@ -180,47 +170,41 @@ export class InstanceBackups implements AsyncDisposable {
   }
 
   #backUp(instance: Instance, request: Request): Promise<InstanceBackup> {
+    return this.#queue.add(() => this.#stageAndSave(instance, request));
+  }
+
+  async #stageAndSave(instance: Instance, { job, signal, appendLog }: Request): Promise<InstanceBackup> {
     const { registry, transport, clock, log, storage } = this.#deps;
-    const { uuid, name, disks, params, env = {} } = instance;
-    const { job, appendLog } = request;
-    return this.#queue.add(async () => {
-      request.signal.throwIfAborted();
-      const reason =
-        instance.host === transport.self ? whyNoBackups(instance) : "the VM has moved to another host";
-      if (reason !== null) throw new Error(reason);
-      const [store, { encryptionKeyFile, keepMs }] = [await this.#store, this.#setting];
-      const keys = encryptionKeyFile === undefined ? null : await readKeys(encryptionKeyFile);
-      const taken = new Set((await store.list(request.signal)).map(({ id }) => id));
-      const [at, host] = [clock.now(), nameOf(registry.state, transport.self)];
-      const id = newBackupId(registry.state, { at, host, node: name }, taken);
-      await this.#cleanups.get(uuid);
-      await removeStaging(storage.directoryOf(instance));
-      await using staging = await makeStaging(storage.directoryOf(instance), 0o700);
-      const directory = staging.path;
-      const staged = await whileSpaceLasts(storage.directoryOf(instance), request.signal, async (signal) => {
-        const onProgress = progressLogger(clock, appendLog);
-        const guest = await captureDisks(this.#deps, instance, directory, { signal, appendLog, onProgress });
-        await new WorkloadPath(directory)
-          .below(SETTINGS_FILE)
-          .write(JSON.stringify({ params, env } satisfies Settings));
-        const contents = {
-          guest,
-          disks: disks.map(({ size }) => size),
-          spec: specForBackup(registry.state, instance),
-        };
-        const plain: NewBackup<InstanceBackup> = {
-          directory,
-          files: [...disks.map((_, index) => diskFileOf(index)), SETTINGS_FILE],
-          manifest: { version: 1, id, instance: uuid, name, host, at, job, ...contents },
-        };
-        return keys === null ? plain : encrypt(plain, { keys, into: join(directory, "encrypted") }, signal);
-      });
-      appendLog(`saving to ${store.location}`);
-      const list = async () => (await this.#scheduled(store, request.signal)).get(uuid) ?? [];
-      const backup = await saveAndPrune({ ...this.#deps, store }, staged, { list, keepMs }, request.signal);
-      log.info({ id, bytes: backup.bytes, guest: backup.guest, place: store.location }, "backed up a VM");
-      return backup;
+    const { uuid, name } = instance;
+    signal.throwIfAborted();
+    const reason =
+      instance.host === transport.self ? whyNoBackups(instance) : "the VM has moved to another host";
+    if (reason !== null) throw new Error(reason);
+    const [store, { encryptionKeyFile, keepMs }] = [await this.#store, this.#setting];
+    const keys = encryptionKeyFile === undefined ? null : await readKeys(encryptionKeyFile);
+    const taken = new Set((await store.list(signal)).map(({ id }) => id));
+    const [at, host] = [clock.now(), nameOf(registry.state, transport.self)];
+    const id = newBackupId(registry.state, { at, host, node: name }, taken);
+    const origin = { version: 1, id, instance: uuid, name, host, at, job } as const;
+
+    const home = storage.directoryOf(instance);
+    await this.#cleanups.get(uuid);
+    await removeStaging(home);
+    await using staging = await makeStaging(home, 0o700);
+    const { path: directory } = staging;
+    const staged = await whileSpaceLasts(home, signal, async (guarded) => {
+      const options = { signal: guarded, appendLog, onProgress: progressLogger(clock, appendLog) };
+      const { files, ...contents } = await captureVm(this.#deps, instance, directory, options);
+      const plain: NewBackup<InstanceBackup> = { directory, files, manifest: { ...origin, ...contents } };
+      return keys === null ? plain : encrypt(plain, { keys, into: join(directory, "encrypted") }, guarded);
     });
+
+    appendLog(`saving to ${store.location}`);
+    // A snapshot never expires, so it must not displace scheduled backups.
+    const list = async () => (job === null && (await this.#scheduled(store, signal)).get(uuid)) || [];
+    const backup = await saveAndPrune({ ...this.#deps, store }, staged, { list, keepMs }, signal);
+    log.info({ id, bytes: backup.bytes, guest: backup.guest, place: store.location }, "backed up a VM");
+    return backup;
   }
 }
 

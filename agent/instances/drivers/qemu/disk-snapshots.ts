@@ -16,6 +16,8 @@ import type { VmStore } from "./vm-store.ts";
 
 const PREFIX = "snapshot";
 const POLL_INTERVAL_MS = 200;
+/** Each request of a backup job buffers 1 MiB, which counts against the VM's memory limit. QEMU's default is 64 per disk. */
+const REQUESTS_MAX = 16;
 const PING_MS_MAX = 5000;
 /** A freeze runs the guest's hooks and flushes its caches. */
 const FREEZE_MS_MAX = 60_000;
@@ -84,9 +86,10 @@ export class DiskSnapshots {
     await this.#cleanUp(uuid, true);
     this.#clean.delete(uuid);
     const disks = await this.#addTargets(uuid, targets);
+    const limits = { "x-perf": { "max-workers": Math.ceil(REQUESTS_MAX / disks.length) } };
     const actions = disks.map((disk) => {
       const [device, target] = [backendName(disk), nameOf(disk)];
-      const data = { "job-id": target, device, target, sync: "full", "auto-dismiss": false };
+      const data = { "job-id": target, device, target, sync: "full", "auto-dismiss": false, ...limits };
       return { type: "blockdev-backup", data };
     });
     const state = await this.#whileFrozen(uuid, appendLog, async () => {
@@ -116,9 +119,16 @@ export class DiskSnapshots {
         const disk = machine.disks.find((one) => one.uuid === id && one.size === size);
         if (disk === undefined) throw new Error("the VM has pending disk changes; restart it");
         await home.share(path);
-        const file = { driver: "file", filename: path, discard: "unmap", locking: "off" };
-        const sparse = { discard: "unmap", "detect-zeroes": "unmap" };
-        await monitor.execute("blockdev-add", { driver: "raw", "node-name": nameOf(disk), file, ...sparse });
+        const add = (direct: boolean): Promise<void> =>
+          monitor.execute("blockdev-add", {
+            driver: "raw",
+            "node-name": nameOf(disk),
+            file: { driver: "file", filename: path, discard: "unmap", locking: "off", cache: { direct } },
+            discard: "unmap",
+            "detect-zeroes": "unmap",
+          });
+        // Dirty pages count against the VM's memory limit too, but not every file system allows direct I/O.
+        await add(true).catch(() => add(false));
         disks.push(disk);
       }
       return disks;

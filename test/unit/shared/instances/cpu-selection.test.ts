@@ -41,7 +41,7 @@ const modelOf = (vm: Instance): string => parametersOf(hvparamsInEffect(vm)).cpu
 test.each<[string, Hosts, string]>([
   ["equal hosts", [like(ICE_LAKE), like(ICE_LAKE)], ICE_LAKE],
   ["an older host", [like(ICE_LAKE), like(HASWELL)], HASWELL],
-  ["an older host that is down", [like(ICE_LAKE), { ...like(HASWELL), liveness: "failed" }], HASWELL],
+  ["an older host that is down", [like(ICE_LAKE), { ...like(HASWELL), liveness: "dead" }], HASWELL],
   ["two generations of AMD", [like("EPYC-Milan"), like("EPYC-IBPB")], "EPYC-IBPB"],
   ["AMD and Intel", [like("EPYC-Rome"), like(ICE_LAKE)], "SandyBridge"],
   ["a host without KVM, and one without VMs", [like(ICE_LAKE), EMULATING, makeHostView()], ICE_LAKE],

@@ -70,6 +70,14 @@ test("a failed backup is reported and repeated after 15 minutes, an interrupted 
   expect([attempts, schedule.errorOf("i-1")]).toEqual([["i-1 0", "i-1 0", "i-1 15"], undefined]);
 });
 
+test("a backup that is always interrupted is reported", async () => {
+  const deps = setUp();
+  const restarts = Array.from({ length: 100 }, () => new SnapshotInterrupted("the VM has restarted"));
+  const { schedule } = await startSchedule(deps, null, restarts);
+  await deps.clock.advance(2 * MINUTE);
+  expect(schedule.errorOf("i-1")).toBe("the VM has restarted");
+});
+
 test("no scheduled backup starts while a job may be replacing the VM's disks", async () => {
   const deps = setUp();
   const job = { id: 1, status: "running", endedAt: null, locks: [{ object: "instances/i-1" }] };

@@ -9,7 +9,8 @@ import { WorkloadPath } from "#agent/lib/files/workload-path.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { GuestState } from "#shared/model/instance-backups.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
-import { diskFileOf, makeStaging } from "./backup-files.ts";
+import { diskFileOf, makeStaging, SETTINGS_FILE, type Settings } from "./backup-files.ts";
+import { specForBackup } from "#shared/manifest/backed-up-spec.ts";
 
 const QUORUM_TIMEOUT_MS = 5000;
 
@@ -19,8 +20,25 @@ export interface CaptureDeps {
   readonly storage: Pick<InstanceStorage, "directoryOf" | "linkRawDisks">;
 }
 
-/** Writes a compressed copy of each of a VM's disks into a private directory, and returns the guest's state. */
-export async function captureDisks(
+/** Writes a VM's disks and settings into a private directory. Returns the files, and their part of the backup's manifest. */
+export async function captureVm(
+  deps: CaptureDeps,
+  instance: Instance,
+  into: string,
+  options: SnapshotOptions,
+) {
+  const { disks, params, env = {} } = instance;
+  const guest = await captureDisks(deps, instance, into, options);
+  await new WorkloadPath(into).below(SETTINGS_FILE).write(JSON.stringify({ params, env } satisfies Settings));
+  return {
+    files: [...disks.map((_, index) => diskFileOf(index)), SETTINGS_FILE],
+    guest,
+    disks: disks.map(({ size }) => size),
+    spec: specForBackup(deps.registry.state, instance),
+  };
+}
+
+async function captureDisks(
   deps: CaptureDeps,
   instance: Instance,
   into: string,
