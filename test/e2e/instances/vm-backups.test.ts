@@ -122,9 +122,9 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "backups of VMs", () 
     expect(await typed("muster instances snapshot vm1")).toContain(
       "as after a power cut: no guest agent is running",
     );
-    const [{ id = "", guest = "" } = {}] = await backupsOf("vm1");
-    expect(guest).toBe("running");
-    await writeFile(join(storeOf(other), id, "disk2.qcow2"), "damage", { flag: "r+" });
+    const [backup] = await backupsOf("vm1");
+    expect(backup?.guest).toBe("running");
+    await writeFile(join(storeOf(other), `${backup?.id}/disk2.qcow2`), "damage", { flag: "r+" });
     await expect(typed("muster instances restore vm1 --force")).rejects.toThrow(/is damaged: disk2.qcow2/);
     expect(await inside("vm1", "cat /proc/sys/kernel/random/boot_id")).toBe(bootId);
   });
@@ -225,7 +225,10 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "backups of VMs", () 
     await typed("muster instances snapshot idle");
     await other.stop("SIGKILL");
     expect((await backupsOf("idle"))[0]).toMatchObject({ encrypted: true, guest: "frozen" });
-    await typed(`muster instances create again --from idle --on ${own.name}`);
-    expect(await inside("again", `${MOUNT}; cat /mnt/file`)).toBe("saved");
+    await own.until("the host is missed", async () => (await shown("idle")).status === "ERROR_nodedown");
+    await typed(
+      `muster instances delete idle --force; muster instances create idle --from idle --on ${own.name}`,
+    );
+    expect(await inside("idle", `${MOUNT}; cat /mnt/file`)).toBe("saved");
   });
 });

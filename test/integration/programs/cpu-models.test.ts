@@ -21,7 +21,7 @@ const IMPLIED =
 
 const bare = (flag: string): string => flag.replaceAll(/[-_.]/g, "");
 
-function queryQemu<T>(execute: string, args: object = {}): T {
+function queryQemu(execute: string, args: object = {}): unknown {
   const commands = [
     { execute: "qmp_capabilities" },
     { execute, arguments: args, id: 1 },
@@ -35,13 +35,13 @@ function queryQemu<T>(execute: string, args: object = {}): T {
   const responses = output
     .trim()
     .split("\n")
-    .map((line) => JSON.parse(line) as { id?: number; return: T });
-  return responses.find(({ id }) => id === 1)?.return as T;
+    .map((line) => JSON.parse(line) as { id?: number; return: unknown });
+  return responses.find(({ id }) => id === 1)?.return;
 }
 
 function featuresOf(name: string): readonly string[] {
   const args = { type: "static", model: { name } };
-  const { props } = queryQemu<{ model: { props: object } }>("query-cpu-model-expansion", args).model;
+  const { props } = (queryQemu("query-cpu-model-expansion", args) as { model: { props: object } }).model;
   return Object.entries(props).flatMap(([flag, value]) =>
     value === true ? (LINUX_NAMES[bare(flag)] ?? bare(flag)) : [],
   );
@@ -60,7 +60,7 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "CPU models", () => {
   });
 
   test("the emulated ones lack no feature", () => {
-    const all = queryQemu<{ name: string; "unavailable-features": string[] }[]>("query-cpu-definitions");
+    const all = queryQemu("query-cpu-definitions") as { name: string; "unavailable-features": string[] }[];
     const complete = all.filter((one) => one["unavailable-features"].length === 0).map(({ name }) => name);
     expect(complete).toEqual(expect.arrayContaining(EMULATED_CPU_MODELS));
   });

@@ -187,18 +187,27 @@ END
     for (const host of HOSTS) expect(await hosts.run(host, "ls /var/lib/muster")).not.toContain("escaped");
   });
 
-  test("is created from an RDB file, serves TLS, and is exported again", async () => {
+  test("is created from an RDB file, serves TLS, and is exported and imported again", async () => {
+    const api =
+      "curl -sf --unix-socket /run/muster/muster.sock -H Content-Type:application/json http://muster/v1/bdbs";
+    const source = { dataset_import_sources: [{ type: "url", url: "http://10.88.0.1:8000/out.rdb" }] };
     const output = await hosts.run(
       "h1",
       `cd /srv; redis-server --port 0 --unixsocket own.sock --daemonize yes >&2
        until redis-cli -s own.sock set brought yes >&2; do sleep 0.1; done; redis-cli -s own.sock shutdown save
        muster databases create moved --engine redis --replicas 2 --from dump.rdb --tls required >&2
        muster ca >ca.pem; field() { muster databases show moved | awk -v name=$1 '$1 == name {print $2; exit}'; }
-       redis-cli --tls --cacert ca.pem --no-auth-warning -h 10.88.0.1 -p $(field port) -a $(field password) get brought
+       ask() { redis-cli --tls --cacert ca.pem --no-auth-warning -h 10.88.0.1 -p $(field port) -a $(field password) "$@"; }
+       ask get brought
        muster databases export moved out.rdb >&2; grep -c brought out.rdb
+       ask set brought no >&2; systemd-run --quiet python3 -m http.server --directory /srv 8000
+       until curl -so /dev/null localhost:8000; do sleep 0.1; done
+       uid=$(${api} | python3 -c 'import json, sys; print(*(db["uid"] for db in json.load(sys.stdin) if db["name"] == "moved"))')
+       ${api}/$uid/actions/import -d '${JSON.stringify(source)}' >&2
+       until ${api}/$uid | grep -qE '"import_status":"(succeeded|failed)'; do sleep 0.2; done; ask get brought
        muster databases delete moved --force >&2`,
     );
-    expect(output).toBe("yes\n1\n");
+    expect(output).toBe("yes\n1\nyes\n");
   });
 
   test("exceeds its memory limit without affecting the agent or other databases", async () => {

@@ -4,7 +4,10 @@ import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import { balancerSpecFor } from "#shared/elastic/balancer-backends.ts";
 import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { makeHostView, clusterViewOf, withHosts } from "#test/support/instances/instance-builders.ts";
-import type { RegistryLog } from "#test/support/registry-log.ts";
+import { makeMember, type RegistryLog } from "#test/support/registry-log.ts";
+import { moveInstance } from "#shared/instances/move-plans.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+import { versionOfLevel } from "#shared/registry/rules-level.ts";
 
 let log: RegistryLog;
 beforeEach(() => {
@@ -78,4 +81,34 @@ test.each<[InstanceReport["state"] | null, readonly number[]]>([
 test("ignores the reports of a dead host", () => {
   expect(backendPorts("failed", "suspect")).toEqual([15_002]);
   expect(backendPorts("failed", "dead")).toEqual([15_001, 15_002]);
+});
+
+test("falls back to the instances of a silent agent only if no other is healthy", () => {
+  const markFailed = (count: number): void => {
+    for (const node of nodes().slice(0, count))
+      log.state.elasticNodes.set(node.id, { ...node, status: "error" });
+  };
+  markFailed(1);
+  expect(backendPorts("up", "dead")).toEqual([15_002]);
+  markFailed(2);
+  expect(backendPorts("up", "dead")).toEqual([15_001, 15_002]);
+  expect(backendPorts("up", "alive")).not.toContain(15_001);
+});
+
+test("a moved instance avoids the host of its sibling, even if that host has the most room", () => {
+  log.must({ type: "member.add", member: makeMember(3, { software_version: versionOfLevel(2) }) });
+  log.must({ type: "member.activate", peer: "peer-3" });
+  const [moved, sibling] = nodes().map(({ instance }) => log.state.instances.get(instance)) as [
+    Instance,
+    Instance,
+  ];
+  log.state.instances.set(sibling.uuid, { ...sibling, host: "peer-1" });
+  const offer = { systems: [{ name: "none", kind: "fake" as const }] };
+  const hosts = [
+    makeHostView(offer, { memory: 65_536 }),
+    makeHostView(offer),
+    makeHostView(offer, { memory: 1024 }),
+  ];
+  const sized = { ...moved, memory: { min: 512, max: 512 } };
+  expect(moveInstance(clusterViewOf(log, hosts), sized).host?.peer).toBe("peer-3");
 });

@@ -32,7 +32,7 @@ function create(
 ): Instance {
   const spec = makeInstanceSpec(1, { kind: "vm", ...more });
   const [found] = placeNewInstances(clusterViewOf(log, hosts), [spec], { among: new Set(["peer-1"]) });
-  if (found?.host == null) throw new Error(found?.reasons.join());
+  if (found === undefined || found.host === null) throw new Error(found?.reasons.join());
   log.must(found.create);
   return log.state.instances.get(spec.uuid) as Instance;
 }
