@@ -129,25 +129,24 @@ describe.skipIf(VM_SKIP_REASON !== null)(VM_SKIP_REASON ?? "backups of VMs", () 
     expect(await inside("vm1", "cat /proc/sys/kernel/random/boot_id")).toBe(bootId);
   });
 
-  test("a guest is thawed after its host's agent died during the freeze", async () => {
-    await inside("vm1", `${MOUNT}; ${START_AGENT}; : >/wait`);
-    const { json } = await own.post("/muster/v1/instances/vm1/snapshot", {});
-    await inside("vm1", "until [ -e /freezing ]; do usleep 20000; done");
-    await other.stop("SIGKILL");
-    // Without its job, nothing but the agent's recovery thaws the guest.
-    await typed(`muster jobs cancel ${json.job}`);
-    await other.start();
-    expect(
-      await inside(
-        "vm1",
-        "rm /wait; while pidof hook >/dev/null; do usleep 20000; done; sleep 1; echo thawed >/mnt/file; sync; cat /mnt/file",
-      ),
-    ).toBe("thawed");
-    await vi.waitFor(
-      async () => expect((await readdir(await directoryOf("vm1"))).join()).not.toContain("backup"),
-      SLOW,
-    );
-  });
+  test.each(["is canceled", "loses its agent"])(
+    "a guest is thawed if its snapshot %s during the freeze",
+    async (how) => {
+      await inside("vm1", `${MOUNT}; pidof qemu-ga || { ${START_AGENT}; }; rm -f /freezing; : >/wait`);
+      const { json } = await own.post("/muster/v1/instances/vm1/snapshot", {});
+      await inside("vm1", "until [ -e /freezing ]; do usleep 20000; done");
+      if (how === "loses its agent") await other.stop("SIGKILL");
+      // Without its job, nothing but the agent's recovery thaws the guest.
+      await typed(`muster jobs cancel ${json.job}`);
+      if (!other.running) await other.start();
+      expect(await new ClusterGuest("vm1", agents).ended(json.job)).toMatchObject({ status: "canceled" });
+      const untilFrozen = "rm /wait; while pidof hook >/dev/null; do usleep 20000; done; sleep 1";
+      expect(await inside("vm1", `${untilFrozen}; echo thawed >/mnt/file; sync; cat /mnt/file`)).toBe(
+        "thawed",
+      );
+      expect((await readdir(await directoryOf("vm1"))).join()).not.toContain("backup");
+    },
+  );
 
   test("a migration interrupts a scheduled backup, which the new host repeats", async () => {
     const guest = new ClusterGuest("vm1", agents);

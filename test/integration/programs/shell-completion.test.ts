@@ -33,7 +33,7 @@ test.for([
   await terminal.waitForOutput(/ready> /);
   terminal.type(`${setUp}; muster() { echo "got:$*:"; }\n`);
   const lines = [
-    ["inst\tres\tweb1", "instances restart web1"],
+    ["inst\tresta\tweb1", "instances restart web1"],
     ["instances create web1 --disk-t\tfile", "instances create web1 --disk-template file"],
     ["backup insp\tmy.c\t", "backup inspect my.cluster.backup"],
   ];

@@ -10,11 +10,13 @@ import { GuestAgent, GuestAgentRefusal } from "./guest-agent.ts";
 import { Jobs, Nodes } from "./migration.ts";
 import type { QmpClient } from "./qmp-client.ts";
 import type { VmStore } from "./vm-store.ts";
+import { raceAbort } from "#agent/lib/timeouts.ts";
 
-// QEMU's backup jobs copy all disks as they were at one instant: a block that the guest overwrites is copied first. The
-// jobs' target nodes exist from before the freeze until after the thaw, so they show a restarted agent what to undo.
+// QEMU's backup jobs copy all disks as they were at one instant: a block that the guest overwrites is copied first.
 
 const PREFIX = "snapshot";
+/** An empty block node that exists from before a freeze until the thaw is confirmed. It outlives the agent, but not the guest. */
+const FROZEN_MARKER = "maybe-frozen";
 const POLL_INTERVAL_MS = 200;
 /** Each request of a backup job buffers 1 MiB, which counts against the VM's memory limit. QEMU's default is 64 per disk. */
 const REQUESTS_MAX = 16;
@@ -22,6 +24,8 @@ const PING_MS_MAX = 5000;
 /** A freeze runs the guest's hooks and flushes its caches. */
 const FREEZE_MS_MAX = 60_000;
 const THAW_MS_MAX = 20_000;
+/** A thaw that is repeated until it succeeds must not hold up the VM's other operations. */
+const LATE_THAW_MS_MAX = 1000;
 const CANCEL_MS_MAX = 30_000;
 
 const Channels = Type.Array(Type.Object({ label: Type.String(), "frontend-open": Type.Boolean() }));
@@ -58,7 +62,7 @@ export class DiskSnapshots {
     try {
       return await this.#copy(uuid, targets, { ...options, signal });
     } finally {
-      await this.#cleanUp(uuid, false).catch(() => undefined); // `recover` tries again.
+      await this.#cleanUp(uuid).catch(() => undefined); // `recover` tries again.
       this.#active.delete(uuid);
       ended.resolve();
     }
@@ -72,9 +76,9 @@ export class DiskSnapshots {
     await this.recover(uuid);
   }
 
-  /** Thaws the guest and ends the block jobs of a snapshot that an agent's crash has cut short. */
+  /** Thaws the guest and ends the block jobs of a snapshot that was cut short. Call it periodically. */
   async recover(uuid: string): Promise<void> {
-    if (!this.#active.has(uuid) && !this.#clean.has(uuid)) await this.#cleanUp(uuid, true);
+    if (!this.#active.has(uuid) && !this.#clean.has(uuid)) await this.#cleanUp(uuid);
   }
 
   forget(uuid: string): void {
@@ -82,9 +86,8 @@ export class DiskSnapshots {
   }
 
   async #copy(uuid: string, targets: InstancePaths["disks"], options: SnapshotOptions): Promise<GuestState> {
-    const { signal, appendLog, onProgress } = options;
-    await this.#cleanUp(uuid, true);
-    this.#clean.delete(uuid);
+    const { signal, onProgress } = options;
+    await this.#cleanUp(uuid);
     const disks = await this.#addTargets(uuid, targets);
     const limits = { "x-perf": { "max-workers": Math.ceil(REQUESTS_MAX / disks.length) } };
     const actions = disks.map((disk) => {
@@ -92,7 +95,7 @@ export class DiskSnapshots {
       const data = { "job-id": target, device, target, sync: "full", "auto-dismiss": false, ...limits };
       return { type: "blockdev-backup", data };
     });
-    const state = await this.#whileFrozen(uuid, appendLog, async () => {
+    const state = await this.#whileFrozen(uuid, options, async () => {
       signal.throwIfAborted();
       await this.#vms.withMonitor(uuid, (monitor) => monitor.execute("transaction", { actions }));
     });
@@ -138,7 +141,7 @@ export class DiskSnapshots {
   /** Runs `work` with the guest's file systems frozen, if it has a guest agent that can freeze them. */
   async #whileFrozen(
     uuid: string,
-    appendLog: SnapshotOptions["appendLog"],
+    { signal, appendLog }: SnapshotOptions,
     work: () => Promise<void>,
   ): Promise<GuestState> {
     using agent = await this.#connectToAgent(uuid);
@@ -146,13 +149,18 @@ export class DiskSnapshots {
     let state: GuestState = "running";
     try {
       if (agent === null) throw new Error("no guest agent is running");
-      await agent.execute("guest-ping", PING_MS_MAX);
+      await raceAbort(agent.execute("guest-ping", PING_MS_MAX), signal);
+      await this.#setMarker(uuid, true);
       mayBeFrozen = true;
-      await agent.execute("guest-fsfreeze-freeze", FREEZE_MS_MAX);
+      await raceAbort(agent.execute("guest-fsfreeze-freeze", FREEZE_MS_MAX), signal);
       state = "frozen";
     } catch (error) {
-      // A guest agent undoes a failed freeze itself, and refuses one that the guest has made.
-      if (error instanceof GuestAgentRefusal) mayBeFrozen = false;
+      signal.throwIfAborted();
+      // A guest agent undoes a failed freeze itself, and refuses one while the guest has made its own.
+      if (error instanceof GuestAgentRefusal) {
+        mayBeFrozen = false;
+        await this.#setMarker(uuid, false);
+      }
       appendLog(
         `the file systems are not frozen, so they are saved as after a power cut: ${errorMessage(error)}`,
       );
@@ -160,9 +168,24 @@ export class DiskSnapshots {
     try {
       await work();
     } finally {
-      if (mayBeFrozen) await agent?.execute("guest-fsfreeze-thaw", THAW_MS_MAX).catch(throwStillFrozen);
+      if (mayBeFrozen) await raceAbort(this.#thaw(uuid, agent, THAW_MS_MAX).catch(throwStillFrozen), signal);
     }
     return state;
+  }
+
+  /** Without a guest agent there is nothing to thaw: the guest has rebooted. */
+  async #thaw(uuid: string, agent: GuestAgent | null, timeoutMs: number): Promise<void> {
+    await agent?.execute("guest-fsfreeze-thaw", timeoutMs);
+    await this.#setMarker(uuid, false);
+  }
+
+  #setMarker(uuid: string, isSet: boolean): Promise<void> {
+    const node = { "node-name": FROZEN_MARKER };
+    return this.#vms.withMonitor(uuid, (monitor) =>
+      isSet
+        ? monitor.tryExecute("blockdev-add", { ...node, driver: "null-co" })
+        : monitor.tryExecute("blockdev-del", node),
+    );
   }
 
   async #connectToAgent(uuid: string): Promise<GuestAgent | null> {
@@ -173,18 +196,24 @@ export class DiskSnapshots {
     });
   }
 
-  async #cleanUp(uuid: string, thaws: boolean): Promise<void> {
-    const targets = await this.#vms.withMonitor(uuid, async (monitor) => {
+  async #cleanUp(uuid: string): Promise<void> {
+    this.#clean.delete(uuid);
+    const mayBeFrozen = await this.#vms.withMonitor(uuid, async (monitor) => {
       const nodes = await monitor.query("query-named-block-nodes", Nodes, { flat: true });
-      return nodes.map((node) => node["node-name"]).filter((name) => name.startsWith(PREFIX));
+      const names = nodes.map((node) => node["node-name"]);
+      await removeTargets(
+        monitor,
+        names.filter((name) => name.startsWith(PREFIX)),
+      );
+      return names.includes(FROZEN_MARKER);
     });
-    if (targets.length > 0) {
-      using agent = thaws ? await this.#connectToAgent(uuid) : null;
-      // The thaw is queued in the guest even if its response is late.
-      await agent?.execute("guest-fsfreeze-thaw", THAW_MS_MAX).catch(() => undefined);
-      await this.#vms.withMonitor(uuid, (monitor) => removeTargets(monitor, targets));
+    using agent = mayBeFrozen ? await this.#connectToAgent(uuid) : null;
+    try {
+      if (mayBeFrozen) await this.#thaw(uuid, agent, LATE_THAW_MS_MAX);
+      this.#clean.add(uuid);
+    } catch {
+      // The guest agent is still busy with the freeze.
     }
-    this.#clean.add(uuid);
   }
 }
 
