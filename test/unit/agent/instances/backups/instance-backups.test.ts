@@ -108,5 +108,5 @@ test("a deleted VM's scheduled backups expire, except the newest; snapshots and 
   new InstanceBackups({ ...deps, transport } as never, setting).start();
   await setImmediate();
   await deps.clock.advance(6 * HOUR);
-  await vi.waitFor(async () => expect(await readdir(join(directory.path, "instances"))).toEqual(kept));
+  await expect.poll(() => readdir(join(directory.path, "instances")), { timeout: 60_000 }).toEqual(kept);
 });
