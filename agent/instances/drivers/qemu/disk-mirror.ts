@@ -6,6 +6,7 @@ import { dirtyBlocks } from "./disk-extents.ts";
 import type { QemuWorkDir } from "./working-directory.ts";
 import { loadKey, statusOf } from "./migration.ts";
 import type { QmpClient } from "./qmp-client.ts";
+import { blockNodeNamesOf } from "./block-queries.ts";
 
 // QMP commands that replicate every guest write to a second host. A two-vote quorum node sits between each disk and its
 // file: if the replica fails a write, the guest pauses until the agent lets it continue unreplicated. QEMU's own mirror
@@ -226,8 +227,7 @@ export class DiskMirror implements AsyncDisposable {
   }
 
   async #nodes(): Promise<string[]> {
-    const all = await this.#deps.monitor.query("query-named-block-nodes", Nodes, { flat: true });
-    return all.map((one) => one["node-name"]).filter((name) => MIRROR_NODE_NAME.test(name));
+    return (await blockNodeNamesOf(this.#deps.monitor)).filter((name) => MIRROR_NODE_NAME.test(name));
   }
 }
 

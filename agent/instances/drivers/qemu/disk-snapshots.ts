@@ -7,7 +7,7 @@ import { backendName, GUEST_AGENT_CHANNEL, type VmDisk } from "#shared/instances
 import { errorMessage } from "#shared/lib/error-message.ts";
 import type { GuestState } from "#shared/model/instance-backups.ts";
 import { GuestAgent, GuestAgentRefusal } from "./guest-agent.ts";
-import { Jobs, Nodes } from "./migration.ts";
+import { blockJobsOf, blockNodeNamesOf, progressOf } from "./block-queries.ts";
 import type { QmpClient } from "./qmp-client.ts";
 import type { VmStore } from "./vm-store.ts";
 import { raceAbort } from "#agent/lib/timeouts.ts";
@@ -108,8 +108,7 @@ export class DiskSnapshots {
       const failure = jobs.find(({ error }) => error !== undefined)?.error;
       if (failure !== undefined) throw new Error(`a disk could not be copied: ${failure}`);
       if (jobs.every(({ status }) => status === "concluded")) return state;
-      const sum = (of: "current-progress" | "total-progress") => jobs.reduce((all, job) => all + job[of], 0);
-      onProgress(sum("current-progress") / Math.max(1, sum("total-progress")));
+      onProgress(progressOf(jobs).done);
     }
   }
 
@@ -199,8 +198,7 @@ export class DiskSnapshots {
   async #cleanUp(uuid: string): Promise<void> {
     this.#clean.delete(uuid);
     const mayBeFrozen = await this.#vms.withMonitor(uuid, async (monitor) => {
-      const nodes = await monitor.query("query-named-block-nodes", Nodes, { flat: true });
-      const names = nodes.map((node) => node["node-name"]);
+      const names = await blockNodeNamesOf(monitor);
       await removeTargets(
         monitor,
         names.filter((name) => name.startsWith(PREFIX)),
@@ -222,7 +220,7 @@ function throwStillFrozen(error: unknown): never {
 }
 
 async function jobsOf(monitor: QmpClient) {
-  return (await monitor.query("query-jobs", Jobs)).filter(({ id }) => id.startsWith(PREFIX));
+  return (await blockJobsOf(monitor)).filter(({ id }) => id.startsWith(PREFIX));
 }
 
 async function removeTargets(monitor: QmpClient, targets: readonly string[]): Promise<void> {

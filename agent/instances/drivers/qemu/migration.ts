@@ -3,6 +3,7 @@ import { Type, type Static } from "typebox";
 import { backendName, type VmDisk } from "#shared/instances/qemu-config.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
 import type { QmpClient } from "./qmp-client.ts";
+import { blockJobsOf, blockNodeNamesOf, progressOf } from "./block-queries.ts";
 
 // QMP commands that migrate a guest between two QEMU processes. The target never resumes the guest on its own, and the
 // source considers the migration complete only once the target confirms it.
@@ -34,16 +35,6 @@ const Migration = Type.Object({
     Type.Object({ transferred: Type.Number(), remaining: Type.Number(), total: Type.Number() }),
   ),
 });
-export const Jobs = Type.Array(
-  Type.Object({
-    id: Type.String(),
-    status: Type.String(),
-    "current-progress": Type.Number(),
-    "total-progress": Type.Number(),
-    error: Type.Optional(Type.String()),
-  }),
-);
-export const Nodes = Type.Array(Type.Object({ "node-name": Type.String() }));
 
 type TlsRole = "client" | "server";
 
@@ -156,7 +147,7 @@ async function cancelMigration(monitor: QmpClient): Promise<void> {
   const checkProgress = createStallDetector();
   await monitor.pollUntil(async () => {
     const { status = "none" } = await monitor.query("query-migrate", Migration);
-    const jobs = (await monitor.query("query-jobs", Jobs)).filter((job) => job.status !== "concluded");
+    const jobs = (await blockJobsOf(monitor)).filter((job) => job.status !== "concluded");
     for (const { id } of jobs) await monitor.tryExecute("block-job-cancel", { device: id, force: true });
     checkProgress(0);
     return jobs.length === 0 && ["none", "completed", "failed", "cancelled"].includes(status) ? true : null;
@@ -208,8 +199,8 @@ async function mirror(
 }
 
 async function removeMirrors(monitor: QmpClient): Promise<void> {
-  for (const { id } of await monitor.query("query-jobs", Jobs)) await monitor.execute("job-dismiss", { id });
-  for (const { "node-name": name } of await monitor.query("query-named-block-nodes", Nodes, { flat: true }))
+  for (const { id } of await blockJobsOf(monitor)) await monitor.execute("job-dismiss", { id });
+  for (const name of await blockNodeNamesOf(monitor))
     if (name.startsWith(MIRROR)) await monitor.execute("blockdev-del", { "node-name": name });
 }
 
@@ -220,17 +211,16 @@ function waitForBlockJobs(
 ): Promise<true> {
   const checkProgress = createStallDetector();
   return monitor.pollUntil(async () => {
-    const jobs = await monitor.query("query-jobs", Jobs);
+    const jobs = await blockJobsOf(monitor);
     const failed = jobs.find(
       ({ error, status }) => error !== undefined || (status === "concluded" && desired !== status),
     );
     if (failed !== undefined)
       throw new Error(`a disk could not be copied: ${failed.error ?? "the transfer was interrupted"}`);
     if (jobs.every(({ status }) => status === desired)) return true;
-    const sum = (of: "current-progress" | "total-progress"): number =>
-      jobs.reduce((all, job) => all + job[of], 0);
-    checkProgress(sum("current-progress"));
-    onProgress("disks", sum("current-progress") / Math.max(1, sum("total-progress")));
+    const { bytes, done } = progressOf(jobs);
+    checkProgress(bytes);
+    onProgress("disks", done);
     return null;
   }, POLL_INTERVAL_MS);
 }
