@@ -71,14 +71,14 @@ export function elasticCommands(program: Command): void {
     const rows = groups.map((one) => [
       one.name,
       one.status.toUpperCase(),
-      String(one.instance_count),
+      String(one.running_count),
       String(one.size),
       one.reason,
     ]);
     print(options, groups, () =>
       rows.length === 0
         ? "no scaling groups; create one with `muster scaling-groups create NAME --image IMAGE`"
-        : table(["GROUP", "STATUS", "INSTANCES", "DESIRED", "REASON"], rows),
+        : table(["GROUP", "STATUS", "RUNNING", "DESIRED", "REASON"], rows),
     );
   });
 
@@ -204,7 +204,7 @@ async function show(target: Target, text: string, options: ConnectionOptions): P
     ["status", `${status.toUpperCase()}: ${reason}`],
     [
       "instances",
-      `${instances.length} of ${group.size}; at least ${min}${max === null ? "" : `, at most ${max}`}`,
+      `${group.running_count} of ${group.size} running; at least ${min}${max === null ? "" : `, at most ${max}`}`,
     ],
   ]);
   const rows = instances.map((one) => [

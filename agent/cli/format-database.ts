@@ -1,5 +1,6 @@
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
 import { escapeControls } from "#shared/lib/escape-control-chars.ts";
+import { formatDuration } from "#shared/lib/human-readable-format.ts";
 
 import { bytes, table, formatTime } from "./format-table.ts";
 
@@ -16,13 +17,15 @@ const STATES: Readonly<Record<DatabaseNode["state"], string>> = {
 export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
   const { name, engine, promise, nodes, port, closed, user, password, urls, sentinels } = access;
   const { read_port: reads, tls = "off", source = null, logins = [] } = access;
-  const primary = nodes.find((node) => node.takes_writes);
+  const primary = nodes.find((node) => node.is_primary ?? node.takes_writes);
   const count = nodes.length === 1 ? "1 replica" : `${nodes.length} replicas`;
   const head: (readonly [string, string])[] = [
     ["database", `${name}: ${engine ?? "on no host"}, ${count}, durability ${promise}`],
     ...(source === null
       ? ([
-          ["primary", primary?.host ?? "NONE: the database is not accepting writes"],
+          ["writes", writesText(access)],
+          ["primary", primaryText(primary)],
+          ...failoverRows(access),
           ["at risk", riskOf(access, primary)],
         ] as const)
       : [["follows", `${source}; to accept writes, run \`muster databases cutover ${name}\``] as const]),
@@ -76,6 +79,35 @@ export function formatDatabase(access: DatabaseAccess, nowMs: number): string {
   return parts.filter((part) => part !== "").join("\n\n");
 }
 
+function writesText({ writes, nodes }: DatabaseAccess): string {
+  const { state = nodes.some((node) => node.takes_writes) ? "accepted" : "refused", reason = null } =
+    writes ?? {};
+  return state === "accepted"
+    ? state
+    : [state.toUpperCase(), ...(reason === null ? [] : [reason])].join(": ");
+}
+
+function primaryText(primary: DatabaseNode | undefined): string {
+  if (primary === undefined) return "NONE";
+  return primary.unseen_s === undefined ? primary.host : `unknown; it was ${primary.host}`;
+}
+
+function failoverRows({ no_failover: gap }: DatabaseAccess): (readonly [string, string])[] {
+  if (gap === undefined) return [];
+  return [
+    [
+      "failover",
+      gap === null ? "automatic" : `WARNING: the loss of a host can stop all writes, because ${gap}`,
+    ],
+  ];
+}
+
+function stateText({ state, is_primary: isPrimary, unseen_s: unseenS }: DatabaseNode): string {
+  if (unseenS !== undefined)
+    return unseenS === null ? "unknown" : `unknown, last seen ${formatDuration(unseenS * 1000)} ago`;
+  return isPrimary === true && state === "waits" ? "primary, refusing writes" : STATES[state];
+}
+
 function nodesTable({ nodes, unit }: DatabaseAccess): string {
   const behind = ({ lag, lag_s: seconds }: DatabaseNode): string => {
     if (lag === null) return "-";
@@ -88,7 +120,7 @@ function nodesTable({ nodes, unit }: DatabaseAccess): string {
     nodes.map((node) => [
       node.host,
       node.address,
-      STATES[node.state],
+      stateText(node),
       behind(node),
       bytes(node.data_bytes),
       node.version?.replace(/^tarantool /i, "") ?? "-",
@@ -116,7 +148,7 @@ function riskOf(
   if (risk === 0) return "only the most recent writes: another replica is caught up";
   if (risk !== null) return `${unit === "bytes" ? bytes(risk) : `${risk} ${unit}`} not yet replicated`;
   if (nodes.length === 1) return "all writes since the last backup: there is no other replica";
-  return primary === undefined
+  return primary === undefined || primary.state === "silent"
     ? "unknown"
     : "all writes since the last backup: no replica is replicating from the primary";
 }

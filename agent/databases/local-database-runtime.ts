@@ -305,6 +305,7 @@ export class Database implements AsyncDisposable {
     );
     return {
       ...report,
+      ...(response === null && { isBusy: true }),
       ...(warning === null ? {} : { warning }),
       ...(generation === undefined ? {} : { generation }),
       ...(this.#failsafeLease.isActive(this.#uptimeMs()) ? { agreed: true } : {}),

@@ -166,6 +166,7 @@ export class InstanceReconciler implements AsyncDisposable {
       ...(port === undefined ? {} : { port }),
       ...(this.#steps.lastExit === null ? {} : { end: this.#steps.lastExit }),
       ...(lost.length === 0 ? {} : { lost: [...lost] }),
+      ...(state === "down" && this.#holders.size > 0 && { isHeld: true as const }),
     };
     this.#report = state === null ? null : { uuid: this.#uuid, state, memory, vcpus, why: text, ...more };
     if (JSON.stringify(this.#report) !== before) this.#deps.onChange();

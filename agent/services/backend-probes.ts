@@ -65,7 +65,11 @@ export function backendProbes(deps: Deps): ProbeBackend {
   };
 }
 
-async function probeLocally({ registry: { state }, transport }: Deps, { node, port }: ProbeRequest) {
+/** Runs the health check of a node's load balancer against a port of this host. */
+export async function probeLocally(
+  { registry: { state }, transport }: Omit<Deps, "clock">,
+  { node, port }: ProbeRequest,
+) {
   const balancing = balancingOf(state, state.elasticNodes.get(node)?.cluster ?? null);
   const host = state.members.get(transport.self)?.addr;
   if (balancing === null || host === undefined) return { failure: NOT_CHECKED };

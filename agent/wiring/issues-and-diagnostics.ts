@@ -1,3 +1,4 @@
+import { probeLocally } from "#agent/services/backend-probes.ts";
 import { join } from "node:path";
 
 import type { ClusterCa } from "#agent/api/tls/cluster-ca.ts";
@@ -40,7 +41,9 @@ export function openIssues(
     return { path, notAfter, origin: maker, forbidden, lacksKey: parts.authority.isUnreadable };
   };
   const known = { self: mesh.self, registry, membership, inventory, clock, certificate };
-  const own = { engines, databaseBackups, instances, logins, backups, log: part("issues") };
+  const checkBackend = async (node: string, port: number) =>
+    (await probeLocally({ registry, transport: mesh }, { node, port })).failure;
+  const own = { engines, checkBackend, databaseBackups, instances, logins, backups, log: part("issues") };
   const options = settings.options(({ database }) => ({ backsUp: database.backups.intervalMs > 0 }));
   const hostIssues = stack.use(new HostIssueMonitor({ ...known, ...own }, options));
   hostIssues.start();

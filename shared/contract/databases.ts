@@ -211,8 +211,13 @@ export const DatabaseAccess = Type.Object({
       uuid: Type.String(),
       host: Type.String(),
       address: Type.String(),
+      /** Whether the replica has just confirmed that it accepts writes. */
       takes_writes: Type.Boolean(),
-      /** The database node's state. `waits`: responsive but not replicating; `silent`: unresponsive. */
+      /** Whether the replica is the primary, as far as is known. Absent from agents before version 0.4.0. */
+      is_primary: Type.Optional(Type.Boolean()),
+      /** Set if the replica's host did not respond: seconds since it last did, or null if that is unknown. */
+      unseen_s: Type.Optional(Nullable(Type.Number())),
+      /** The node's state. `waits`: responsive, but neither replicating nor accepting writes; `silent`: unresponsive. */
       state: Type.Enum(["writes", "follows", "waits", "off", "silent"]),
       /** Replication lag: `lag` in `unit`, and `lag_s` in seconds as the engine reports it. Null if unknown. */
       lag: Nullable(Type.Number()),
@@ -226,6 +231,12 @@ export const DatabaseAccess = Type.Object({
       warning: Nullable(Type.String()),
     }),
   ),
+  /** Whether the database accepts writes, and why not. Absent from agents before version 0.4.0, like `no_failover`. */
+  writes: Type.Optional(
+    Type.Object({ state: Type.Enum(["accepted", "refused", "unknown"]), reason: Nullable(Type.String()) }),
+  ),
+  /** Why the database's layout does not survive the loss of any one host; null if it does. */
+  no_failover: Type.Optional(Nullable(Type.String())),
   promise: Type.Enum(["fast", "safe"]),
   /** Number of set members that the cluster maintains automatically; null if the operator manages them. */
   copies: Nullable(Type.Integer()),

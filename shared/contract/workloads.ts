@@ -133,6 +133,8 @@ export const ScalingGroupSummary = Type.Object({
   min: Type.Integer(),
   max: Nullable(Type.Integer()),
   instance_count: Type.Integer(),
+  /** The instances that are active and that their hosts report as running. */
+  running_count: Type.Integer(),
 });
 export type ScalingGroupSummary = Static<typeof ScalingGroupSummary>;
 export const ScalingGroupList = Type.Object({ elastic_clusters: Type.Array(ScalingGroupSummary) });

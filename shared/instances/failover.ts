@@ -75,6 +75,8 @@ export function problemOf(
   registry: RegistryState,
   { instance, status, report }: InstanceView,
 ): string | null {
+  if (report?.isHeld === true && instance.wanted === "up")
+    return "the instance is stopped while a job uses its disks, and restarts afterwards";
   const isLost = status === "ERROR_nodedown" && instance.wanted === "up" && instance.host !== null;
   const waits = isLost ? whyNoFailover(registry, instance) : null;
   return (

@@ -99,5 +99,6 @@ function statusOf(
   if (isElsewhere) return "ERROR_wrongnode";
   if (isRunning({ report }) === true)
     return desired === "up" || report?.state === "stopping" ? "running" : "ERROR_up";
+  if (desired === "up" && report?.isHeld === true) return "ADMIN_down";
   return desired === "up" && report?.state === "ended" ? "USER_down" : idle;
 }

@@ -2,7 +2,13 @@ import { isOlder } from "#shared/lib/compare-versions.ts";
 import { shellQuote, formatNameList } from "#shared/lib/human-readable-format.ts";
 import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 
-import { isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-types.ts";
+import {
+  hasLostQuorum,
+  isAliveOrSuspect,
+  isResponding,
+  type DetectedIssue,
+  type IssueContext,
+} from "./rule-types.ts";
 import { yieldTo } from "./remedies.ts";
 
 export const START_AGENT = "systemctl restart muster";
@@ -30,10 +36,13 @@ function splitIssues({ split, registry }: IssueContext): DetectedIssue[] {
 }
 
 /** Reports lost quorum, unless an election can still succeed or this agent is halted and its view is stale. */
-function quorumIssues({ consensus, registry, self, now }: IssueContext): DetectedIssue[] {
-  const { quorum, electing, halted, ageMs, config } = consensus;
-  if (quorum || electing || halted !== null) return [];
-  const missing = consensus.missing.filter((peer) => peer !== self).map((peer) => nameOf(registry, peer));
+function quorumIssues({ consensus, registry, membership, self, now }: IssueContext): DetectedIssue[] {
+  const { halted, ageMs, config } = consensus;
+  if (!hasLostQuorum(consensus) || halted !== null) return [];
+  const silent = config.voters.filter((peer) => !isResponding(membership.view(peer)));
+  const missing = [...new Set([...consensus.missing, ...silent])]
+    .filter((peer) => peer !== self)
+    .map((peer) => nameOf(registry, peer));
   const voters = config.voters.length;
   const needed = Math.floor(voters / 2) + 1;
   const [first] = missing;

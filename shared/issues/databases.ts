@@ -1,66 +1,29 @@
+import { failoverGapOf, VOTERS_MIN } from "#shared/databases/availability.ts";
 import { parseMemorySize } from "#shared/databases/backup-policy.ts";
 import { supportsWriteQuorum, majorityOf } from "#shared/databases/ha/write-quorum.ts";
-import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
-import type { MemberId } from "#shared/lib/ids.ts";
 import { shellQuote, formatNameList, cliNameOrId } from "#shared/lib/human-readable-format.ts";
-import { ENGINES, type EngineKind } from "#shared/model/engine-kinds.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { optionsThatVoidSafe } from "#shared/model/durability-options.ts";
-import type { HostIssue } from "#shared/model/host-issues.ts";
-import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
-import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
-import type { RegisteredNode } from "#shared/registry/records/database-node.ts";
+import { membersByUid } from "#shared/registry/queries/members.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 
-import { START_AGENT } from "./cluster.ts";
-import { isAliveOrSuspect, hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
-import { allowFailover, backUp, raiseMemoryLimit, reinitializeReplica, switchPrimary } from "./remedies.ts";
+import { observedSets, type ReplicaInfo, type SetInfo } from "./database-observations.ts";
+import { writeOutageOf } from "./database-write-outages.ts";
+import { hasIssue } from "./issue-tracking.ts";
+import { hasCurrentFacts, isAliveOrSuspect, type DetectedIssue, type IssueContext } from "./rule-types.ts";
+import { backUp, raiseMemoryLimit, reinitializeReplica, switchPrimary } from "./remedies.ts";
 
 const MIB = 2 ** 20;
 
-interface ReplicaInfo {
-  readonly node: RegisteredNode;
-  readonly engine: EngineKind;
-  readonly peer: MemberId;
-  readonly host: string;
-  readonly isReachable: boolean;
-  readonly hostIssues: readonly HostIssue[];
-}
-
-/** A replica set as the issue rules see it. `cliName` is how suggested commands refer to it. */
-interface SetInfo {
-  readonly set: ReplicaSet;
-  readonly name: string;
-  readonly cliName: string;
-  readonly replicas: readonly ReplicaInfo[];
-}
-
 /** Returns the issues of all replica sets in the applied configuration. */
 export function databaseIssues(context: IssueContext): DetectedIssue[] {
-  const { registry, membership } = context;
-  const applied = appliedConfiguration(registry);
-  if (applied === null) return [];
-  const locations = nodeLocationsOf(registry);
-  const nodes = new Map(applied.nodes.map((node) => [node.uuid, node]));
-  const reported = new Map([...registry.members.keys()].map((peer) => [peer, hostIssuesAt(context, peer)]));
-  const setInfos = applied.replicaSets.flatMap((set): SetInfo[] => {
-    const replicas = set.nodes.flatMap(({ uuid, off }): ReplicaInfo[] => {
-      const [node, location] = [nodes.get(uuid), locations.get(uuid)];
-      if (off || node === undefined || location === undefined) return [];
-      const { peer, engine } = location;
-      const hostIssues = (reported.get(peer) ?? []).filter(({ of }) => of === uuid);
-      const host = nameOf(registry, peer);
-      return [{ node, engine, peer, host, isReachable: isAliveOrSuspect(membership.view(peer)), hostIssues }];
-    });
-    const name = set.name ?? set.uuid;
-    // Skip a replica set that exists only in the registry and runs on no host.
-    return replicas.length === 0 ? [] : [{ set, name, cliName: cliNameOrId(name, set.uuid), replicas }];
-  });
+  const setInfos = observedSets(context);
   return [
     ...setInfos.flatMap((setInfo) => {
-      const noPrimary = noPrimaryIssues(context, setInfo);
+      const outage = writeOutageOf(context, setInfo);
       return [
-        ...noPrimary,
-        ...replicaIssues(setInfo, noPrimary.length === 0),
+        ...(outage === null ? failoverIssues(context, setInfo) : [outage]),
+        ...replicaIssues(context, setInfo, outage === null),
         ...ignoredOptionIssues(setInfo),
         ...safeWithoutPortIssues(setInfo),
         ...backupIssues(setInfo),
@@ -70,80 +33,43 @@ export function databaseIssues(context: IssueContext): DetectedIssue[] {
   ];
 }
 
-function noPrimaryIssues(
-  { registry, membership, consensus, now }: IssueContext,
+/** Reports replicas that protect less than they seem to. One replica, or failover turned off, is a plain choice. */
+function failoverIssues(
+  { registry, consensus }: IssueContext,
   { set, name, cliName, replicas }: SetInfo,
 ): DetectedIssue[] {
-  // Without quorum the primary record may be stale, and the primary may be running on a failsafe lease.
-  if (!consensus.quorum || set.source !== undefined) return [];
-  const primary = registry.masters.get(set.uuid);
-  const writer = replicas.find(({ node }) => node.uuid === primary?.node);
-  const isLost = (replica: ReplicaInfo): boolean =>
-    ["dead", "left"].includes(membership.view(replica.peer).liveness);
-  const isDown = (replica: ReplicaInfo): boolean =>
-    replica.hostIssues.some(({ kind }) => kind === "database_down");
-  // A gracefully stopped agent leaves its primary an extended lease.
-  const unseenMs = (replica: ReplicaInfo): number => membership.view(replica.peer).lastSeenMsAgo ?? 0;
-  const isWithinLease = writer !== undefined && unseenMs(writer) < (primary?.leaseMs ?? 0);
-  if (writer !== undefined && !isDown(writer) && (isWithinLease || !isLost(writer))) return [];
-  const problems = replicas.flatMap((replica) =>
-    replica.hostIssues.flatMap((one) =>
-      one.kind.startsWith("database_backup") ? [] : [{ ...one, host: replica.host }],
-    ),
-  );
-  const lost = replicas.filter(isLost);
-  // No host reports a problem, so the replica set is being created or is switching its primary.
-  if (problems.length === 0 && lost.length === 0) return [];
-  const last = replicas.find(({ node }) => node.uuid === (primary?.node ?? primary?.former));
-  const awaited = last !== undefined && isLost(last) ? last : lost[0];
-  const explanation =
-    problems.find(({ why }) => why.includes("waits")) ?? problems.find(({ why }) => why !== "");
+  const gap = failoverGapOf(registry, set, consensus.config.voters.length);
+  // With enough hosts, voters are missing only by an operator's choice, as during a drain.
+  const lacksHosts = registry.members.size < VOTERS_MIN;
+  if (gap?.cause !== "write_quorum" && !(gap?.cause === "voters" && lacksHosts)) return [];
   const issue = {
-    kind: "database_no_writer",
+    kind: "database_no_failover",
     subject: name,
     hosts: replicas.map(({ host }) => host),
-    since:
-      last === undefined
-        ? null
-        : isLost(last)
-          ? now - unseenMs(last)
-          : (last.hostIssues.find(({ kind }) => kind === "database_down")?.since ?? null),
-    summary: `Database ${name} has no primary`,
+    since: null,
+    summary: `Database ${name} does not survive the loss of a host: ${gap.reason}`,
+    meaning: "Applications can write now, but the loss of one host can stop all writes.",
   } as const;
-  const meaning = `Applications cannot write to the database.${explanation === undefined ? "" : ` On ${explanation.host}: ${explanation.why}.`}`;
-  if (
-    registry.cluster?.settings.automaticFailover === false &&
-    replicas.some((one) => one.isReachable && !isDown(one))
-  )
-    return [
-      {
-        ...issue,
-        meaning: "Applications cannot write to the database, and automatic failover is off.",
-        remedy: "Turn automatic failover on, so that a replica is promoted:",
-        ...allowFailover(),
-      },
-    ];
-  if (awaited === undefined)
-    return [
-      {
-        ...issue,
-        meaning,
-        remedy: "Check the status of each replica:",
-        command: `muster databases show ${cliName}`,
-      },
-    ];
-  const remedy = `An up-to-date replica is normally promoted within seconds. If that does not happen, bring host ${awaited.host} back online:`;
-  return [{ ...issue, meaning, remedy, command: START_AGENT, on: awaited.host }];
+  if (!lacksHosts)
+    return [{ ...issue, remedy: "Add a third replica:", command: `muster databases scale ${cliName} 3` }];
+  const remedy = "The cluster needs three hosts. To add a host, create a join token for it:";
+  return [{ ...issue, remedy, command: "muster token create" }];
 }
 
-function replicaIssues({ set, name, cliName, replicas }: SetInfo, hasPrimary: boolean): DetectedIssue[] {
+function replicaIssues(context: IssueContext, setInfo: SetInfo, isWritable: boolean): DetectedIssue[] {
+  const { set, name, cliName, replicas, primary } = setInfo;
   return replicas.flatMap((replica) =>
     replica.hostIssues.flatMap(({ kind, why, since }): DetectedIssue[] => {
       const { host, node, peer } = replica;
       const about = { subject: `${name} on ${host}`, hosts: [host], since };
       const because = why === "" ? "" : `: ${why}`;
       const logs = `muster logs ${cliName} --on ${cliNameOrId(host, peer)}`;
-      const reinitialize = reinitializeReplica(node, set);
+      const mayResync =
+        primary !== undefined &&
+        !hasIssue(primary.hostIssues, "database_down", primary.node.uuid) &&
+        hasCurrentFacts(context, [peer, primary.peer]) &&
+        hasIssue(replica.hostIssues, "database_needs_resync", node.uuid);
+      const wait = { remedy: "Replicas usually recover by themselves. Check its log:", command: logs };
       if (kind === "database_down")
         return [
           {
@@ -151,21 +77,20 @@ function replicaIssues({ set, name, cliName, replicas }: SetInfo, hasPrimary: bo
             kind,
             summary: `Replica of ${name} on ${host} is down${because}`,
             meaning: `Database ${name} cannot fail over to this replica.`,
-            ...(hasPrimary
-              ? {
-                  remedy: `See \`${logs}\`. If the replica's files are corrupt, resync it from the primary:`,
-                  ...reinitialize,
-                }
-              : {
-                  remedy:
-                    "If the replica's files are corrupt and there is no other replica, restore a backup. Check its log:",
-                  command: logs,
-                }),
+            ...wait,
+            ...(replicas.length === 1 && {
+              meaning: `Database ${name} has no other replica.`,
+              remedy: "If the replica's files are corrupt, restore a backup. Check its log:",
+            }),
+            ...(mayResync && {
+              remedy: `See \`${logs}\`. If the replica's files are corrupt, resync it from the primary:`,
+              ...reinitializeReplica(node, set),
+            }),
           },
         ];
       if (kind === "database_full") return [{ ...about, kind, ...describeFull(name, set, replica, why) }];
-      // Without a primary, the remaining replica issues are only symptoms.
-      if (!hasPrimary) return [];
+      // During an outage, the remaining replica issues are only symptoms.
+      if (!isWritable && !mayResync) return [];
       if (kind === "database_adrift")
         return [
           {
@@ -173,9 +98,12 @@ function replicaIssues({ set, name, cliName, replicas }: SetInfo, hasPrimary: bo
             kind,
             summary: `Replica of ${name} on ${host} is not replicating${because}`,
             meaning: `The replica is falling behind, so ${name} has one less replica to fail over to.`,
-            remedy:
-              "If the replica can reach the primary's port and is not still loading data, resync it. Its old data is retained on its host:",
-            ...reinitialize,
+            ...wait,
+            ...(mayResync && {
+              remedy:
+                "If the replica can reach the primary's port and is not still loading data, resync it. Its old data is retained on its host:",
+              ...reinitializeReplica(node, set),
+            }),
           },
         ];
       if (kind !== "database_faulty") return [];

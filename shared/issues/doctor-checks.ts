@@ -34,6 +34,8 @@ export interface DoctorMeasurements {
   readonly certificate: CertificateStatus | null;
   readonly others: readonly {
     readonly host: string;
+    /** Whether the other host's agent responded over the mesh just now. */
+    readonly responds: boolean;
     readonly rttMs: number | null;
     readonly there: readonly PortProbe[];
     /** The other host's port probes of this host. Null if it is unresponsive or its agent is too old. */
@@ -102,6 +104,12 @@ function checkDns(measured: DoctorMeasurements): Finding[] {
 }
 
 function checkMesh({ others }: DoctorMeasurements): Finding[] {
+  const silent = others.filter(({ responds }) => !responds).map(({ host }) => host);
+  if (silent.length > 0) {
+    const remedy =
+      "check that those hosts and their agents are running, and that no firewall blocks the mesh port";
+    return [{ check: "mesh", text: `no response from ${formatNameList(silent)}`, remedy }];
+  }
   const [slowest] = others
     .flatMap(({ host, rttMs }) => (rttMs === null ? [] : [{ host, rttMs }]))
     .toSorted((a, b) => b.rttMs - a.rttMs);

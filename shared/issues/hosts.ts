@@ -7,11 +7,18 @@ import {
 } from "#shared/lib/human-readable-format.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import { hostLoads } from "#shared/registry/queries/instances.ts";
-import { membersByUid } from "#shared/registry/queries/members.ts";
+import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
 import { START_AGENT } from "./cluster.ts";
-import { isAliveOrSuspect, hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
+import { FULL } from "./local-detection.ts";
+import {
+  isAliveOrSuspect,
+  isRegistryStale,
+  hostIssuesAt,
+  type DetectedIssue,
+  type IssueContext,
+} from "./rule-types.ts";
 import { undrain } from "./remedies.ts";
 
 const AGENT_LOG = "journalctl -u muster -p warning -n 30 --no-pager";
@@ -51,8 +58,8 @@ export function clocksOff(
 ): { readonly host: string; readonly offsetMs: number }[] {
   const { self, membership, registry } = context;
   const others = [...registry.members.values()].flatMap(({ peer, name }) => {
-    const { clockOffsetMs, clockAlarm } = membership.view(peer);
-    return peer === self || clockOffsetMs === null
+    const { clockOffsetMs, clockAlarm, liveness } = membership.view(peer);
+    return peer === self || clockOffsetMs === null || liveness !== "alive"
       ? []
       : [{ host: name, offsetMs: clockOffsetMs, clockAlarm }];
   });
@@ -65,7 +72,7 @@ export function clocksOff(
 
 /** Reports unresponsive hosts, except those that are out of service or have not been seen yet. */
 function hostDownIssues(
-  { registry, membership, self, now }: IssueContext,
+  { registry, membership, consensus, self, now }: IssueContext,
   members: readonly Member[],
 ): DetectedIssue[] {
   const unresponsive = members.filter(({ peer, status, outOfService: out, failedAt }) => {
@@ -75,7 +82,8 @@ function hostDownIssues(
   });
   if (unresponsive.length === 0) return [];
   const loads = hostLoads(registry);
-  return unresponsive.map(({ peer, name, uuid, uid, failedAt, engines = [] }) => {
+  return unresponsive.map((member) => {
+    const { peer, name, failedAt, engines = [] } = member;
     const { lastSeenMsAgo, liveness } = membership.view(peer);
     const instances = (loads.get(peer)?.instances ?? []).map((one) => one.name);
     const affected = [
@@ -87,7 +95,7 @@ function hostDownIssues(
         : [`the ${instances.length === 1 ? "instance" : "instances"} ${formatNameList(instances)}`]),
     ];
     const times = [lastSeenMsAgo === null ? null : now - lastSeenMsAgo, failedAt].filter((ms) => ms !== null);
-    return {
+    const issue = {
       kind: "host_down",
       subject: name,
       hosts: [name],
@@ -97,11 +105,30 @@ function hostDownIssues(
         affected.length === 0
           ? "The host has no databases and no instances."
           : `No reachable agent manages ${affected.join(", and ")}.`,
-      remedy: `If the host is permanently lost, run \`muster join MEMBER --uid ${uid}\` on a replacement host, or run \`muster remove ${cliNameOrId(name, uuid)}\`. Otherwise check its power, its network and \`journalctl -u muster\`, then start its agent:`,
       command: START_AGENT,
       on: name,
+    } as const;
+    const check = "its power, its network and `journalctl -u muster`, then start its agent:";
+    if (liveness !== "left" && isRegistryStale(consensus))
+      return {
+        ...issue,
+        summary: `Host ${name} is unreachable from ${nameOf(registry, self)}`,
+        meaning: "Without quorum, it is unknown whether that host is down or this one is cut off.",
+        remedy: `If ${name} is running, run \`muster doctor\` to check the network. Otherwise check ${check}`,
+      };
+    // The cluster marks a host as failed after a minute, and refuses a replacement before that.
+    if (failedAt === null || isRegistryStale(consensus)) return { ...issue, remedy: `Check ${check}` };
+    return {
+      ...issue,
+      remedy: `${replacementAdvice(member, registry.members.get(self))} Otherwise check ${check}`,
     };
   });
+}
+
+function replacementAdvice({ name, uuid, uid }: Member, self: Member | undefined): string {
+  const join = `muster join ${shellQuote(self?.addr ?? "MEMBER")} --uid ${uid} --admin USER`;
+  const remove = `muster remove ${cliNameOrId(name, uuid)}`;
+  return `If the host is permanently lost, run \`${remove}\`, or replace it: run \`${join}\` on an empty host, with an administrator's name as USER.`;
 }
 
 function outOfService({ name, uuid, outOfService: state, changedAt }: Member): DetectedIssue[] {
@@ -126,10 +153,11 @@ type IssueText = Pick<DetectedIssue, "kind" | "summary" | "meaning" | "remedy" |
 
 /** Describes a host's issue. Null for database and instance issues, and kinds that only newer agents support. */
 function describeHostIssue(
-  { membership, consensus }: IssueContext,
+  context: IssueContext,
   { name, peer }: Member,
   { kind, of, why }: HostIssue,
 ): IssueText | null {
+  const { membership, consensus } = context;
   const largest = { command: `du -xah ${shellQuote(of)} | sort -h | tail -n 20` };
   switch (kind) {
     case "halted":
@@ -161,6 +189,7 @@ function describeHostIssue(
         ...largest,
       };
     case "disk_filling": {
+      if (why === FULL) return describeFullDisk(context, { name, peer }, of, largest.command);
       const { storage = [] } = membership.view(peer).report?.facts.live ?? {};
       const { free = null, size = null } = storage.find((one) => (one.mount_point ?? one.path) === of) ?? {};
       const left =
@@ -206,4 +235,25 @@ function describeHostIssue(
     default:
       return null;
   }
+}
+
+/** Describes a disk without free space. Null if the agent reports that same disk because it cannot write to it. */
+function describeFullDisk(
+  context: IssueContext,
+  { name, peer }: Pick<Member, "name" | "peer">,
+  disk: string,
+  command: string,
+): IssueText | null {
+  const isReported = hostIssuesAt(context, peer).some(
+    ({ kind, of }) => kind === "disk_full" && `${of}/`.startsWith(disk.replace(/\/?$/, "/")),
+  );
+  if (isReported) return null;
+  return {
+    kind: "disk_full",
+    subject: `${name}:${disk}`,
+    summary: `Disk ${disk} on ${name} is full`,
+    meaning: "Backups fail, and databases and instances on that disk cannot write.",
+    remedy: "Free up space. To list the largest files and directories:",
+    command,
+  };
 }

@@ -1,33 +1,30 @@
-import { HOST_ISSUE_CHARS_MAX, ISSUES_PER_HOST_MAX } from "#shared/lib/limits.ts";
+import { whyNotWritable } from "#shared/databases/availability.ts";
 import { epochMs, isoSeconds } from "#shared/lib/time.ts";
 import type { CertificateOrigin } from "#shared/model/api-certificate.ts";
 import type { EngineStatus } from "#shared/model/engine-status.ts";
 import type { StoragePath } from "#shared/model/host-facts.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
-import type { HostIssue, HostIssueKind } from "#shared/model/host-issues.ts";
+import type { HostIssue } from "#shared/model/host-issues.ts";
 import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
 import type { RegistryState } from "#shared/registry/state.ts";
 
-// Detects a host's own issues. Messages contain no fluctuating numbers, since every change is gossiped.
+import { EXITED, hasIssue, type IssueObservation } from "./issue-tracking.ts";
+import { REGISTRY_AGE_MS_MAX } from "./rule-types.ts";
+
+// Detects a host's own issues.
 
 const DAY_MS = 86_400_000;
 export const CERTIFICATE_NOTICE_MS = 14 * DAY_MS;
 /** Free space thresholds with hysteresis: the issue starts below `low` and ends at `enough`. */
 const FREE_SHARE = { low: 0.1, enough: 0.12 };
-const BEHIND_MS = 30_000;
+/** A disk is full below both limits, since a file system may leave its last blocks unused. */
+const FULL_BELOW = { share: 0.01, bytes: 16 * 2 ** 20 };
+/** The `why` of a `disk_filling` issue whose disk is full. Older agents show such a disk as almost full. */
+export const FULL = "full";
 /** How often a manual backup is expected when automatic backups are off. */
 const MANUAL_BACKUP_INTERVAL_MS = 2 * DAY_MS;
-/** A failing instance counts as recovered this long after its last exit: the maximum backoff plus a minute. */
-const STEADY_MS = 120_000;
-
-/** A host issue as found by one poll. `since` is set if its start time is known. */
-export interface IssueObservation {
-  readonly kind: HostIssueKind;
-  readonly of: string;
-  readonly why: string;
-  readonly since?: number;
-}
 
 export interface CertificateStatus {
   readonly path: string;
@@ -59,14 +56,15 @@ export function detectAgentIssues(
   const seen: IssueObservation[] = [];
   if (diskFull !== null) seen.push({ kind: "disk_full", of: diskFull.path, why: "" });
   else if (halted !== null) seen.push({ kind: "halted", of: "", why: halted });
-  else if ((ageMs ?? 0) > BEHIND_MS)
+  else if ((ageMs ?? 0) > REGISTRY_AGE_MS_MAX)
     seen.push({ kind: "behind", of: "", why: "", since: now - (ageMs ?? 0) });
 
   const disks = new Map(storage.map((one) => [one.mount_point ?? one.path, one]));
   for (const [of, { size, free }] of disks) {
     const share = hasIssue(before, "disk_filling", of) ? FREE_SHARE.enough : FREE_SHARE.low;
-    if (size !== null && free !== null && free < size * share)
-      seen.push({ kind: "disk_filling", of, why: "" });
+    if (size === null || free === null || free >= size * share) continue;
+    const isFull = free < Math.min(size * FULL_BELOW.share, FULL_BELOW.bytes);
+    seen.push({ kind: "disk_filling", of, why: isFull ? FULL : "" });
   }
 
   if (certificate !== null && now > certificate.notAfter - CERTIFICATE_NOTICE_MS) {
@@ -108,7 +106,7 @@ export function detectDatabaseIssues(
     const { uuid: of, backup } = status;
     const set = appliedSetOf(registry, of);
     if (set === undefined) return [];
-    const fault = databaseIssueOf(status, registry.masters.get(set.uuid)?.node ?? null);
+    const fault = databaseIssueOf(registry, set, status);
     const seen: IssueObservation[] = fault === null ? [] : [{ ...fault, of }];
     const newestMs = backup?.newestMs ?? manualBackups?.get(set.uuid) ?? null;
     const since = newestMs === null ? {} : { since: newestMs };
@@ -122,12 +120,20 @@ export function detectDatabaseIssues(
 }
 
 function databaseIssueOf(
+  registry: Readonly<RegistryState>,
+  set: ReplicaSet,
   { uuid, report, error }: EngineStatus,
-  primary: string | null,
 ): Omit<IssueObservation, "of"> | null {
   if (report === null) return { kind: "database_down", why: error ?? "" };
   if (report.takesWrites && report.refuses !== undefined)
     return { kind: "database_full", why: report.refuses };
+  const { node: primary = null, begun = false } = registry.masters.get(set.uuid) ?? {};
+  if (begun && set.source === undefined) {
+    if (primary === null) return { kind: "database_unwritable", why: error ?? "" };
+    const refusal = primary === uuid ? whyNotWritable(registry, set, report) : null;
+    if (refusal !== null)
+      return { kind: "database_unwritable", why: (report.takesWrites ? null : error) ?? refusal };
+  }
   if (primary !== null && primary !== uuid) {
     const link = report.replication.find((one) => one.uuid === primary);
     if (report.diverged === true || link?.error !== null)
@@ -142,36 +148,26 @@ export function instanceRunId({ uuid, started, restarted }: Instance): string {
   return `${uuid}/${Math.max(started, restarted)}`;
 }
 
-/** Detects failing instances. A crash-looping instance keeps its issue during the moments that it runs. */
+/** Whether an instance's last failure is its own exit, as opposed to a start that failed. */
+export function failedByExit({
+  why,
+  end,
+}: {
+  readonly why: string;
+  readonly end: InstanceReport["end"];
+}): boolean {
+  return end !== undefined && (why === "" || why.startsWith(end.why));
+}
+
 export function detectInstanceIssues(
   { instances }: Pick<RegistryState, "instances">,
   reports: readonly InstanceReport[],
-  { before, now }: { readonly before: readonly HostIssue[]; readonly now: number },
 ): IssueObservation[] {
-  return reports.flatMap(({ uuid, state, end }): IssueObservation[] => {
+  return reports.flatMap(({ uuid, state, why, end }): IssueObservation[] => {
     const instance = instances.get(uuid);
-    if (instance?.wanted !== "up" || state === "ended") return [];
-    const of = instanceRunId(instance);
-    const isStillFailing =
-      end !== undefined && now - end.at < STEADY_MS && hasIssue(before, "instance_failing", of);
-    return state === "failed" || isStillFailing ? [{ kind: "instance_failing", of, why: "" }] : [];
+    const hasExited = failedByExit({ why, end });
+    return instance?.wanted === "up" && state === "failed"
+      ? [{ kind: "instance_failing", of: instanceRunId(instance), why: hasExited ? EXITED : "" }]
+      : [];
   });
-}
-
-/** Converts observations to host issues, keeping the time at which each was first seen. */
-export function withStartTimes(
-  seen: readonly IssueObservation[],
-  before: readonly HostIssue[],
-  now: number,
-): HostIssue[] {
-  return seen.slice(0, ISSUES_PER_HOST_MAX).map(({ kind, of, why, since = now }) => ({
-    kind,
-    of,
-    why: why.slice(0, HOST_ISSUE_CHARS_MAX).toWellFormed(),
-    since: before.find((one) => one.kind === kind && one.of === of)?.since ?? Math.round(since),
-  }));
-}
-
-export function hasIssue(issues: readonly HostIssue[], kind: string, of: string): boolean {
-  return issues.some((one) => one.kind === kind && one.of === of);
 }

@@ -17,7 +17,10 @@ export const ISSUE_KINDS = {
   disk_full: "critical",
   host_down: "critical",
   database_no_writer: "critical",
+  database_unreachable: "critical",
   database_full: "critical",
+  elastic_down: "critical",
+  instance_unreachable: "critical",
   instance_disks_lost: "critical",
   instance_failing: "critical",
   certificate_expired: "critical",
@@ -27,6 +30,7 @@ export const ISSUE_KINDS = {
   database_adrift: "warning",
   database_faulty: "warning",
   database_port_closed: "warning",
+  database_no_failover: "warning",
   database_not_backed_up: "warning",
   instance_unmirrored: "warning",
   instance_backup_failed: "warning",
@@ -87,6 +91,8 @@ export interface ObservedHost {
 export interface IssueContext {
   readonly now: EpochMs;
   readonly self: MemberId;
+  /** How long this agent has been running. */
+  readonly uptimeMs: number;
   readonly registry: Readonly<RegistryState>;
   readonly membership: { view(peer: MemberId): ObservedHost };
   readonly consensus: {
@@ -98,6 +104,42 @@ export interface IssueContext {
     readonly config: { readonly voters: readonly MemberId[] };
   };
   readonly split: { readonly incarnation: number; readonly peer: MemberId } | null;
+}
+
+/** A suspect host or an election that lasts longer than this is no longer a brief pause. */
+export const PAUSE_MS_MAX = 5000;
+/** How old a host's copy of the registry may be before the host counts as lagging. */
+export const REGISTRY_AGE_MS_MAX = 30_000;
+
+/** Whether a host is up, or was a moment ago. */
+export function isResponding({ liveness, lastSeenMsAgo }: ObservedHost): boolean {
+  return liveness === "alive" || (liveness === "suspect" && (lastSeenMsAgo ?? 0) < PAUSE_MS_MAX);
+}
+
+/** Whether a host fails to respond. An agent that has just started may simply not have heard from it yet. */
+export function isSilent({ membership, uptimeMs }: IssueContext, peer: MemberId): boolean {
+  const view = membership.view(peer);
+  return view.liveness === "unknown" ? uptimeMs >= PAUSE_MS_MAX : !isResponding(view);
+}
+
+/** Whether this host has no quorum, and no election is about to restore it. */
+export function hasLostQuorum({ quorum, electing, ageMs }: IssueContext["consensus"]): boolean {
+  return !quorum && !(electing && (ageMs ?? 0) < PAUSE_MS_MAX);
+}
+
+/** Whether the cluster may have moved on without this host, so that its registry proves nothing. */
+export function isRegistryStale(consensus: IssueContext["consensus"]): boolean {
+  const { halted, ageMs } = consensus;
+  return hasLostQuorum(consensus) || halted !== null || (ageMs ?? 0) > REGISTRY_AGE_MS_MAX;
+}
+
+/** Whether the registry and these hosts' reports are current. Every remedy that discards data requires that. */
+export function hasCurrentFacts(
+  { consensus, membership }: Pick<IssueContext, "consensus" | "membership">,
+  hosts: readonly MemberId[],
+): boolean {
+  const areUp = hosts.every((peer) => membership.view(peer).liveness === "alive");
+  return consensus.quorum && !isRegistryStale(consensus) && areUp;
 }
 
 export function isAliveOrSuspect({ liveness }: ObservedHost): boolean {

@@ -1,10 +1,19 @@
 import { cliNameOrId } from "#shared/lib/human-readable-format.ts";
-import { membersByUid, nameOf } from "#shared/registry/queries/members.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import { membersByUid, nameOf, withHostNames } from "#shared/registry/queries/members.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 
-import { isAliveOrSuspect, hostIssuesAt, type DetectedIssue, type IssueContext } from "./rule-types.ts";
-import { catchUp, enableServices, moveToReplica, recoverNodes, recreateDisks, restart } from "./remedies.ts";
-import { instanceRunId } from "./local-detection.ts";
+import { availabilityIssues } from "./instance-availability.ts";
+import {
+  hasCurrentFacts,
+  isAliveOrSuspect,
+  hostIssuesAt,
+  type DetectedIssue,
+  type IssueContext,
+} from "./rule-types.ts";
+import { catchUp, enableServices, moveToReplica, recreateDisks, restart } from "./remedies.ts";
+import { failedByExit, instanceRunId } from "./local-detection.ts";
 
 /** Returns the issues of instances, elastic clusters and services. */
 export function workloadIssues(context: IssueContext): DetectedIssue[] {
@@ -18,14 +27,18 @@ export function workloadIssues(context: IssueContext): DetectedIssue[] {
       ...serviceIssues(context, member),
     ]),
     ...unmirroredIssues(context),
-    ...elasticClusters(context),
+    ...availabilityIssues(context),
     ...disabledServices(context),
   ];
 }
 
 function instanceIssues(context: IssueContext, { peer, name: host }: Member): DetectedIssue[] {
   const { report } = context.membership.view(peer);
-  const failing = new Map(hostIssuesAt(context, peer).map(({ of, since }) => [of, since]));
+  const failing = new Map(
+    hostIssuesAt(context, peer).flatMap(({ kind, of, since }) =>
+      kind === "instance_failing" ? [[of, since]] : [],
+    ),
+  );
   return (report?.instances?.instances ?? []).flatMap(
     ({ uuid, state, why, end, lost = [] }): DetectedIssue[] => {
       const instance = context.registry.instances.get(uuid);
@@ -41,27 +54,18 @@ function instanceIssues(context: IssueContext, { peer, name: host }: Member): De
             kind: "instance_disks_lost",
             summary: `Disks of instance ${name} are missing on ${host}`,
             meaning: "The instance cannot start without its disks.",
-            ...((instance.replica?.state ?? "behind") === "behind"
-              ? {
-                  remedy:
-                    "Mount or restore the disks; the instance then starts automatically. If they are permanently lost, rebuild the instance with EMPTY disks:",
-                  ...recreateDisks(instance),
-                }
-              : {
-                  remedy:
-                    "Another host has an up-to-date replica of the disks. Move the instance to that host:",
-                  ...moveToReplica(instance),
-                }),
+            ...lostDisksRemedy(context, instance, peer),
           },
         ];
       if (report?.troubles === undefined ? state !== "failed" : since === null) return [];
       // After an exit, `why` is the cause followed by the instance's last line of output. Show only the cause.
-      const reason = why === "" || (end !== undefined && why.startsWith(end.why)) ? end?.why : why;
+      const hasExited = failedByExit({ why, end });
+      const reason = hasExited ? (end?.why ?? "") : withHostNames(context.registry, why);
       return [
         {
           ...about,
           kind: "instance_failing",
-          summary: `Instance ${name} on ${host} ${end === undefined ? "fails to start" : "is crash-looping"}${reason === undefined ? "" : `: ${reason}`}`,
+          summary: `Instance ${name} on ${host} ${hasExited ? "is crash-looping" : "fails to start"}${reason === "" ? "" : `: ${reason}`}`,
           meaning:
             "The instance is unavailable. Its host keeps restarting it, with a backoff of up to one minute.",
           remedy: `See \`muster logs ${cliName}\`. Fix the cause, then restart the instance:`,
@@ -70,6 +74,22 @@ function instanceIssues(context: IssueContext, { peer, name: host }: Member): De
       ];
     },
   );
+}
+
+function lostDisksRemedy(context: IssueContext, instance: Instance, host: MemberId) {
+  const { name, uuid, replica } = instance;
+  const restore = "Mount or restore the disks; the instance then starts automatically.";
+  if (!hasCurrentFacts(context, replica === undefined ? [host] : [host, replica.host]))
+    return { remedy: `${restore} For details:`, command: `muster instances show ${cliNameOrId(name, uuid)}` };
+  if ((replica?.state ?? "behind") === "behind")
+    return {
+      remedy: `${restore} If they are permanently lost, rebuild the instance with EMPTY disks:`,
+      ...recreateDisks(instance),
+    };
+  return {
+    remedy: "Another host has an up-to-date replica of the disks. Move the instance to that host:",
+    ...moveToReplica(instance),
+  };
 }
 
 function backupIssues({ registry, membership }: IssueContext, { peer, name: host }: Member): DetectedIssue[] {
@@ -142,21 +162,6 @@ function unmirroredIssues({ registry }: IssueContext): DetectedIssue[] {
       ];
     },
   );
-}
-
-function elasticClusters({ registry }: IssueContext): DetectedIssue[] {
-  return [...registry.elasticClusters.values()]
-    .filter(({ status }) => status === "error" || status === "warning")
-    .map(({ id, name, reason, updatedAt }) => ({
-      kind: "elastic_degraded",
-      subject: name,
-      hosts: [],
-      since: updatedAt,
-      summary: `Scaling group ${name} is degraded: ${reason}`,
-      meaning: "The group has fewer healthy instances than its desired capacity.",
-      remedy: "Replace the failed instances:",
-      ...recoverNodes({ name, uuid: id }),
-    }));
 }
 
 function disabledServices({ registry }: IssueContext): DetectedIssue[] {

@@ -77,6 +77,10 @@ const EngineReport = Type.Object({
   generation: Type.Optional(Generation),
   /** Why a writable database still rejects writes: its memory or disk is full. */
   refuses: Type.Optional(Text),
+  /** Set if a Tarantool primary has too few replicas for its write quorum. */
+  lacksQuorum: Type.Optional(Type.Literal(true)),
+  /** Set if the primary is at work but does not respond. The other fields are then from its last response. */
+  isBusy: Type.Optional(Type.Literal(true)),
   /** A non-fatal limitation of the database and its cause, for the operator. */
   warning: Type.Optional(Text),
   /** Set if Redis uses TLS with the operator's own files, which the proxy cannot inspect. */

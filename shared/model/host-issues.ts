@@ -28,8 +28,12 @@ export type HostIssueKind =
   | "logins_unreadable"
   | "database_down"
   | "database_adrift"
+  | "database_needs_resync"
+  | "database_unchecked"
+  | "database_unwritable"
   | "database_full"
   | "database_faulty"
   | "database_backup_late"
   | "database_backup_failed"
-  | "instance_failing";
+  | "instance_failing"
+  | "instance_unhealthy";

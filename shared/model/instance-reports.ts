@@ -110,6 +110,8 @@ export const InstanceReport = Type.Object({
   why: Type.String({ maxLength: INSTANCE_WHY_CHARS_MAX }),
   /** The latest unrequested exit since the instance was last stopped, even if it runs again. */
   end: Type.Optional(InstanceExit),
+  /** Set while a job, such as an export, keeps the instance stopped to use its disks. */
+  isHeld: Type.Optional(Type.Literal(true)),
   /** Uuids of disks that have gone missing. Absent if there are none. */
   lost: Type.Optional(Type.Array(Text, { maxItems: 64 })),
   /** Why the VM's last scheduled backup failed. Absent if it did not. */

@@ -1,15 +1,16 @@
 import type { Principal, Queries } from "#agent/api/ports.ts";
 import type { DatabaseAccess } from "#shared/contract/databases.ts";
+import { failoverGapOf, whyNotWritable } from "#shared/databases/availability.ts";
 import { mergeBackupStatuses } from "#shared/databases/backup-policy.ts";
 import { supportsWriteQuorum } from "#shared/databases/ha/write-quorum.ts";
 import { nodeLocationsOf, priorityOf } from "#shared/databases/ha/replica-set-members.ts";
-import { ENGINES, EngineKind } from "#shared/model/engine-kinds.ts";
+import { formatNameList } from "#shared/lib/human-readable-format.ts";
+import { ENGINES } from "#shared/model/engine-kinds.ts";
 import { isStreaming, type EngineReport, type EngineStatus } from "#shared/model/engine-status.ts";
 import { appliedConfiguration } from "#shared/registry/queries/database-config.ts";
-import { membersByUid } from "#shared/registry/queries/members.ts";
+import { membersByUid, withHostNames } from "#shared/registry/queries/members.ts";
 import type { DecryptedNode, RegisteredNode } from "#shared/registry/records/database-node.ts";
 import type { ReplicaSet } from "#shared/registry/records/replica-set.ts";
-import { advertisedSets } from "#shared/databases/discovery/advertised-sets.ts";
 import { connectionUrlOf } from "#shared/databases/connection-url.ts";
 import { extraLoginsOf, loginOf } from "#shared/databases/logins.ts";
 
@@ -17,13 +18,15 @@ type NodeView = DatabaseAccess["nodes"][number];
 
 /** Builds a database's status and connection details, querying its hosts for live data. */
 export async function databaseView(
-  { registry, membership, logins, engines, databaseBackups }: Queries,
+  queries: Queries,
   set: ReplicaSet,
   { principal, nowMs }: { readonly principal: Principal | null; readonly nowMs: number },
 ): Promise<DatabaseAccess> {
+  const { registry, membership, logins, engines, databaseBackups } = queries;
   const { uuid, name = uuid, port = null, promise = "fast", copies = null } = set;
   // Prefer the applied configuration: staged node changes may never be applied.
   const applied = new Map(appliedConfiguration(registry)?.nodes.map((node) => [node.uuid, node]));
+  const running = appliedConfiguration(registry)?.replicaSets.find((one) => one.uuid === uuid) ?? set;
   const known = set.nodes.flatMap(({ uuid: node, off }) => {
     const found = applied.get(node) ?? registry.nodes.get(node);
     return found === undefined ? [] : [{ node: found, off }];
@@ -35,12 +38,13 @@ export async function databaseView(
   const statusOf = (node: RegisteredNode): EngineStatus | null =>
     statuses?.get(locations.get(node.uuid)?.peer ?? "")?.find((one) => one.uuid === node.uuid) ?? null;
 
-  const isAlive = (peer: string): boolean => membership.isAlive(peer);
-  const advertised = advertisedSets(registry, isAlive, EngineKind.enum).find((one) => one.uuid === uuid);
-  const primaryUuid = advertised?.takesWrites === true ? advertised.master.uuid : null;
+  // The registry may be stale, so a replica's own word counts for more.
+  const writable = known.find(({ node, off }) => !off && statusOf(node)?.report?.takesWrites === true);
+  const primaryUuid = writable?.node.uuid ?? registry.masters.get(uuid)?.node ?? null;
   const engine = known.flatMap(({ node }) => locations.get(node.uuid)?.engine ?? [])[0] ?? null;
   const primary = known.find(({ node }) => node.uuid === primaryUuid)?.node;
   const primaryReport = primary === undefined ? null : (statusOf(primary)?.report ?? null);
+  const refusal = primaryReport && whyNotWritable(registry, running, primaryReport);
   const lagOf = (report: EngineReport | null): number | null => {
     if (engine === null || primaryReport === null || report === null) return null;
     const { progress } = ENGINES[engine].comparator;
@@ -51,20 +55,24 @@ export async function databaseView(
     .map(({ node, off }): NodeView => {
       const status = statusOf(node);
       const report = status?.report ?? null;
-      const takesWrites = node.uuid === primaryUuid;
+      const isPrimary = node.uuid === primaryUuid;
+      const takesWrites = isPrimary && report !== null && refusal === null;
+      const unseenMs = membership.view(locations.get(node.uuid)?.peer ?? "").lastSeenMsAgo;
       const link = report?.replication.find((one) => one.uuid === primaryUuid);
       return {
         uuid: node.uuid,
         host: node.hostname,
         address: node.uri,
         takes_writes: takesWrites,
-        state: stateOf({ off, takesWrites, report, isLinked: isStreaming(link) }),
-        lag: takesWrites || off ? null : lagOf(report),
-        lag_s: takesWrites || off ? null : (link?.lagS ?? null),
+        is_primary: isPrimary,
+        ...(status === null && !off && { unseen_s: unseenMs === null ? null : Math.round(unseenMs / 1000) }),
+        state: stateOf({ off, takesWrites, report, isLinked: !isPrimary && isStreaming(link) }),
+        lag: isPrimary || off ? null : lagOf(report),
+        lag_s: isPrimary || off ? null : (link?.lagS ?? null),
         data_bytes: report?.dataBytes ?? null,
         version: report?.version ?? null,
         installed: status?.installed ?? null,
-        error: status?.error ?? null,
+        error: status?.error ? withHostNames(registry, status.error) : null,
         warning: report?.warning ?? null,
       };
     });
@@ -99,6 +107,8 @@ export async function databaseView(
     promise,
     copies,
     nodes,
+    writes: writesOf(nodes, refusal, queries.status().quorum),
+    no_failover: failoverGapOf(registry, running, queries.status().config.voters.length)?.reason ?? null,
     unit: engine === null ? null : ENGINES[engine].unit,
     at_risk:
       promise === "safe" && engine !== null && supportsWriteQuorum(engine, set) && !hasOwnTls
@@ -140,6 +150,24 @@ export async function databaseView(
           ),
     sentinels: engine === "redis" ? views.flatMap(({ report }) => report?.sentinel ?? []) : [],
   };
+}
+
+/** Says whether a database accepts writes. A silent host may be running a primary, unless a quorum has none. */
+function writesOf(
+  nodes: readonly NodeView[],
+  refusal: string | null,
+  hasQuorum: boolean,
+): NonNullable<DatabaseAccess["writes"]> {
+  if (nodes.some(({ takes_writes }) => takes_writes)) return { state: "accepted", reason: null };
+  const primary = nodes.find(({ is_primary }) => is_primary);
+  const unseen = nodes.filter((node) => node.unseen_s !== undefined && (!hasQuorum || node === primary));
+  if (unseen.length > 0) {
+    const hosts = formatNameList(unseen.map(({ host }) => host));
+    const reason = `no response from ${hosts}${hasQuorum ? "" : ", and this host has no quorum"}`;
+    return { state: "unknown", reason };
+  }
+  const reason = primary === undefined ? "there is no primary" : (refusal ?? "the primary does not respond");
+  return { state: "refused", reason };
 }
 
 /** Lists a node's logins. If they cannot be decrypted, throws for a caller who would get the passwords. */

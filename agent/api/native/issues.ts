@@ -69,7 +69,8 @@ export function hostRows(queries: Queries, lags: ReadonlyMap<MemberId, number>):
       lag: lags.get(peer) ?? null,
       databases: engines.map(({ uuid, name }) => {
         const set = setOf.get(uuid);
-        const writes = set !== undefined && registry.masters.get(set.uuid)?.node === uuid;
+        const isUp = liveness === "alive" || liveness === "suspect";
+        const writes = isUp && set !== undefined && registry.masters.get(set.uuid)?.node === uuid;
         return { name: set?.name ?? name, replicaset: set?.uuid ?? null, takes_writes: writes };
       }),
       instances: (loads.get(peer)?.instances ?? []).map(({ name }) => name),

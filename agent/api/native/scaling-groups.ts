@@ -19,6 +19,7 @@ import { clusterSubject, orderJobSpec, type ElasticOrder } from "#shared/elastic
 import { profilesColocatedWith } from "#shared/elastic/colocation.ts";
 import { computeResize, exactSize } from "#shared/elastic/resize-calculation.ts";
 import { AppError } from "#shared/errors/app-error.ts";
+import { instanceViews, isRunning } from "#shared/instances/status-views.ts";
 import type { StepSpec } from "#shared/jobs/job-spec.ts";
 import { byText } from "#shared/lib/canonical-json.ts";
 import { hostInUrl } from "#shared/lib/host-in-url.ts";
@@ -36,6 +37,7 @@ import { nodesOfCluster } from "#shared/registry/queries/elastic-clusters.ts";
 import { assignedHostOf } from "#shared/registry/queries/instances.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
 import { ROLLOUTS_SINCE, type ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
 import { SECRETS_SINCE } from "#shared/registry/records/secret.ts";
 import { requireRulesLevel } from "#shared/registry/rules-level-requirements.ts";
 
@@ -78,7 +80,8 @@ export const scalingGroupRoutes = defineRoutes("Scaling groups", (route, deps) =
       const { elasticClusters, elasticNodes } = queries.registry;
       const nodes = Map.groupBy(elasticNodes.values(), ({ cluster }) => cluster);
       const groups = [...elasticClusters.values()].toSorted((a, b) => byText(a.name, b.name));
-      return { elastic_clusters: groups.map((one) => toSummary(one, nodes.get(one.id)?.length ?? 0)) };
+      const running = runningInstances(queries);
+      return { elastic_clusters: groups.map((one) => toSummary(one, nodes.get(one.id) ?? [], running)) };
     });
 
   route("GET /elastic-clusters/:id", READ_GROUPS, { response: { 200: ScalingGroupDetail } })
@@ -200,9 +203,16 @@ function requireGroup({ registry: { elasticClusters } }: Queries, text: string):
   });
 }
 
+function runningInstances(queries: Queries): ReadonlySet<string> {
+  return new Set(
+    instanceViews(queries).flatMap((view) => (isRunning(view) === true ? [view.instance.uuid] : [])),
+  );
+}
+
 function toSummary(
   { id, name, status, reason, desired, minSize, maxSize }: ElasticCluster,
-  count: number,
+  nodes: readonly ElasticNode[],
+  running: ReadonlySet<string>,
 ): ScalingGroupSummary {
   return {
     id,
@@ -212,7 +222,8 @@ function toSummary(
     size: desired,
     min: minSize,
     max: maxSize < 0 ? null : maxSize,
-    instance_count: count,
+    instance_count: nodes.length,
+    running_count: nodes.filter((node) => node.status === "active" && running.has(node.instance)).length,
   };
 }
 
@@ -238,5 +249,10 @@ function toDetail(queries: Queries, group: ElasticCluster): ScalingGroupDetail {
     enabled,
   }));
   const spec = editableMapsOf(queries, group);
-  return { ...toSummary(group, instances.length), instances, policies, spec };
+  return {
+    ...toSummary(group, nodesOfCluster(registry, group.id), runningInstances(queries)),
+    instances,
+    policies,
+    spec,
+  };
 }

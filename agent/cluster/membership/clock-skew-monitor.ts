@@ -23,8 +23,9 @@ export class ClockSkewMonitor {
     this.#log = deps.log;
   }
 
-  isAlarming(peer: MemberId): boolean {
-    return this.#alarming.has(peer);
+  /** Takes the current offset, which changes as soon as the local clock is set, before the next `check`. */
+  isAlarming(peer: MemberId, offsetMs: number): boolean {
+    return this.#alarming.has(peer) && Math.abs(offsetMs) >= CLEAR_MS;
   }
 
   check(

@@ -23,6 +23,9 @@ const INCARNATIONS_PER_START = 2 ** 20;
  */
 const TIMER_SLACK_MS = 500;
 
+/** An agent that hears from no neighbor for this long no longer vouches for its peers. */
+const ISOLATED_MS = 5000;
+
 /** Number of registry sources dialed first after a join: the admitting member, then the voters. */
 const INITIAL_SOURCES = 6;
 
@@ -160,14 +163,15 @@ export class MembershipDriver implements Membership {
     const isSelf = peer === transport.self;
     const roundTrip = isSelf ? { rttMs: 0, offsetMs: 0 } : this.#roundTripTo(peer);
     const heardMs = isSelf ? clock.monotonicMs() : this.#lastContactMs(peer, member);
+    const liveness = livenessOf(member);
     return {
       report: this.#facts.report(peer),
-      liveness: livenessOf(member),
+      liveness: liveness === "alive" && !isSelf && this.#isCutOffFrom(peer) ? "suspect" : liveness,
       version: version === null ? null : { incarnation: version[0], count: version[1] },
       lastSeenMsAgo: heardMs === null ? null : Math.max(0, clock.monotonicMs() - heardMs),
       rttMs: roundTrip?.rttMs ?? null,
       clockOffsetMs: roundTrip?.offsetMs ?? null,
-      clockAlarm: this.#clockSkew.isAlarming(peer),
+      clockAlarm: roundTrip !== null && this.#clockSkew.isAlarming(peer, roundTrip.offsetMs),
     };
   }
 
@@ -182,6 +186,13 @@ export class MembershipDriver implements Membership {
   onChange(listener: (peer: MemberId) => void): Disposable {
     this.#listeners.add(listener);
     return { [Symbol.dispose]: () => this.#listeners.delete(listener) };
+  }
+
+  /** An isolated agent blames itself and probes ever more slowly, so SWIM alone would show its peers as alive. */
+  #isCutOffFrom(peer: MemberId): boolean {
+    const { clock, transport } = this.#deps;
+    const silentMs = clock.monotonicMs() - (this.#neighborContactMs ?? Infinity);
+    return silentMs > ISOLATED_MS && transport.lastReceivedMsAgo(peer) > ISOLATED_MS;
   }
 
   #isNeighbor(peer: MemberId): boolean {

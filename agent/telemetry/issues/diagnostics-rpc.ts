@@ -100,11 +100,12 @@ export class MeshDiagnostics implements Diagnostics {
     );
     const others = members.map(async (member) => {
       const back = RPC.probePorts.call(transport, member.peer, {}, { timeoutMs: PROBE_TIMEOUT_MS }).then(
-        ({ knocks: probes }) => probes,
-        () => null,
+        ({ knocks: probes }) => ({ responds: true, back: probes }),
+        // An older agent refuses the request.
+        (error: unknown) => ({ responds: isKind(error, "peer_refused"), back: null }),
       );
       const { rttMs } = membership.view(member.peer);
-      return { host: member.name, rttMs, there: await probeMemberPorts(member), back: await back };
+      return { host: member.name, rttMs, there: await probeMemberPorts(member), ...(await back) };
     });
     const [syncMs, backups, ...reached] = await Promise.all([
       this.#syncTime(),

@@ -1,43 +1,40 @@
 import type { BackupHealth } from "#agent/ports/registry-backup.ts";
-import type { IntervalTimer, Clock } from "#agent/ports/clock.ts";
-import type { DatabaseBackups } from "#agent/ports/database-backups.ts";
-import type { EngineReports } from "#agent/ports/database-engines.ts";
-import type { LocalInstances } from "#agent/ports/instances.ts";
+import type { IntervalTimer } from "#agent/ports/clock.ts";
 import type { Inventory } from "#agent/ports/inventory.ts";
 import type { LocalHostIssues } from "#agent/ports/issues-and-diagnostics.ts";
 import type { Log } from "#agent/ports/log.ts";
 import type { Logins } from "#agent/ports/database-logins.ts";
-import type { Registry } from "#agent/ports/registry.ts";
 import {
-  detectAgentIssues,
-  detectDatabaseIssues,
+  needsFastPolls,
+  trackIssues,
   withStartTimes,
-  hasIssue,
-  detectInstanceIssues,
-  type LocalAgentStatus,
-} from "#shared/issues/local-detection.ts";
-import type { MemberId } from "#shared/lib/ids.ts";
+  type TrackedIssue,
+} from "#shared/issues/issue-tracking.ts";
+import { detectAgentIssues, FULL, type LocalAgentStatus } from "#shared/issues/local-detection.ts";
 import { ISSUES_PER_HOST_MAX } from "#shared/lib/limits.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 
-const POLL_INTERVAL_MS = 5000;
-/** While this host has issues, the delay between a job change and checking whether they are resolved. */
-const AFTER_JOB_MS = 1000;
-/** Minimum and maximum intervals for listing manual backups, which only jobs create. */
-const LIST_EVERY_MS = { afterJob: 900, idle: 3_600_000 };
+import { databaseCheck, otherChecks, type CheckDeps, type WorkloadCheck } from "./workload-checks.ts";
 
-interface Deps {
-  readonly self: MemberId;
-  readonly clock: Clock;
+const POLL_INTERVAL_MS = 5000;
+/** The poll interval after the agent's start, after a job, and while an issue may be about to start or end. */
+const FAST_POLL_MS = 1000;
+
+interface Deps extends CheckDeps {
   readonly log: Log;
-  readonly registry: Pick<Registry, "state" | "status">;
   readonly inventory: Pick<Inventory, "current">;
-  readonly engines: EngineReports;
-  readonly databaseBackups: Pick<DatabaseBackups, "of">;
-  readonly instances: Pick<LocalInstances, "reports">;
   readonly logins: Pick<Logins, "status">;
   readonly backups: Pick<BackupHealth, "failure">;
   readonly certificate: () => LocalAgentStatus["certificate"];
+}
+
+/** Checks are polled independently, so that a slow one delays no other. */
+interface PolledCheck {
+  readonly run: WorkloadCheck;
+  tracked: readonly TrackedIssue[];
+  isRunning: boolean;
+  /** Monotonic time of the check's first result. */
+  firstMs: number | null;
 }
 
 /**
@@ -46,33 +43,31 @@ interface Deps {
  */
 export class HostIssueMonitor implements LocalHostIssues, Disposable {
   readonly #deps: Deps;
-  readonly #options: { readonly backsUp: boolean };
+  readonly #databaseCheck: PolledCheck;
+  readonly #checks: readonly PolledCheck[];
   readonly #listeners = new Set<() => void>();
   #timer: IntervalTimer | null = null;
   #lastPollMs = 0;
   #jobsVersion = 0;
-  #isPolling = false;
   #agentIssues: readonly HostIssue[] = [];
-  /**
-   * Database and instance issues from the last poll, and those also present in the poll before. Requiring two polls
-   * filters out startups and failovers.
-   */
-  #seen: readonly HostIssue[] = [];
-  #persistent: readonly HostIssue[] = [];
-  #listed: { readonly atMs: number; readonly jobs: number; readonly newest: Map<string, number> } | null =
-    null;
   current: readonly HostIssue[] = [];
 
   constructor(deps: Deps, options: { readonly backsUp: boolean }) {
     this.#deps = deps;
-    this.#options = options;
+    const polled = (run: WorkloadCheck): PolledCheck => ({
+      run,
+      tracked: [],
+      isRunning: false,
+      firstMs: null,
+    });
+    this.#databaseCheck = polled(databaseCheck(deps, options));
+    this.#checks = [this.#databaseCheck, ...otherChecks(deps).map(polled)];
   }
 
   start(): void {
     const { clock } = this.#deps;
-    this.#lastPollMs = clock.monotonicMs();
-    this.#timer = clock.every(AFTER_JOB_MS, () => this.#tick());
-    this.#timer.pause(POLL_INTERVAL_MS);
+    this.refresh();
+    this.#timer = clock.every(FAST_POLL_MS, () => this.#tick());
   }
 
   onChange(listener: () => void): Disposable {
@@ -82,7 +77,7 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
 
   /** Recomputes the agent's own issues from in-memory state. */
   refresh(): void {
-    const { registry, inventory, logins, backups, certificate, clock } = this.#deps;
+    const { self, registry, inventory, logins, backups, certificate, clock } = this.#deps;
     const { halted, diskFull = null, ageMs } = registry.status();
     const { storage } = inventory.current().live;
     const own = { halted, diskFull, ageMs, storage, certificate: certificate(), logins: logins.status() };
@@ -91,8 +86,15 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
       this.#agentIssues,
       clock.now(),
     );
+    // An empty list would claim that this host's databases work.
+    const { engines = [] } = (this.#databaseCheck.firstMs === null && registry.state.members.get(self)) || {};
+    for (const { uuid } of engines)
+      seen.push({ kind: "database_unchecked", of: uuid, why: "its agent has just started" });
     this.#agentIssues = withStartTimes(seen, this.#agentIssues, clock.now());
-    const all = [...this.#agentIssues, ...this.#persistent].slice(0, ISSUES_PER_HOST_MAX);
+    const confirmed = this.#checks.flatMap(({ tracked }) =>
+      tracked.flatMap(({ issue, isConfirmed }) => (isConfirmed ? [issue] : [])),
+    );
+    const all = [...this.#agentIssues, ...confirmed].slice(0, ISSUES_PER_HOST_MAX);
     if (JSON.stringify(all) === JSON.stringify(this.current)) return;
     this.current = all;
     for (const listener of this.#listeners) listener();
@@ -105,50 +107,40 @@ export class HostIssueMonitor implements LocalHostIssues, Disposable {
 
   #tick(): void {
     const { clock, registry } = this.#deps;
-    const isDue = clock.monotonicMs() - this.#lastPollMs > POLL_INTERVAL_MS - AFTER_JOB_MS / 2;
-    if (isDue) this.#lastPollMs = clock.monotonicMs();
+    const nowMs = clock.monotonicMs();
+    const isStarting = nowMs - (this.#databaseCheck.firstMs ?? nowMs) < POLL_INTERVAL_MS;
+    const isDue = isStarting || nowMs - this.#lastPollMs > POLL_INTERVAL_MS - FAST_POLL_MS / 2;
+    if (isDue) this.#lastPollMs = nowMs;
     const { jobs } = registry.state.topicVersions;
-    if (isDue || (this.#persistent.length > 0 && jobs !== this.#jobsVersion)) void this.#poll(isDue);
+    const hasJobChanged = jobs !== this.#jobsVersion;
     this.#jobsVersion = jobs;
-    if (isDue && this.#seen.length === 0) this.#timer?.pause(POLL_INTERVAL_MS);
+    for (const check of this.#checks)
+      if (isDue || check.tracked.some((one) => hasJobChanged || needsFastPolls(one)))
+        void this.#poll(check, isStarting);
+    this.refresh();
+    const hasFullDisk = this.#agentIssues.some(({ kind, why }) => kind === "disk_full" || why === FULL);
+    const isQuiet = !hasFullDisk && this.#checks.every(({ tracked }) => tracked.length === 0);
+    if (isDue && isQuiet && !isStarting) this.#timer?.pause(POLL_INTERVAL_MS);
   }
 
-  /** An unscheduled poll only clears resolved issues and never adds new ones. */
-  async #poll(isDue: boolean): Promise<void> {
-    if (this.#isPolling) return this.refresh();
-    this.#isPolling = true;
-    const { self, registry, engines, instances, clock, log } = this.#deps;
+  async #poll(check: PolledCheck, isStarting: boolean): Promise<void> {
+    if (check.isRunning) return;
+    check.isRunning = true;
+    const { clock, log } = this.#deps;
+    const fromMs = clock.monotonicMs();
     try {
-      const statuses = await engines.of(self);
-      const manualBackups =
-        this.#options.backsUp || statuses.length === 0 ? null : await this.#latestManualBackups();
-      const [before, now] = [isDue ? this.#seen : this.#persistent, clock.now()];
-      const seen = [
-        ...detectDatabaseIssues(registry.state, statuses, { manualBackups, now }),
-        ...detectInstanceIssues(registry.state, instances.reports().instances, {
-          before: this.#persistent,
-          now,
-        }),
-      ];
-      const found = withStartTimes(seen, before, now);
-      if (isDue) this.#seen = found;
-      this.#persistent = found.filter(({ kind, of }) => hasIssue(before, kind, of));
+      const seen = await check.run(this.current);
+      if (seen === null) return;
+      check.firstMs ??= clock.monotonicMs();
+      if (seen.length === 0 && check.tracked.length === 0 && !isStarting) return;
+      const poll = { fromMs, toMs: clock.monotonicMs(), now: clock.now(), isStarting };
+      check.tracked = trackIssues(check.tracked, seen, poll);
+      this.#timer?.resume();
+      this.refresh();
     } catch (err) {
       log.warn({ err }, "failed to check this host's databases and instances");
     } finally {
-      this.#isPolling = false;
+      check.isRunning = false;
     }
-    this.refresh();
-  }
-
-  async #latestManualBackups(): Promise<ReadonlyMap<string, number>> {
-    const { self, registry, databaseBackups, clock } = this.#deps;
-    const [atMs, jobs] = [clock.monotonicMs(), registry.state.topicVersions.jobs];
-    const last = this.#listed;
-    if (last !== null && atMs - last.atMs < LIST_EVERY_MS[last.jobs === jobs ? "idle" : "afterJob"])
-      return last.newest;
-    const oldestFirst = (await databaseBackups.of([self])).toReversed();
-    this.#listed = { atMs, jobs, newest: new Map(oldestFirst.map(({ replicaset, at }) => [replicaset, at])) };
-    return this.#listed.newest;
   }
 }

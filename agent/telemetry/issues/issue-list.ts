@@ -23,12 +23,14 @@ interface Deps {
 /** Lists the cluster's issues by evaluating the rules in shared/issues, on request only. */
 export class IssueList implements Issues {
   readonly #deps: Deps;
+  readonly #startedMs: number;
   #last: readonly Issue[] = [];
   /** Monotonic time at which the cluster's issues were last listed. */
   #lastMs = 0;
 
   constructor(deps: Deps) {
     this.#deps = deps;
+    this.#startedMs = deps.clock.monotonicMs();
   }
 
   list(): readonly Issue[] {
@@ -37,7 +39,8 @@ export class IssueList implements Issues {
     if (clock.monotonicMs() - this.#lastMs > PREVIOUS_LIST_TTL_MS) this.#last = [];
     this.#lastMs = clock.monotonicMs();
     const known = { self, membership, registry: registry.state, consensus: registry.status() };
-    this.#last = issuesOf({ ...known, now: clock.now(), split: split() }, this.#last);
+    const uptimeMs = this.#lastMs - this.#startedMs;
+    this.#last = issuesOf({ ...known, uptimeMs, now: clock.now(), split: split() }, this.#last);
     return this.#last;
   }
 }

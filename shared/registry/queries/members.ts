@@ -38,3 +38,8 @@ export function findNameConflict(
 export function ownsMemberSlot({ status, tookOverAt }: Member): boolean {
   return status === "active" || tookOverAt !== undefined;
 }
+
+/** Replaces the peer IDs in a message with their hosts' names. */
+export function withHostNames(state: Pick<RegistryState, "members">, message: string): string {
+  return message.replaceAll(/\b12D3Koo\w+/g, (peer) => state.members.get(peer)?.name ?? peer);
+}

@@ -1,4 +1,4 @@
-import { test } from "vitest";
+import { expect, test } from "vitest";
 
 import { Prng } from "#shared/lib/prng.ts";
 import { KINDS, type Kind } from "#test/support/database-hosts.ts";
@@ -17,6 +17,8 @@ import { netnsSkipReason } from "./requirements.ts";
 // acknowledged and where they were read. After all faults are healed, writes must resume, all replicas must be equal,
 // no primary may have written after its successor, and no replicated write may be lost unless no disk had time to sync
 // it. With `-- --promise safe`, no acknowledged write may be lost.
+//
+// Meanwhile every agent's status is compared with what clients get: see databases/status-judge.ts.
 //
 // Uses the first Redis in PATH, which may be Valkey. A failure reports its seed and a directory with the timeline and
 // all logs.
@@ -37,10 +39,10 @@ const seeds = (requestedSeeds ?? "1").split(",").map(Number);
 
 test.skipIf(reason !== null || requestedSeeds === undefined).each(seeds)(
   "replica sets keep one primary and their data under random faults (seed %i)",
-  (seed) => {
+  async (seed) => {
     const random = new Prng(seed);
     const promise = chosen ?? random.pick(DURABILITY_MODES);
-    return runFaultScenario(`seed-${seed}`, random, { kinds, promise, steps: randomSteps(random, kinds) });
+    await runFaultScenario(`seed-${seed}`, random, { kinds, promise, steps: randomSteps(random, kinds) });
   },
 );
 
@@ -62,7 +64,7 @@ const testedModes: readonly DurabilityMode[] =
 
 test.skipIf(reason !== null || requestedSeeds !== undefined).each(testedModes)(
   "replica sets in %s mode survive each common fault on the primary's host",
-  (promise) => {
+  async (promise) => {
     const steps = COMMON_FAULTS.map((fault, i): Step => ({
       fault,
       kind: KINDS[i % KINDS.length] as Kind,
@@ -71,6 +73,23 @@ test.skipIf(reason !== null || requestedSeeds !== undefined).each(testedModes)(
       role: 0,
       lastsMs: FAULT_DURATION_MS,
     }));
-    return runFaultScenario(`common-faults-${promise}`, new Prng(1), { kinds: KINDS, promise, steps });
+    await runFaultScenario(`common-faults-${promise}`, new Prng(1), { kinds: KINDS, promise, steps });
+  },
+);
+
+test.skipIf(reason !== null || requestedSeeds !== undefined)(
+  "status names each database and application that fails while all hosts are up, and while two are off",
+  async () => {
+    const step = { kind: "redis", waits: false, afterMs: 0, role: 0, lastsMs: 20_000 } as const;
+    const steps: Step[] = [
+      // Each primary stays up, and loses its write quorum.
+      ...KINDS.flatMap((kind) =>
+        ([1, 2] as const).map((role): Step => ({ ...step, fault: "frozen database", kind, role })),
+      ),
+      { ...step, fault: "hung scaling group" },
+      { ...step, fault: "crashing instance" },
+      { ...step, fault: "power cut of two", afterMs: step.lastsMs - 1000, lastsMs: 12_000 },
+    ];
+    expect(await runFaultScenario("status", new Prng(1), { kinds: KINDS, promise: "safe", steps })).toBe(4);
   },
 );

@@ -219,7 +219,14 @@ test("an instance is stopped for export, and the export is imported as a new ins
   await vi.waitFor(() => stat(instancePath("home", "began")), LONG);
   await writeFile(instancePath("disk-d-1"), "precious", { flag: "r+" });
   const before = await pid();
+  const whileStopped = new Set<string>();
+  const sampler = setInterval(() => {
+    const view = instanceView(clusterView(), web());
+    if (view.report?.state === "down") whileStopped.add(view.status);
+  });
   expect(await order(exportInstance(clusterView(), web(), host.member))).toMatchObject({ status: "success" });
+  clearInterval(sampler);
+  expect([...whileStopped]).toEqual(["ADMIN_down"]);
   expect(identify(before)).toBeNull();
   await vi.waitFor(() => expect(status()).toBe("running"), LONG);
   expect(host.instances.reports().exports).toMatchObject([{ name: "web1.example.com", disks: [1024] }]);

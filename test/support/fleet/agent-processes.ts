@@ -279,9 +279,13 @@ interface FleetOptions {
   readonly launcher?: readonly string[];
 }
 
-/** Waits until the job named in a 202 response has succeeded. */
-export async function untilJobSucceeds(agent: AgentProcess, response: ApiResponse): Promise<void> {
-  expectStatus(response, 202);
+/** Waits until the job named in a response has succeeded. */
+export async function untilJobSucceeds(
+  agent: AgentProcess,
+  response: ApiResponse,
+  status = 202,
+): Promise<void> {
+  expectStatus(response, status);
   await agent.until("the job has ended", async () => {
     const { json } = await agent.get(`/muster/v1/jobs/${response.json.job}`);
     if (json.status === "error") throw new Error(JSON.stringify(json));

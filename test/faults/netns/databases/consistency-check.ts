@@ -29,8 +29,6 @@ export async function checkReplicaSets(
   world: DatabaseFaultHarness,
 ): Promise<ReadonlyMap<string, SetCheckResult>> {
   const sets = [...world.sets];
-  // The current primary may have missed the last removal of the filler values.
-  for (const [, set] of sets) await set.freeMemory();
   for (const [, set] of sets) await set.untilMore(20);
   world.record("all sets take writes again");
   const data = new Map<ReplicaSetLoad, ReadonlyMap<string, string>>();

@@ -6,8 +6,12 @@ import type { Kind } from "#test/support/database-hosts.ts";
 import { injectFaults, type Step } from "./faults.ts";
 import { checkReplicaSets } from "./consistency-check.ts";
 import { DatabaseFaultHarness, type DurabilityMode } from "./harness.ts";
+import { StatusWatch } from "./status-watch.ts";
 
-/** Injects faults into replica sets under load. Fails on forbidden data loss, split brain or a misreported write. */
+/**
+ * Injects faults into replica sets and applications under load. Fails on forbidden data loss, split brain, a
+ * misreported write or a wrong status. Returns how many subjects had an outage that status had to name.
+ */
 export async function runFaultScenario(
   name: string,
   random: Prng,
@@ -16,12 +20,18 @@ export async function runFaultScenario(
     promise = "fast",
     steps,
   }: { readonly kinds: readonly Kind[]; readonly promise?: DurabilityMode; readonly steps: readonly Step[] },
-): Promise<void> {
+): Promise<number> {
   await using world = await DatabaseFaultHarness.create(random);
   try {
     world.record(`writes are ${promise}`);
     await world.start({ kinds, promise });
+    await using status = new StatusWatch(world);
     await injectFaults(world, steps);
+    // The current primary may have missed the last removal of the filler values.
+    for (const set of world.sets.values()) await set.freeMemory();
+    const { wrong, outages, calm } = await status.judge();
+    for (const { text, atMs } of wrong) world.record(`!!! ${text}`, atMs);
+    console.info(`${name}: judged ${calm} samples of status without an outage, and with one:`, outages);
     const results = await checkReplicaSets(world);
     for (const [kind, { acknowledged, unseen, unsynced }] of results)
       world.record(
@@ -31,6 +41,8 @@ export async function runFaultScenario(
     expect(Object.fromEntries([...results].map(([kind, { verdict }]) => [kind, verdict]))).toEqual(
       Object.fromEntries([...results].map(([kind]) => [kind, none])),
     );
+    expect([...new Set(wrong.map(({ text }) => text))]).toEqual([]);
+    return outages.size;
   } catch (error) {
     const directory = await world.saveArtifacts(name);
     throw new Error(`${String(error)}\n${name}; what happened: ${directory}\n${world.timeline}`, {

@@ -226,6 +226,9 @@ const FAULTS = {
     },
   },
   "full disk": { weight: 2, begin: ({ hosts: [host] }) => host.fillDisk() },
+  "crashing scaling group": { weight: 1, begin: ({ world }) => world.applications.crash("site") },
+  "hung scaling group": { weight: 1, begin: ({ world }) => world.applications.hang("site") },
+  "crashing instance": { weight: 1, begin: ({ world }) => world.applications.crash("worker") },
 } satisfies Record<string, Fault>;
 
 export interface Step {
@@ -243,6 +246,8 @@ const STEPS = [4, 8] as const;
 const AFTER_MS = [0, 3000] as const;
 const SHORT_MS = [200, 3000] as const;
 const LONG_MS = [3000, 12_000] as const;
+/** Long enough that status must name the outage. */
+const OUTAGE_MS = [18_000, 30_000] as const;
 
 /** Generates a random fault schedule from the seeded generator. */
 export function randomSteps(random: Prng, kinds: readonly Kind[] = KINDS): readonly Step[] {
@@ -256,7 +261,9 @@ export function randomSteps(random: Prng, kinds: readonly Kind[] = KINDS): reado
     kind: random.pick(kinds),
     // Half of the faults target a primary.
     role: random.pick([0, 0, 1, 2] as const),
-    lastsMs: random.chance(0.7) ? random.between(...SHORT_MS) : random.between(...LONG_MS),
+    lastsMs: random.between(
+      ...random.pick<readonly [number, number]>([SHORT_MS, SHORT_MS, SHORT_MS, LONG_MS, OUTAGE_MS]),
+    ),
   }));
 }
 

@@ -1,4 +1,4 @@
-import { cp, mkdtemp, readFile, stat, writeFile } from "node:fs/promises";
+import { cp, mkdtemp, readFile, rm, stat, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -19,6 +19,7 @@ import type { DatabaseList } from "#shared/contract/databases.ts";
 import type { ReplicaSetStatus } from "#shared/contract/tarantool-orchestrator.ts";
 import type { Prng } from "#shared/lib/prng.ts";
 
+import { Applications } from "./applications.ts";
 import { createClientFactory } from "./clients.ts";
 import { DatabaseHost } from "./host.ts";
 import { ReplicaSetLoad } from "./replica-set-load.ts";
@@ -47,26 +48,35 @@ export interface DatabaseFaultOptions {
   readonly promise?: DurabilityMode;
 }
 
-/** Three hosts on an isolated network with one replica set per engine under load, and an event timeline. */
+/** Three hosts on an isolated network with one replica set per engine under load, two applications, and an event timeline. */
 export class DatabaseFaultHarness implements AsyncDisposable {
   readonly hosts: DatabaseHost[] = [];
   readonly sets = new Map<Kind, ReplicaSetLoad>();
+  readonly applications: Applications;
   /** Number of active faults that heal after a fixed time. */
   faults = 0;
   readonly #harness: NetnsHarness;
   readonly #stack: AsyncDisposableStack;
   readonly #startedMs = Date.now();
   readonly #events: { readonly atMs: number; readonly text: string }[] = [];
+  #nodes: DatabaseList["databases"] = [];
   #cuts: (readonly (readonly [number, number])[])[] = [];
 
-  private constructor(harness: NetnsHarness, stack: AsyncDisposableStack) {
+  private constructor(harness: NetnsHarness, stack: AsyncDisposableStack, applications: Applications) {
     this.#harness = harness;
+    this.applications = applications;
     this.#stack = stack;
   }
 
   static async create(random: Prng): Promise<DatabaseFaultHarness> {
     const stack = new AsyncDisposableStack();
-    return new DatabaseFaultHarness(stack.use(await NetnsHarness.create(random)), stack);
+    const directory = await mkdtemp(join(tmpdir(), "muster-applications-"));
+    stack.defer(() => rm(directory, { recursive: true }));
+    return new DatabaseFaultHarness(
+      stack.use(await NetnsHarness.create(random)),
+      stack,
+      new Applications(directory),
+    );
   }
 
   get network(): Network {
@@ -139,6 +149,7 @@ export class DatabaseFaultHarness implements AsyncDisposable {
     const { network } = this.#harness;
     for (let number = 1; number <= SIZE; number += 1) {
       const agent = await this.#harness.add();
+      await this.applications.offerOn(agent);
       const databases = declareDatabases(agent, agent.address, PORTS, kinds);
       const host = new DatabaseHost({ network, record: this.record }, { agent, number, databases });
       this.hosts.push(this.#stack.use(host));
@@ -174,6 +185,15 @@ export class DatabaseFaultHarness implements AsyncDisposable {
     const redis = this.sets.get("redis");
     if (redis?.promise === "safe") await openPort(apiAgent, redis);
     await Promise.all([...this.sets.values()].map((set) => set.start(() => this.#meetsDurability(set))));
+    await this.applications.create(apiAgent);
+    this.#stack.defer(await this.applications.startClient(network));
+    ({ databases: this.#nodes } = (await apiAgent.get("/muster/v1/databases")).json as DatabaseList);
+  }
+
+  /** Returns what status calls a replica set. */
+  nameOf({ members }: ReplicaSetLoad): string {
+    const { called, replicaset } = this.#nodes.find(({ uuid }) => uuid === members[0]?.uuid) ?? {};
+    return called ?? replicaset ?? "";
   }
 
   /** Waits until the replica set accepts writes or its status reports the given reason. */

@@ -74,6 +74,10 @@ export class DatabaseHost implements AsyncDisposable {
     this.#supervision = this.#superviseAgent();
   }
 
+  get hasFreeDisk(): boolean {
+    return this.#activeFaults.full.size === 0;
+  }
+
   get hasPower(): boolean {
     return this.#hasPower;
   }

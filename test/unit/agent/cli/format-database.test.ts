@@ -47,6 +47,7 @@ function render(more: Partial<DatabaseAccess>): readonly string[] {
 test("prints a healthy database as a short aligned summary", () => {
   expect(render({})).toEqual([
     "database     shop: redis, 2 replicas, durability fast",
+    "writes       accepted",
     "primary      db1",
     "at risk      only the most recent writes: another replica is caught up",
     "last backup  2026-01-02T00:00:00Z, 3 h ago",
@@ -73,7 +74,7 @@ test("highlights the problems of an unhealthy database", () => {
     backup: { newest_ms: null, error: "the bucket does not answer", late: true },
     closed: [{ host: "db9", reason: "another program has it" }],
   });
-  expect(lines).toContain("primary      NONE: the database is not accepting writes");
+  expect(lines).toContain("writes       REFUSED");
   expect(lines).toContain("last backup  none yet: LATE: the bucket does not answer");
   expect(lines).toContain("db1   10.0.0.1:20000  unreachable  -               -        -");
   expect(lines).toContain("db2   10.0.0.2:20000  replicating  5.0 MiB, 0.1 s  3.0 MiB  7.0.15");

@@ -1,13 +1,14 @@
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 
 import type { HostReport } from "#agent/ports/membership.ts";
+import { describeBlockedElection } from "#shared/databases/ha/blocked-election-message.ts";
 import type { IssueContext } from "#shared/issues/rule-types.ts";
 import { findingsOf, type DoctorMeasurements } from "#shared/issues/doctor-checks.ts";
 import { issuesOf } from "#shared/issues/evaluate-rules.ts";
+import { withStartTimes } from "#shared/issues/issue-tracking.ts";
 import {
   detectAgentIssues,
   detectDatabaseIssues,
-  withStartTimes,
   type LocalAgentStatus,
 } from "#shared/issues/local-detection.ts";
 import { epochMs } from "#shared/lib/time.ts";
@@ -15,10 +16,21 @@ import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts"
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { Member } from "#shared/registry/records/member.ts";
-import { FakeApi, SEED_TIME, seedFacts, SELF_PEER } from "#test/support/fakes/fake-api.ts";
+import { FakeApi, SEED_TIME, seedFacts } from "#test/support/fakes/fake-api.ts";
+import { addDatabase, changeDatabase, PEERS } from "#test/support/fakes/three-host-database.ts";
 
 const NOW = epochMs(SEED_TIME + 3_600_000);
-const [A, B, C] = [SELF_PEER, "12D3KooWb", "12D3KooWc"];
+const { a: A, b: B, c: C } = PEERS;
+
+const HEALTHY: LocalAgentStatus = {
+  halted: null,
+  diskFull: null,
+  ageMs: 0,
+  storage: [],
+  certificate: null,
+  backupFailure: null,
+  logins: { reason: null, unreadable: [] },
+};
 
 let api: FakeApi;
 let consensus: IssueContext["consensus"];
@@ -26,26 +38,7 @@ let consensus: IssueContext["consensus"];
 /** Three hosts, each with a node of the database `shop`; the primary is on host a. */
 beforeEach(async () => {
   api = new FakeApi();
-  await api.createCluster("my.cluster", "a");
-  await api.addMember(B, "b");
-  await api.addMember(C, "c");
-  const { state } = api.registry;
-  const nodes = [A, B, C].map((peer) => {
-    const hostname = state.members.get(peer)?.name ?? "";
-    change(peer, { status: "active", engines: [{ uuid: `on-${hostname}`, name: "shop", engine: "redis" }] });
-    reportFrom(peer, {});
-    return { uuid: `on-${hostname}`, hostname, name: "shop", cfg: {} };
-  });
-  const set = {
-    uuid: "set",
-    name: "shop",
-    port: 10_000,
-    master: "on-a",
-    nodes: nodes.map(({ uuid }) => ({ uuid, off: false })),
-  };
-  state.configVersions.set(1, { version: 1, nodes, replicaSets: [set] } as unknown as ConfigVersion);
-  const noHandover = { former: null, next: null, position: null, released: false };
-  state.masters.set("set", { replicaset: "set", term: 1, version: 1, node: "on-a", host: A, ...noHandover });
+  await addDatabase(api);
   consensus = {
     quorum: true,
     electing: false,
@@ -78,6 +71,7 @@ const hostIssue = (kind: string, of = "", why = ""): HostIssue => ({ kind, of, w
 const known = (): IssueContext => ({
   now: NOW,
   self: A,
+  uptimeMs: 1000,
   registry: api.registry.state,
   membership: api.membership,
   consensus,
@@ -128,7 +122,7 @@ describe("the issue list", () => {
       {
         summary: "Replica of shop on b is not replicating: no link",
         since_ms: SEED_TIME - 2000,
-        command: "muster databases resync b:shop",
+        command: "muster logs shop --on b",
       },
       { summary: "Clock of host b is 2.0 s ahead", since_ms: NOW },
     ]);
@@ -166,13 +160,13 @@ describe("the issue list", () => {
     ].map((one) => {
       const whole = { ...one, name: one.uuid, host: B, wanted: "up", started: 1, restarted: 0 };
       state.instances.set(one.uuid, whole as never);
-      return { uuid: one.uuid, state: "failed", lost: one.uuid === "failing" ? [] : ["disk"] };
+      return { uuid: one.uuid, state: "failed", why: "", lost: one.uuid === "failing" ? [] : ["disk"] };
     });
-    state.elasticClusters.set("e", { id: "e", name: "farm", status: "error" } as never);
+    state.elasticClusters.set("e", { id: "e", name: "farm", status: "error", desired: 1 } as never);
     state.serviceClusters.set(1, { id: 1, name: "batch", disabled: true } as never);
     change(C, { outOfService: "drained" });
     const ofHost = ["halted", "behind", "disk_full", "certificate_expired", "backup_failed"];
-    const ofCopy = ["down", "adrift", "faulty", "full", "backup_failed"];
+    const ofCopy = ["down", "adrift", "needs_resync", "faulty", "full", "backup_failed"];
     reportFrom(B, {
       instances: { instances } as never,
       troubles: [
@@ -218,17 +212,167 @@ describe("the issue list", () => {
   );
 });
 
-describe("a host", () => {
-  const HEALTHY: LocalAgentStatus = {
-    halted: null,
-    diskFull: null,
-    ageMs: 0,
-    storage: [],
-    certificate: null,
-    backupFailure: null,
-    logins: { reason: null, unreadable: [] },
+describe("a database", () => {
+  const lose = (...peers: readonly string[]): void => {
+    for (const peer of peers) api.membership.setLiveness(peer, "dead");
+    for (const peer of peers)
+      api.membership.views.set(peer, { ...api.membership.view(peer), lastSeenMsAgo: 20_000 });
   };
+  const loseQuorum = (): void => void (consensus = { ...consensus, quorum: false, ageMs: 20_000 });
+  const ofShop = () => issuesOf(known()).filter(({ subject }) => subject.startsWith("shop"));
+  const NEEDS_RESYNC = ["database_adrift", "database_needs_resync"].map((kind) => hostIssue(kind, "on-b"));
 
+  test("whose primary lacks its write quorum is critical, and names the missing host", () => {
+    changeDatabase(api, { promise: "safe", replicas: 2 });
+    const report = { takesWrites: true, replication: [{ lagS: 9 }] } as EngineReport;
+    const status = { uuid: "on-a", applied: 1, error: null, report };
+    const seen = detectDatabaseIssues(api.registry.state, [status], { manualBackups: null, now: NOW });
+    reportFrom(A, { troubles: withStartTimes(seen, [], NOW) });
+    lose(B);
+    expect(ofShop()).toMatchObject([
+      {
+        severity: "critical",
+        summary:
+          "Database shop refuses writes on a: durability safe stores each write on 2 replicas, and fewer are available",
+        run_on: "b",
+      },
+    ]);
+  });
+
+  test.each([
+    ["safe with two replicas", { promise: "safe", replicas: 2 }, 3, ["muster databases scale shop 3"]],
+    ["in a cluster of two hosts", { replicas: 2 }, 1, ["muster token create"]],
+    ["fast with two replicas", { replicas: 2 }, 3, []],
+    ["safe with three replicas", { promise: "safe" }, 3, []],
+    ["unreplicated by choice", { replicas: 1 }, 3, []],
+  ] as const)("that is %s gets these warnings while it works", (_how, layout, voters, commands) => {
+    changeDatabase(api, layout);
+    if (voters === 1) api.registry.state.members.delete(C);
+    consensus = { ...consensus, config: { voters: [A, B, C].slice(0, voters) } };
+    expect(ofShop()).toMatchObject(commands.map((command) => ({ kind: "database_no_failover", command })));
+  });
+
+  test("is critical without quorum only if its primary does not vouch for it", () => {
+    loseQuorum();
+    expect(ofShop()).toEqual([]);
+    reportFrom(A, { troubles: [hostIssue("database_unwritable", "on-a")] });
+    lose(B, C);
+    expect(ofShop()).toMatchObject([
+      { kind: "database_unreachable", meaning: "The state of its replicas on b, c is unknown." },
+    ]);
+  });
+
+  test.each<[string, () => void]>([
+    ["the replica's host has not asked for it", () => reportFrom(B, { troubles: NEEDS_RESYNC.slice(0, 1) })],
+    ["there is no quorum", loseQuorum],
+    ["the replica's host is suspect", () => api.membership.setLiveness(B, "suspect")],
+    ["the primary's host is suspect", () => api.membership.setLiveness(A, "suspect")],
+    ["the primary is down", () => reportFrom(A, { troubles: [hostIssue("database_down", "on-a")] })],
+  ])("gets no advice to resync a replica if %s", (_why, change) => {
+    reportFrom(B, { troubles: NEEDS_RESYNC });
+    expect(ofShop()).toMatchObject([{ command: "muster databases resync b:shop" }]);
+    change();
+    expect(JSON.stringify(issuesOf(known()))).not.toMatch(/resync|renew/i);
+  });
+
+  test("is critical while its primary's agent has yet to check it, unless that agent restarted gracefully", () => {
+    reportFrom(A, { troubles: [hostIssue("database_unchecked", "on-a")] });
+    expect(kinds()).toEqual(["database_no_writer"]);
+    Object.assign(api.registry.state.masters.get("set") ?? {}, { leaseMs: 10_000 });
+    expect(kinds()).toEqual([]);
+    reportFrom(B, { troubles: [hostIssue("database_adrift", "on-b")] });
+    expect(kinds()).toEqual(["database_no_writer"]);
+  });
+
+  test.each([
+    [500, []],
+    [2500, ["database_no_writer"]],
+  ])(
+    "whose new primary has not written %i ms after the last one's demotion has the issues %j",
+    (ms, expected) => {
+      const handover = {
+        term: 2,
+        writer: { node: "on-b", term: 1 },
+        history: [{ event: "demoted", at: NOW - ms }],
+      };
+      Object.assign(api.registry.state.masters.get("set") ?? {}, handover);
+      expect(kinds()).toEqual(expected);
+    },
+  );
+
+  test("gets no advice to force a promotion from a gossiped message", () => {
+    Object.assign(api.registry.state.masters.get("set") ?? {}, { node: null, former: "on-a", synced: [] });
+    const why = describeBlockedElection(api.registry.state, "on-b", {}) ?? "";
+    expect(why).toContain("--force");
+    reportFrom(B, { troubles: [hostIssue("database_unwritable", "on-b", why)] });
+    expect(ofShop()[0]?.meaning).toMatch(/On b: the replica set waits for the newer data on \S+\.$/);
+  });
+});
+
+describe("an unresponsive host", () => {
+  const remedy = () => issuesOf(known()).find(({ kind }) => kind === "host_down")?.remedy;
+  beforeEach(() => api.membership.setLiveness(B, "dead"));
+
+  test("may be replaced only once the cluster has marked it as failed, with credentials", () => {
+    expect(remedy()).not.toMatch(/remove|join/);
+    change(B, { failedAt: SEED_TIME });
+    change(A, { addr: "10.0.0.1" });
+    expect(remedy()).toContain("`muster join 10.0.0.1 --uid 2 --admin USER`");
+    consensus = { ...consensus, quorum: false };
+    expect(remedy()).not.toMatch(/remove|join/);
+  });
+
+  test("is not reported for its clock", () => {
+    api.membership.views.set(B, { ...api.membership.view(B), clockOffsetMs: 2000, clockAlarm: true });
+    expect(kinds()).toEqual(["host_down"]);
+  });
+
+  test("makes its instances and its scaling group critical, without advice to replace them", () => {
+    const { instances, elasticNodes, elasticClusters } = api.registry.state;
+    for (const uuid of ["alone", "grouped"])
+      instances.set(uuid, {
+        uuid,
+        name: uuid,
+        host: B,
+        wanted: "up",
+        diskTemplate: "file",
+        made: true,
+        memory: { max: 1 },
+        disks: [],
+        tags: [],
+      } as never);
+    elasticClusters.set("e", { id: "e", name: "farm", status: "error", desired: 1 } as never);
+    elasticNodes.set("n", { id: "n", cluster: "e", instance: "grouped", status: "error" } as never);
+    expect(issuesOf(known()).slice(1)).toMatchObject([
+      { severity: "critical", subject: "farm", command: "muster scaling-groups show farm" },
+      { severity: "critical", subject: "alone", run_on: "b" },
+    ]);
+    // The host is back and has started one instance. The registry does not say so yet.
+    reportFrom(B, { instances: { instances: [{ uuid: "grouped", state: "up" }] } as never });
+    expect(issuesOf(known())).toMatchObject([
+      { severity: "critical", summary: "Instance alone is not running: host b has not started it yet" },
+      { severity: "warning", command: "muster scaling-groups show farm" },
+    ]);
+  });
+});
+
+test("an election that lasts 5 s counts as lost quorum", () => {
+  consensus = { ...consensus, quorum: false, electing: true, ageMs: 5000 };
+  expect(kinds()).toEqual(["majority_lost"]);
+});
+
+test.each([
+  [2 ** 30, "disk_filling", "warning"],
+  [0, "disk_full", "critical"],
+])("a 100 GiB disk with %i bytes free is %s", (free, kind, severity) => {
+  const storage = seedFacts()
+    .live.storage.slice(0, 1)
+    .map((disk) => ({ ...disk, size: 100 * 2 ** 30, free }));
+  reportFrom(B, { troubles: withStartTimes(detectAgentIssues({ ...HEALTHY, storage }, [], NOW), [], NOW) });
+  expect(issuesOf(known())).toMatchObject([{ kind, severity }]);
+});
+
+describe("a host", () => {
   test("reports one continuous issue while free disk space hovers around the threshold", () => {
     const [disk] = seedFacts().live.storage;
     let reported: HostIssue[] = [];
@@ -288,12 +432,16 @@ test("doctor distinguishes a one-way blocked port from a DNS failure and needs o
     isSynchronized: true,
     clocksOff: [],
     certificate: null,
-    others: [{ host: "b", rttMs: 1, there, back: [probe("mesh", "10.0.0.1", "ETIMEDOUT")] }],
+    others: [{ host: "b", responds: true, rttMs: 1, there, back: [probe("mesh", "10.0.0.1", "ETIMEDOUT")] }],
   };
   expect(findingsOf(measured).flatMap(({ text, remedy }) => (remedy === null ? [] : [text]))).toEqual([
     "b cannot reach the mesh port of a at 10.0.0.1:9444 (ETIMEDOUT)",
     "a cannot resolve b.example, which b advertises as its API address",
     "a synced write in /data takes 400.0 ms",
+  ]);
+  const others = [{ host: "b", responds: false, rttMs: 1, there: [], back: null }];
+  expect(findingsOf({ ...measured, others }).filter(({ check }) => check === "mesh")).toMatchObject([
+    { text: "no response from b", remedy: expect.stringContaining("firewall") as string },
   ]);
 });
 

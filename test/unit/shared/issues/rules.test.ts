@@ -3,7 +3,8 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { IssueList } from "#agent/telemetry/issues/issue-list.ts";
 import type { HostReport } from "#agent/ports/membership.ts";
 import { findingsOf } from "#shared/issues/doctor-checks.ts";
-import { detectAgentIssues, withStartTimes, type CertificateStatus } from "#shared/issues/local-detection.ts";
+import { withStartTimes } from "#shared/issues/issue-tracking.ts";
+import { detectAgentIssues, type CertificateStatus } from "#shared/issues/local-detection.ts";
 import type { ServiceReport } from "#shared/model/service-reports.ts";
 import type { Command } from "#shared/registry/command-catalog.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
@@ -39,6 +40,7 @@ describe("an instance", () => {
     const replica = state === null ? {} : { replica: { host: B, state, epoch: 1 } };
     const instance = { uuid: "u-1", name: "web", host: A, made: true, wanted: "up", ...replica, ...more };
     api.registry.state.instances.set("u-1", instance as Instance);
+    reportFrom(A, { instances: { instances: [{ uuid: "u-1", state: "up", why: "" }] } as never });
   }
 
   test("with a lagging replica is listed with the replica's host", () => {
@@ -67,7 +69,7 @@ describe("an instance", () => {
       "is crash-looping: exited with code 3",
     ],
     ["reports only its last exit", { why: "", end }, "is crash-looping: exited with code 3"],
-    ["cannot restart", { why: "no free port", end }, "is crash-looping: no free port"],
+    ["cannot restart", { why: "no free port", end }, "fails to start: no free port"],
     ["never ran", { why: "no free port" }, "fails to start: no free port"],
   ])("that %s has the cause but none of its output in the summary", (_how, more, expected) => {
     addInstance(null);
@@ -75,7 +77,7 @@ describe("an instance", () => {
     reportFrom(A, {
       instances: { systems: [], shared: null, limits: "rlimit", used: 0, instances: [failed] },
     });
-    expect(listed(/^instance/)).toMatchObject([{ summary: `Instance web on a ${expected}` }]);
+    expect(listed(/^instance_failing/)).toMatchObject([{ summary: `Instance web on a ${expected}` }]);
   });
 
   test("keeps its issue's start time under regular polling, and resets it after a long gap", async () => {

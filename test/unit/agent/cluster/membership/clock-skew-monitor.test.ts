@@ -14,7 +14,7 @@ test.each([
   const log = new RecordingLog();
   const monitor = new ClockSkewMonitor({ log });
   monitor.check(WHO, { ...measured, samples: 8 });
-  expect(monitor.isAlarming("b")).toBe(alarms);
+  expect(monitor.isAlarming("b", measured.offsetMs)).toBe(alarms);
   expect(log.matching("large clock skew")).toHaveLength(alarms ? 1 : 0);
 });
 
@@ -22,7 +22,9 @@ test("keeps the alarm while a long round trip makes the offset uncertain", () =>
   const monitor = new ClockSkewMonitor({ log: new RecordingLog() });
   monitor.check(WHO, { offsetMs: 400, rttMs: 2, samples: 8 });
   monitor.check(WHO, { offsetMs: 400, rttMs: 2000, samples: 8 });
-  expect(monitor.isAlarming("b")).toBe(true);
+  expect(monitor.isAlarming("b", 400)).toBe(true);
+  // The local clock was set since the last check.
+  expect(monitor.isAlarming("b", 3)).toBe(false);
   monitor.check(WHO, { offsetMs: 10, rttMs: 2, samples: 8 });
-  expect(monitor.isAlarming("b")).toBe(false);
+  expect(monitor.isAlarming("b", 400)).toBe(false);
 });

@@ -299,3 +299,16 @@ test.each([0, 130, 500, 870])(
     driver.stop();
   },
 );
+
+test("an agent that is cut off shows none of its peers as alive after 6 s", async () => {
+  const peers = ["b", "c", "d", "e"];
+  const agents = Agents.of("a", ...peers);
+  const { driver } = agents.get("a");
+  await agents.clock.advance(30_000);
+  const alive = () => peers.filter((peer) => driver.view(peer).liveness === "alive");
+  expect(alive()).toEqual(peers);
+  // A firewall drops packets, and closes no connection.
+  agents.mesh.filter = ({ from, to }) => from !== "a" && to !== "a";
+  await agents.clock.advance(6000);
+  expect(alive()).toEqual([]);
+});

@@ -1,54 +1,122 @@
-import { expect, test } from "vitest";
+import { afterEach, beforeEach, expect, test } from "vitest";
 
 import { HostIssueMonitor } from "#agent/telemetry/issues/host-issue-monitor.ts";
+import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import type { HostInstances, InstanceReport } from "#shared/model/instance-reports.ts";
 import type { Instance } from "#shared/registry/records/instance.ts";
+import { addDatabase, PEERS } from "#test/support/fakes/three-host-database.ts";
 import { PLAINTEXT_LOGINS } from "#test/support/fakes/plaintext-logins.ts";
 import { FakeApi, SELF_PEER } from "#test/support/fakes/fake-api.ts";
 
-test("publishes a persistent issue once, and clears it soon after a job resolves it", async () => {
-  await using api = new FakeApi();
+const LINK = { uuid: "on-b", address: null, state: "up", lagS: 0, error: null };
+
+let api: FakeApi;
+let monitor: HostIssueMonitor;
+let instanceState: InstanceReport["state"];
+/** What the local replica, and the primary on host b, report. */
+let own: Partial<EngineReport> | null;
+let primary: Partial<EngineReport> | null;
+let published: string[];
+
+beforeEach(async () => {
+  api = new FakeApi();
+  await addDatabase(api, { primary: "b" });
   const { registry, clock, log } = api;
-  const requestStart = (started: number): void =>
-    void registry.state.instances.set("web", {
-      uuid: "web",
-      wanted: "up",
-      started,
-      restarted: 0,
-    } as Instance);
-  let state: InstanceReport["state"] = "up";
-  const reports = () =>
-    ({ instances: [{ uuid: "web", state, end: { at: clock.now() } }] }) as unknown as HostInstances;
+  registry.state.instances.set("web", { uuid: "web", wanted: "up", started: 1, restarted: 0 } as Instance);
+  [instanceState, own, primary, published] = ["up", { replication: [LINK] }, { takesWrites: true }, []];
+  const statusOf = (uuid: string, report: typeof own) => ({ uuid, error: null, report }) as EngineStatus;
   const facts = api.inventory.current();
-  using monitor = new HostIssueMonitor(
+  monitor = new HostIssueMonitor(
     {
       self: SELF_PEER,
       registry,
       clock,
       log,
       inventory: { current: () => ({ ...facts, live: { ...facts.live, storage: [] } }) },
-      engines: { of: async () => [] },
+      engines: { of: async (peer) => [peer === PEERS.b ? statusOf("on-b", primary) : statusOf("on-a", own)] },
       databaseBackups: { of: async () => [] },
-      instances: { reports },
+      instances: {
+        reports: () =>
+          ({ instances: [{ uuid: "web", state: instanceState, why: "", end: {} }] }) as HostInstances,
+      },
+      checkBackend: async () => null,
       logins: PLAINTEXT_LOGINS,
       backups: { failure: null },
       certificate: () => null,
     },
     { backsUp: true },
   );
-  const issueCounts: number[] = [];
-  monitor.onChange(() => issueCounts.push(monitor.current.length));
-  requestStart(1);
   monitor.start();
-  const pollStates = async (...states: readonly InstanceReport["state"][]): Promise<void> => {
-    for (state of states) await clock.advance(5000);
-  };
-  await pollStates("failed", "up", "failed", "up");
-  expect(issueCounts).toEqual([]);
-  await pollStates("failed", "failed", "up", "failed", "up");
-  expect(issueCounts).toEqual([1]);
-  requestStart(2);
-  registry.state.topicVersions.jobs += 1;
-  await clock.advance(1000);
-  expect(issueCounts).toEqual([1, 0]);
+  monitor.onChange(() => published.push(monitor.current.map(({ kind }) => kind).join()));
+});
+afterEach(async () => {
+  monitor[Symbol.dispose]();
+  await api[Symbol.asyncDispose]();
+});
+
+const pass = (seconds: number) => api.clock.advance(seconds * 1000);
+
+async function passStart(): Promise<void> {
+  await pass(8);
+  published = [];
+}
+
+test("vouches for no database at the agent's start, and then reports an outage at once", async () => {
+  expect(monitor.current).toMatchObject([{ kind: "database_unchecked", of: "on-a" }]);
+  own = null;
+  await pass(1);
+  expect(published).toEqual(["database_down"]);
+});
+
+test("ignores a fault as short as a failover, reports a longer one within 10 s, and clears it in 1 s", async () => {
+  await passStart();
+  for (const [report, seconds] of [
+    [null, 3],
+    [own, 9],
+  ] as const) {
+    own = report;
+    await pass(seconds);
+  }
+  expect(published).toEqual([]);
+  own = null;
+  await pass(10);
+  expect(published).toEqual(["database_down"]);
+  own = { replication: [LINK] };
+  await pass(1);
+  expect(published).toEqual(["database_down", ""]);
+});
+
+test("publishes a crash loop as one issue, which ends once the instance has run for 8 s", async () => {
+  await passStart();
+  for (let crashes = 0; crashes < 5; crashes += 1) {
+    instanceState = "failed";
+    await pass(5);
+    instanceState = "up";
+    await pass(3);
+  }
+  expect(published).toEqual(["instance_failing"]);
+  await pass(5);
+  expect(published).toEqual(["instance_failing", ""]);
+});
+
+test("does not gossip the seconds that a replication link has been down", async () => {
+  await passStart();
+  for (let seconds = 1; seconds < 20; seconds += 1) {
+    own = { replication: [{ ...LINK, error: `down for ${seconds} s` }] };
+    await pass(1);
+  }
+  expect(published).toEqual(["database_adrift"]);
+});
+
+test("asks for a resync only after the primary has been writable for 30 s without the replica recovering", async () => {
+  await passStart();
+  [own, primary] = [{ replication: [] }, null];
+  await pass(120);
+  primary = { takesWrites: true };
+  await pass(29);
+  expect(published).toEqual(["database_adrift"]);
+  await pass(7);
+  primary = { takesWrites: false };
+  await pass(1);
+  expect(published).toEqual(["database_adrift", "database_adrift,database_needs_resync", "database_adrift"]);
 });

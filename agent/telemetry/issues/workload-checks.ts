@@ -1,0 +1,100 @@
+import type { Clock } from "#agent/ports/clock.ts";
+import type { DatabaseBackups } from "#agent/ports/database-backups.ts";
+import type { EngineReports } from "#agent/ports/database-engines.ts";
+import type { LocalInstances } from "#agent/ports/instances.ts";
+import type { Registry } from "#agent/ports/registry.ts";
+import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { balancingOf } from "#shared/elastic/effective-policies.ts";
+import type { IssueObservation } from "#shared/issues/issue-tracking.ts";
+import { detectDatabaseIssues, detectInstanceIssues, instanceRunId } from "#shared/issues/local-detection.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { HostIssue } from "#shared/model/host-issues.ts";
+import { appliedSetOf } from "#shared/registry/queries/database-config.ts";
+
+/** Minimum and maximum intervals for listing manual backups, which only jobs create. */
+const LIST_EVERY_MS = { afterJob: 900, idle: 3_600_000 };
+
+export interface CheckDeps {
+  readonly self: MemberId;
+  readonly clock: Clock;
+  readonly registry: Pick<Registry, "state" | "status">;
+  readonly engines: EngineReports;
+  readonly databaseBackups: Pick<DatabaseBackups, "of">;
+  readonly instances: Pick<LocalInstances, "reports">;
+  /** Runs the load balancer's health check on a local node of a scaling group. Returns why it fails, or null. */
+  readonly checkBackend: (node: string, port: number) => Promise<string | null>;
+}
+
+/** One poll of some of this host's workloads, or null if it is too early. `reported` is what the host reports now. */
+export type WorkloadCheck = (reported: readonly HostIssue[]) => Promise<readonly IssueObservation[] | null>;
+
+export function databaseCheck(deps: CheckDeps, options: { readonly backsUp: boolean }): WorkloadCheck {
+  const { self, registry, engines, clock } = deps;
+  const latestManualBackups = manualBackupLister(deps);
+  return async () => {
+    const statuses = await engines.of(self);
+    // The list is empty until the agent has started its databases.
+    if (statuses.length === 0) return registry.state.members.get(self)?.engines?.length ? null : [];
+    const manualBackups = options.backsUp ? null : await latestManualBackups();
+    return detectDatabaseIssues(registry.state, statuses, { manualBackups, now: clock.now() });
+  };
+}
+
+export function otherChecks(deps: CheckDeps): WorkloadCheck[] {
+  return [
+    async () => detectInstanceIssues(deps.registry.state, deps.instances.reports().instances),
+    () => unhealthyBackends(deps),
+    (reported) => replicasToResync(deps, reported),
+  ];
+}
+
+async function unhealthyBackends(deps: CheckDeps): Promise<IssueObservation[]> {
+  const { registry, self, instances, checkBackend } = deps;
+  const running = instances.reports().instances.filter(({ state }) => state === "up");
+  if (running.length === 0) return [];
+  const ports = new Map(running.map(({ uuid, port }) => [uuid, port]));
+  const checks = [...registry.state.elasticNodes.values()].map(async (node): Promise<IssueObservation[]> => {
+    const [port, instance] = [ports.get(node.instance), registry.state.instances.get(node.instance)];
+    if (port === undefined || instance?.host !== self || node.work !== null) return [];
+    if (balancingOf(registry.state, node.cluster) === null) return [];
+    const why = await checkBackend(node.id, port);
+    return why === null ? [] : [{ kind: "instance_unhealthy", of: instanceRunId(instance), why }];
+  });
+  return (await Promise.all(checks)).flat();
+}
+
+/** Finds the faulty local replicas whose primary confirms right now that it accepts writes. */
+async function replicasToResync(
+  { registry, engines }: CheckDeps,
+  reported: readonly HostIssue[],
+): Promise<IssueObservation[]> {
+  const faulty = reported.filter(({ kind }) => kind === "database_down" || kind === "database_adrift");
+  if (faulty.length === 0 || !registry.status().quorum) return [];
+  const checks = faulty.map(async ({ of }): Promise<IssueObservation[]> => {
+    const set = appliedSetOf(registry.state, of);
+    const primary = registry.state.masters.get(set?.uuid ?? "")?.node ?? of;
+    const host = nodeLocationsOf(registry.state).get(primary)?.peer;
+    if (set === undefined || primary === of || host === undefined) return [];
+    const statuses = await engines.of(host, primary).catch(() => []);
+    const report = statuses.find(({ uuid }) => uuid === primary)?.report;
+    // A primary that lacks its write quorum or is full still has all data, and may be waiting for this very replica.
+    const hasAllData = report?.takesWrites === true && report.isBusy !== true;
+    return hasAllData ? [{ kind: "database_needs_resync", of, why: "" }] : [];
+  });
+  return (await Promise.all(checks)).flat();
+}
+
+/** Returns a function that finds the time of each replica set's newest local backup. */
+function manualBackupLister({ self, registry, databaseBackups, clock }: CheckDeps) {
+  let last:
+    | { readonly atMs: number; readonly jobs: number; readonly newest: Map<string, number> }
+    | undefined;
+  return async (): Promise<ReadonlyMap<string, number>> => {
+    const [atMs, jobs] = [clock.monotonicMs(), registry.state.topicVersions.jobs];
+    if (last !== undefined && atMs - last.atMs < LIST_EVERY_MS[last.jobs === jobs ? "idle" : "afterJob"])
+      return last.newest;
+    const oldestFirst = (await databaseBackups.of([self])).toReversed();
+    last = { atMs, jobs, newest: new Map(oldestFirst.map(({ replicaset, at }) => [replicaset, at])) };
+    return last.newest;
+  };
+}

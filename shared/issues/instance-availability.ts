@@ -1,0 +1,184 @@
+import { whyNoFailover } from "#shared/instances/failover.ts";
+import { lockOf } from "#shared/instances/job-steps.ts";
+import { cliNameOrId } from "#shared/lib/human-readable-format.ts";
+import type { MemberId } from "#shared/lib/ids.ts";
+import type { HostIssue } from "#shared/model/host-issues.ts";
+import type { InstanceReport } from "#shared/model/instance-reports.ts";
+import { liveJobs } from "#shared/registry/queries/jobs.ts";
+import { assignedHostOf } from "#shared/registry/queries/instances.ts";
+import { nameOf } from "#shared/registry/queries/members.ts";
+import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
+import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
+import type { Instance } from "#shared/registry/records/instance.ts";
+
+import { START_AGENT } from "./cluster.ts";
+import { instanceRunId } from "./local-detection.ts";
+import { recoverNodes } from "./remedies.ts";
+import {
+  hasCurrentFacts,
+  hostIssuesAt,
+  isSilent,
+  PAUSE_MS_MAX,
+  type DetectedIssue,
+  type IssueContext,
+} from "./rule-types.ts";
+
+type Fault = "silent" | "starting" | "failing";
+
+/** What an instance's host says about it. A fault means that it should serve, and is known or feared not to. */
+interface Availability {
+  readonly isServing: boolean;
+  readonly fault: Fault | null;
+  readonly why: string | null;
+  /** The instance's current or last host. */
+  readonly host: MemberId | null;
+}
+
+/** Reports scaling groups that lack instances, and other instances whose host is silent or has yet to start them. */
+export function availabilityIssues(context: IssueContext): DetectedIssue[] {
+  const { instances, elasticNodes, elasticClusters } = context.registry;
+  const observe = observerOf(context);
+  const nodes = Map.groupBy(elasticNodes.values(), ({ cluster }) => cluster);
+  const grouped = new Set(
+    elasticNodes.values().flatMap(({ cluster, instance }) => (cluster === null ? [] : [instance])),
+  );
+  return [
+    ...elasticClusters
+      .values()
+      .flatMap((group) => groupIssues(context, group, nodes.get(group.id) ?? [], observe)),
+    ...instances
+      .values()
+      .flatMap((one) => (grouped.has(one.uuid) ? [] : unreachableIssues(context, one, observe(one)))),
+  ];
+}
+
+function observerOf(context: IssueContext): (instance: Instance) => Availability {
+  const { registry, membership, now } = context;
+  const locked = new Set(liveJobs(registry).flatMap(({ locks }) => locks.map(({ object }) => object)));
+  const hosts = new Map<MemberId, { reports: Map<string, InstanceReport>; issues: readonly HostIssue[] }>();
+  const reportsOf = (peer: MemberId) => {
+    const known = hosts.get(peer) ?? {
+      reports: new Map(membership.view(peer).report?.instances?.instances.map((one) => [one.uuid, one])),
+      issues: hostIssuesAt(context, peer),
+    };
+    hosts.set(peer, known);
+    return known;
+  };
+  return (instance) => {
+    const host = assignedHostOf(instance) ?? instance.former;
+    const idle = { isServing: false, fault: null, why: null, host };
+    if (instance.wanted !== "up" || instance.deleting || host === null) return idle;
+    const name = nameOf(registry, host);
+    const faulty = (fault: Fault, text: string) => ({ ...idle, fault, why: text });
+    if (isSilent(context, host)) return faulty("silent", `host ${name} does not respond`);
+    if (membership.view(host).report === null) return idle;
+    const { reports, issues } = reportsOf(host);
+    const { state, end, isHeld } = reports.get(instance.uuid) ?? {};
+    const issue = issues.find(({ of }) => of === instanceRunId(instance));
+    if (issue?.kind === "instance_unhealthy")
+      return faulty("failing", `the instance on ${name} fails its health check (${issue.why})`);
+    if (issue !== undefined) return faulty("failing", `the instance on ${name} does not stay up`);
+    if (state === "ended") return faulty("failing", `the instance on ${name} has exited`);
+    if (state === "up" || state === "stopping") return { ...idle, isServing: true };
+    // A requested start is no outage, nor is one quick restart after an exit. The host reports if either keeps failing.
+    const isNew = instance.former === null && now - instance.changedAt < PAUSE_MS_MAX;
+    const isRequested =
+      isNew || !instance.made || isHeld === true || locked.has(lockOf(instance.uuid).object);
+    if (isRequested || end !== undefined) return idle;
+    return faulty(
+      "starting",
+      instance.host === null ? "no host runs it" : `host ${name} has not started it yet`,
+    );
+  };
+}
+
+function unreachableIssues(
+  { registry, membership, now }: IssueContext,
+  instance: Instance,
+  { host, fault, why }: Availability,
+): DetectedIssue[] {
+  // A failing instance has an issue of its own.
+  if (fault === null || fault === "failing" || host === null) return [];
+  const { name, uuid } = instance;
+  const hostName = nameOf(registry, host);
+  const unseenMs = membership.view(host).lastSeenMsAgo;
+  const waits = instance.host === null || fault === "starting" ? null : whyNoFailover(registry, instance);
+  return [
+    {
+      kind: "instance_unreachable",
+      subject: name,
+      hosts: [hostName],
+      since: unseenMs === null || fault === "starting" ? null : now - unseenMs,
+      summary: `Instance ${name} is ${fault === "silent" ? "down or cut off" : "not running"}: ${why}`,
+      ...(waits === null
+        ? {
+            meaning:
+              "The instance restarts by itself, once the cluster has quorum and a host has room for it.",
+            remedy: "If that takes more than a minute, see why:",
+            command: `muster instances show ${cliNameOrId(name, uuid)}`,
+          }
+        : {
+            meaning: `The instance waits for its host, because ${waits}.`,
+            remedy: `Bring host ${hostName} back online:`,
+            command: START_AGENT,
+            on: hostName,
+          }),
+    },
+  ];
+}
+
+function groupIssues(
+  context: IssueContext,
+  { id, name, status, reason, desired, updatedAt }: ElasticCluster,
+  nodes: readonly ElasticNode[],
+  observe: (instance: Instance) => Availability,
+): DetectedIssue[] {
+  const { registry } = context;
+  const observed = nodes.flatMap((node) => {
+    const instance = registry.instances.get(node.instance);
+    if (instance === undefined) return [];
+    const seen = observe(instance);
+    // The group's own action is starting this instance.
+    return [
+      { node, ...seen, ...(seen.fault === "starting" && node.work !== null && { fault: null, why: null }) },
+    ];
+  });
+  const serving = observed.filter(({ isServing }) => isServing).length;
+  const cause = observed.find(({ why }) => why !== null)?.why ?? null;
+  const hasFailed = status === "error" || status === "warning";
+  if (cause === null && !hasFailed) return [];
+  const hosts = [...new Set(observed.flatMap(({ host, isServing }) => (isServing ? [] : (host ?? []))))];
+  // A node may still be marked as failed while its host returns, so only the host's own word justifies a replacement.
+  const isReturning = observed.some(({ node, fault }) => node.status === "error" && fault !== "failing");
+  const mayReplace = hasFailed && !isReturning && hasCurrentFacts(context, hosts);
+  const about = {
+    subject: name,
+    hosts: hosts.map((peer) => nameOf(registry, peer)),
+    since: hasFailed ? updatedAt : null,
+    ...(mayReplace
+      ? { remedy: "Replace the failed instances:", ...recoverNodes({ name, uuid: id }) }
+      : {
+          remedy:
+            "Instances of a lost host restart on another one, unless their disks are there. To see each instance:",
+          command: `muster scaling-groups show ${cliNameOrId(name, id)}`,
+        }),
+  };
+  const isStopped = cause === null && !nodes.some((node) => node.status === "error");
+  if (serving === 0 && desired > 0 && !isStopped)
+    return [
+      {
+        ...about,
+        kind: "elastic_down",
+        summary: `Scaling group ${name} has no instance that is known to serve: ${cause ?? reason}`,
+        meaning: "Requests to the application fail.",
+      },
+    ];
+  return [
+    {
+      ...about,
+      kind: "elastic_degraded",
+      summary: `Scaling group ${name} is degraded: ${cause ?? reason}`,
+      meaning: `${serving} of its ${desired} instances are known to serve.`,
+    },
+  ];
+}
