@@ -122,8 +122,24 @@ function stateText(progress: BootstrapResponse): string {
   return why === undefined ? state : `${state} (${why})`;
 }
 
+const STEP_TITLES: Readonly<Record<string, string>> = {
+  preflight: "checking this host",
+  hash: "hashing the password",
+  found: "creating the registry",
+  commit: "saving the cluster",
+  contact: "contacting the cluster",
+  authenticate: "authenticating",
+  admit: "joining",
+  catch_up: "copying the registry",
+  survey: "comparing the copies of the registry",
+  backup: "backing up the local registry",
+  write: "writing the recovered registry",
+  start: "starting the cluster",
+};
+
 export function stepText({ name, state }: BootstrapStep): string {
-  return state === "running" ? `${name} …` : `${name} ${state}`;
+  const title = STEP_TITLES[name] ?? name;
+  return state === "running" ? `${title} …` : `${title}: ${state}`;
 }
 
 export function formatRecoveryPreview(outline: RecoveryOutline): string {

@@ -69,7 +69,7 @@ function replicaIssues(context: IssueContext, setInfo: SetInfo, isWritable: bool
         !hasIssue(primary.hostIssues, "database_down", primary.node.uuid) &&
         hasCurrentFacts(context, [peer, primary.peer]) &&
         hasIssue(replica.hostIssues, "database_needs_resync", node.uuid);
-      const wait = { remedy: "Replicas usually recover by themselves. Check its log:", command: logs };
+      const wait = { remedy: "If the replica does not recover by itself, check its log:", command: logs };
       if (kind === "database_down")
         return [
           {

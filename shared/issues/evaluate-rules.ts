@@ -18,6 +18,8 @@ const RULES = [
   settingsIssues,
 ];
 const ORDER = Object.keys(ISSUE_KINDS);
+const byKind = (a: Pick<Issue, "kind">, b: Pick<Issue, "kind">) =>
+  ORDER.indexOf(a.kind) - ORDER.indexOf(b.kind);
 
 /**
  * Returns all current issues in the order of `ISSUE_KINDS`.
@@ -28,7 +30,7 @@ export function issuesOf(context: IssueContext, before: readonly Issue[] = []): 
   if (context.registry.cluster === null) return [];
   const listed = new Map(before.map(({ kind, subject, since_ms }) => [`${kind}/${subject}`, since_ms]));
   return RULES.flatMap((rule) => rule(context))
-    .toSorted((a, b) => ORDER.indexOf(a.kind) - ORDER.indexOf(b.kind))
+    .toSorted(byKind)
     .map(({ kind, subject, hosts, since, on = null, ...texts }) => ({
       kind,
       severity: ISSUE_KINDS[kind],
@@ -38,4 +40,29 @@ export function issuesOf(context: IssueContext, before: readonly Issue[] = []): 
       ...texts,
       run_on: on,
     }));
+}
+
+/** A recovery has several steps, and the hosts' reports of them arrive up to this much apart. */
+const RECOVERY_GAP_MS = 3000;
+const WORKLOAD_OUTAGE = /^(?:database|elastic|instance)_/;
+
+/** The workload outages that were listed lately, by subject, with the monotonic time of their last detection. */
+export type RecentOutages = Map<string, { readonly issue: Issue; readonly atMs: number }>;
+
+/** Keeps a workload's outage listed until it has been gone for a moment, so that a recovery does not flicker. Updates `recent`. */
+export function withRecentOutages(issues: readonly Issue[], recent: RecentOutages, nowMs: number): Issue[] {
+  const outages = issues.filter(
+    ({ kind, severity }) => severity === "critical" && WORKLOAD_OUTAGE.test(kind),
+  );
+  for (const { subject } of outages) recent.delete(subject);
+  for (const [subject, { atMs }] of recent) if (nowMs - atMs >= RECOVERY_GAP_MS) recent.delete(subject);
+  const ended = [...recent.values()].map(({ issue: { action: _action, ...issue } }) => ({
+    ...issue,
+    meaning: "This was so a moment ago, and may have just ended.",
+    remedy: "Check again:",
+    command: "muster status",
+    run_on: null,
+  }));
+  for (const issue of outages) recent.set(issue.subject, { issue, atMs: nowMs });
+  return [...issues, ...ended].toSorted(byKind);
 }

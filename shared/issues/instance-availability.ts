@@ -5,7 +5,8 @@ import type { MemberId } from "#shared/lib/ids.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
 import type { InstanceReport } from "#shared/model/instance-reports.ts";
 import { liveJobs } from "#shared/registry/queries/jobs.ts";
-import { assignedHostOf } from "#shared/registry/queries/instances.ts";
+import { plainReasonOf } from "#shared/registry/queries/elastic-clusters.ts";
+import { assignedHostOf, isPinned } from "#shared/registry/queries/instances.ts";
 import { nameOf } from "#shared/registry/queries/members.ts";
 import type { ElasticCluster } from "#shared/registry/records/elastic-cluster.ts";
 import type { ElasticNode } from "#shared/registry/records/elastic-node.ts";
@@ -13,23 +14,25 @@ import type { Instance } from "#shared/registry/records/instance.ts";
 
 import { START_AGENT } from "./cluster.ts";
 import { instanceRunId } from "./local-detection.ts";
-import { recoverNodes } from "./remedies.ts";
+import { recoverNodes, recreateDisks } from "./remedies.ts";
 import {
   hasCurrentFacts,
   hostIssuesAt,
+  isRegistryStale,
   isSilent,
   PAUSE_MS_MAX,
   type DetectedIssue,
   type IssueContext,
 } from "./rule-types.ts";
 
-type Fault = "silent" | "starting" | "failing";
+type Fault = "removed" | "silent" | "starting" | "failing";
 
 /** What an instance's host says about it. A fault means that it should serve, and is known or feared not to. */
 interface Availability {
   readonly isServing: boolean;
   readonly fault: Fault | null;
   readonly why: string | null;
+  readonly since: number | null;
   /** The instance's current or last host. */
   readonly host: MemberId | null;
 }
@@ -66,18 +69,27 @@ function observerOf(context: IssueContext): (instance: Instance) => Availability
   };
   return (instance) => {
     const host = assignedHostOf(instance) ?? instance.former;
-    const idle = { isServing: false, fault: null, why: null, host };
+    const idle = { isServing: false, fault: null, why: null, since: null, host };
     if (instance.wanted !== "up" || instance.deleting || host === null) return idle;
     const name = nameOf(registry, host);
-    const faulty = (fault: Fault, text: string) => ({ ...idle, fault, why: text });
-    if (isSilent(context, host)) return faulty("silent", `host ${name} does not respond`);
-    if (membership.view(host).report === null) return idle;
+    const faulty = (fault: Fault, why: string, since: number | null = null) => ({
+      ...idle,
+      fault,
+      why,
+      since,
+    });
+    const { lastSeenMsAgo: unseenMs, report } = membership.view(host);
+    if (!registry.members.has(host)) return faulty("removed", "its host is no longer in the cluster");
+    if (isSilent(context, host))
+      return faulty("silent", `host ${name} does not respond`, unseenMs === null ? null : now - unseenMs);
+    if (report === null) return idle;
     const { reports, issues } = reportsOf(host);
     const { state, end, isHeld } = reports.get(instance.uuid) ?? {};
     const issue = issues.find(({ of }) => of === instanceRunId(instance));
     if (issue?.kind === "instance_unhealthy")
-      return faulty("failing", `the instance on ${name} fails its health check (${issue.why})`);
-    if (issue !== undefined) return faulty("failing", `the instance on ${name} does not stay up`);
+      return faulty("failing", `the instance on ${name} fails its health check (${issue.why})`, issue.since);
+    if (issue !== undefined)
+      return faulty("failing", `the instance on ${name} does not stay up`, issue.since);
     if (state === "ended") return faulty("failing", `the instance on ${name} has exited`);
     if (state === "up" || state === "stopping") return { ...idle, isServing: true };
     // A requested start is no outage, nor is one quick restart after an exit. The host reports if either keeps failing.
@@ -93,47 +105,54 @@ function observerOf(context: IssueContext): (instance: Instance) => Availability
 }
 
 function unreachableIssues(
-  { registry, membership, now }: IssueContext,
+  context: IssueContext,
   instance: Instance,
-  { host, fault, why }: Availability,
+  availability: Availability,
 ): DetectedIssue[] {
+  const { host, fault, why, since } = availability;
   // A failing instance has an issue of its own.
   if (fault === null || fault === "failing" || host === null) return [];
   const { name, uuid } = instance;
-  const hostName = nameOf(registry, host);
-  const unseenMs = membership.view(host).lastSeenMsAgo;
-  const waits = instance.host === null || fault === "starting" ? null : whyNoFailover(registry, instance);
+  const hostName = nameOf(context.registry, host);
+  const issue = {
+    kind: "instance_unreachable",
+    subject: name,
+    hosts: fault === "removed" ? [] : [hostName],
+    since,
+    summary: `Instance ${name} is ${fault === "silent" ? "down or cut off" : "not running"}: ${why}`,
+    meaning: "The instance restarts by itself, once the cluster has quorum and a host has room for it.",
+    remedy: "If that takes more than a minute, see why:",
+    command: `muster instances show ${cliNameOrId(name, uuid)}`,
+  } as const;
+  if (fault === "removed" && isPinned(instance) && hasCurrentFacts(context, [])) {
+    const remedy =
+      "Unless you create it from a backup or an export, rebuild it on another host with EMPTY disks:";
+    return [
+      {
+        ...issue,
+        meaning: "The instance's only disks were on that host.",
+        remedy,
+        ...recreateDisks(instance),
+      },
+    ];
+  }
+  const waits =
+    fault === "silent" && instance.host !== null ? whyNoFailover(context.registry, instance) : null;
+  if (waits === null) return [issue];
+  const meaning = `The instance waits for its host, because ${waits}.`;
   return [
-    {
-      kind: "instance_unreachable",
-      subject: name,
-      hosts: [hostName],
-      since: unseenMs === null || fault === "starting" ? null : now - unseenMs,
-      summary: `Instance ${name} is ${fault === "silent" ? "down or cut off" : "not running"}: ${why}`,
-      ...(waits === null
-        ? {
-            meaning:
-              "The instance restarts by itself, once the cluster has quorum and a host has room for it.",
-            remedy: "If that takes more than a minute, see why:",
-            command: `muster instances show ${cliNameOrId(name, uuid)}`,
-          }
-        : {
-            meaning: `The instance waits for its host, because ${waits}.`,
-            remedy: `Bring host ${hostName} back online:`,
-            command: START_AGENT,
-            on: hostName,
-          }),
-    },
+    { ...issue, meaning, remedy: `Bring host ${hostName} back online:`, command: START_AGENT, on: hostName },
   ];
 }
 
 function groupIssues(
   context: IssueContext,
-  { id, name, status, reason, desired, updatedAt }: ElasticCluster,
+  group: ElasticCluster,
   nodes: readonly ElasticNode[],
   observe: (instance: Instance) => Availability,
 ): DetectedIssue[] {
   const { registry } = context;
+  const { id, name, status, desired } = group;
   const observed = nodes.flatMap((node) => {
     const instance = registry.instances.get(node.instance);
     if (instance === undefined) return [];
@@ -144,17 +163,25 @@ function groupIssues(
     ];
   });
   const serving = observed.filter(({ isServing }) => isServing).length;
-  const cause = observed.find(({ why }) => why !== null)?.why ?? null;
+  const { why: cause = null, since = null } = observed.find(({ why }) => why !== null) ?? {};
   const hasFailed = status === "error" || status === "warning";
   if (cause === null && !hasFailed) return [];
-  const hosts = [...new Set(observed.flatMap(({ host, isServing }) => (isServing ? [] : (host ?? []))))];
+  const hosts = [
+    ...new Set(
+      observed.flatMap(({ host, isServing }) =>
+        isServing || !registry.members.has(host ?? "") ? [] : (host ?? []),
+      ),
+    ),
+  ];
   // A node may still be marked as failed while its host returns, so only the host's own word justifies a replacement.
-  const isReturning = observed.some(({ node, fault }) => node.status === "error" && fault !== "failing");
+  const isReturning = observed.some(
+    ({ node, fault }) => node.status === "error" && fault !== "failing" && fault !== "removed",
+  );
   const mayReplace = hasFailed && !isReturning && hasCurrentFacts(context, hosts);
   const about = {
     subject: name,
     hosts: hosts.map((peer) => nameOf(registry, peer)),
-    since: hasFailed ? updatedAt : null,
+    since,
     ...(mayReplace
       ? { remedy: "Replace the failed instances:", ...recoverNodes({ name, uuid: id }) }
       : {
@@ -169,15 +196,17 @@ function groupIssues(
       {
         ...about,
         kind: "elastic_down",
-        summary: `Scaling group ${name} has no instance that is known to serve: ${cause ?? reason}`,
-        meaning: "Requests to the application fail.",
+        summary: `Scaling group ${name} has no instance that is known to serve: ${cause ?? plainReasonOf(group)}`,
+        meaning: isRegistryStale(context.consensus)
+          ? "Requests to the application fail, unless only this host is cut off."
+          : "Requests to the application fail.",
       },
     ];
   return [
     {
       ...about,
       kind: "elastic_degraded",
-      summary: `Scaling group ${name} is degraded: ${cause ?? reason}`,
+      summary: `Scaling group ${name} is degraded: ${cause ?? plainReasonOf(group)}`,
       meaning: `${serving} of its ${desired} instances are known to serve.`,
     },
   ];

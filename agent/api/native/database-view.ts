@@ -59,6 +59,8 @@ export async function databaseView(
       const takesWrites = isPrimary && report !== null && refusal === null;
       const unseenMs = membership.view(locations.get(node.uuid)?.peer ?? "").lastSeenMsAgo;
       const link = report?.replication.find((one) => one.uuid === primaryUuid);
+      // Redis keeps a link to a lost primary for a minute, although it expects a ping every 10 s.
+      const isLinked = !isPrimary && isStreaming(link) && (primaryReport !== null || link.lagS <= 10);
       return {
         uuid: node.uuid,
         host: node.hostname,
@@ -66,7 +68,7 @@ export async function databaseView(
         takes_writes: takesWrites,
         is_primary: isPrimary,
         ...(status === null && !off && { unseen_s: unseenMs === null ? null : Math.round(unseenMs / 1000) }),
-        state: stateOf({ off, takesWrites, report, isLinked: !isPrimary && isStreaming(link) }),
+        state: stateOf({ off, takesWrites, report, isLinked }),
         lag: isPrimary || off ? null : lagOf(report),
         lag_s: isPrimary || off ? null : (link?.lagS ?? null),
         data_bytes: report?.dataBytes ?? null,

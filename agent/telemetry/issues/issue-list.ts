@@ -4,7 +4,7 @@ import type { Membership } from "#agent/ports/membership.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import type { Issue } from "#shared/contract/issues-and-diagnostics.ts";
 import type { IssueContext } from "#shared/issues/rule-types.ts";
-import { issuesOf } from "#shared/issues/evaluate-rules.ts";
+import { issuesOf, withRecentOutages, type RecentOutages } from "#shared/issues/evaluate-rules.ts";
 import type { MemberId } from "#shared/lib/ids.ts";
 
 /** How long issues keep their start times between listings. After that, an issue may have ended and recurred. */
@@ -24,6 +24,7 @@ interface Deps {
 export class IssueList implements Issues {
   readonly #deps: Deps;
   readonly #startedMs: number;
+  readonly #recent: RecentOutages = new Map();
   #last: readonly Issue[] = [];
   /** Monotonic time at which the cluster's issues were last listed. */
   #lastMs = 0;
@@ -40,7 +41,8 @@ export class IssueList implements Issues {
     this.#lastMs = clock.monotonicMs();
     const known = { self, membership, registry: registry.state, consensus: registry.status() };
     const uptimeMs = this.#lastMs - this.#startedMs;
-    this.#last = issuesOf({ ...known, uptimeMs, now: clock.now(), split: split() }, this.#last);
+    const issues = issuesOf({ ...known, uptimeMs, now: clock.now(), split: split() }, this.#last);
+    this.#last = withRecentOutages(issues, this.#recent, this.#lastMs);
     return this.#last;
   }
 }

@@ -4,6 +4,7 @@ import type { EngineReports } from "#agent/ports/database-engines.ts";
 import type { LocalInstances } from "#agent/ports/instances.ts";
 import type { Registry } from "#agent/ports/registry.ts";
 import { nodeLocationsOf } from "#shared/databases/ha/replica-set-members.ts";
+import { holdsData } from "#shared/databases/ha/replica-set-view.ts";
 import { balancingOf } from "#shared/elastic/effective-policies.ts";
 import type { IssueObservation } from "#shared/issues/issue-tracking.ts";
 import { detectDatabaseIssues, detectInstanceIssues, instanceRunId } from "#shared/issues/local-detection.ts";
@@ -73,13 +74,16 @@ async function replicasToResync(
   const checks = faulty.map(async ({ of }): Promise<IssueObservation[]> => {
     const set = appliedSetOf(registry.state, of);
     const primary = registry.state.masters.get(set?.uuid ?? "")?.node ?? of;
-    const host = nodeLocationsOf(registry.state).get(primary)?.peer;
-    if (set === undefined || primary === of || host === undefined) return [];
-    const statuses = await engines.of(host, primary).catch(() => []);
+    const location = nodeLocationsOf(registry.state).get(primary);
+    if (set === undefined || primary === of || location === undefined) return [];
+    const statuses = await engines.of(location.peer, primary).catch(() => []);
     const report = statuses.find(({ uuid }) => uuid === primary)?.report;
     // A primary that lacks its write quorum or is full still has all data, and may be waiting for this very replica.
     const hasAllData = report?.takesWrites === true && report.isBusy !== true;
-    return hasAllData ? [{ kind: "database_needs_resync", of, why: "" }] : [];
+    // A resync from an empty primary is refused, since the replica may have the only data.
+    return hasAllData && holdsData(report, location.engine)
+      ? [{ kind: "database_needs_resync", of, why: "" }]
+      : [];
   });
   return (await Promise.all(checks)).flat();
 }

@@ -77,7 +77,10 @@ function isCaughtUp({ engine }: SetMember, report: EngineReport, { type, primary
   // The lag of an idle Redis is the time since its last ping.
   if (type === "drain") return isStreaming(link) && (isComplete || link.lagS <= DRAIN_LAG_S_MAX);
   if (primary.report === null) return holdsData(report, engine);
-  return holdsData(report, engine) ? isComplete || isStreaming(link) : !holdsData(primary.report, engine);
+  const isFollowing = isComplete || isStreaming(link);
+  if (holdsData(report, engine)) return isFollowing;
+  // Even an empty Redis has a position, which only a replica that has joined its stream can reach.
+  return !holdsData(primary.report, engine) && (isFollowing || ENGINES[engine].comparator.survivesCrash);
 }
 
 /** Returns whether a replica has reached the position in the primary's earlier report. */

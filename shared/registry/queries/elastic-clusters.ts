@@ -30,6 +30,16 @@ export function idleClusterStatus(
   return { status: "warning", reason: formatReason(`above max_size (${maxSize})`) };
 }
 
+/** Rewords a reason from `idleClusterStatus`, which is in Senlin's terms. Other reasons are unchanged. */
+export function plainReasonOf({ reason }: Pick<ElasticCluster, "reason">): string {
+  const [, relation, bound, count] =
+    /^\w*: number of active nodes is ([a-z ]+) (\w+) \((\d+)\)\.$/.exec(reason) ?? [];
+  if (relation === undefined) return reason;
+  if (relation === "equal or above") return "all instances are active";
+  if (relation === "above") return `more instances are active than the maximum of ${count}`;
+  return `fewer instances are active than the ${bound === "min_size" ? "minimum of" : "desired"} ${count}`;
+}
+
 /** Returns a unique version 8 UUID (RFC 9562) for a record that a reducer creates; identical on every agent. */
 export function deterministicId(kind: string, of: string, index: number): string {
   // Hash the most variable input first so that ID prefixes, which users type as short IDs, differ.

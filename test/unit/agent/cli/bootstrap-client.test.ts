@@ -70,7 +70,12 @@ describe("a bootstrap", () => {
     const end = await runBootstrap(target, "join_cluster", { a: 1 }, (update) =>
       progress.push(stepText(update)),
     );
-    expect(progress).toEqual(["preflight …", "preflight done", "contact …", "contact done"]);
+    expect(progress).toEqual([
+      "checking this host …",
+      "checking this host: done",
+      "contacting the cluster …",
+      "contacting the cluster: done",
+    ]);
     expect([failureOf(end), outcomeText(end)]).toEqual([null, "this host is in the cluster with uid 3"]);
     expect(requests[0]).toMatchObject({ line: "POST /v1/bootstrap/join_cluster", body: { a: 1 } });
     // Each long poll passes the last known state, so a change between polls is not missed.
@@ -89,7 +94,7 @@ describe("a bootstrap", () => {
     responses.push([200], bare, whole);
     const progress: string[] = [];
     const end = await runBootstrap(target, "join_cluster", {}, (update) => progress.push(stepText(update)));
-    expect(progress).toEqual(["preflight done", "contact done"]);
+    expect(progress).toEqual(["checking this host: done", "contacting the cluster: done"]);
     expect(outcomeText(end)).toBe("this host is in the cluster with uid 3");
     expect(requests.at(-1)?.line).toBe("GET /v1/bootstrap");
 

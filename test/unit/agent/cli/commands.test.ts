@@ -164,7 +164,10 @@ describe("the request that a command makes", () => {
       },
     ],
   ])("%s", async (_what, argv, action, body) => {
-    expect(await muster(argv)).toEqual({ err: null, out: "preflight done\nthis host is in the cluster\n" });
+    expect(await muster(argv)).toEqual({
+      err: null,
+      out: "checking this host: done\nthis host is in the cluster\n",
+    });
     expect(requests.map(({ line }) => line)).toEqual([
       `POST /v1/bootstrap/${action}`,
       "GET /v1/bootstrap?wait=1s&state=initiated",

@@ -14,6 +14,7 @@ import {
 import { epochMs } from "#shared/lib/time.ts";
 import type { EngineReport, EngineStatus } from "#shared/model/engine-status.ts";
 import type { HostIssue } from "#shared/model/host-issues.ts";
+import { idleClusterStatus, plainReasonOf } from "#shared/registry/queries/elastic-clusters.ts";
 import type { ConfigVersion } from "#shared/registry/records/database-config.ts";
 import type { Member } from "#shared/registry/records/member.ts";
 import { FakeApi, SEED_TIME, seedFacts } from "#test/support/fakes/fake-api.ts";
@@ -162,7 +163,13 @@ describe("the issue list", () => {
       state.instances.set(one.uuid, whole as never);
       return { uuid: one.uuid, state: "failed", why: "", lost: one.uuid === "failing" ? [] : ["disk"] };
     });
-    state.elasticClusters.set("e", { id: "e", name: "farm", status: "error", desired: 1 } as never);
+    state.elasticClusters.set("e", {
+      id: "e",
+      name: "farm",
+      status: "error",
+      reason: "",
+      desired: 1,
+    } as never);
     state.serviceClusters.set(1, { id: 1, name: "batch", disabled: true } as never);
     change(C, { outOfService: "drained" });
     const ofHost = ["halted", "behind", "disk_full", "certificate_expired", "backup_failed"];
@@ -341,12 +348,20 @@ describe("an unresponsive host", () => {
         disks: [],
         tags: [],
       } as never);
-    elasticClusters.set("e", { id: "e", name: "farm", status: "error", desired: 1 } as never);
+    elasticClusters.set("e", { id: "e", name: "farm", status: "error", reason: "", desired: 1 } as never);
     elasticNodes.set("n", { id: "n", cluster: "e", instance: "grouped", status: "error" } as never);
     expect(issuesOf(known()).slice(1)).toMatchObject([
       { severity: "critical", subject: "farm", command: "muster scaling-groups show farm" },
       { severity: "critical", subject: "alone", run_on: "b" },
     ]);
+    const { members } = api.registry.state;
+    const member = members.get(B) as Member;
+    members.delete(B);
+    expect(issuesOf(known()).map(({ command }) => command)).toEqual([
+      "muster scaling-groups recover farm",
+      "muster instances rebuild alone",
+    ]);
+    members.set(B, member);
     // The host is back and has started one instance. The registry does not say so yet.
     reportFrom(B, { instances: { instances: [{ uuid: "grouped", state: "up" }] } as never });
     expect(issuesOf(known())).toMatchObject([
@@ -453,4 +468,14 @@ test("an option that a safe database ignores is a warning", () => {
   expect(issuesOf(known())).toMatchObject([
     { severity: "warning", hosts: ["b"], command: "muster databases change shop --option appendfsync=" },
   ]);
+});
+
+test.each([
+  [1, "fewer instances are active than the minimum of 2"],
+  [2, "fewer instances are active than the desired 3"],
+  [3, "all instances are active"],
+  [5, "more instances are active than the maximum of 4"],
+])("a scaling group with %i active instances has a reason without Senlin's terms", (active, reason) => {
+  const group = { minSize: 2, desired: 3, maxSize: 4, actionName: "CLUSTER_RESIZE" };
+  expect(plainReasonOf(idleClusterStatus(group as never, active))).toBe(reason);
 });

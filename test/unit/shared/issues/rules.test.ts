@@ -80,6 +80,20 @@ describe("an instance", () => {
     expect(listed(/^instance_failing/)).toMatchObject([{ summary: `Instance web on a ${expected}` }]);
   });
 
+  test("whose outage ends stays listed for 3 s, without its remedy", async () => {
+    addInstance(null);
+    const failed = { uuid: "u-1", state: "failed", why: "", end };
+    reportFrom(A, { instances: { instances: [failed] } as never });
+    expect(listed(/^instance/)).toMatchObject([{ command: "muster instances restart web" }]);
+    addInstance(null);
+    await api.clock.advance(2999);
+    expect(listed(/^instance/).map(({ command, action }) => [command, action])).toEqual([
+      ["muster status", undefined],
+    ]);
+    await api.clock.advance(1);
+    expect(listed(/^instance/)).toEqual([]);
+  });
+
   test("keeps its issue's start time under regular polling, and resets it after a long gap", async () => {
     addInstance("behind");
     const since = () => listed(/^instance/)[0]?.since_ms;

@@ -3,6 +3,7 @@ import { describe, expect, test } from "vitest";
 import { DatabaseActions } from "#agent/databases/ha/actions.ts";
 import { switchOver } from "#agent/databases/tasks/switchover.ts";
 import { nextStep } from "#shared/databases/ha/primary-decisions.ts";
+import { whyIneligible } from "#shared/databases/ha/promotion-candidates.ts";
 import { STABLE_MS } from "#shared/databases/ha/timing.ts";
 import { appliedSetMembers } from "#shared/databases/ha/replica-set-members.ts";
 import type { SetView } from "#shared/databases/ha/replica-set-view.ts";
@@ -134,4 +135,15 @@ describe.each(ROWS)("candidate selection with a replica that %s", (_, replica, c
 test("a drain queries the preferred replica before choosing another", () => {
   const { drained } = clusterWith({ priority: 1, report: null });
   expect(nextStep({ ...drained, isPending: (node) => node === "b" })).toMatchObject({ type: "ask" });
+});
+
+test.each([
+  ["own:0", false],
+  ["first:0", true],
+])("an empty Redis at position %s may replace an empty primary: %s", (position, isEligible) => {
+  const empty = (at: string) => ({ position: at, replication: [] }) as unknown as EngineReport;
+  const member = { node: "b", engine: "redis", zone: 1, peer: "b", inService: true, priority: 100 } as const;
+  const primary = { node: "a", report: empty("first:0") };
+  const why = whyIneligible({ ...member, report: empty(position) }, { type: "version", primary });
+  expect(why === null).toBe(isEligible);
 });

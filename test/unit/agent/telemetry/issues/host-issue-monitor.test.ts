@@ -23,7 +23,12 @@ beforeEach(async () => {
   await addDatabase(api, { primary: "b" });
   const { registry, clock, log } = api;
   registry.state.instances.set("web", { uuid: "web", wanted: "up", started: 1, restarted: 0 } as Instance);
-  [instanceState, own, primary, published] = ["up", { replication: [LINK] }, { takesWrites: true }, []];
+  [instanceState, own, primary, published] = [
+    "up",
+    { replication: [LINK] },
+    { takesWrites: true, position: "id:0" },
+    [],
+  ];
   const statusOf = (uuid: string, report: typeof own) => ({ uuid, error: null, report }) as EngineStatus;
   const facts = api.inventory.current();
   monitor = new HostIssueMonitor(
@@ -112,7 +117,7 @@ test("asks for a resync only after the primary has been writable for 30 s withou
   await passStart();
   [own, primary] = [{ replication: [] }, null];
   await pass(120);
-  primary = { takesWrites: true };
+  primary = { takesWrites: true, history: ["id"] };
   await pass(29);
   expect(published).toEqual(["database_adrift"]);
   await pass(7);
