@@ -17,9 +17,10 @@ if (other !== null) {
   const isAgent = process.argv[2] === "agent";
   if (isAgent) process.argv.splice(2, 1);
   // Both import paths are literals so that the bundler can find them.
-  const main = isAgent ? import("./main.ts") : import("./cli/main.ts");
-  main.catch(function (error) {
-    process.stderr.write((error && error.stack) + "\n");
-    process.exit(1);
-  });
+  if (isAgent) {
+    import("./main.ts").catch(function (error) {
+      process.stderr.write((error && error.stack) + "\n");
+      process.exit(1);
+    });
+  } else void import("./cli/main.ts");
 }

@@ -1,5 +1,5 @@
 import { copyFile, cp, mkdir, readdir, rm, writeFile } from "node:fs/promises";
-import { basename, join } from "node:path";
+import { basename, dirname, join, relative } from "node:path";
 import { parseArgs } from "node:util";
 
 import { rolldown, type Plugin } from "rolldown";
@@ -144,20 +144,13 @@ const noWebAssembly: Plugin = {
   },
 };
 
-/**
- * Escapes non-ASCII characters: one character outside Latin-1 makes V8 store the whole source at two bytes per
- * character.
- */
-const asciiOnly: Plugin = {
-  name: "plain text",
-  generateBundle: (_options, files) => {
-    for (const file of Object.values(files)) {
-      if (file.type !== "chunk") continue;
-      file.code = file.code.replaceAll(
-        /[^\0-\x7F]/g,
-        (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`,
-      );
-    }
+/** Makes the helper programs and the CLI report an uncaught error with source positions. The agent logs its own. */
+const reportCrashes: Plugin = {
+  name: "readable crashes",
+  transform: {
+    filter: { id: /\/agent\/(?:.*-child|cli\/main)\.ts$/ },
+    // The import shares the first line, which preserves line numbers.
+    handler: (code) => ({ code: `import "#agent/lib/report-crashes.ts";${code}`, map: null }),
   },
 };
 
@@ -184,7 +177,7 @@ export async function bundle(
       lazyHttpImports,
       noLocaleCompare,
       noWebAssembly,
-      asciiOnly,
+      reportCrashes,
     ],
     onLog: (level, log) => {
       if (level === "warn") throw new Error(`the bundler warns: ${log.message}`);
@@ -193,13 +186,16 @@ export async function bundle(
   const { output } = await build.write({
     dir: out,
     format: "esm",
-    // Minify, because source text stays in memory, but keep function and class names for stack traces. Private names
-    // need the source maps, which load only with NODE_OPTIONS=--enable-source-maps.
+    // Minify, because source text stays in memory, but keep function and class names for stack traces. The source
+    // maps give those their positions (agent/lib/source-positions.ts).
     sourcemap: true,
+    sourcemapExcludeSources: true,
+    sourcemapPathTransform: (source, map) => relative(ROOT, join(dirname(map), source)),
     minify: {
       compress: true,
       mangle: { toplevel: false, keepNames: { function: true, class: true } },
-      codegen: { removeWhitespace: true },
+      // One character outside Latin-1 makes V8 store the whole source at two bytes per character.
+      codegen: { removeWhitespace: true, asciiOnly: true },
     },
     entryFileNames: "[name].js",
     chunkFileNames: "[name]-[hash].js",

@@ -139,7 +139,7 @@ async function build(arch: string): Promise<{ readonly deb: string; readonly sta
   const node = nodeFor(arch);
   const packages = [nodePackage(node), ...(await bundle(dirname(lib), { arch, libc: "glibc" }))];
   for (const file of readdirSync(dirname(lib))) {
-    if (file.endsWith(".map") || file.startsWith("LICENSE")) rmSync(join(dirname(lib), file));
+    if (file.startsWith("LICENSE")) rmSync(join(dirname(lib), file));
   }
   const command = tree.at("usr/lib/muster/muster.js");
   writeFileSync(command, readFileSync(command, "utf8").replace(/^#!.*\n/, "")); // No shebang: the packaged Node runs this file.

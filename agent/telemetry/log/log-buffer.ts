@@ -44,9 +44,9 @@ export class LogLineBuffer implements RecentLog {
     const [runId, offset] = cursor.split(".");
     const from = runId === this.#runId ? Math.max(0, Number(offset) - this.#evictedBytes) : 0;
     const all = this.#bytes.toString("utf8", from, this.#length).split("\n").slice(0, -1);
-    const text = (cursor === "" ? all.slice(-lines) : all).map(
-      (line) => `${escapeControls(formatLine(line, this.#host))}\n`,
-    );
+    const text = (cursor === "" ? all.slice(-lines) : all)
+      .flatMap((line) => formatLine(line, this.#host))
+      .map((line) => `${escapeControls(line)}\n`);
     return { text: text.join(""), cursor: this.#cursor };
   }
 
@@ -68,23 +68,35 @@ export class LogLineBuffer implements RecentLog {
   }
 }
 
-/** Formats JSON as `2026-01-01T00:00:00.000Z INFO api: request status=201`. Truncated lines pass through. */
-function formatLine(line: string, host: string): string {
+/**
+ * Formats JSON as `2026-01-01T00:00:00.000Z INFO api: request status=201`, followed by the indented frames of a stack
+ * trace. An error is shown by its message. Truncated lines pass through.
+ */
+function formatLine(line: string, host: string): readonly string[] {
   let fields: Record<string, unknown>;
   try {
     fields = JSON.parse(line) as typeof fields;
   } catch {
-    return line;
+    return [line];
   }
   const { time, level, part, msg, pid: _pid, ...rest } = fields;
   const formatValue = (value: unknown): string =>
     typeof value === "string" && UNQUOTED_VALUE.test(value) ? value : JSON.stringify(value);
   const others = Object.entries(rest).filter(([name, value]) => name !== "host" || value !== host);
-  return [
+  const frames = others.flatMap(([, value]) => asError(value)?.stack?.match(/^ {4}at .*/gm) ?? []);
+  const head = [
     formatValue(time),
     formatValue(level).toUpperCase(),
     ...(part === undefined ? [] : [`${formatValue(part)}:`]),
     ...(typeof msg === "string" ? [msg] : []),
-    ...others.map(([name, value]) => `${name}=${formatValue(value)}`),
-  ].join(" ");
+    ...others.map(([name, value]) => `${name}=${formatValue(asError(value)?.message ?? value)}`),
+  ];
+  return [head.join(" "), ...frames];
+}
+
+/** Recognizes an error as agent/telemetry/log/error-fields.ts describes it. */
+function asError(value: unknown): { readonly message: string; readonly stack: string | null } | null {
+  const { type, message, stack } = (value ?? {}) as Readonly<Record<string, unknown>>;
+  if (typeof type !== "string" || typeof message !== "string" || message === "") return null;
+  return typeof stack === "string" ? { message: `${type}: ${message}`, stack } : { message, stack: null };
 }

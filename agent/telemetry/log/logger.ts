@@ -1,4 +1,4 @@
-import { pino, stdSerializers, type DestinationStream, type LogFn, type Logger } from "pino";
+import { pino, type DestinationStream, type LogFn, type Logger } from "pino";
 
 import type { RecentLog, Log } from "#agent/ports/log.ts";
 import { escapeControlsInJson } from "#shared/lib/escape-control-chars.ts";
@@ -6,6 +6,7 @@ import { escapeControlsInJson } from "#shared/lib/escape-control-chars.ts";
 import { printsToJournal, withPriority } from "./journald.ts";
 import { LogLineBuffer } from "./log-buffer.ts";
 import { BatchedLogWriter } from "./batched-writer.ts";
+import { withErrorsDescribed } from "./error-fields.ts";
 import { maskSecrets } from "./mask-secrets.ts";
 import { isoTime } from "./timestamp.ts";
 
@@ -36,6 +37,7 @@ export async function createLog(options: LogOptions, destination?: DestinationSt
   const forJournal = destination === undefined && printsToJournal(process.env["JOURNAL_STREAM"]);
   const plain: DestinationStream = forJournal ? { write: (line) => lines.write(withPriority(line)) } : lines;
   const logMethod = function (this: Logger, args: Parameters<LogFn>, serialize: LogFn, level: number): void {
+    args[0] = withErrorsDescribed(args[0], level);
     if (prettyOutput !== null) return serialize.apply(this, args);
     lines.log(this, serialize, args, level);
   };
@@ -52,7 +54,8 @@ export async function createLog(options: LogOptions, destination?: DestinationSt
         level: (label) => ({ level: label }),
         log: maskSecrets,
       },
-      serializers: { err: stdSerializers.err, error: stdSerializers.err },
+      // Pino's default would serialize the result of `withErrorsDescribed` again.
+      serializers: { err: (described: unknown) => described },
       hooks: { logMethod },
     },
     { write },

@@ -5,6 +5,7 @@ import { Writable } from "node:stream";
 import { expect, test, vi } from "vitest";
 
 import { createLog, type LogOptions, type RootLog } from "#agent/telemetry/log/logger.ts";
+import { AppError } from "#shared/errors/app-error.ts";
 
 async function record(
   options: Partial<LogOptions> = {},
@@ -96,6 +97,30 @@ test("redacts a join token in any field", async () => {
   log.child({ from: token }).info({}, "b");
   expect(text()).not.toContain(token.slice(8));
   expect(text()).toContain("of [secret], given");
+});
+
+const refused = Object.assign(new Error("connect ECONNREFUSED"), { syscall: "connect" });
+
+test.each([
+  ["error", new AppError("not_found", { what: "the host" })],
+  ["error", refused],
+  ["warn", new Error("the peer has closed the stream", { cause: refused })],
+  ["warn", new AggregateError([refused], "no address responds")],
+] as const)("at level %s, logs the expected error %s without a stack", async (level, err) => {
+  const { log, text } = await record();
+  log[level]({ err }, "failed");
+  expect(text()).toContain(err.message);
+  expect(text()).not.toContain("stack");
+});
+
+test("shows an error by its message, and a defect with one line per stack frame", async () => {
+  const { log } = await record();
+  log.warn({ err: refused }, "expected");
+  log.warn({ err: new TypeError("boom") }, "defect");
+  const [expected, defect, frame] = log.recent.read({ lines: 2, cursor: "" }).text.split("\n");
+  expect(expected).toMatch(/ WARN expected err="connect ECONNREFUSED"$/);
+  expect(defect).toMatch(/ WARN defect err="TypeError: boom"$/);
+  expect(frame).toMatch(/^ {4}at .*logger\.test\.ts:\d+/);
 });
 
 test("logs an error's type, stack and cause", async () => {
